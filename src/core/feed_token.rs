@@ -66,6 +66,12 @@ impl Passed {
         }
     }
 
+    /// The same for somebody who may not know whose event it was: tokens can be read. Its time still
+    /// tells it from others that stand in its place.
+    pub fn unnamed(self) -> Passed {
+        Passed { of_event: [0; 3], ..self }
+    }
+
     /// The newer one of two.
     pub fn newer(self, other: Option<Passed>) -> Passed {
         match other {

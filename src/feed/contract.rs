@@ -92,10 +92,13 @@ impl Selection {
         let event = entry.event();
         !event.is_erased()
             && (self.rejected == Rejected::Shown || event.outcome == EventOutcome::Accepted)
-            && self
-                .entities
-                .as_ref()
-                .is_none_or(|shows| shows(&entry.partition.entity_type, &event.entity_id))
+            && self.tells_of(entry)
+    }
+
+    /// Whether whoever reads may know of the entity.
+    pub(super) fn tells_of(&self, entry: &Entry) -> bool {
+        let entity_id = &entry.event().entity_id;
+        self.entities.as_ref().is_none_or(|shows| shows(&entry.partition.entity_type, entity_id))
     }
 }
 

@@ -104,9 +104,10 @@ impl TypesReader {
             return Ok(true);
         };
         match tail.read(&partition, (event_id.saturating_sub(1), event_id), 1, 1).await {
-            Ok(found) => Ok(found
-                .first()
-                .is_some_and(|entry| Some(&Passed::new(&partition, &entry.stored)) == newest)),
+            Ok(found) => Ok(found.first().is_some_and(|entry| {
+                let passed = Passed::new(&partition, &entry.stored);
+                newest == Some(&passed) || newest == Some(&passed.unnamed())
+            })),
             // Whoever reads the partition is told.
             Err(StoreError::Corrupt(_)) => Ok(true),
             Err(error) => Err(error),
@@ -162,14 +163,12 @@ impl TypesReader {
                     return Err(error.into());
                 }
             };
-            // Tokens can be read, so they say nothing of events that were left out.
-            let shown = read.iter().filter(|taken| selection.shows(&taken.entry));
             if let Some(Taken { entry, .. }) =
-                shown.max_by_key(|taken| taken.entry.stored.committed_at)
+                read.iter().max_by_key(|taken| taken.entry.stored.committed_at)
             {
-                self.cut.newest = Some(
-                    Passed::new(&entry.partition, &entry.stored).newer(self.cut.newest.take()),
-                );
+                let passed = Passed::new(&entry.partition, &entry.stored);
+                let passed = if selection.tells_of(entry) { passed } else { passed.unnamed() };
+                self.cut.newest = Some(passed.newer(self.cut.newest.take()));
             }
             for Taken { place, entry } in read {
                 Self::set_position(&mut self.cut, &self.asked, place, entry.event().event_id);
@@ -249,7 +248,11 @@ impl TypesReader {
             let token = match tokens {
                 Tokens::None => None,
                 Tokens::Each if number == last => Some(self.token()),
-                Tokens::Each => Some(cut.token(&self.log)),
+                Tokens::Each => {
+                    let passed = Passed::new(&entry.partition, &entry.stored);
+                    cut.newest = Some(passed.newer(cut.newest.take()));
+                    Some(cut.token(&self.log))
+                }
             };
             Delivered { entry, token }
         };
@@ -368,5 +371,80 @@ impl End {
         self.read = entries.into();
         self.know_newest();
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::core::{EntityId, Event, EventOutcome, StoredEvent};
+    use crate::feed::{EntityFilter, Feed, Follower, Freshness, Options, Rejected, Scope, Since};
+    use crate::log::{Log, TailOptions};
+    use crate::store::conformance::{account, event};
+    use crate::store::memory::MemoryStore;
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    async fn follow(
+        events: &[Event],
+        since: &Since,
+        selection: &Selection,
+    ) -> Result<Follower, FeedError> {
+        let stored = events
+            .iter()
+            .map(|event| StoredEvent { committed_at: event.handled_at, event: event.clone() });
+        let tail = TailOptions { memory_max: 1 << 20, poll: Duration::from_secs(1) };
+        let log = Log::new(MemoryStore::holding(stored.collect()));
+        let feed = Feed::start(&Options { followers_max: 9, tail }, log);
+        feed.follow(Scope::Types(vec![account()]), since, selection.clone(), Freshness::Now).await
+    }
+
+    /// A reader who is not shown an event has moved past it all the same. Where the log loses it,
+    /// what stands in its place since would never be read.
+    #[tokio::test]
+    async fn events_that_were_left_out_tell_whether_it_is_the_same_log() {
+        let own: Arc<EntityFilter> = Arc::new(|_, entity_id: &EntityId| entity_id.as_str() == "a");
+        let first = event(1, "a", 1, "k1");
+        let others = Event { handled_at: first.handled_at + 1, ..event(2, "b", 1, "k1") };
+        let rejected = Event { outcome: EventOutcome::Rejected, ..others.clone() };
+        let next = Event { handled_at: first.handled_at + 2, ..event(2, "a", 2, "k2") };
+        for (left_out, entities) in [(rejected, None), (others, Some(own))] {
+            let selection = Selection { rejected: Rejected::LeftOut, entities };
+            let before = [first.clone(), left_out];
+            let mut reader = follow(&before, &Since::Start, &selection).await.unwrap();
+            let page = reader.next(10, PAGE_BYTES, Tokens::None).await.unwrap();
+            assert_eq!(page.events.len(), 1);
+            let since = Since::Token(reader.token());
+            assert!(follow(&before, &since, &selection).await.is_ok());
+            let gone_on = [first.clone(), next.clone()];
+            let told = follow(&gone_on, &since, &selection).await;
+            assert!(matches!(told, Err(FeedError::Ahead)));
+        }
+    }
+
+    /// Streams break anywhere.
+    #[tokio::test]
+    async fn every_token_of_a_page_tells_whether_it_is_the_same_log() {
+        let selection = Selection { rejected: Rejected::Shown, entities: None };
+        let later = |number: u64, event: Event| Event {
+            handled_at: event.handled_at + number as i64,
+            ..event
+        };
+        let events: Vec<Event> = (1..=4)
+            .map(|number| later(number, event(number, "a", number, &format!("k{number}"))))
+            .collect();
+        let mut reader = follow(&events, &Since::Start, &selection).await.unwrap();
+        let page = reader.next(10, PAGE_BYTES, Tokens::Each).await.unwrap();
+        for (number, delivered) in page.events.into_iter().enumerate() {
+            let since = Since::Token(delivered.token.unwrap());
+            assert!(follow(&events, &since, &selection).await.is_ok());
+            let mut gone_on = events[..number].to_vec();
+            gone_on.extend(
+                (number as u64 + 1..=5)
+                    .map(|next| later(10 + next, event(next, "a", next, &format!("new{next}")))),
+            );
+            let told = follow(&gone_on, &since, &selection).await;
+            assert!(matches!(told, Err(FeedError::Ahead)), "after {number}");
+        }
     }
 }
