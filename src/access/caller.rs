@@ -133,46 +133,39 @@ impl Access {
 
     /// Whether something is allowed with entities of a type.
     pub fn knows_type(&self, entity_type: &str) -> bool {
-        match self {
-            Access::Nobody => false,
-            Access::Open(_) => true,
-            Access::Of(caller) => {
-                caller.grants.iter().any(|grant| grant.rule.knows_type(entity_type))
-            }
-        }
+        self.has_grant(|grant| grant.rule.knows_type(entity_type))
     }
 
     /// Whether something is allowed, on some entities at least.
     pub fn allows(&self, right: Right<'_>) -> bool {
-        match self {
-            Access::Nobody => false,
-            Access::Open(_) => true,
-            Access::Of(caller) => caller.grants.iter().any(|grant| grant.rule.allows(right)),
-        }
+        self.has_grant(|grant| grant.rule.allows(right))
     }
 
     /// Whether something is allowed on an entity.
     pub fn allows_on(&self, right: Right<'_>, entity_id: &str) -> bool {
+        self.has_grant(|grant| {
+            grant.rule.allows(right)
+                && grant.entity.as_ref().is_none_or(|bound| bound.holds(entity_id))
+        })
+    }
+
+    fn has_grant(&self, is_wanted: impl Fn(&Grant) -> bool) -> bool {
         match self {
             Access::Nobody => false,
             Access::Open(_) => true,
-            Access::Of(caller) => caller.grants.iter().any(|grant| {
-                grant.rule.allows(right)
-                    && grant.entity.as_ref().is_none_or(|bound| bound.holds(entity_id))
-            }),
+            Access::Of(caller) => caller.grants.iter().any(is_wanted),
         }
     }
 
     /// Whether the caller is recognised no more.
     pub fn has_ended(&self) -> bool {
-        let is_over = |caller: &Caller| {
-            caller.ended.is_cancelled()
-                || caller.until.is_some_and(|until| until <= SystemTime::now())
-        };
         match self {
             Access::Nobody => false,
             Access::Open(ended) => ended.is_cancelled(),
-            Access::Of(caller) => is_over(caller),
+            Access::Of(caller) => {
+                caller.ended.is_cancelled()
+                    || caller.until.is_some_and(|until| until <= SystemTime::now())
+            }
         }
     }
 
@@ -199,17 +192,6 @@ impl Access {
 }
 
 impl Reach<'_> {
-    /// Whether it holds an entity.
-    pub fn holds(&self, entity_id: &str) -> bool {
-        match self {
-            Reach::Nothing => false,
-            Reach::Everything => true,
-            Reach::Only(grants) => grants
-                .iter()
-                .any(|grant| grant.entity.as_ref().is_none_or(|bound| bound.holds(entity_id))),
-        }
-    }
-
     /// The entities that it is bound to; none where it is to none.
     pub fn bounds(&self) -> impl Iterator<Item = &Bound> {
         let grants: &[&Grant] = if let Reach::Only(grants) = self { grants } else { &[] };

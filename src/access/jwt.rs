@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 use tokio_util::sync::CancellationToken;
 
 /// How far the clocks of issuer and server may differ.
@@ -111,9 +111,9 @@ impl JwtCallers {
     /// Who shows this token; none where it proves nothing.
     pub fn recognise(&self, shown: &[u8]) -> Option<Access> {
         let hash = token::hash(shown);
-        if let Some(caller) = self.known.get(&hash) {
-            let access = Access::Of(caller);
-            return Some(access).filter(|access| !access.has_ended());
+        let remembered = self.known.get(&hash).map(Access::Of);
+        if let Some(access) = remembered.filter(|access| !access.has_ended()) {
+            return Some(access);
         }
         let caller = Arc::new(self.check(shown)?);
         self.known.insert(hash, caller.clone());
@@ -121,6 +121,8 @@ impl JwtCallers {
     }
 
     fn check(&self, shown: &[u8]) -> Option<Caller> {
+        // Before the key is looked up: where it is withdrawn meanwhile, this caller ends, too.
+        let ended = self.ended.lock().clone();
         let header = decode_header(shown).ok()?;
         let key = self.keys.find(header.kid.as_deref())?;
         let mut rules = Validation::new(header.alg);
@@ -133,10 +135,10 @@ impl JwtCallers {
         let claims: Map<String, Value> = decode(shown, &key.key, &rules).ok()?.claims;
         let until = claims.get("exp").and_then(Value::as_f64)?;
         let until = UNIX_EPOCH.checked_add(Duration::try_from_secs_f64(until).ok()? + LEEWAY)?;
-        self.caller(&claims, until)
+        self.caller(&claims).map(|caller| caller.until(until, ended))
     }
 
-    fn caller(&self, claims: &Map<String, Value>, until: SystemTime) -> Option<Caller> {
+    fn caller(&self, claims: &Map<String, Value>) -> Option<Caller> {
         let wanted = self.settings.claims.iter().map(String::as_str).chain([SUBJECT]);
         let known: BTreeMap<String, String> =
             wanted.filter_map(|name| Some((name.to_owned(), text(claims.get(name)?)?))).collect();
@@ -147,7 +149,6 @@ impl JwtCallers {
         roles.extend(names(listed).filter(|name| self.roles.is_own(name)));
         let grants = self.roles.grants(&roles, &known);
         Caller::new(&known, &roles, grants)
-            .map(|caller| caller.until(until, self.ended.lock().clone()))
     }
 }
 

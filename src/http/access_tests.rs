@@ -178,6 +178,43 @@ async fn a_customer_sees_own_events_only_and_follows_all_the_same() {
 }
 
 #[tokio::test]
+async fn a_tenant_sees_the_entities_that_begin_with_its_name() {
+    let mut auth = auth();
+    let rules = ["read:account", "feed:account"].map(str::to_owned).into();
+    auth.roles.insert("customer".into(), Role { rules, entity: Some("{tenant}-*".into()) });
+    auth.tokens.get_mut("alice").unwrap().claims = [("tenant".into(), "b".into())].into();
+    let server = start_for(&auth).await;
+    let entities = ["a-1", "b-1", "b", "b-2", "c-1", "b.4", "b-3", "a-2", "b-1", "bb-1", "c-2"];
+    for (key, entity) in entities.iter().enumerate() {
+        let path = format!("/v1/entities/account/{entity}/add");
+        assert_eq!(ask(&server, "admin", "POST", &path, &format!("k{key}")).await.0, 200);
+    }
+    // All pages of a path, of which each names where the next one begins.
+    let read = async |path: &str, list: &str, next: &str, parameter: &str| {
+        let (mut seen, mut from) = (Vec::new(), String::new());
+        loop {
+            let (status, body) =
+                ask(&server, "alice", "GET", &format!("{path}limit=2{from}"), "").await;
+            assert_eq!(status, 200, "{path}: {body}");
+            let page: Value = serde_json::from_str(&body).unwrap();
+            let ids = page[list].as_array().unwrap().iter().map(|entry| &entry["entity_id"]);
+            let ids: Vec<String> = ids.map(|id| id.as_str().unwrap().to_owned()).collect();
+            let is_last = ids.is_empty();
+            seen.extend(ids);
+            let Some(next) = page[next].as_str().filter(|_| !is_last) else { return seen };
+            assert!(next.starts_with("b-") || next.starts_with("s_"), "{next}");
+            from = format!("&{parameter}={next}");
+        }
+    };
+    let listed = read("/v1/entities/account?", "entities", "next", "after").await;
+    assert_eq!(listed, ["b-1", "b-2", "b-3"]);
+    let followed = read("/v1/feed?", "events", "next_batch", "since").await;
+    assert_eq!(followed, ["b-1", "b-2", "b-3", "b-1"]);
+    let back = read("/v1/feed?order=desc&", "events", "next_batch", "since").await;
+    assert_eq!(back, ["b-1", "b-3", "b-2", "b-1"]);
+}
+
+#[tokio::test]
 async fn a_known_command_id_gives_no_answer_of_another_command_away() {
     let server = start_for(&auth()).await;
     let path = "/v1/entities/account/alice";

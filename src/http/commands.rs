@@ -34,8 +34,8 @@ pub struct Target<'a> {
     pub command: &'a str,
 }
 
-/// Checks a target against the handlers in force and what the caller may do, and makes the ids that the caller left out. The
-/// request is `null`.
+/// Checks a target against the handlers in force and what the caller may do, and makes the ids that
+/// were left out. The request is `null`.
 pub fn prepare(
     types: &Types<'_>,
     identity: &LogIdentity,

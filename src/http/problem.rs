@@ -13,8 +13,8 @@ use crate::core::json::write_string;
 use crate::core::{CommandId, EntityId, EntityType};
 pub use cases::{tls_expected, too_many_connections};
 pub use code::{Code, NO_CONTENT, NOT_MODIFIED, NOT_READY};
+use hyper::Response;
 use hyper::header::{ALLOW, CONNECTION, CONTENT_TYPE, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
-use hyper::{Response, StatusCode};
 use serde::Serialize;
 use std::borrow::Cow;
 use std::fmt::Write;
@@ -66,11 +66,6 @@ impl Problem {
             entity: None,
             command_id: None,
         }))
-    }
-
-    /// The status of its answer.
-    pub fn status(&self) -> StatusCode {
-        self.0.code.status()
     }
 
     /// Which problem.

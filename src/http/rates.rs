@@ -13,6 +13,9 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::num::NonZeroU32;
 use std::time::Duration;
 
+/// How often those are forgotten who have asked for nothing lately.
+const FORGET_EVERY: Duration = Duration::from_secs(60);
+
 /// Where the requests of a connection come from. Held as their extension, where that counts.
 #[derive(Debug, Clone, Copy)]
 pub struct Origin(pub IpAddr);
@@ -23,9 +26,6 @@ impl Origin {
         parts.extensions.get::<Origin>().map(|Origin(address)| *address)
     }
 }
-
-/// How often those are forgotten who have asked for nothing lately.
-const FORGET_EVERY: Duration = Duration::from_secs(60);
 
 /// Counts what callers ask for.
 pub struct Rates(Option<Limit>);

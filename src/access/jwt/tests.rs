@@ -120,6 +120,20 @@ async fn a_key_that_was_withdrawn_lets_nobody_in() {
     assert!(callers.recognise(next.sign(&header(), &claims()).as_bytes()).is_some());
 }
 
+/// A request may remember a caller just when all of them are to show their tokens again.
+#[tokio::test]
+async fn who_was_remembered_too_late_gets_in_all_the_same() {
+    let issuer = Issuer::new();
+    let (callers, _keys) = callers(&issuer).await;
+    let token = issuer.sign(&header(), &claims());
+    let late = callers.recognise(token.as_bytes()).unwrap();
+    callers.forget();
+    let Access::Of(caller) = &late else { panic!() };
+    callers.known.insert(token::hash(token.as_bytes()), caller.clone());
+    let again = callers.recognise(token.as_bytes()).unwrap();
+    assert!(late.has_ended() && !again.has_ended());
+}
+
 #[tokio::test]
 async fn no_forged_token_gets_in() {
     let (issuer, stranger) = (Issuer::new(), Issuer::new());

@@ -93,7 +93,8 @@ pub struct ParsedCommand {
 }
 
 impl ParsedCommand {
-    /// Checks the command against the handlers in force and what the caller may do, and makes the ids that were left out.
+    /// Checks the command against the handlers in force and what the caller may do, and makes the
+    /// ids that were left out.
     pub fn prepare(
         self,
         app: &App,
