@@ -263,6 +263,8 @@ pub struct Limits {
     /// The most bytes of answers to many commands that wait in temporary files, of all requests
     /// together.
     pub bulk_spill_max: Size,
+    /// How many commands of a stream are under way while others send single ones.
+    pub bulk_window: usize,
     /// The most bytes of large answers to reads that wait for their clients to read them.
     pub unread_max: Size,
     /// How much one caller may ask for in a second.
@@ -429,6 +431,7 @@ impl Default for Config {
                 body_max: Size::mebibytes(1),
                 document_max: Size::mebibytes(4),
                 bulk_spill_max: Size::mebibytes(256),
+                bulk_window: 8,
                 unread_max: Size::mebibytes(256),
                 caller_rate: None,
                 connections_max: 20_000,

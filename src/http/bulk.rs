@@ -83,7 +83,7 @@ pub async fn run(
         let window = Window {
             places: Arc::new(Semaphore::new(WINDOW)),
             bytes: Arc::new(Semaphore::new(WINDOW_BYTES)),
-            courtesy: Courtesy::new(),
+            courtesy: Courtesy::new(shared.app.options.bulk_window),
         };
         let spill = body.size_hint().exact().is_some().then(|| shared.spill.clone());
         let outbox = Outbox {

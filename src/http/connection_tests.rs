@@ -25,6 +25,7 @@ pub fn options() -> Options {
         body_max: 1000,
         bulk_line_max: 1000,
         bulk_spill_max: 1 << 20,
+        bulk_window: 64,
         unread_max: 1 << 30,
         bundle_max: 1000,
         header_timeout: Duration::from_secs(60),

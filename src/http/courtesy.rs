@@ -2,7 +2,7 @@
 //!
 //! A stream keeps thousands of commands under way, which make the largest batches: good for its own
 //! speed, and slow for whoever waits for a single answer beside it. So while there are such callers,
-//! each stream has few commands under way.
+//! each stream has few commands under way (`limits.bulk_window`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,8 +10,6 @@ use std::time::{Duration, Instant};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
-/// How many commands of one stream are under way while others send single ones.
-const FEW: usize = 64;
 /// How long somebody who has sent a single command counts as being there.
 const STAYS: Duration = Duration::from_secs(1);
 
@@ -49,8 +47,9 @@ impl Singles {
 }
 
 impl Courtesy {
-    pub fn new() -> Courtesy {
-        Courtesy(Arc::new(Semaphore::new(FEW)))
+    /// For a stream that has `window` commands under way while others send single ones.
+    pub fn new(window: usize) -> Courtesy {
+        Courtesy(Arc::new(Semaphore::new(window)))
     }
 
     /// Waits until the stream may have one more command under way, for as long as the place is held.
@@ -72,9 +71,11 @@ mod tests {
     use super::*;
     use futures_util::FutureExt;
 
+    const FEW: usize = 8;
+
     #[tokio::test]
     async fn a_stream_steps_back_while_others_send_single_commands() {
-        let (singles, courtesy) = (Singles::default(), Courtesy::new());
+        let (singles, courtesy) = (Singles::default(), Courtesy::new(FEW));
         let take = || courtesy.place(&singles).now_or_never();
         let mut under_way: Vec<_> = (0..FEW + 9).map(|_| take().unwrap()).collect();
         assert_eq!(under_way.iter().flatten().count(), FEW, "nobody else is there");

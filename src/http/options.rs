@@ -22,6 +22,8 @@ pub struct Options {
     /// The most bytes of answers to many commands that wait in temporary files, of all requests
     /// together.
     pub bulk_spill_max: u64,
+    /// How many commands of a stream are under way while others send single ones.
+    pub bulk_window: usize,
     /// The most commands of one bundle.
     pub bundle_max: usize,
     /// The most bytes of large answers to reads that wait for their clients to read them.

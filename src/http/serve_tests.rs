@@ -78,6 +78,7 @@ pub async fn start_for(auth: &Auth) -> Server {
         body_max: 10_000,
         bulk_line_max: 1000,
         bulk_spill_max: 1 << 20,
+        bulk_window: 64,
         unread_max: 1 << 30,
         bundle_max: 1000,
         header_timeout: 60 * second,

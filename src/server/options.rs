@@ -66,6 +66,7 @@ pub(super) fn http_options(config: &Config, certificates: &Certificates) -> http
         body_max: limits.body_max.as_usize(),
         bulk_line_max: limits.body_max.as_usize(),
         bulk_spill_max: limits.bulk_spill_max.bytes(),
+        bulk_window: limits.bulk_window,
         unread_max: limits.unread_max.as_usize(),
         bundle_max: config.commands.bundle_max,
         header_timeout: limits.header_timeout,

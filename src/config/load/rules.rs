@@ -125,6 +125,7 @@ pub(in crate::config) const RULES: &[(&str, Rule)] = &[
     ("limits.body_max", Bytes(Size::kibibytes(1), Size::mebibytes(4))),
     ("limits.document_max", Bytes(Size::kibibytes(1), Size::mebibytes(4))),
     ("limits.bulk_spill_max", Bytes(Size::kibibytes(0), Size::gibibytes(1024))),
+    ("limits.bulk_window", Count(1, 10_000)),
     ("limits.unread_max", Bytes(Size::mebibytes(16), Size::gibibytes(1024))),
     ("limits.caller_rate", Count(1, 1_000_000)),
     ("limits.connections_max", Count(1, 1_000_000)),
