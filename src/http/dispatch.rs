@@ -21,6 +21,7 @@ use crate::cluster::peer::FORWARDED;
 use hyper::header::{AUTHORIZATION, CONTENT_LENGTH, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Method, Request, Response};
+use std::pin::pin;
 use std::sync::Arc;
 use tracing::Instrument;
 
@@ -43,13 +44,14 @@ pub(super) async fn answer(
         Ok(page) => (page, None),
         Err(problem) => (None, Some(problem)),
     };
-    let dispatched = async {
+    // Pinned here, or this future would have room for it twice.
+    let dispatched = pin!(async {
         match (refused, page.as_ref().and_then(|page| page.preflight(&parts))) {
             (Some(problem), _) => Err(problem),
             (None, Some(response)) => Ok(response),
             (None, None) => dispatch(shared, door, &parts, body, &request_id).await,
         }
-    };
+    });
     let dispatched =
         if span.is_disabled() { dispatched.await } else { dispatched.instrument(span).await };
     let mut response = dispatched.unwrap_or_else(|problem| problem.respond(&request_id));
@@ -104,7 +106,8 @@ async fn dispatch(
     lead(shared, &access, &route, parts, body, request_id).await
 }
 
-/// Leads a request to what answers it.
+/// Leads a request to what answers it. Large futures are boxed: every command would pay for the
+/// largest.
 async fn lead(
     shared: &Arc<Shared>,
     access: &Access,
@@ -132,7 +135,7 @@ async fn lead(
             Ok(bulk::run(shared.clone(), access.clone(), body, request_id.clone(), parts).await)
         }
         (Route::Bundles, &Method::POST) => {
-            bundles::run(shared, access, parts, body, request_id).await
+            Box::pin(bundles::run(shared, access, parts, body, request_id)).await
         }
         (Route::Reload, &Method::POST) => operations::reload(shared, query).await,
         (Route::SettleDeadLetters(view, how), &Method::POST) => {
@@ -144,16 +147,20 @@ async fn lead(
                 app.types(access).entity(entity_type, entity_id, Right::Erase(entity_type))?;
             archive::erase(shared, entity, query).await
         }
-        (Route::ActOnArchive(task), &Method::POST) => archive::act(shared, *task, query).await,
+        (Route::ActOnArchive(task), &Method::POST) => {
+            Box::pin(archive::act(shared, *task, query)).await
+        }
         (Route::Heartbeat, &Method::POST) => cluster::heartbeat(shared, parts, body).await,
         (Route::ViewQuestion, &Method::POST) => {
             cluster::answer_view_question(shared, parts, body).await
         }
         (Route::Link, &Method::POST) => cluster::link(app, parts, body),
         (Route::Feed, &Method::GET | &Method::HEAD) => {
-            feed::run(shared, access, parts, request_id).await
+            Box::pin(feed::run(shared, access, parts, request_id)).await
         }
-        (_, &Method::GET | &Method::HEAD) => read(shared, access, route, parts, request_id).await,
+        (_, &Method::GET | &Method::HEAD) => {
+            Box::pin(read(shared, access, route, parts, request_id)).await
+        }
         _ => Err(Problem::method_not_allowed(route.allow())),
     }
 }

@@ -50,7 +50,8 @@ where
         let is_http1 = request.version() <= Version::HTTP_11;
         let (request, was_left) = self.equip(request, answer_to);
         let answering = match self.check(&request) {
-            Ok(()) => Ok((self.service)(request)),
+            // It takes kilobytes, and would be copied at each step on the way to its task.
+            Ok(()) => Ok(Box::pin((self.service)(request))),
             Err(problem) => Err(problem.respond(&RequestId::of(request.headers()))),
         };
         let (stop, outgoing) = (self.stop.clone(), self.outgoing.clone());
