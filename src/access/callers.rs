@@ -60,7 +60,8 @@ impl Callers {
     pub fn replace(&self, auth: &Auth) -> Result<(), (String, String)> {
         let mut new = Book::new(auth)?;
         match (&**self.0.load(), &mut new) {
-            (Book::Open(_), _) => {}
+            (Book::Open(_), Book::Open(_)) => return Ok(()),
+            (Book::Open(_), Book::Named(_)) => {}
             (Book::Named(_), Book::Open(_)) => {
                 let reason = "names nobody any more; a server that asks who calls does not begin to serve everybody while it runs";
                 return Err(("auth.tokens".to_owned(), reason.to_owned()));
@@ -286,5 +287,13 @@ mod tests {
         let before_that = ask(&open, "").unwrap();
         open.replace(&auth(&before)).unwrap();
         assert!(ask(&open, "").is_err() && before_that.has_ended());
+    }
+
+    #[test]
+    fn a_server_that_stays_open_ends_nobodys_stream() {
+        let callers = Callers::new(&Auth::default()).unwrap();
+        let anybody = callers.recognise(Credentials { authorization: None, certificate: &[] });
+        callers.replace(&Auth::default()).unwrap();
+        assert!(!anybody.unwrap().has_ended());
     }
 }
