@@ -164,6 +164,9 @@ pub struct Sink {
     /// A file that holds the URL.
     #[serde(default)]
     pub url_file: Option<PathBuf>,
+    /// What the names of its keys or indices begin with, in place of `quokka`.
+    #[serde(default)]
+    pub prefix: Option<String>,
 }
 
 /// The kinds of [`Sink`].

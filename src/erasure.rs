@@ -119,6 +119,10 @@ impl Eraser {
         self.views.replace_newer(&entity.entity_type, &generations).await?;
         emptied?;
         self.views.take_out_again(entity, &generations).await.map_err(|error| blocked(&error))?;
+        self.views
+            .remove_replaced(&entity.entity_type, &generations)
+            .await
+            .map_err(|error| blocked(&error))?;
         tracing::info!(entity_type = %entity.entity_type, "an entity was erased");
         Ok(Some(last))
     }

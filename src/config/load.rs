@@ -437,6 +437,13 @@ fn finish(mut config: Config, layers: &[Layer]) -> Result<Config, ConfigError> {
             ),
             None => {}
         }
+        if sink.prefix.as_deref().is_some_and(|prefix| !rules::is_sink_prefix(prefix)) {
+            refuse(
+                &format!("sinks.{name}.prefix"),
+                "all layers together",
+                "must be 1 to 48 of a-z, 0-9, _ and -, and begin with a letter".into(),
+            );
+        }
         if !url::Url::parse(sink.url.expose())
             .is_ok_and(|url| sink.kind.schemes().contains(&url.scheme()))
         {

@@ -10,7 +10,7 @@ use crate::partition;
 use crate::store::Store;
 use crate::tls::{self, Certificates};
 use crate::view::Sinks;
-use crate::view::sink::SinkFactory;
+use crate::view::sink::{PREFIX, SinkFactory};
 use crate::view::sink::elasticsearch::Elasticsearch;
 use crate::view::sink::redis::Redis;
 use std::path::PathBuf;
@@ -108,12 +108,13 @@ fn farewell(config: &Config) -> Duration {
 /// The places of the configuration for documents of views. Nothing is connected to yet.
 pub(super) fn sinks(config: &Config) -> Result<Sinks, ServeError> {
     let place = |(name, sink): (&String, &config::Sink)| {
+        let prefix = sink.prefix.as_deref().unwrap_or(PREFIX);
         let made = match sink.kind {
             SinkKind::Redis => {
-                Redis::new(sink.url.expose()).map(|place| Arc::new(place) as Arc<dyn SinkFactory>)
+                Redis::new(sink.url.expose()).map(|place| Arc::new(place.with_prefix(prefix)) as Arc<dyn SinkFactory>)
             }
             SinkKind::Elasticsearch => Elasticsearch::new(sink.url.expose())
-                .map(|place| Arc::new(place) as Arc<dyn SinkFactory>),
+                .map(|place| Arc::new(place.with_prefix(prefix)) as Arc<dyn SinkFactory>),
         };
         made.map(|place| (name.clone(), place))
             .map_err(|reason| ServeError::Sink { name: name.clone(), reason })

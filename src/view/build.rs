@@ -29,6 +29,8 @@ const NEAR: u64 = 200;
 const PAUSED_MAX: Duration = Duration::from_secs(5);
 /// How long documents stay after their generation was replaced: other nodes may still read them.
 const KEPT_FOR: Duration = Duration::from_secs(10);
+/// The most characters of the reason why a view has stopped.
+const REASON_MAX: usize = 300;
 
 /// How a generation replaces the current one.
 struct Switch {
@@ -42,6 +44,14 @@ struct SwitchPoint {
     reached: HashMap<Partition, u64>,
     since: Instant,
     _pause: Option<PauseGuard>,
+}
+
+/// Whether other programs were led to the generation.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Showing {
+    Due,
+    Failed(Instant),
+    Done,
 }
 
 /// Starts the task of a generation.
@@ -84,7 +94,7 @@ impl Builder {
             if started.elapsed() > RETRY_MAX {
                 wait = RETRY_MIN;
             }
-            self.set_reason(&mut reason, Some(stopped.to_string())).await;
+            self.set_reason(&mut reason, Some(one_line(&stopped.to_string()))).await;
             self.progress.send_modify(|progress| progress.is_paused = true);
             if *self.status.borrow() == GenerationStatus::Current {
                 // It falls behind all the same.
@@ -217,7 +227,7 @@ impl Builder {
         };
         let mut updater = Updater::new(parts).await?;
         let mut switch = Switch { point: None, next_try: Instant::now() };
-        let mut is_shown = false;
+        let mut showing = Showing::Due;
         while !stop.is_cancelled() && *self.status.borrow() != GenerationStatus::Old {
             let is_paused = *self.pause.borrow();
             if is_paused {
@@ -231,15 +241,13 @@ impl Builder {
             if *self.status.borrow() == GenerationStatus::Current {
                 self.set_reason(reason, None).await;
                 self.metrics.set(events, age, updater.dead_letters());
-                if !std::mem::replace(&mut is_shown, true) {
-                    self.show(&**sink).await;
-                }
+                showing = self.show(&**sink, showing).await;
             } else if events > NEAR {
                 self.set_reason(reason, None).await;
             } else if self.has_caught_up(&mut switch, &updater, reason).await {
                 updater.save().await?;
-                self.replace_current(&**sink, stop).await?;
-                (switch.point, is_shown) = (None, true);
+                showing = self.replace_current(&**sink, stop).await?;
+                switch.point = None;
                 continue;
             }
             if count == 0 {
@@ -330,10 +338,17 @@ impl Builder {
     }
 
     /// Has other programs find the documents under the view's name. Readers here do without it.
-    async fn show(&self, sink: &dyn Sink) {
-        if let Err(error) = sink.show().await {
-            tracing::warn!(view = %self.view, %error, "other programs cannot find the newest documents of the view");
+    async fn show(&self, sink: &dyn Sink, before: Showing) -> Showing {
+        match before {
+            Showing::Done => return before,
+            Showing::Failed(at) if at.elapsed() < RETRY_MAX => return before,
+            Showing::Due | Showing::Failed(_) => {}
         }
+        let Err(error) = sink.show().await else { return Showing::Done };
+        if before == Showing::Due {
+            tracing::warn!(view = %self.view, %error, "other programs cannot find the newest documents of the view; retrying");
+        }
+        Showing::Failed(Instant::now())
     }
 
     /// Leads readers to this generation.
@@ -341,9 +356,10 @@ impl Builder {
         &mut self,
         sink: &dyn Sink,
         stop: &CancellationToken,
-    ) -> Result<(), Stopped> {
+    ) -> Result<Showing, Stopped> {
+        sink.refresh().await?;
         self.views.0.catalog.make_current(&self.view, self.generation.number).await?;
-        self.show(sink).await;
+        let showing = self.show(sink, Showing::Due).await;
         tracing::info!(view = %self.view, generation = self.generation.number, "a view was rebuilt");
         self.views.0.refresh_now.notify_one();
         let known = self.status.wait_for(|status| *status != GenerationStatus::Building);
@@ -351,6 +367,28 @@ impl Builder {
             _ = known => {}
             () = stop.cancelled() => {}
         }
-        Ok(())
+        Ok(showing)
+    }
+}
+
+/// Servers may say the same for each of a thousand documents.
+fn one_line(reason: &str) -> String {
+    let line = reason.split_whitespace().collect::<Vec<_>>().join(" ");
+    match line.char_indices().nth(REASON_MAX) {
+        Some((end, _)) => format!("{}…", &line[..end]),
+        None => line,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reason_is_one_short_line() {
+        assert_eq!(one_line("no\r\n  memory\n"), "no memory");
+        assert_eq!(one_line(&"ü".repeat(9500)), "ü".repeat(REASON_MAX) + "…");
+        let known = Stopped::TooManyDeadLetters.to_string();
+        assert_eq!(one_line(&known), known, "erasures recognise it by its words");
     }
 }

@@ -151,6 +151,28 @@ impl Views {
                 }
             }
         }
+        Ok(sink.refresh().await?)
+    }
+
+    /// Removes the documents of generations that were replaced before the entity could be taken out
+    /// of them. Their sink may have refused that so far, or their view may have no updater any more.
+    pub async fn remove_replaced(
+        &self,
+        entity_type: &EntityType,
+        done: &Generations,
+    ) -> Result<(), Stopped> {
+        for (view, generations) in self.0.catalog.generations().await? {
+            for generation in generations {
+                if generation.status == GenerationStatus::Old
+                    && generation.definition.is_from(entity_type)
+                    && !done.contains_key(&(view.clone(), generation.number))
+                    // A sink that was taken out of the configuration is its operator's to clean.
+                    && let Ok(sink) = self.sink(&view, &generation)
+                {
+                    sink.remove().await?;
+                }
+            }
+        }
         Ok(())
     }
 

@@ -242,6 +242,13 @@ pub(super) fn is_sink_name(name: &str) -> bool {
             .all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_')
 }
 
+/// What Redis and search servers alike take as part of a name.
+pub(super) fn is_sink_prefix(prefix: &str) -> bool {
+    prefix.len() <= 48
+        && prefix.starts_with(|first: char| first.is_ascii_lowercase())
+        && prefix.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_' | b'-'))
+}
+
 pub(super) fn is_given(text: &str) -> bool {
     !text.is_empty()
 }

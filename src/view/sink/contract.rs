@@ -8,6 +8,9 @@ use async_trait::async_trait;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+/// What the names of keys and indices begin with, where the configuration does not say.
+pub const PREFIX: &str = "quokka";
+
 /// Why a sink did not do what it was asked.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum SinkError {

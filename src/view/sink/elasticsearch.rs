@@ -6,42 +6,32 @@
 //! change of another one than was read. Words are cut as in every other sink, so that the same
 //! questions have the same answers.
 
+mod documents;
+mod groups;
+mod long_texts;
 mod queries;
+mod server;
 
-use super::{Documents, Groups, Offset, Read, Sink, SinkError, SinkFactory, Written};
-use crate::core::json::write_string;
+use super::{Documents, Groups, Offset, PREFIX, Read, Sink, SinkError, SinkFactory, Written};
 use crate::core::{EntityType, Partition, ShardId};
-use crate::view::definition::{Definition, KEY};
-use crate::view::document::{Document, Origin};
-use crate::view::query::{Field, Figure, Group, GroupOrdering, GroupQuery, Ordering, Query};
-use crate::view::search;
-use crate::view::value::{Kind, Value};
+use crate::view::definition::Definition;
+use crate::view::document::Document;
+use crate::view::query::{GroupQuery, Ordering, Query};
 use async_trait::async_trait;
+use documents::Hit;
 use parking_lot::Mutex;
-use queries::compared;
-use reqwest::{Client, Method, StatusCode};
+use reqwest::{Method, StatusCode};
 use serde::Deserialize;
-use serde_json::value::RawValue;
 use serde_json::{Value as Json, json};
+use server::{Answer, BYTES_MAX, Body, Server, parse, reason, unreadable};
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
-use std::time::Duration;
-use url::Url;
 
-/// How long connecting may take, and one answer.
-const CONNECT_MAX: Duration = Duration::from_secs(2);
-const ANSWER_MAX: Duration = Duration::from_secs(30);
-/// The most bytes of one request with documents, where it has several.
+/// About the most bytes of one request with documents, where it has several.
 const WRITE_BYTES_MAX: usize = 4 << 20;
-/// The most bytes of an answer.
-const BYTES_MAX: usize = 16 << 20;
-/// The longest text that is found by comparing it; longer ones are kept all the same.
-const COMPARED_MAX: usize = 8000;
 /// The longest id that servers take, in bytes.
 const ID_MAX: usize = 512;
-/// Up to here every whole number is exact in the sums of the server.
-const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
 /// Fields besides the columns, whose names begin with a letter.
 const DELETED: &str = "_deleted";
 const ORIGIN: &str = "_origin";
@@ -54,19 +44,20 @@ const OFFSETS_ID: &str = "f1a4e1c8-0d5b-4a57-9f0a-5b1f3a6f2c11-offsets";
 
 /// A search server, for the documents of any number of views.
 pub struct Elasticsearch {
-    client: Client,
-    url: Url,
+    server: Server,
+    prefix: String,
 }
 
 impl Elasticsearch {
     /// From its URL, `http://user:password@host:port` or `https://…`.
     pub fn new(url: &str) -> Result<Elasticsearch, String> {
-        let client = Client::builder()
-            .connect_timeout(CONNECT_MAX)
-            .timeout(ANSWER_MAX)
-            .build()
-            .map_err(|error| error.to_string())?;
-        Ok(Elasticsearch { client, url: Url::parse(url).map_err(|error| error.to_string())? })
+        Ok(Elasticsearch { server: Server::new(url)?, prefix: PREFIX.to_owned() })
+    }
+
+    /// Has the names of indices and aliases begin with this in place of `quokka`.
+    #[must_use]
+    pub fn with_prefix(self, prefix: &str) -> Elasticsearch {
+        Elasticsearch { prefix: prefix.to_owned(), ..self }
     }
 }
 
@@ -77,13 +68,12 @@ impl SinkFactory for Elasticsearch {
         generation: u32,
         definition: Arc<Definition>,
     ) -> Arc<dyn Sink> {
-        let (client, url) = (self.client.clone(), self.url.clone());
+        let alias = format!("{}-{view}", self.prefix);
         Arc::new(SearchSink {
-            client,
-            url,
-            alias: format!("quokka-{view}"),
-            index: format!("quokka-{view}-{generation}"),
-            own: format!("quokka-{view}-{generation}-own"),
+            server: self.server.clone(),
+            index: format!("{alias}-{generation}"),
+            own: format!("{alias}-{generation}-own"),
+            alias,
             definition,
             taken: Mutex::default(),
         })
@@ -91,8 +81,7 @@ impl SinkFactory for Elasticsearch {
 }
 
 struct SearchSink {
-    client: Client,
-    url: Url,
+    server: Server,
     alias: String,
     index: String,
     /// Another name of the index. What is written to it fails where the index is gone, which would
@@ -104,209 +93,94 @@ struct SearchSink {
 }
 
 #[derive(Deserialize)]
-struct Hit<'a> {
-    #[serde(default, rename = "_version")]
-    version: u64,
-    #[serde(borrow, default, rename = "_source")]
-    source: Option<&'a RawValue>,
-    /// Why the server does not know whether the document is there.
-    #[serde(borrow, default)]
-    error: Option<&'a RawValue>,
-}
-
-#[derive(Deserialize)]
 struct Hits<'a> {
     #[serde(borrow)]
     hits: Vec<Hit<'a>>,
 }
 
-fn unreadable() -> SinkError {
-    SinkError::new("the search server gave an answer that cannot be read")
-}
-
-fn parse<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T, SinkError> {
-    serde_json::from_str(text).map_err(|_| unreadable())
-}
-
-/// What the server says of an error, without what it quotes of documents.
-fn reason(error: &Json) -> String {
-    let text = |name: &str| {
-        error[name]
-            .as_str()
-            .unwrap_or_default()
-            .split(" Preview of field's value")
-            .next()
-            .unwrap_or_default()
-            .to_owned()
-    };
-    format!("{}: {}", text("type"), text("reason"))
+/// A document, with the lines of a request that write it.
+struct Action<'d> {
+    key: &'d str,
+    lines: String,
 }
 
 impl SearchSink {
-    async fn send(
-        &self,
-        method: Method,
-        path: &str,
-        body: Option<(&'static str, String)>,
-    ) -> Result<(StatusCode, String), SinkError> {
-        let failed = |error: reqwest::Error| {
-            SinkError::new(format!("the search server cannot be asked: {}", error.without_url()))
+    /// An answer that lacks some documents is none.
+    fn search_path(&self) -> String {
+        format!("/{}/_search?allow_partial_search_results=false", self.index)
+    }
+
+    async fn bulk(&self, lines: String) -> Result<Answer, SinkError> {
+        let path = format!("/{}/_bulk?require_alias=true", self.own);
+        self.server.send(Method::POST, &path, Body::Lines(lines)).await
+    }
+
+    fn action<'d>(&self, document: &'d Document) -> Result<Action<'d>, SinkError> {
+        let (id, version) = (id(&document.key), document.revision);
+        // For a moment, servers remember the version of a document that was removed, and take no
+        // lower one.
+        let action = if version == 1 {
+            json!({ "create": { "_id": id } })
+        } else {
+            json!({ "index": { "_id": id, "version": version, "version_type": "external" } })
         };
-        let url = self.url.join(path).map_err(|error| SinkError::new(error.to_string()))?;
-        let mut request = self.client.request(method, url);
-        if let Some((media, body)) = body {
-            request = request.header("content-type", media).body(body);
-        }
-        let mut response = request.send().await.map_err(failed)?;
-        let mut text = Vec::new();
-        while let Some(chunk) = response.chunk().await.map_err(failed)? {
-            text.extend_from_slice(&chunk);
-            if text.len() > BYTES_MAX {
-                return Err(SinkError::TooLarge);
-            }
-        }
-        let status = response.status();
-        if status.is_server_error()
-            || status == StatusCode::TOO_MANY_REQUESTS
-            || status == StatusCode::UNAUTHORIZED
-            || status == StatusCode::FORBIDDEN
-        {
-            return Err(SinkError::new(format!("the search server answers {status}")));
-        }
-        Ok((status, String::from_utf8(text).map_err(|_| unreadable())?))
+        let mut lines = format!("{action}\n");
+        self.write_document(&mut lines, document)?;
+        lines.push('\n');
+        Ok(Action { key: &document.key, lines })
     }
 
-    /// Sends a document, and reads an answer that has to be a good one.
-    async fn ask(&self, method: Method, path: &str, body: &Json) -> Result<String, SinkError> {
-        let (status, text) =
-            self.send(method, path, Some(("application/json", body.to_string()))).await?;
-        if status.is_success() {
-            return Ok(text);
+    /// Why a document will never be written.
+    fn refusal(&self, Action { key, lines }: &Action<'_>) -> Option<String> {
+        if *key == OFFSETS_ID || self.taken.lock().contains(*key) {
+            return Some("something else has the id of this key in the search server".into());
         }
-        let answer: Json = parse(&text)?;
-        Err(SinkError::new(format!("the search server refuses: {}", reason(&answer["error"]))))
-    }
-
-    /// Makes an index; one that is there already is fine.
-    async fn create(&self, properties: &Json) -> Result<(), SinkError> {
-        // A document that was removed leaves no version behind, so that its key can be used again
-        // at once.
-        let settings = json!({ "index.gc_deletes": "0s" });
-        let body = json!({ "settings": settings, "aliases": { &self.own: {} }, "mappings": { "dynamic": "strict", "properties": properties } });
-        let (status, text) = self
-            .send(
-                Method::PUT,
-                &format!("/{}", self.index),
-                Some(("application/json", body.to_string())),
-            )
-            .await?;
-        let error = &parse::<Json>(&text)?["error"];
-        if status.is_success() || error["type"] == "resource_already_exists_exception" {
-            return Ok(());
-        }
-        Err(SinkError::new(format!("the search server makes no index: {}", reason(error))))
-    }
-
-    /// Looks for documents; an answer without some of them is none.
-    async fn search(&self, body: &Json) -> Result<String, SinkError> {
-        self.ask(
-            Method::POST,
-            &format!("/{}/_search?allow_partial_search_results=false", self.index),
-            body,
-        )
-        .await
-    }
-
-    async fn write_some(
-        &self,
-        body: String,
-        documents: &[&Document],
-        written: &mut Written,
-    ) -> Result<(), SinkError> {
-        let (_, text) = self
-            .send(
-                Method::POST,
-                &format!("/{}/_bulk?require_alias=true", self.own),
-                Some(("application/x-ndjson", body)),
-            )
-            .await?;
-        let answer: Json = parse(&text)?;
-        let items = answer["items"]
-            .as_array()
-            .filter(|items| items.len() == documents.len())
-            .ok_or_else(unreadable)?;
-        for (document, item) in documents.iter().zip(items) {
-            let outcome = &item["index"];
-            match outcome["status"].as_u64() {
-                Some(200 | 201) => {}
-                Some(409) => written.has_conflicts = true,
-                // What the document holds is refused; all else is a fault of the server, and
-                // passes.
-                Some(400) => {
-                    drop(written.refused.insert(document.key.clone(), reason(&outcome["error"])))
-                }
-                _ => {
-                    return Err(SinkError::new(format!(
-                        "the search server takes no documents now: {}",
-                        reason(&outcome["error"])
-                    )));
-                }
-            }
-        }
-        Ok(())
-    }
-
-    fn write_document(&self, out: &mut String, document: &Document) -> Result<(), SinkError> {
-        out.push_str("{\"key\":");
-        write_string(out, &document.key);
-        let origin = serde_json::to_string(&document.origin)
-            .map_err(|error| SinkError::new(error.to_string()))?;
-        out.push_str(&format!(",\"{DELETED}\":{},\"{ORIGIN}\":", !document.exists()));
-        write_string(out, &origin);
-        let columns = || self.definition.columns.keys().zip(&document.values);
-        if document.exists() {
-            let texts = columns()
-                .filter(|(name, _)| self.definition.search.contains(name))
-                .filter_map(|(_, value)| match value {
-                    Value::Text(text) => Some(text.as_str()),
-                    _ => None,
-                });
-            let words = search::kept(texts, self.definition.matching());
-            out.push_str(&format!(",\"{WORDS}\":{}", json!(words)));
-        }
-        for (name, value) in columns().filter(|(_, value)| **value != Value::Null) {
-            out.push_str(&format!(",\"{name}\":"));
-            value.write(out);
-        }
-        let times: BTreeMap<&String, i64> = columns()
-            .filter_map(
-                |(name, value)| {
-                    if let Value::Time(time) = value { Some((name, *time)) } else { None }
-                },
-            )
-            .collect();
-        out.push_str(&format!(",\"{EXACT}\":{}}}", json!(times)));
-        Ok(())
-    }
-
-    fn read_document(&self, hit: &Hit<'_>) -> Option<Document> {
-        let fields: HashMap<String, &RawValue> = serde_json::from_str(hit.source?.get()).ok()?;
-        let text = |name: &str| serde_json::from_str::<String>(fields.get(name)?.get()).ok();
-        let origin: Origin = serde_json::from_str(&text(ORIGIN)?).ok()?;
-        let value = |(name, kind): (&String, &Kind)| {
-            fields.get(name).map_or(Some(Value::Null), |json| kind.from_json(json.get()).ok())
-        };
-        Some(Document {
-            key: text(KEY)?,
-            values: self.definition.columns.iter().map(value).collect::<Option<_>>()?,
-            origin,
-            revision: hit.version,
+        let bytes = lines.len();
+        (bytes > BYTES_MAX).then(|| {
+            format!("the document takes {bytes} bytes with its words, and may take {BYTES_MAX}")
         })
+    }
+
+    /// Writes documents by one request, or by several where the server, or a proxy before it, takes
+    /// none so large.
+    async fn write_some(&self, actions: &[Action<'_>], written: &mut Written) -> Result<(), SinkError> {
+        let mut parts = vec![actions];
+        while let Some(part) = parts.pop().filter(|part| !part.is_empty()) {
+            let answer = self.bulk(part.iter().map(|action| action.lines.as_str()).collect()).await?;
+            if answer.status != StatusCode::PAYLOAD_TOO_LARGE {
+                read_outcomes(&answer.success()?, part, written)?;
+            } else if let [Action { key, lines }] = part {
+                let reason = format!("the search server takes no request of {} bytes", lines.len());
+                written.refused.insert((*key).to_owned(), reason);
+            } else {
+                parts.extend(part.chunks(part.len().div_ceil(2)).rev());
+            }
+        }
+        Ok(())
     }
 }
 
-fn is_missing(name: &str) -> Json {
-    json!({ "bool": { "must_not": [{ "exists": { "field": name } }] } })
+/// Notes what became of each document of a request.
+fn read_outcomes(answer: &str, actions: &[Action<'_>], written: &mut Written) -> Result<(), SinkError> {
+    let answer: Json = parse(answer)?;
+    let items = answer["items"].as_array().filter(|items| items.len() == actions.len());
+    for (action, item) in actions.iter().zip(items.ok_or_else(unreadable)?) {
+        let outcome = item.get("create").unwrap_or(&item["index"]);
+        let error = &outcome["error"];
+        match outcome["status"].as_u64() {
+            Some(200 | 201) => {}
+            Some(409) => written.has_conflicts = true,
+            // What the document holds is refused; all else is a fault of the server, and passes.
+            Some(400) if error["type"] != "index_closed_exception" => {
+                written.refused.insert(action.key.to_owned(), reason(error));
+            }
+            _ => {
+                let reason = format!("the search server takes no documents now: {}", reason(error));
+                return Err(SinkError::new(reason));
+            }
+        }
+    }
+    Ok(())
 }
 
 /// The id of a document: its key, or a hash where the server takes none so long.
@@ -321,61 +195,29 @@ fn id(key: &str) -> String {
 #[async_trait]
 impl Sink for SearchSink {
     async fn prepare(&self) -> Result<(), SinkError> {
-        let text = |is_found: bool| {
-            if is_found {
-                json!({ "type": "keyword", "ignore_above": COMPARED_MAX })
-            } else {
-                json!({ "type": "keyword", "index": false, "doc_values": false })
-            }
-        };
-        let mut properties = BTreeMap::from([
-            (KEY.to_owned(), text(true)),
-            (DELETED.to_owned(), json!({ "type": "boolean" })),
-            (ORIGIN.to_owned(), text(false)),
-            (OFFSETS.to_owned(), json!({ "type": "object", "enabled": false })),
-            (WORDS.to_owned(), text(true)),
-        ]);
-        let mut times = BTreeMap::new();
-        for (name, kind) in &self.definition.columns {
-            let property = match kind {
-                Kind::String => text(true),
-                Kind::Integer => json!({ "type": "long" }),
-                Kind::Number => json!({ "type": "double" }),
-                Kind::Boolean => json!({ "type": "boolean" }),
-                Kind::Time => json!({ "type": "date" }),
-                Kind::Json => json!({ "type": "object", "enabled": false }),
-            };
-            properties.insert(name.clone(), property);
-            if *kind == Kind::Time {
-                times.insert(name.clone(), json!({ "type": "long" }));
-            }
-        }
-        properties.insert(EXACT.to_owned(), json!({ "properties": times }));
-        self.create(&json!(properties)).await
+        let index = json!({
+            // A document that was removed leaves no version behind.
+            "settings": { "index.gc_deletes": "0s" },
+            "aliases": { &self.own: {} },
+            "mappings": self.mappings(),
+        });
+        let path = format!("/{}", self.index);
+        let answer = self.server.send(Method::PUT, &path, Body::Json(&index)).await?;
+        answer.success_or("resource_already_exists_exception")
     }
 
     async fn read(&self, keys: &[&str]) -> Result<Read, SinkError> {
         #[derive(Deserialize)]
-        struct Answer<'a> {
+        struct Found<'a> {
             #[serde(borrow)]
             docs: Vec<Hit<'a>>,
         }
         let ids: Vec<String> = keys.iter().map(|key| id(key)).collect();
-        let mut asked = keys.len();
-        let text = loop {
-            match self
-                .ask(
-                    Method::POST,
-                    &format!("/{}/_mget", self.index),
-                    &json!({ "ids": ids[..asked] }),
-                )
-                .await
-            {
-                Err(SinkError::TooLarge) if asked > 1 => asked /= 2,
-                answer => break answer?,
-            }
-        };
-        let answer: Answer<'_> = parse(&text)?;
+        let (path, question) =
+            (format!("/{}/_mget", self.index), |count| json!({ "ids": ids[..count] }));
+        let (answer, asked) = self.server.ask_for_documents(&path, ids.len(), question).await?;
+        let text = answer.success()?;
+        let answer: Found<'_> = parse(&text)?;
         if answer.docs.len() != asked || answer.docs.iter().any(|hit| hit.error.is_some()) {
             return Err(SinkError::new(
                 "the search server cannot tell now whether all documents are there",
@@ -400,46 +242,27 @@ impl Sink for SearchSink {
 
     async fn write(&self, documents: &[Document]) -> Result<Written, SinkError> {
         let mut written = Written::default();
-        let has_id = |document: &&Document| {
-            document.key != OFFSETS_ID && !self.taken.lock().contains(&document.key)
-        };
-        let (documents, refused): (Vec<&Document>, Vec<&Document>) =
-            documents.iter().partition(has_id);
-        written.refused.extend(refused.into_iter().map(|document| {
-            (
-                document.key.clone(),
-                "something else has the id of this key in the search server".to_owned(),
-            )
-        }));
-        let (mut body, mut first) = (String::new(), 0);
-        for (number, document) in documents.iter().enumerate() {
-            let action = json!({ "index": { "_id": id(&document.key), "version": document.revision, "version_type": "external" } });
-            body.push_str(&format!("{action}\n"));
-            self.write_document(&mut body, document)?;
-            body.push('\n');
-            if body.len() >= WRITE_BYTES_MAX || number + 1 == documents.len() {
-                self.write_some(
-                    std::mem::take(&mut body),
-                    &documents[first..=number],
-                    &mut written,
-                )
-                .await?;
-                first = number + 1;
+        let (mut actions, mut bytes) = (Vec::new(), 0);
+        for document in documents {
+            let action = self.action(document)?;
+            if let Some(reason) = self.refusal(&action) {
+                written.refused.insert(document.key.clone(), reason);
+                continue;
+            }
+            bytes += action.lines.len();
+            actions.push(action);
+            if bytes >= WRITE_BYTES_MAX {
+                self.write_some(&actions, &mut written).await?;
+                (actions, bytes) = (Vec::new(), 0);
             }
         }
+        self.write_some(&actions, &mut written).await?;
         Ok(written)
     }
 
     async fn forget(&self, document: &Document) -> Result<bool, SinkError> {
         let action = json!({ "delete": { "_id": id(&document.key), "version": document.revision + 1, "version_type": "external" } });
-        let body = format!("{action}\n");
-        let (_, text) = self
-            .send(
-                Method::POST,
-                &format!("/{}/_bulk?require_alias=true", self.own),
-                Some(("application/x-ndjson", body)),
-            )
-            .await?;
+        let text = self.bulk(format!("{action}\n")).await?.success()?;
         match parse::<Json>(&text)?["items"][0]["delete"]["status"].as_u64() {
             Some(200 | 404) => Ok(true),
             Some(409) => Ok(false),
@@ -448,14 +271,14 @@ impl Sink for SearchSink {
     }
 
     async fn offsets(&self) -> Result<HashMap<Partition, Offset>, SinkError> {
-        let (status, text) =
-            self.send(Method::GET, &format!("/{}/_doc/{OFFSETS_ID}", self.index), None).await?;
-        let mut answer: Json = parse(&text)?;
-        if status == StatusCode::NOT_FOUND && answer["found"] == false {
+        let path = format!("/{}/_doc/{OFFSETS_ID}", self.index);
+        let answer = self.server.send(Method::GET, &path, Body::None).await?;
+        if parse::<Json>(&answer.text).is_ok_and(|answer| answer["found"] == false) {
             return Ok(HashMap::new());
         }
+        let answer: Json = parse(&answer.success()?)?;
         let kept: BTreeMap<String, (u64, String)> =
-            serde_json::from_value(answer["_source"][OFFSETS].take()).map_err(|_| unreadable())?;
+            serde_json::from_value(answer["_source"][OFFSETS].clone()).map_err(|_| unreadable())?;
         let read = |(place, (event_id, fingerprint)): (String, (u64, String))| {
             let (entity_type, shard) = place.split_once('/')?;
             Some((
@@ -477,22 +300,23 @@ impl Sink for SearchSink {
             .map(|(partition, offset)| (place(partition), (offset.event_id, &offset.fingerprint)))
             .collect();
         let body = json!({ "doc": { DELETED: true, OFFSETS: partitions }, "doc_as_upsert": true });
-        self.ask(
-            Method::POST,
-            &format!("/{}/_update/{OFFSETS_ID}?retry_on_conflict=10&require_alias=true", self.own),
-            &body,
-        )
-        .await
-        .map(|_| ())
+        let path =
+            format!("/{}/_update/{OFFSETS_ID}?retry_on_conflict=10&require_alias=true", self.own);
+        self.server.send(Method::POST, &path, Body::Json(&body)).await?.success().map(drop)
     }
 
     async fn refresh(&self) -> Result<(), SinkError> {
-        self.ask(Method::POST, &format!("/{}/_refresh", self.index), &json!({})).await.map(|_| ())
+        let path = format!("/{}/_refresh", self.index);
+        let text = self.server.send(Method::POST, &path, Body::None).await?.success()?;
+        match parse::<Json>(&text)?["_shards"]["failed"].as_u64() {
+            Some(1..) => Err(SinkError::new("the search server has not refreshed all its shards")),
+            _ => Ok(()),
+        }
     }
 
     async fn find(&self, query: &Query) -> Result<Documents, SinkError> {
         #[derive(Deserialize)]
-        struct Answer<'a> {
+        struct Found<'a> {
             #[serde(borrow)]
             hits: Hits<'a>,
         }
@@ -503,11 +327,13 @@ impl Sink for SearchSink {
                 if ordering.is_descending { ("desc", "_last") } else { ("asc", "_first") };
             json!({ self.field(ordering.field): { "order": order, "missing": missing } })
         };
-        let body = json!({
-            "query": { "bool": { "filter": filter } }, "sort": query.plan.order.iter().map(sort).collect::<Vec<_>>(), "size": query.limit + 1, "version": true,
-        });
-        let text = self.search(&body).await?;
-        let answer: Answer<'_> = parse(&text)?;
+        let sort: Vec<Json> = query.plan.order.iter().map(sort).collect();
+        let wanted = json!({ "bool": { "filter": filter } });
+        let question = |size| json!({ "query": wanted, "sort": sort, "size": size, "version": true });
+        let (answer, asked) =
+            self.server.ask_for_documents(&self.search_path(), query.limit + 1, question).await?;
+        let text = answer.found()?;
+        let answer: Found<'_> = parse(&text)?;
         let documents = answer
             .hits
             .hits
@@ -516,92 +342,32 @@ impl Sink for SearchSink {
             .map(|hit| self.read_document(hit).ok_or_else(unreadable));
         Ok(Documents {
             documents: documents.collect::<Result<_, _>>()?,
-            has_more: answer.hits.hits.len() > query.limit,
+            has_more: answer.hits.hits.len() == asked,
         })
     }
 
     async fn group(&self, query: &GroupQuery) -> Result<Groups, SinkError> {
-        if query.order != GroupOrdering::by_columns(query.by.len()) {
-            // What the server orders by figures is neither exact nor in pages.
-            return Err(SinkError::Refused(
-                "a search server has groups in the order of the columns of by only; a view in the database orders them by figures, too".into(),
-            ));
-        }
-        let figures: BTreeMap<String, Json> = query
-            .figures
-            .iter()
-            .enumerate()
-            .map(|(number, (figure, column))| (format!("f{number}"), self.figure(*figure, *column)))
-            .collect();
-        let by: Vec<String> =
-            query.by.iter().map(|column| self.field(Field::Column(*column))).collect();
-        let mut body = json!({ "size": 0, "track_total_hits": true, "query": { "bool": { "filter": self.filter(&query.filter) } } });
-        if by.is_empty() {
-            body["aggs"] = json!(figures);
-        } else {
-            let sources: Vec<Json> =
-                by.iter().enumerate().map(|(number, field)| json!({ format!("b{number}"): { "terms": { "field": field, "missing_bucket": true } } })).collect();
-            let mut composite = json!({ "size": query.limit + 1, "sources": sources });
-            if let Some(place) = &query.after {
-                composite["after"] = place
-                    .iter()
-                    .enumerate()
-                    .map(|(number, value)| (format!("b{number}"), compared(value)))
-                    .collect::<serde_json::Map<_, _>>()
-                    .into();
-            }
-            body["aggs"] = json!({ "groups": { "composite": composite, "aggs": figures } });
-        }
-        let answer: Json = parse(&self.search(&body).await?)?;
-        let figures = |answer: &Json| {
-            let read = |(number, (figure, column)): (usize, &(Figure, usize))| {
-                self.read_figure(*figure, *column, &answer[format!("f{number}")])
-            };
-            query.figures.iter().enumerate().map(read).collect::<Result<Vec<Value>, SinkError>>()
-        };
-        if by.is_empty() {
-            let count = answer["hits"]["total"]["value"].as_u64().ok_or_else(unreadable)?;
-            let all = Group { by: Vec::new(), count, figures: figures(&answer["aggregations"])? };
-            return Ok(Groups { groups: vec![all], has_more: false });
-        }
-        let kinds: Vec<Kind> = self.definition.columns.values().copied().collect();
-        let buckets =
-            answer["aggregations"]["groups"]["buckets"].as_array().ok_or_else(unreadable)?;
-        let group = |bucket: &Json| {
-            let value = |(number, column): (usize, &usize)| match (
-                &bucket["key"][format!("b{number}")],
-                kinds[*column],
-            ) {
-                (Json::Null, _) => Ok(Value::Null),
-                (value, Kind::Time) => value.as_i64().map(Value::Time).ok_or_else(unreadable),
-                (value, kind) => kind.from_json(&value.to_string()).map_err(|_| unreadable()),
-            };
-            let by = query.by.iter().enumerate().map(value).collect::<Result<_, _>>()?;
-            Ok(Group {
-                by,
-                count: bucket["doc_count"].as_u64().ok_or_else(unreadable)?,
-                figures: figures(bucket)?,
-            })
-        };
-        let groups =
-            buckets.iter().take(query.limit).map(group).collect::<Result<_, SinkError>>()?;
-        Ok(Groups { groups, has_more: buckets.len() > query.limit })
+        self.find_groups(query).await
     }
 
     async fn show(&self) -> Result<(), SinkError> {
-        let (status, text) =
-            self.send(Method::GET, &format!("/_alias/{}", self.alias), None).await?;
-        let before: BTreeMap<String, Json> =
-            if status.is_success() { parse(&text)? } else { BTreeMap::new() };
+        let path = format!("/_alias/{}", self.alias);
+        let answer = self.server.send(Method::GET, &path, Body::None).await?;
+        let before: BTreeMap<String, Json> = match answer.status {
+            StatusCode::NOT_FOUND => BTreeMap::new(),
+            _ => parse(&answer.success()?)?,
+        };
         let removed =
             before.keys().map(|index| json!({ "remove": { "index": index, "alias": self.alias } }));
         let added = json!({ "add": { "index": self.index, "alias": self.alias, "filter": { "term": { DELETED: false } } } });
         let actions: Vec<Json> = removed.chain([added]).collect();
-        self.ask(Method::POST, "/_aliases", &json!({ "actions": actions })).await.map(|_| ())
+        let body = json!({ "actions": actions });
+        self.server.send(Method::POST, "/_aliases", Body::Json(&body)).await?.success().map(drop)
     }
 
     async fn remove(&self) -> Result<(), SinkError> {
-        // What is gone already is fine.
-        self.send(Method::DELETE, &format!("/{}", self.index), None).await.map(|_| ())
+        let path = format!("/{}", self.index);
+        let answer = self.server.send(Method::DELETE, &path, Body::None).await?;
+        answer.success_or("index_not_found_exception")
     }
 }

@@ -7,11 +7,11 @@
 //! | `quokka:{VIEW}:N:origin:KEY` | a hash: the revision of the document, and where it comes from |
 //! | `quokka:{VIEW}:N:offsets` | a hash: how far each partition was applied |
 //!
-//! All keys of a view have one hash tag, so that one script may write several of them in a cluster,
-//! too. A server that loses its newest writes in a crash loses the offsets that stand for them as
-//! well; the connection breaks then, and the updater goes on from the offsets that are there.
+//! The server is one primary: keys are not looked for on other nodes of a Redis Cluster. One that
+//! loses its newest writes in a crash loses the offsets that stand for them as well; the connection
+//! breaks then, and the updater goes on from the offsets that are there.
 
-use super::{Documents, Groups, Offset, Read, Sink, SinkError, SinkFactory, Written};
+use super::{Documents, Groups, Offset, PREFIX, Read, Sink, SinkError, SinkFactory, Written};
 use crate::core::{EntityType, Partition, ShardId};
 use crate::view::definition::{Definition, KEY};
 use crate::view::document::Document;
@@ -19,7 +19,7 @@ use crate::view::query::{GroupQuery, Query};
 use crate::view::value::{Kind, Value};
 use async_trait::async_trait;
 use redis::aio::MultiplexedConnection;
-use redis::{AsyncConnectionConfig, Client, FromRedisValue, Pipeline, RedisError, Script};
+use redis::{AsyncConnectionConfig, Client, Cmd, FromRedisValue, RedisError, Script, cmd};
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -44,12 +44,23 @@ static READ: LazyLock<Script> = LazyLock::new(|| Script::new(include_str!("read.
 static WRITE: LazyLock<Script> = LazyLock::new(|| Script::new(include_str!("write.lua")));
 
 /// A Redis or Valkey server, for the documents of any number of views.
-pub struct Redis(Client);
+pub struct Redis {
+    client: Client,
+    prefix: String,
+}
 
 impl Redis {
     /// From its URL, `redis://user:password@host:port/database` or `rediss://…`.
     pub fn new(url: &str) -> Result<Redis, String> {
-        Client::open(url).map(Redis).map_err(|error| error.to_string())
+        let client = Client::open(url).map_err(|error| error.to_string())?;
+        Ok(Redis { client, prefix: PREFIX.to_owned() })
+    }
+
+    /// Has the names of keys begin with this in place of `quokka`. It must hold nothing that means
+    /// something in a pattern.
+    #[must_use]
+    pub fn with_prefix(self, prefix: &str) -> Redis {
+        Redis { prefix: prefix.to_owned(), ..self }
     }
 }
 
@@ -60,9 +71,9 @@ impl SinkFactory for Redis {
         generation: u32,
         definition: Arc<Definition>,
     ) -> Arc<dyn Sink> {
-        let names = format!("quokka:{{{view}}}");
+        let names = format!("{}:{{{view}}}", self.prefix);
         Arc::new(RedisSink {
-            client: self.0.clone(),
+            client: self.client.clone(),
             connection: Mutex::default(),
             prefix: format!("{names}:{generation}"),
             names,
@@ -84,6 +95,9 @@ struct RedisSink {
 
 impl From<RedisError> for SinkError {
     fn from(error: RedisError) -> SinkError {
+        if matches!(error.code(), Some("MOVED" | "ASK" | "CLUSTERDOWN")) {
+            return SinkError::new("Redis: this is a node of a cluster, and views need one primary");
+        }
         SinkError::new(format!("Redis: {error}"))
     }
 }
@@ -129,8 +143,8 @@ impl RedisSink {
         Ok(done?)
     }
 
-    async fn pipeline<T: FromRedisValue>(&self, pipeline: &Pipeline) -> Result<T, SinkError> {
-        self.run(async |mut connection| pipeline.query_async(&mut connection).await).await
+    async fn ask<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, SinkError> {
+        self.run(async |mut connection| command.query_async(&mut connection).await).await
     }
 
     fn document(&self, key: &str) -> String {
@@ -200,11 +214,12 @@ impl RedisSink {
 #[async_trait]
 impl Sink for RedisSink {
     async fn prepare(&self) -> Result<(), SinkError> {
-        self.pipeline::<()>(redis::pipe().cmd("PING").ignore()).await
+        self.ask(&cmd("PING")).await
     }
 
     async fn read(&self, keys: &[&str]) -> Result<Read, SinkError> {
-        // By one script, so that nobody writes between a document and its origin.
+        // By one script, so that nobody writes between a document and its origin. A server whose
+        // memory is full runs that, and no MULTI.
         let mut call = READ.prepare_invoke();
         for key in keys.iter().take(READ_MAX) {
             call.key(self.document(key)).key(self.origin(key));
@@ -261,9 +276,8 @@ impl Sink for RedisSink {
     }
 
     async fn offsets(&self) -> Result<HashMap<Partition, Offset>, SinkError> {
-        let (kept,): (HashMap<String, String>,) = self
-            .pipeline(redis::pipe().cmd("HGETALL").arg(format!("{}:offsets", self.prefix)))
-            .await?;
+        let kept: HashMap<String, String> =
+            self.ask(cmd("HGETALL").arg(format!("{}:offsets", self.prefix))).await?;
         let read = |(place, offset): (String, String)| {
             let ((entity_type, shard), (event_id, fingerprint)) =
                 (place.split_once('/')?, offset.split_once(' ')?);
@@ -286,15 +300,14 @@ impl Sink for RedisSink {
     }
 
     async fn save(&self, offsets: &[(Partition, Offset)]) -> Result<(), SinkError> {
-        let mut pipeline = redis::pipe();
-        let command = pipeline.cmd("HSET").arg(format!("{}:offsets", self.prefix));
+        let mut command = cmd("HSET");
+        command.arg(format!("{}:offsets", self.prefix));
         for (partition, offset) in offsets {
             command
                 .arg(format!("{}/{}", partition.entity_type, partition.shard.0))
                 .arg(format!("{} {}", offset.event_id, offset.fingerprint));
         }
-        command.ignore();
-        self.pipeline(&pipeline).await
+        self.ask(&command).await
     }
 
     fn answers_queries(&self) -> bool {
@@ -310,14 +323,7 @@ impl Sink for RedisSink {
     }
 
     async fn show(&self) -> Result<(), SinkError> {
-        self.pipeline(
-            redis::pipe()
-                .cmd("SET")
-                .arg(format!("{}:current", self.names))
-                .arg(self.generation)
-                .ignore(),
-        )
-        .await
+        self.ask(cmd("SET").arg(format!("{}:current", self.names)).arg(self.generation)).await
     }
 
     async fn remove(&self) -> Result<(), SinkError> {
@@ -325,11 +331,11 @@ impl Sink for RedisSink {
         let pattern = format!("{}:*", self.prefix);
         let mut cursor = 0;
         loop {
-            let mut pipeline = redis::pipe();
-            pipeline.cmd("SCAN").arg(cursor).arg("MATCH").arg(&pattern).arg("COUNT").arg(KEYS_MAX);
-            let ((next, keys),): ((u64, Vec<String>),) = self.pipeline(&pipeline).await?;
+            let mut scan = cmd("SCAN");
+            scan.arg(cursor).arg("MATCH").arg(&pattern).arg("COUNT").arg(KEYS_MAX);
+            let (next, keys): (u64, Vec<String>) = self.ask(&scan).await?;
             if !keys.is_empty() {
-                self.pipeline::<()>(redis::pipe().cmd("UNLINK").arg(keys).ignore()).await?;
+                self.ask::<()>(cmd("UNLINK").arg(keys)).await?;
             }
             if next == 0 {
                 return Ok(());

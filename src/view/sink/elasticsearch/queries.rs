@@ -1,8 +1,7 @@
 //! Questions in the language of search servers.
 
-use super::{DELETED, EXACT, EXACT_MAX, SearchSink, WORDS, is_missing, unreadable};
-use crate::view::query::{Field, Figure, Filter, Ordering, Test};
-use crate::view::sink::SinkError;
+use super::{DELETED, EXACT, SearchSink, WORDS, long_texts};
+use crate::view::query::{Field, Filter, Ordering, Test};
 use crate::view::value::{Kind, Value};
 use serde_json::{Value as Json, json};
 
@@ -17,7 +16,44 @@ pub(super) fn compared(value: &Value) -> Json {
     }
 }
 
+fn is_missing(name: &str) -> Json {
+    json!({ "bool": { "must_not": [{ "exists": { "field": name } }] } })
+}
+
+pub(super) fn any_of(conditions: [Json; 2]) -> Json {
+    json!({ "bool": { "should": conditions, "minimum_should_match": 1 } })
+}
+
+/// A value of a field passes one test, or both ends of a range.
+fn passes(name: &str, tests: &[Test]) -> Json {
+    let mut range = json!({});
+    for test in tests {
+        match test {
+            Test::Equal(Value::Null) => return is_missing(name),
+            Test::Equal(value) => return json!({ "term": { name: compared(value) } }),
+            Test::OneOf(values) => {
+                let values: Vec<Json> = values.iter().map(compared).collect();
+                return json!({ "terms": { name: values } });
+            }
+            Test::Above { bound, is_included: true } => range["gte"] = compared(bound),
+            Test::Above { bound, is_included: false } => range["gt"] = compared(bound),
+            Test::Below { bound, is_included: true } => range["lte"] = compared(bound),
+            Test::Below { bound, is_included: false } => range["lt"] = compared(bound),
+        }
+    }
+    json!({ "range": { name: range } })
+}
+
+pub(super) fn among_words(tests: &[Test]) -> Json {
+    passes(WORDS, tests)
+}
+
 impl SearchSink {
+    /// Whether a column may hold [`long_texts`].
+    pub(super) fn may_be_long(&self, name: &str) -> bool {
+        self.definition.columns.get(name) == Some(&Kind::String) && !self.definition.is_indexed(name)
+    }
+
     pub(super) fn field(&self, field: Field) -> String {
         let name = field.name(&self.definition);
         match self.definition.column(name) {
@@ -30,12 +66,14 @@ impl SearchSink {
         let mut all = vec![json!({ "term": { DELETED: false } })];
         for (field, test) in &filter.tests {
             let name = self.field(*field);
-            all.push(match test {
-                Test::Equal(Value::Null) => is_missing(&name),
-                Test::Equal(value) => json!({ "term": { name: compared(value) } }),
-                Test::OneOf(values) => json!({ "terms": { name: values.iter().map(compared).collect::<Vec<_>>() } }),
-                Test::Above { bound, is_included } => json!({ "range": { name: { if *is_included { "gte" } else { "gt" }: compared(bound) } } }),
-                Test::Below { bound, is_included } => json!({ "range": { name: { if *is_included { "lte" } else { "lt" }: compared(bound) } } }),
+            let in_column = passes(&name, std::slice::from_ref(test));
+            all.push(if !self.may_be_long(&name) {
+                in_column
+            } else if *test == Test::Equal(Value::Null) {
+                let is_long = among_words(&long_texts::marks_of(&name));
+                json!({ "bool": { "filter": [in_column], "must_not": [is_long] } })
+            } else {
+                any_of([in_column, among_words(&long_texts::marks_that_pass(&name, test))])
             });
         }
         all.extend(filter.words.iter().flatten().map(|word| match word.strip_suffix('*') {
@@ -72,52 +110,5 @@ impl SearchSink {
             any.push(json!({ "bool": { "filter": same.chain([next]).collect::<Vec<_>>() } }));
         }
         json!({ "bool": { "should": any, "minimum_should_match": 1 } })
-    }
-
-    /// How a figure is asked for, by a name.
-    pub(super) fn figure(&self, figure: Figure, column: usize) -> Json {
-        let (name, field) =
-            (Field::Column(column).name(&self.definition), self.field(Field::Column(column)));
-        match figure {
-            Figure::Sum => json!({ "stats": { "field": field } }),
-            Figure::Average => json!({ "avg": { "field": field } }),
-            // As documents hold them, since the server's own would not be exact.
-            Figure::Smallest | Figure::Largest => {
-                let order = if figure == Figure::Smallest { "asc" } else { "desc" };
-                json!({ "top_hits": { "size": 1, "sort": [{ field: { "order": order, "missing": "_last" } }], "_source": [name] } })
-            }
-        }
-    }
-
-    pub(super) fn read_figure(
-        &self,
-        figure: Figure,
-        column: usize,
-        answer: &Json,
-    ) -> Result<Value, SinkError> {
-        let name = Field::Column(column).name(&self.definition);
-        let kind = self.definition.columns.get(name).copied().unwrap_or(Kind::Json);
-        Ok(match figure {
-            Figure::Sum if answer["count"] == 0 => Value::Null,
-            Figure::Sum => {
-                let sum = answer["sum"].as_f64().ok_or_else(unreadable)?;
-                if kind == Kind::Integer && sum.abs() > EXACT_MAX {
-                    return Err(SinkError::Refused(
-                        "a sum is beyond 2^53, which the search server cannot tell exactly".into(),
-                    ));
-                }
-                if kind == Kind::Integer {
-                    Value::Json(format!("{sum:.0}"))
-                } else {
-                    Value::Number(sum)
-                }
-            }
-            Figure::Average => answer["value"].as_f64().map_or(Value::Null, Value::Number),
-            Figure::Smallest | Figure::Largest => match &answer["hits"]["hits"][0]["_source"][name]
-            {
-                Json::Null => Value::Null,
-                value => kind.from_json(&value.to_string()).map_err(|_| unreadable())?,
-            },
-        })
     }
 }

@@ -1,0 +1,117 @@
+//! Documents as an index holds them.
+
+use super::long_texts::{self, COMPARED_MAX};
+use super::{DELETED, EXACT, OFFSETS, ORIGIN, SearchSink, WORDS};
+use crate::core::json::write_string;
+use crate::view::definition::KEY;
+use crate::view::document::{Document, Origin};
+use crate::view::search;
+use crate::view::sink::SinkError;
+use crate::view::value::{Kind, Value};
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use serde_json::{Value as Json, json};
+use std::collections::{BTreeMap, HashMap};
+
+/// A document in an answer.
+#[derive(Deserialize)]
+pub struct Hit<'a> {
+    #[serde(default, rename = "_version")]
+    version: u64,
+    #[serde(borrow, default, rename = "_source")]
+    pub source: Option<&'a RawValue>,
+    /// Why the server does not know whether the document is there.
+    #[serde(borrow, default)]
+    pub error: Option<&'a RawValue>,
+}
+
+impl SearchSink {
+    /// The fields of the index.
+    pub(super) fn mappings(&self) -> Json {
+        let text = |is_found: bool| {
+            if is_found {
+                json!({ "type": "keyword", "ignore_above": COMPARED_MAX })
+            } else {
+                json!({ "type": "keyword", "index": false, "doc_values": false })
+            }
+        };
+        let mut properties = BTreeMap::from([
+            (KEY.to_owned(), text(true)),
+            (DELETED.to_owned(), json!({ "type": "boolean" })),
+            (ORIGIN.to_owned(), text(false)),
+            (OFFSETS.to_owned(), json!({ "type": "object", "enabled": false })),
+            (WORDS.to_owned(), text(true)),
+        ]);
+        let mut times = BTreeMap::new();
+        for (name, kind) in &self.definition.columns {
+            let property = match kind {
+                Kind::String => text(true),
+                Kind::Integer => json!({ "type": "long" }),
+                Kind::Number => json!({ "type": "double" }),
+                Kind::Boolean => json!({ "type": "boolean" }),
+                Kind::Time => json!({ "type": "date" }),
+                Kind::Json => json!({ "type": "object", "enabled": false }),
+            };
+            properties.insert(name.clone(), property);
+            if *kind == Kind::Time {
+                times.insert(name.clone(), json!({ "type": "long" }));
+            }
+        }
+        properties.insert(EXACT.to_owned(), json!({ "properties": times }));
+        json!({ "dynamic": "strict", "properties": properties })
+    }
+
+    pub(super) fn write_document(&self, out: &mut String, document: &Document) -> Result<(), SinkError> {
+        out.push_str("{\"key\":");
+        write_string(out, &document.key);
+        let origin = serde_json::to_string(&document.origin)
+            .map_err(|error| SinkError::new(error.to_string()))?;
+        out.push_str(&format!(",\"{DELETED}\":{},\"{ORIGIN}\":", !document.exists()));
+        write_string(out, &origin);
+        let columns = || self.definition.columns.keys().zip(&document.values);
+        if document.exists() {
+            let texts = columns()
+                .filter(|(name, _)| self.definition.search.contains(name))
+                .filter_map(|(_, value)| match value {
+                    Value::Text(text) => Some(text.as_str()),
+                    _ => None,
+                });
+            let mut words = search::kept(texts, self.definition.matching());
+            for (name, value) in columns() {
+                if let Value::Text(text) = value {
+                    words.extend(long_texts::mark(name, text));
+                }
+            }
+            out.push_str(&format!(",\"{WORDS}\":{}", json!(words)));
+        }
+        for (name, value) in columns().filter(|(_, value)| **value != Value::Null) {
+            out.push_str(&format!(",\"{name}\":"));
+            value.write(out);
+        }
+        let times: BTreeMap<&String, i64> = columns()
+            .filter_map(
+                |(name, value)| {
+                    if let Value::Time(time) = value { Some((name, *time)) } else { None }
+                },
+            )
+            .collect();
+        out.push_str(&format!(",\"{EXACT}\":{}}}", json!(times)));
+        Ok(())
+    }
+
+    pub(super) fn read_document(&self, hit: &Hit<'_>) -> Option<Document> {
+        let fields: HashMap<String, &RawValue> = serde_json::from_str(hit.source?.get()).ok()?;
+        let text = |name: &str| serde_json::from_str::<String>(fields.get(name)?.get()).ok();
+        let origin: Origin = serde_json::from_str(&text(ORIGIN)?).ok()?;
+        let value = |(name, kind): (&String, &Kind)| {
+            fields.get(name).map_or(Some(Value::Null), |json| kind.from_json(json.get()).ok())
+        };
+        Some(Document {
+            key: text(KEY)?,
+            values: self.definition.columns.iter().map(value).collect::<Option<_>>()?,
+            origin,
+            revision: hit.version,
+        })
+    }
+}
+

@@ -1,0 +1,167 @@
+//! Groups of documents and their figures. Servers compute with 64-bit floats, so a figure is taken
+//! from them only where that loses nothing.
+
+use super::SearchSink;
+use super::long_texts::{self, COMPARED_MAX};
+use super::queries::{among_words, any_of, compared};
+use super::server::{Body, parse, unreadable};
+use crate::view::query::{Field, Figure, Group, GroupOrdering, GroupQuery};
+use crate::view::sink::{Groups, SinkError};
+use crate::view::value::{Kind, Value};
+use reqwest::Method;
+use serde_json::{Value as Json, json};
+use std::collections::BTreeMap;
+
+/// Below this, every whole number is exact as a float.
+const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
+
+impl SearchSink {
+    pub(super) async fn find_groups(&self, query: &GroupQuery) -> Result<Groups, SinkError> {
+        if query.order != GroupOrdering::by_columns(query.by.len()) {
+            // What the server orders by figures is neither exact nor in pages.
+            return Err(SinkError::Refused(
+                "a search server has groups in the order of the columns of by only; a view in the database orders them by figures, too".into(),
+            ));
+        }
+        let body = self.question(query);
+        let path = self.search_path();
+        let asked = self.server.send(Method::POST, &path, Body::Json(&body));
+        let answer: Json = parse(&asked.await?.found()?)?;
+        let figures = |answer: &Json| {
+            let read = |(number, (figure, column)): (usize, &(Figure, usize))| {
+                self.read_figure(*figure, *column, &answer[format!("f{number}")])
+            };
+            query.figures.iter().enumerate().map(read).collect::<Result<Vec<Value>, SinkError>>()
+        };
+        if query.by.is_empty() {
+            let count = answer["hits"]["total"]["value"].as_u64().ok_or_else(unreadable)?;
+            let all = Group { by: Vec::new(), count, figures: figures(&answer["aggregations"])? };
+            return Ok(Groups { groups: vec![all], has_more: false });
+        }
+        let kinds: Vec<Kind> = self.definition.columns.values().copied().collect();
+        let buckets =
+            answer["aggregations"]["groups"]["buckets"].as_array().ok_or_else(unreadable)?;
+        let group = |bucket: &Json| {
+            let value = |(number, column): (usize, &usize)| match (
+                &bucket["key"][format!("b{number}")],
+                kinds[*column],
+            ) {
+                (Json::Null, _) => Ok(Value::Null),
+                (value, Kind::Time) => value.as_i64().map(Value::Time).ok_or_else(unreadable),
+                (value, kind) => kind.from_json(&value.to_string()).map_err(|_| unreadable()),
+            };
+            let by = query.by.iter().enumerate().map(value).collect::<Result<_, _>>()?;
+            Ok(Group {
+                by,
+                count: bucket["doc_count"].as_u64().ok_or_else(unreadable)?,
+                figures: figures(bucket)?,
+            })
+        };
+        let groups =
+            buckets.iter().take(query.limit).map(group).collect::<Result<_, SinkError>>()?;
+        Ok(Groups { groups, has_more: buckets.len() > query.limit })
+    }
+
+    fn question(&self, query: &GroupQuery) -> Json {
+        let figures: BTreeMap<String, Json> = query
+            .figures
+            .iter()
+            .enumerate()
+            .map(|(number, (figure, column))| (format!("f{number}"), self.figure(*figure, *column)))
+            .collect();
+        let by: Vec<String> =
+            query.by.iter().map(|column| self.field(Field::Column(*column))).collect();
+        let mut body = json!({ "size": 0, "track_total_hits": true, "query": { "bool": { "filter": self.filter(&query.filter) } } });
+        if by.is_empty() {
+            body["aggs"] = json!(figures);
+        } else {
+            let sources: Vec<Json> =
+                by.iter().enumerate().map(|(number, field)| json!({ format!("b{number}"): { "terms": { "field": field, "missing_bucket": true } } })).collect();
+            let mut composite = json!({ "size": query.limit + 1, "sources": sources });
+            if let Some(place) = &query.after {
+                composite["after"] = place
+                    .iter()
+                    .enumerate()
+                    .map(|(number, value)| (format!("b{number}"), compared(value)))
+                    .collect::<serde_json::Map<_, _>>()
+                    .into();
+            }
+            body["aggs"] = json!({ "groups": { "composite": composite, "aggs": figures } });
+        }
+        body
+    }
+
+    /// How a figure is asked for, of those documents that hold something in its column.
+    fn figure(&self, figure: Figure, column: usize) -> Json {
+        let (name, field) =
+            (Field::Column(column).name(&self.definition), self.field(Field::Column(column)));
+        let sum_of = |comparison: &str| {
+            json!({
+                "filter": { "range": { &field: { comparison: 0 } } },
+                "aggs": { "sum": { "sum": { "field": field } } },
+            })
+        };
+        // As documents hold it, since the server's own would not be exact.
+        let first = |order: &str| {
+            let sort = json!([{ &field: { "order": order } }]);
+            json!({ "first": { "top_hits": { "size": 1, "sort": sort, "_source": [name] } } })
+        };
+        let mut parts = match figure {
+            // Each of the two only grows, so its end shows whether it was ever rounded.
+            Figure::Sum if self.definition.columns[name] == Kind::Integer => {
+                json!({ "positive": sum_of("gt"), "negative": sum_of("lt") })
+            }
+            Figure::Sum => json!({ "number": { "sum": { "field": field } } }),
+            Figure::Average => json!({ "number": { "avg": { "field": field } } }),
+            Figure::Smallest => first("asc"),
+            Figure::Largest => first("desc"),
+        };
+        let mut holds_something = json!({ "exists": { "field": field } });
+        if self.may_be_long(name) {
+            parts["too_long"] = json!({ "filter": { "bool": { "must_not": [holds_something] } } });
+            holds_something = any_of([holds_something, among_words(&long_texts::marks_of(name))]);
+        }
+        json!({ "filter": holds_something, "aggs": parts })
+    }
+
+    fn read_figure(&self, figure: Figure, column: usize, answer: &Json) -> Result<Value, SinkError> {
+        let name = Field::Column(column).name(&self.definition);
+        let kind = self.definition.columns[name];
+        if answer["doc_count"].as_u64().ok_or_else(unreadable)? == 0 {
+            return Ok(Value::Null);
+        }
+        if answer["too_long"]["doc_count"].as_u64().is_some_and(|count| count > 0) {
+            return Err(SinkError::Refused(format!(
+                "{name} holds texts of more than {COMPARED_MAX} characters, which the search server cannot order"
+            )));
+        }
+        match figure {
+            Figure::Sum if kind == Kind::Integer => {
+                let sum = whole_sum(&answer["positive"])? + whole_sum(&answer["negative"])?;
+                Ok(Value::Json(sum.to_string()))
+            }
+            Figure::Sum | Figure::Average => match &answer["number"]["value"] {
+                // "Infinity"
+                Json::String(_) => {
+                    Err(SinkError::Refused(format!("the sum of {name} is too large for a number")))
+                }
+                number => number.as_f64().map(Value::Number).ok_or_else(unreadable),
+            },
+            Figure::Smallest | Figure::Largest => {
+                let value = &answer["first"]["hits"]["hits"][0]["_source"][name];
+                kind.from_json(&value.to_string()).map_err(|_| unreadable())
+            }
+        }
+    }
+}
+
+/// A sum of whole numbers that have the same sign.
+fn whole_sum(answer: &Json) -> Result<i64, SinkError> {
+    let sum = answer["sum"]["value"].as_f64().ok_or_else(unreadable)?;
+    if sum.abs() < EXACT_MAX {
+        return Ok(sum as i64);
+    }
+    Err(SinkError::Refused(
+        "a sum is beyond 2^53 on its way, which the search server cannot tell exactly; a view in the database can".into(),
+    ))
+}

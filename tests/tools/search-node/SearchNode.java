@@ -1,0 +1,37 @@
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.List;
+import java.util.Map;
+import org.opensearch.common.settings.Settings;
+import org.opensearch.env.Environment;
+import org.opensearch.node.InternalSettingsPreparer;
+import org.opensearch.node.Node;
+import org.opensearch.transport.Netty4Plugin;
+
+/** One node of OpenSearch on 127.0.0.1. Its arguments are a folder for its data, and a port. */
+public class SearchNode extends Node {
+    SearchNode(Environment environment) {
+        super(environment, List.of(Netty4Plugin.class), true);
+    }
+
+    public static void main(String[] arguments) throws Exception {
+        Path home = Files.createDirectories(Path.of(arguments[0])).toRealPath();
+        Settings settings = Settings.builder()
+            .put("path.home", home.toString())
+            .put("discovery.type", "single-node")
+            .put("network.host", "127.0.0.1")
+            .put("http.port", arguments[1])
+            .put("http.type", "netty4")
+            .put("transport.port", 0)
+            .put("transport.type", "netty4")
+            // Else a disk that is nearly full makes indices read-only.
+            .put("cluster.routing.allocation.disk.threshold_enabled", false)
+            // Else garbage that is not collected yet has requests refused.
+            .put("indices.breaker.total.use_real_memory", false)
+            .build();
+        new SearchNode(
+            InternalSettingsPreparer.prepareEnvironment(settings, Map.of(), null, () -> "quokka")
+        ).start();
+        Thread.currentThread().join();
+    }
+}
