@@ -97,6 +97,13 @@ impl Eraser {
         .await?;
         self.views.check_erasable(&entity.entity_type).await.map_err(|error| blocked(&error))?;
         self.wait_for_views(&partition, self.log().head_seen(&partition).await?).await?;
+        let ids = std::slice::from_ref(&entity.entity_id);
+        if self.log().newest_places_seen(&entity.entity_type, ids).await?.pop().flatten().is_none()
+        {
+            return Ok(None);
+        }
+        // They would take it for one that does not exist yet, and its commands for new ones.
+        self.store.fence_old_writers(&entity.entity_type).await?;
         let Some(Place { version: last, event_id, .. }) = self.partitions.close(entity).await?
         else {
             return Ok(None);
@@ -123,6 +130,10 @@ impl Eraser {
             .remove_replaced(&entity.entity_type, &generations)
             .await
             .map_err(|error| blocked(&error))?;
+        // A program that copies the journal may never let go of it.
+        if let Err(error) = self.store.empty_journal().await {
+            tracing::warn!(%error, "what was erased stays in the database's journal for now");
+        }
         tracing::info!(entity_type = %entity.entity_type, "an entity was erased");
         Ok(Some(last))
     }

@@ -2,13 +2,14 @@
 //! write.
 
 use super::status::{Job, Task};
-use crate::core::{EntityType, Partition};
+use crate::core::{EntityType, Member, Partition};
 use crate::log::Log;
 use crate::log::archive::Archive;
 use crate::log::archive::folder::FolderError;
 use crate::store::{Store, StoreError};
 use async_trait::async_trait;
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,6 +41,28 @@ pub trait ArchivePolicy: Send + Sync + 'static {
         &self,
         entity_type: &EntityType,
     ) -> Result<Option<HashMap<Partition, u64>>, String>;
+
+    /// The other nodes of the cluster.
+    async fn other_nodes(&self) -> Vec<Member> {
+        Vec::new()
+    }
+
+    /// Asks a node whether it sees a file; none where it does not say.
+    async fn sees(&self, _node: &Member, _probe: Probe) -> Option<bool> {
+        None
+    }
+}
+
+/// A small file that a node has just written, and that the others are to see.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct Probe {
+    pub(super) number: u64,
+}
+
+impl Probe {
+    pub(super) fn name(self) -> String {
+        format!(".probe-{:016x}", self.number)
+    }
 }
 
 /// Which events a run archives.
@@ -138,6 +161,9 @@ impl Archiver {
 
     /// Looks again and again for events that are to be archived.
     pub async fn follow(&self, stop: CancellationToken) {
+        if let Err(error) = self.find_earlier_files(None).await {
+            tracing::error!(%error, "archived events cannot be read on this node");
+        }
         let mut is_failing = false;
         while !stop.is_cancelled() {
             let ended = tokio::select! {

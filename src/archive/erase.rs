@@ -11,6 +11,9 @@ use crate::log::archive::list::File;
 use crate::store::StoreError;
 use std::collections::HashSet;
 
+/// How often a file is replaced that holds the same events afterwards.
+const TRIES_MAX: usize = 3;
+
 impl Archiver {
     /// Erases an entity's events in all files that hold some; whether there were any. The files
     /// keep their names, so that backups of the database still find them.
@@ -24,6 +27,7 @@ impl Archiver {
                 has_changed |= self.erase_in_file(file, &ids).await?;
             }
         }
+        self.folder()?.remove_unfinished(&folder_of(partition)).await?;
         // Those that the list does not name are there, too: where a run was cut off, or the
         // database was restored from a backup that is older than they are.
         let found = self.folder()?.list(&folder_of(partition)).await?;
@@ -67,7 +71,8 @@ impl Archiver {
         ids: &HashSet<EntityId>,
     ) -> Result<bool, Stopped> {
         let _rewriting = self.rewriting.lock().await;
-        let (mut has_changed, mut ids) = (false, ids.clone());
+        let (mut has_changed, mut ids, mut tries) = (false, ids.clone(), 0);
+        // Only reading the file shows that they are gone: S3 may say 200 to a copy that failed.
         loop {
             let mut events = self.archive.whole(file).await?;
             let mut has_some = false;
@@ -80,6 +85,10 @@ impl Archiver {
             }
             if !has_some {
                 return Ok(has_changed);
+            }
+            if tries == TRIES_MAX {
+                let reason = format!("{} was replaced, and is read back as it was", file.name);
+                return Err(Stopped::Folder(reason));
             }
             has_changed = true;
             let others = events
@@ -96,10 +105,9 @@ impl Archiver {
             self.archive.list.count_erased().await?;
             // Another node may have erased others between the read and the rename; their events are
             // back now.
-            ids = self.erased_of(&file.partition.entity_type, others).await?;
-            if ids.is_empty() {
-                return Ok(true);
-            }
+            let back = self.erased_of(&file.partition.entity_type, others).await?;
+            tries = if back.is_empty() { tries + 1 } else { 0 };
+            ids.extend(back);
         }
     }
 

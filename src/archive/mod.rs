@@ -12,8 +12,9 @@ mod erase;
 mod files;
 mod prune;
 mod restore;
+mod same_folder;
 pub mod status;
 mod verify;
 mod write;
 
-pub use archiver::{ArchivePolicy, Archiver, Options, Stopped};
+pub use archiver::{ArchivePolicy, Archiver, Options, Probe, Stopped};

@@ -18,6 +18,10 @@ impl Archiver {
         if files.is_empty() {
             return Ok(());
         }
+        let types: HashSet<_> = files.iter().map(|file| &file.partition.entity_type).collect();
+        for entity_type in types {
+            self.store.fence_old_writers(entity_type).await?;
+        }
         // From here on nobody appends who does not know these files.
         self.archive.list.renew().await?;
         let listed = self.archive.refresh().await?;

@@ -61,6 +61,7 @@ impl Archiver {
         let mut run =
             Run { scope, began: SystemTime::now(), entered: Vec::new(), oldest: Duration::ZERO };
         let mut errors = Vec::new();
+        self.check_shared().await?;
         // With those that a run entered which was cut off before it put them in force.
         let known = self.archive.refresh_all().await?;
         self.prune(&self.unpruned_files(scope, &known).await?).await?;
@@ -278,21 +279,6 @@ impl Archiver {
         Ok(events)
     }
 
-    /// Fails where earlier files are not there: a folder whose disk is not mounted looks like an
-    /// empty one.
-    async fn find_earlier_files(&self, partition: &Partition) -> Result<(), Stopped> {
-        let known = self.archive.known();
-        let Some(file) = known.files(partition).last().or_else(|| known.all().next()) else {
-            return Ok(());
-        };
-        let missing = |error| {
-            Stopped::Folder(format!(
-                "an earlier file cannot be read ({error}); is archive.url the same place as before, and mounted?"
-            ))
-        };
-        self.folder()?.read_end(&file.name, 1).await.map_err(missing).map(|_| ())
-    }
-
     /// Writes a file and enters it; none where another process has entered one with the same first
     /// event.
     async fn write(
@@ -301,7 +287,7 @@ impl Archiver {
         (first, last): (u64, u64),
         events: Vec<StoredEvent>,
     ) -> Result<Option<Arc<File>>, Stopped> {
-        self.find_earlier_files(partition).await?;
+        self.find_earlier_files(Some(partition)).await?;
         let name =
             format!("{}/{first:012}-{last:012}-{}.jsonl.zst", folder_of(partition), xid::new());
         let (bytes, filter) = self.write_events(partition, &name, events).await?;

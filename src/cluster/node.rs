@@ -118,7 +118,17 @@ impl Cluster {
             .owner(shard)
             .filter(|owner| owner.id != membership.own.id)?
             .clone();
-        membership.peer.post(&owner.url, path, question).await.ok()
+        self.ask(&owner, path, question).await
+    }
+
+    /// Asks a node something; none where it gives no answer.
+    pub async fn ask<T: Serialize, R: DeserializeOwned>(
+        &self,
+        node: &Member,
+        path: &str,
+        question: &T,
+    ) -> Option<R> {
+        self.0.membership.peer.post(&node.url, path, question).await.ok()
     }
 
     /// Takes a heartbeat.

@@ -93,6 +93,7 @@ async fn every_route_lets_in_only_those_who_may() {
         // Not even who may do everything is a node.
         ("POST /v1/cluster/heartbeat", ""),
         ("POST /v1/cluster/view", ""),
+        ("POST /v1/cluster/archive", ""),
         ("POST /v1/cluster/link", ""),
         ("DELETE /v1/entities/account/alice", "admin"),
     ];

@@ -25,6 +25,8 @@ use tokio::sync::mpsc;
 const QUESTION_BYTES_MAX: usize = 1 << 20;
 /// Where nodes ask each other about views.
 pub const VIEW_QUESTION: &str = "/v1/cluster/view";
+/// Where they ask each other whether they share the archive.
+pub const ARCHIVE_QUESTION: &str = "/v1/cluster/archive";
 /// How many chunks wait between a link and its connection.
 const CHUNKS: usize = 4;
 
@@ -90,6 +92,19 @@ pub(super) async fn answer_view_question(
 ) -> Result<Response<Body>, Problem> {
     let question: Question = question(shared, parts, body).await?;
     json::respond(&shared.app.views.answer(&question).await)
+}
+
+/// `POST /v1/cluster/archive`: whether this node sees a file that another one has written.
+pub(super) async fn answer_archive_question(
+    shared: &Shared,
+    parts: &Parts,
+    body: impl RequestBody,
+) -> Result<Response<Body>, Problem> {
+    let probe = question(shared, parts, body).await?;
+    match &shared.app.archiver {
+        Some(archiver) => json::respond(&archiver.sees(probe).await),
+        None => json::respond(&false),
+    }
 }
 
 /// `POST /v1/cluster/link`: frames come in the body and go out in the answer, until either end

@@ -154,6 +154,9 @@ async fn lead(
         (Route::ViewQuestion, &Method::POST) => {
             cluster::answer_view_question(shared, parts, body).await
         }
+        (Route::ArchiveQuestion, &Method::POST) => {
+            cluster::answer_archive_question(shared, parts, body).await
+        }
         (Route::Link, &Method::POST) => cluster::link(app, parts, body),
         (Route::Feed, &Method::GET | &Method::HEAD) => {
             Box::pin(feed::run(shared, access, parts, request_id)).await
@@ -243,6 +246,7 @@ async fn read(
         | Route::Feed
         | Route::Heartbeat
         | Route::ViewQuestion
+        | Route::ArchiveQuestion
         | Route::Link => Err(Problem::method_not_allowed(route.allow())),
     }
 }

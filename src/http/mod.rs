@@ -63,7 +63,7 @@ mod unread;
 mod views;
 
 pub use app::App;
-pub use cluster::VIEW_QUESTION;
+pub use cluster::{ARCHIVE_QUESTION, VIEW_QUESTION};
 pub use health::Health;
 pub use open_files::raise_open_files;
 pub use options::Options;

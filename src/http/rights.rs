@@ -35,7 +35,9 @@ impl Route<'_> {
         let is_post = *method == Method::POST;
         match self {
             Route::Index | Route::Live | Route::Ready => Needs::Nothing,
-            Route::Heartbeat | Route::ViewQuestion | Route::Link => Needs::Node,
+            Route::Heartbeat | Route::ViewQuestion | Route::ArchiveQuestion | Route::Link => {
+                Needs::Node
+            }
             Route::Commands | Route::Bundles | Route::Feed => Needs::Caller,
             Route::Metrics => Needs::Right(Right::Metrics),
             Route::Reload => Needs::Right(Right::Admin(Area::Handlers)),

@@ -24,6 +24,8 @@ pub enum Route<'p> {
     Heartbeat,
     /// From another node: how far a view is.
     ViewQuestion,
+    /// From another node: whether this one sees its archived files.
+    ArchiveQuestion,
     /// From another node: commands, for as long as both live.
     Link,
     /// Many commands.
@@ -103,6 +105,7 @@ impl<'p> Route<'p> {
             "/v1/cluster" => Some(Route::Cluster),
             heartbeat::PATH => Some(Route::Heartbeat),
             cluster::VIEW_QUESTION => Some(Route::ViewQuestion),
+            cluster::ARCHIVE_QUESTION => Some(Route::ArchiveQuestion),
             link::PATH => Some(Route::Link),
             _ => None,
         }
@@ -152,6 +155,7 @@ impl<'p> Route<'p> {
             | Route::Reload
             | Route::Heartbeat
             | Route::ViewQuestion
+            | Route::ArchiveQuestion
             | Route::Link => "POST",
         }
     }
@@ -210,6 +214,7 @@ mod tests {
             ("/v1/cluster/heartbeat", "Heartbeat", "POST"),
             ("/v1/cluster/link", "Link", "POST"),
             ("/v1/cluster/view", "ViewQuestion", "POST"),
+            ("/v1/cluster/archive", "ArchiveQuestion", "POST"),
             ("/v1/feed", "Feed", "GET, HEAD"),
             ("/v1/views", "Views", "GET, HEAD"),
             ("/v1/views/by_owner", r#"View("by_owner")"#, "GET, HEAD"),

@@ -10,9 +10,9 @@ use crate::partition;
 use crate::store::Store;
 use crate::tls::{self, Certificates};
 use crate::view::Sinks;
-use crate::view::sink::{PREFIX, SinkFactory};
 use crate::view::sink::elasticsearch::Elasticsearch;
 use crate::view::sink::redis::Redis;
+use crate::view::sink::{PREFIX, SinkFactory};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -110,9 +110,8 @@ pub(super) fn sinks(config: &Config) -> Result<Sinks, ServeError> {
     let place = |(name, sink): (&String, &config::Sink)| {
         let prefix = sink.prefix.as_deref().unwrap_or(PREFIX);
         let made = match sink.kind {
-            SinkKind::Redis => {
-                Redis::new(sink.url.expose()).map(|place| Arc::new(place.with_prefix(prefix)) as Arc<dyn SinkFactory>)
-            }
+            SinkKind::Redis => Redis::new(sink.url.expose())
+                .map(|place| Arc::new(place.with_prefix(prefix)) as Arc<dyn SinkFactory>),
             SinkKind::Elasticsearch => Elasticsearch::new(sink.url.expose())
                 .map(|place| Arc::new(place.with_prefix(prefix)) as Arc<dyn SinkFactory>),
         };

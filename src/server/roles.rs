@@ -17,6 +17,14 @@ use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+
+/// How long archiving waits for a node that has just started to hear of the others, and how often
+/// it looks.
+const JOINED_WITHIN: Duration = Duration::from_secs(10);
+const JOINED_PAUSE: Duration = Duration::from_millis(50);
+/// How long another node is given to look for a file.
+const LOOK_MAX: Duration = Duration::from_secs(3);
 
 /// Shards and views decide what is archived, and by whom.
 pub(super) struct ArchivePolicy {
@@ -35,6 +43,20 @@ impl archive::ArchivePolicy for ArchivePolicy {
         entity_type: &EntityType,
     ) -> Result<Option<HashMap<Partition, u64>>, String> {
         self.views.consumed_up_to(entity_type).await
+    }
+
+    async fn other_nodes(&self) -> Vec<Member> {
+        let give_up = Instant::now() + JOINED_WITHIN;
+        while self.cluster.status().map_age_ms.is_none() && Instant::now() < give_up {
+            sleep(JOINED_PAUSE).await;
+        }
+        let status = self.cluster.status();
+        let others = status.nodes.into_iter().filter(|node| node.id != status.node);
+        others.map(|node| Member { id: node.id, url: node.url }).collect()
+    }
+
+    async fn sees(&self, node: &Member, probe: archive::Probe) -> Option<bool> {
+        timeout(LOOK_MAX, self.cluster.ask(node, http::ARCHIVE_QUESTION, &probe)).await.ok()?
     }
 }
 

@@ -71,6 +71,19 @@ pub trait SqlStore: Send + Sync + 'static {
 
     /// Reads rows, up to the one that reaches `bytes_max`.
     async fn select(&self, statement: Sql, bytes_max: usize) -> Result<Vec<Cells>, StoreError>;
+
+    /// Has the table of a type refuse what programs of table format 2 append, for good. One of
+    /// them may still run, and would take a command whose row is gone for a new one. Their INSERT
+    /// is the only one that leaves out `bundle_size`, so that column loses its default. Safe to
+    /// repeat. A store that they never knew has nothing to do.
+    async fn fence_old_writers(&self, _entity_type: &EntityType) -> Result<(), StoreError> {
+        Ok(())
+    }
+
+    /// Drops earlier copies of rows from the engine's journal, where a client can.
+    async fn empty_journal(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
 }
 
 /// A whole database. Whoever needs only a part of it asks for that part.

@@ -10,12 +10,14 @@ use std::ops::Range;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::PathBuf;
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use url::Url;
 
 /// How long one file may take to be written, and a part of one to be read.
 const WRITE_MAX: Duration = Duration::from_secs(120);
 const READ_MAX: Duration = Duration::from_secs(10);
+/// After what time a file on a disk that is not finished counts as given up.
+const FINISHED_WITHIN: Duration = Duration::from_secs(2);
 
 /// Why a file could not be had, or written.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -49,6 +51,15 @@ impl Folder {
     /// From `file:///folder` or `s3://bucket/folder`. Keys and endpoint of an object store are
     /// taken from the environment, as other programs take them (`AWS_ACCESS_KEY_ID` and so on).
     pub fn new(url: &str) -> Result<Folder, String> {
+        let texts = std::env::vars_os()
+            .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+        Folder::in_environment(url, texts)
+    }
+
+    fn in_environment(
+        url: &str,
+        environment: impl Iterator<Item = (String, String)>,
+    ) -> Result<Folder, String> {
         let url = Url::parse(url).map_err(|error| error.to_string())?;
         let local = if url.scheme() == "file" {
             Some(url.to_file_path().map_err(|()| "it names no folder".to_owned())?)
@@ -62,10 +73,11 @@ impl Folder {
                 .create(folder)
                 .map_err(|error| format!("{}: {error}", folder.display()))?;
         }
+        // By itself it gives up every request after 30 seconds.
+        let mut options = vec![("timeout".to_owned(), format!("{}s", WRITE_MAX.as_secs()))];
         // It knows them by their names in small letters.
-        let options = std::env::vars()
-            .filter(|(name, _)| name.starts_with("AWS_"))
-            .map(|(name, value)| (name.to_ascii_lowercase(), value));
+        let of_aws = environment.filter(|(name, _)| name.starts_with("AWS_"));
+        options.extend(of_aws.map(|(name, value)| (name.to_ascii_lowercase(), value)));
         let (store, root) =
             object_store::parse_url_opts(&url, options).map_err(|error| error.to_string())?;
         Ok(Folder { store, root, local })
@@ -95,11 +107,7 @@ impl Folder {
     async fn sync(&self, name: &str) -> Result<(), FolderError> {
         let Some(local) = &self.local else { return Ok(()) };
         let (local, name) = (local.clone(), name.to_owned());
-        let synced = tokio::task::spawn_blocking(move || sync(&local, &name)).await;
-        synced
-            .map_err(io::Error::other)
-            .and_then(|synced| synced)
-            .map_err(|error| FolderError::Unavailable(error.to_string()))
+        on_disk(move || sync(&local, &name)).await
     }
 
     /// A part of a file.
@@ -121,7 +129,8 @@ impl Folder {
         Folder::within(WRITE_MAX, async { self.store.get(&path).await?.bytes().await }).await
     }
 
-    /// Gives a file another name, and so takes the place of one that has it.
+    /// Gives a file another name, and so takes the place of one that has it. An object store may
+    /// say that it did, and leave the old one.
     pub async fn rename(&self, from: &str, to: &str) -> Result<(), FolderError> {
         Folder::within(WRITE_MAX, self.store.rename(&self.path(from), &self.path(to))).await?;
         self.sync(to).await
@@ -133,6 +142,19 @@ impl Folder {
             Err(FolderError::Missing(_)) => Ok(()),
             removed => removed,
         }
+    }
+
+    /// Removes what writers that were killed have left in a folder below it. On a disk, a file is
+    /// `NAME#1` until it is whole, and no list shows it. A writer that is only slow fails.
+    pub async fn remove_unfinished(&self, below: &str) -> Result<(), FolderError> {
+        let Some(local) = &self.local else { return Ok(()) };
+        let folder = local.join(below);
+        let found = on_disk(move || or_missing(unfinished(&folder))).await?;
+        if !found.is_empty() {
+            sleep(FINISHED_WITHIN).await;
+        }
+        on_disk(move || found.iter().try_for_each(|file| or_missing(std::fs::remove_file(file))))
+            .await
     }
 
     /// The names of all files in a folder below it.
@@ -149,6 +171,32 @@ impl Folder {
     }
 }
 
+async fn on_disk<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> Result<T, FolderError> {
+    let done = tokio::task::spawn_blocking(work).await.unwrap_or_else(|error| Err(error.into()));
+    done.map_err(|error| FolderError::Unavailable(error.to_string()))
+}
+
+fn or_missing<T: Default>(done: io::Result<T>) -> io::Result<T> {
+    match done {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(T::default()),
+        done => done,
+    }
+}
+
+fn unfinished(folder: &std::path::Path) -> io::Result<Vec<PathBuf>> {
+    let mut found = Vec::new();
+    for entry in std::fs::read_dir(folder)? {
+        let name = entry?.file_name();
+        let parts = name.to_str().and_then(|name| name.split_once('#'));
+        if parts.is_some_and(|(_, number)| number.parse::<u64>().is_ok()) {
+            found.push(folder.join(name));
+        }
+    }
+    Ok(found)
+}
+
 /// Gets a file to the disk, and the folders that name it; only its owner may read it.
 fn sync(root: &std::path::Path, name: &str) -> io::Result<()> {
     let file = root.join(name);
@@ -163,6 +211,29 @@ fn sync(root: &std::path::Path, name: &str) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn an_object_store_may_take_a_minute_for_a_file() {
+        let slowly = async || {
+            tokio::time::pause();
+            tokio::time::advance(Duration::from_secs(60)).await;
+            tokio::time::resume();
+            sleep(Duration::from_millis(50)).await;
+            [("etag", "1")]
+        };
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let endpoint = format!("http://{}", listener.local_addr().unwrap());
+        tokio::spawn(axum::serve(listener, axum::Router::new().fallback(slowly)).into_future());
+        let environment = [
+            ("AWS_ACCESS_KEY_ID", "test"),
+            ("AWS_SECRET_ACCESS_KEY", "secret"),
+            ("AWS_ENDPOINT", &endpoint),
+            ("AWS_ALLOW_HTTP", "true"),
+        ];
+        let environment = environment.into_iter().map(|(name, value)| (name.into(), value.into()));
+        let folder = Folder::in_environment("s3://bucket/events", environment).unwrap();
+        assert_eq!(folder.write("file", Bytes::from_static(b"events")).await, Ok(()));
+    }
 
     #[tokio::test]
     async fn files_are_written_read_listed_and_removed() {

@@ -14,6 +14,7 @@ mod append_all;
 mod barrier;
 mod combine;
 mod failures;
+mod fence;
 mod open;
 mod pool;
 mod rows;

@@ -21,12 +21,13 @@ use mysql_async::{Opts, OptsBuilder, Row};
 /// archive.
 ///
 /// Programs before version 5 know nothing of archived events, and would take an archived command
-/// for a new one: none of them may run any more when archiving begins. Programs of an earlier
-/// version that run already go on, and those that start later refuse to. What programs of version 2
-/// write, this one reads: their rows leave the columns of version 3 NULL, so that events of the
-/// bundles that they take look as if each command had come alone. Those of version 3 take each
-/// newest row for a whole one and let their changes start from it: `log/states.rs` reads on below,
-/// and they themselves cannot read such events, only their newest state.
+/// for a new one: so a table refuses those of version 2, the only released ones, before it loses a
+/// row ([`super::fence`]). Until then, programs of an earlier version that run already go on, and
+/// those that start later refuse to. What programs of version 2 write, this one reads: their rows
+/// leave the columns of version 3 NULL, so that events of the bundles that they take look as if
+/// each command had come alone. Those of version 3 take each newest row for a whole one and let
+/// their changes start from it: `log/states.rs` reads on below, and they themselves cannot read
+/// such events, only their newest state.
 ///
 /// Some programs of version 5 do not know the columns `caller`, `shape` and `tasks`, and the
 /// version stays so that there is a way back to them. They demand certain columns of a table and

@@ -4,6 +4,7 @@ use super::append_all;
 use super::barrier::Barrier;
 use super::combine::Combiner;
 use super::failures::{read_error, setup_error};
+use super::fence::fence;
 use super::open;
 use super::pool::{Failure, Pool};
 use super::rows::Cells;
@@ -635,6 +636,10 @@ impl SqlStore for MysqlStore {
             .await
             .map_err(read_error)?;
         rows.into_iter().map(Cells::texts).collect()
+    }
+
+    async fn fence_old_writers(&self, entity_type: &EntityType) -> Result<(), StoreError> {
+        fence(&self.pool, entity_type).await
     }
 }
 

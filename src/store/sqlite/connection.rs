@@ -35,6 +35,8 @@ const LOG: [&str; 3] = [
     "INSERT INTO quokka_log (id, edition, erased, restored) VALUES (1, 0, 0, 0) ON CONFLICT DO NOTHING",
 ];
 const EVENTS: &str = include_str!("../../../schema/sqlite/events.sql");
+/// How long emptying the write-ahead log waits for readers at a time: nobody writes meanwhile.
+const READERS_WAIT: Duration = Duration::from_millis(100);
 
 /// The file that a URL names.
 pub(super) fn path_of(url: &str) -> Result<PathBuf, OpenError> {
@@ -68,6 +70,8 @@ pub(super) fn open(path: &Path, busy_timeout: Duration) -> Result<Connection, ru
     let connection = Connection::open_with_flags(path, flags)?;
     connection.busy_timeout(busy_timeout)?;
     connection.pragma_update(None, "synchronous", "FULL")?;
+    // What is deleted, or moved to the archive, may be erased later: it is overwritten.
+    connection.pragma_update(None, "secure_delete", true)?;
     connection.set_prepared_statement_cache_capacity(64);
     Ok(connection)
 }
@@ -225,6 +229,21 @@ fn write_ahead(connection: &Connection, patience: Duration) -> Result<String, ru
             outcome => return outcome,
         }
     }
+}
+
+/// Moves the write-ahead log into the file, and cuts it to nothing.
+pub(super) fn empty_journal(connection: &Connection, patience: Duration) -> Result<(), StoreError> {
+    let failed = |error: rusqlite::Error| sqlite_read_error(&error);
+    connection.busy_timeout(READERS_WAIT).map_err(failed)?;
+    let is_busy = || connection.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |row| row.get(0));
+    let give_up = Instant::now() + patience;
+    while is_busy().map_err(failed)? {
+        if Instant::now() >= give_up {
+            return Err(StoreError::Unavailable("others keep the -wal file in use".into()));
+        }
+        std::thread::sleep(READERS_WAIT);
+    }
+    Ok(())
 }
 
 /// Makes the table of an entity type; `table` is its quoted name.

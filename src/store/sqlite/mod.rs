@@ -12,6 +12,7 @@
 //! is next used.
 
 mod connection;
+mod fence;
 mod queries;
 mod readers;
 mod rows;

@@ -1,5 +1,6 @@
 //! The store in a file.
 
+use super::fence::fence;
 use super::queries::{check_within, first_there, log_now, many, one, signed, table};
 use super::readers::Readers;
 use super::rows::{
@@ -62,6 +63,19 @@ impl SqliteStore {
             Ok(SqliteStore { path, writer, readers, shards, identity, statement_timeout })
         });
         opening.await.unwrap_or_else(|error| Err(OpenError::Unavailable(error.to_string())))
+    }
+
+    /// Runs what cannot be part of the writer's transactions.
+    async fn on_own_connection<T: Send + 'static>(
+        &self,
+        run: impl FnOnce(&mut Connection) -> Result<T, StoreError> + Send + 'static,
+    ) -> Result<T, StoreError> {
+        let (path, busy_timeout) = (self.path.clone(), self.statement_timeout / 2);
+        let running = tokio::task::spawn_blocking(move || {
+            let opened = connection::open(&path, busy_timeout);
+            run(&mut opened.map_err(|error| sqlite_read_error(&error))?)
+        });
+        running.await.unwrap_or_else(|error| Err(StoreError::Unavailable(error.to_string())))
     }
 }
 
@@ -138,13 +152,8 @@ impl EventStore for SqliteStore {
 
     async fn create_type(&self, entity_type: &EntityType) -> Result<(), StoreError> {
         let table = table(entity_type);
-        let (path, busy_timeout) = (self.path.clone(), self.statement_timeout / 2);
-        let creating = tokio::task::spawn_blocking(move || {
-            let connection =
-                connection::open(&path, busy_timeout).map_err(|error| sqlite_read_error(&error))?;
-            connection::create_events(&connection, &table)
-        });
-        creating.await.unwrap_or_else(|error| Err(StoreError::Unavailable(error.to_string())))
+        self.on_own_connection(move |connection| connection::create_events(connection, &table))
+            .await
     }
 
     async fn tables(&self) -> Result<Vec<EntityType>, StoreError> {
@@ -561,6 +570,20 @@ impl SqlStore for SqliteStore {
                     weight,
                 )
             })
+            .await
+    }
+
+    async fn fence_old_writers(&self, entity_type: &EntityType) -> Result<(), StoreError> {
+        let table = table(entity_type);
+        self.on_own_connection(move |connection| {
+            fence(connection, &table).map_err(|error| sqlite_read_error(&error))
+        })
+        .await
+    }
+
+    async fn empty_journal(&self) -> Result<(), StoreError> {
+        let patience = self.statement_timeout;
+        self.on_own_connection(move |connection| connection::empty_journal(connection, patience))
             .await
     }
 }

@@ -143,10 +143,15 @@ impl SearchSink {
 
     /// Writes documents by one request, or by several where the server, or a proxy before it, takes
     /// none so large.
-    async fn write_some(&self, actions: &[Action<'_>], written: &mut Written) -> Result<(), SinkError> {
+    async fn write_some(
+        &self,
+        actions: &[Action<'_>],
+        written: &mut Written,
+    ) -> Result<(), SinkError> {
         let mut parts = vec![actions];
         while let Some(part) = parts.pop().filter(|part| !part.is_empty()) {
-            let answer = self.bulk(part.iter().map(|action| action.lines.as_str()).collect()).await?;
+            let answer =
+                self.bulk(part.iter().map(|action| action.lines.as_str()).collect()).await?;
             if answer.status != StatusCode::PAYLOAD_TOO_LARGE {
                 read_outcomes(&answer.success()?, part, written)?;
             } else if let [Action { key, lines }] = part {
@@ -161,7 +166,11 @@ impl SearchSink {
 }
 
 /// Notes what became of each document of a request.
-fn read_outcomes(answer: &str, actions: &[Action<'_>], written: &mut Written) -> Result<(), SinkError> {
+fn read_outcomes(
+    answer: &str,
+    actions: &[Action<'_>],
+    written: &mut Written,
+) -> Result<(), SinkError> {
     let answer: Json = parse(answer)?;
     let items = answer["items"].as_array().filter(|items| items.len() == actions.len());
     for (action, item) in actions.iter().zip(items.ok_or_else(unreadable)?) {
@@ -329,7 +338,8 @@ impl Sink for SearchSink {
         };
         let sort: Vec<Json> = query.plan.order.iter().map(sort).collect();
         let wanted = json!({ "bool": { "filter": filter } });
-        let question = |size| json!({ "query": wanted, "sort": sort, "size": size, "version": true });
+        let question =
+            |size| json!({ "query": wanted, "sort": sort, "size": size, "version": true });
         let (answer, asked) =
             self.server.ask_for_documents(&self.search_path(), query.limit + 1, question).await?;
         let text = answer.found()?;

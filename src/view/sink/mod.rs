@@ -14,4 +14,6 @@ pub mod elasticsearch;
 pub mod redis;
 
 pub use apply::{Refused, apply};
-pub use contract::{Documents, Groups, Offset, PREFIX, Read, Sink, SinkError, SinkFactory, Written};
+pub use contract::{
+    Documents, Groups, Offset, PREFIX, Read, Sink, SinkError, SinkFactory, Written,
+};

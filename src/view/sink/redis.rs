@@ -96,7 +96,9 @@ struct RedisSink {
 impl From<RedisError> for SinkError {
     fn from(error: RedisError) -> SinkError {
         if matches!(error.code(), Some("MOVED" | "ASK" | "CLUSTERDOWN")) {
-            return SinkError::new("Redis: this is a node of a cluster, and views need one primary");
+            return SinkError::new(
+                "Redis: this is a node of a cluster, and views need one primary",
+            );
         }
         SinkError::new(format!("Redis: {error}"))
     }

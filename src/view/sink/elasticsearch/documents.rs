@@ -61,7 +61,11 @@ impl SearchSink {
         json!({ "dynamic": "strict", "properties": properties })
     }
 
-    pub(super) fn write_document(&self, out: &mut String, document: &Document) -> Result<(), SinkError> {
+    pub(super) fn write_document(
+        &self,
+        out: &mut String,
+        document: &Document,
+    ) -> Result<(), SinkError> {
         out.push_str("{\"key\":");
         write_string(out, &document.key);
         let origin = serde_json::to_string(&document.origin)
@@ -114,4 +118,3 @@ impl SearchSink {
         })
     }
 }
-

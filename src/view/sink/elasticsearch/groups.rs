@@ -124,7 +124,12 @@ impl SearchSink {
         json!({ "filter": holds_something, "aggs": parts })
     }
 
-    fn read_figure(&self, figure: Figure, column: usize, answer: &Json) -> Result<Value, SinkError> {
+    fn read_figure(
+        &self,
+        figure: Figure,
+        column: usize,
+        answer: &Json,
+    ) -> Result<Value, SinkError> {
         let name = Field::Column(column).name(&self.definition);
         let kind = self.definition.columns[name];
         if answer["doc_count"].as_u64().ok_or_else(unreadable)? == 0 {

@@ -51,7 +51,8 @@ pub(super) fn among_words(tests: &[Test]) -> Json {
 impl SearchSink {
     /// Whether a column may hold [`long_texts`].
     pub(super) fn may_be_long(&self, name: &str) -> bool {
-        self.definition.columns.get(name) == Some(&Kind::String) && !self.definition.is_indexed(name)
+        self.definition.columns.get(name) == Some(&Kind::String)
+            && !self.definition.is_indexed(name)
     }
 
     pub(super) fn field(&self, field: Field) -> String {

@@ -90,7 +90,9 @@ impl Server {
             Body::Json(json) => {
                 request.header("content-type", "application/json").body(json.to_string())
             }
-            Body::Lines(lines) => request.header("content-type", "application/x-ndjson").body(lines),
+            Body::Lines(lines) => {
+                request.header("content-type", "application/x-ndjson").body(lines)
+            }
         };
         let mut response = request.send().await.map_err(failed)?;
         let status = response.status();
@@ -119,7 +121,8 @@ impl Answer {
             return Ok(self.text);
         }
         let error = self.error();
-        let reason = if error.is_object() { format!(": {}", reason(&error)) } else { String::new() };
+        let reason =
+            if error.is_object() { format!(": {}", reason(&error)) } else { String::new() };
         Err(SinkError::new(format!("the search server answers {}{reason}", self.status)))
     }
 
@@ -134,7 +137,8 @@ impl Answer {
             && self.error()["type"] == "search_phase_execution_exception"
         {
             return Err(SinkError::Refused(
-                "the search server cannot answer this query: compare fewer or shorter values".into(),
+                "the search server cannot answer this query: compare fewer or shorter values"
+                    .into(),
             ));
         }
         self.success()

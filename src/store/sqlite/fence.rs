@@ -1,0 +1,42 @@
+//! Has a table refuse an INSERT that leaves out `bundle_size`.
+//!
+//! No ALTER TABLE changes a default in SQLite. Its manual has the stored text of the table changed
+//! for that ("Making Other Kinds Of Table Schema Changes"), which touches no row.
+
+use rusqlite::{Connection, TransactionBehavior};
+
+/// It overflows. Rows that are older than the column still read NULL there, since it is no literal.
+const FAILING_DEFAULT: &str = "DEFAULT (abs(-9223372036854775808))";
+
+/// `table` is the quoted name.
+pub(super) fn fence(connection: &mut Connection, table: &str) -> Result<(), rusqlite::Error> {
+    let name = table.trim_matches('"');
+    let definition = |connection: &Connection| {
+        let read = "SELECT sql FROM sqlite_schema WHERE type = 'table' AND name = ?1";
+        connection.query_row(read, [name], |row| row.get::<_, String>(0))
+    };
+    if definition(connection)?.contains(FAILING_DEFAULT) {
+        return Ok(());
+    }
+    let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
+    // Another process may have changed it since.
+    let fenced = with_failing_default(&definition(&transaction)?)
+        .ok_or_else(|| rusqlite::Error::InvalidColumnName("bundle_size".into()))?;
+    // A text that SQLite cannot read would make the whole file unreadable.
+    Connection::open_in_memory()?.execute(&fenced, [])?;
+    let version: i64 = transaction.pragma_query_value(None, "schema_version", |row| row.get(0))?;
+    transaction.pragma_update(None, "writable_schema", true)?;
+    let change = "UPDATE sqlite_schema SET sql = ?1 WHERE type = 'table' AND name = ?2";
+    transaction.execute(change, [fenced.as_str(), name])?;
+    // By this, other connections notice.
+    transaction.pragma_update(None, "schema_version", version + 1)?;
+    transaction.commit()
+}
+
+fn with_failing_default(definition: &str) -> Option<String> {
+    let column = definition.find(" bundle_size ")?;
+    let end = column + definition[column..].find(',')?;
+    let (before, after) = definition.split_at(end);
+    let before = before.trim_end_matches(FAILING_DEFAULT);
+    Some(format!("{before} {FAILING_DEFAULT}{after}"))
+}
