@@ -38,7 +38,8 @@ pub(super) async fn load_views(
     options: &js::Options,
 ) -> Result<Vec<Module>, LoadError> {
     let Some(folder) = &config.views.path else { return Ok(Vec::new()) };
-    view::module::load(folder, &known(config, types), options).await
+    let entities = config.entities.path.as_deref();
+    view::module::load_beside(folder, entities, &known(config, types), options).await
 }
 
 /// What views may refer to.

@@ -16,6 +16,7 @@ mod dead_letters;
 pub mod definition;
 pub mod document;
 mod erase;
+mod imports;
 mod lag;
 mod members;
 pub mod module;

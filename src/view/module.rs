@@ -9,7 +9,7 @@
 use super::catalog::Code;
 use super::change::{self, Change};
 use super::definition::{Definition, KnownNames};
-use super::members;
+use super::{imports, members};
 use crate::core::{
     AfterRefusal, CommandId, CommandName, EntityId, EntityType, Failure, Json, LoadedEntity,
     Outcome, Task, Work,
@@ -97,8 +97,25 @@ pub async fn load(
     known: &KnownNames,
     options: &Options,
 ) -> Result<Vec<Module>, LoadError> {
-    let path = folder.to_owned();
-    let read = tokio::task::spawn_blocking(move || Sources::read(&path)).await;
+    load_beside(folder, None, known, options).await
+}
+
+/// As [`load`]; the modules may import from the folder of entity types, too.
+pub async fn load_beside(
+    folder: &Path,
+    entities: Option<&Path>,
+    known: &KnownNames,
+    options: &Options,
+) -> Result<Vec<Module>, LoadError> {
+    let (path, entities) = (folder.to_owned(), entities.map(Path::to_owned));
+    let read = tokio::task::spawn_blocking(move || {
+        let mut sources = Sources::read(&path)?;
+        if let Some(entities) = entities {
+            imports::add_imported(&mut sources, &path, &entities);
+        }
+        Ok(sources)
+    })
+    .await;
     let sources =
         read.map_err(|error| LoadError::Process(error.to_string()))?.map_err(LoadError::Sources)?;
     load_sources(&sources, &folder.display().to_string(), Some(known), options).await
@@ -114,9 +131,9 @@ pub async fn load_sources(
 ) -> Result<Vec<Module>, LoadError> {
     let loaded: HandlerSet =
         js::load_sources(&wrapped(own), label, options).await.map_err(|error| match error {
-            LoadError::Sources(problems) => {
-                LoadError::Sources(problems.into_iter().map(in_folder).collect())
-            }
+            LoadError::Sources(problems) => LoadError::Sources(
+                problems.into_iter().map(|problem| in_folder(own, problem)).collect(),
+            ),
             error @ LoadError::Process(_) => error,
         })?;
     let (mut modules, mut problems) = (Vec::new(), Vec::new());
@@ -146,7 +163,7 @@ pub async fn load_sources(
 /// The modules with their wrappers, which stand in the place of the modules themselves.
 fn wrapped(own: &Sources) -> Sources {
     let in_folder =
-        own.files.iter().map(|(name, text)| (format!("{FOLDER}{name}"), text.clone())).collect();
+        own.files.iter().map(|(name, text)| (js::beside(FOLDER, name), text.clone())).collect();
     let mut sources = Sources { files: in_folder, modules: own.modules.clone() };
     for name in &sources.modules {
         let file = format!("{name}.js");
@@ -204,9 +221,10 @@ fn read_definition(returned: &Json) -> Result<Definition, Fault> {
         })
 }
 
-fn in_folder(problem: Problem) -> Problem {
+fn in_folder(own: &Sources, problem: Problem) -> Problem {
+    let file = own.files.keys().find(|name| js::beside(FOLDER, name) == problem.file);
     Problem {
-        file: problem.file.strip_prefix(FOLDER).unwrap_or(&problem.file).to_owned(),
+        file: file.unwrap_or(&problem.file).clone(),
         message: problem.message.replace(FOLDER, ""),
         ..problem
     }

@@ -164,24 +164,28 @@ pub fn resolve(files: &BTreeMap<String, String>, base: &str, name: &str) -> Resu
             "cannot import \"{name}\": only files of this folder can be imported, by a path that starts with ./ or ../"
         ));
     }
+    let path = beside(base, name);
+    if files.contains_key(&path) {
+        Ok(path)
+    } else if path.starts_with("../") {
+        Err(format!("cannot import \"{name}\": it is outside the folder"))
+    } else {
+        Err(format!("cannot import \"{name}\": there is no file {path}"))
+    }
+}
+
+/// The shortest form of a path that starts in the folder of `base`.
+pub fn beside(base: &str, name: &str) -> String {
     let mut path: Vec<&str> = base.split('/').collect();
     path.pop();
     for step in name.split('/') {
         match step {
             "" | "." => {}
-            ".." if path.pop().is_none() => {
-                return Err(format!("cannot import \"{name}\": it is outside the folder"));
-            }
-            ".." => {}
+            ".." if path.last().is_some_and(|last| *last != "..") => _ = path.pop(),
             step => path.push(step),
         }
     }
-    let path = path.join("/");
-    if files.contains_key(&path) {
-        Ok(path)
-    } else {
-        Err(format!("cannot import \"{name}\": there is no file {path}"))
-    }
+    path.join("/")
 }
 
 /// Where words stand in a source, each after the one before: line and column of the last one that

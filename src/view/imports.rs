@@ -1,0 +1,49 @@
+//! Files that views import from the folder of entity types, by the paths that lead there on disk.
+
+use crate::handler::js::{Sources, beside};
+use std::path::Path;
+
+/// Adds the files of `entities` that the sources in `views` may import. Blocks on the file system.
+///
+/// All sources of a view are recorded with it, so only those are added whose names are mentioned.
+/// What is wrong with that folder is told where the entity types are loaded.
+pub fn add_imported(sources: &mut Sources, views: &Path, entities: &Path) {
+    let (Some(way), Ok(others)) = (way(views, entities), Sources::read(entities)) else { return };
+    let mut left = others.files;
+    while let Some(path) = left.keys().find(|path| is_mentioned(sources, path)).cloned() {
+        sources.files.extend(left.remove(&path).map(|text| (format!("{way}{path}"), text)));
+    }
+}
+
+fn is_mentioned(sources: &Sources, path: &str) -> bool {
+    let name = format!("/{}", path.rsplit('/').next().unwrap_or(path));
+    sources.files.values().any(|text| text.contains(&name))
+}
+
+/// The relative path from one folder to another, with a slash behind each step.
+fn way(from: &Path, to: &Path) -> Option<String> {
+    let steps = |folder: &Path| {
+        let path = beside("", std::path::absolute(folder).ok()?.to_str()?);
+        Some(path.split_terminator('/').map(|step| format!("{step}/")).collect::<Vec<_>>())
+    };
+    let (from, to) = (steps(from)?, steps(to)?);
+    let common = from.iter().zip(&to).take_while(|(one, other)| one == other).count();
+    Some("../".repeat(from.len() - common) + &to[common..].concat())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_way_between_folders_is_the_one_that_editors_take() {
+        for (views, entities, expected) in [
+            ("views", "./entities/", "../entities/"),
+            ("/app/read/views", "/app/write/../types", "../../types/"),
+            ("/app/views", "/app", "../"),
+            ("/app", "/app/entities", "entities/"),
+        ] {
+            assert_eq!(way(views.as_ref(), entities.as_ref()).as_deref(), Some(expected));
+        }
+    }
+}
