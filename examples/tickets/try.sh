@@ -9,7 +9,7 @@ buyers=${BUYERS:-300}
 event="$(date +%s)$$"
 event=$(printf '%.14s' "$event")
 folder=$(mktemp -d)
-trap 'rm -rf "$folder"' EXIT
+trap 'kill "${follower:-}" 2>/dev/null || true; rm -rf "$folder"' EXIT
 
 # order NUMBER CUSTOMER: the bundle that reserves a seat and places the order. The order learns its seats and its price from what the event answers.
 order() {
@@ -24,8 +24,21 @@ sold() {
   curl -sSf "$BASE/v1/entities/event/$event" | sed 's/.*"stalls":{"free":\([0-9]*\).*/\1/' | awk '{ print 100 - $1 }'
 }
 
+# shown FREE: waits until the live list has shown so many free seats
+shown() {
+  tries=0
+  until grep -qs "\"free\":$1," "$folder/live"; do
+    tries=$((tries + 1))
+    [ "$tries" -lt 600 ] || fail "the live list never showed $1 free seats"
+    sleep 0.1
+  done
+}
+
 echo "# 100 seats"
 post 200 "/v1/entities/event/$event/announce" '{"title":"Jazz at the harbour","categories":[{"name":"stalls","price":1250,"seats":100}]}' -H 'Idempotency-Key: announce'
+curl -sSfN -H 'Accept: text/event-stream' "$BASE/v1/views/category?event=$event" >"$folder/live" &
+follower=$!
+shown 100
 
 echo
 echo "# Bob takes one; sent again, it is the same order"
@@ -51,6 +64,11 @@ curl -sS --no-progress-meter --parallel --parallel-max 300 --config "$folder/req
 [ "$(sold)" = 100 ] || fail "$(sold) of 100 seats are sold"
 
 echo
+echo "# What a page saw meanwhile that follows /v1/views/category?event=$event"
+shown 0
+grep '^data:' "$folder/live"
+
+echo
 echo "# One order is cancelled, and its seat goes to somebody else"
 winner=$(curl -sSfg "$BASE/v1/views/order?event=$event&status=reserved&limit=1&min=$(curl -sSf "$BASE/v1/feed?types=order&since=now" | sed 's/.*"next_batch":"\([^"]*\)".*/\1/')" |
   sed 's/.*"key":"\([^"]*\)".*/\1/')
@@ -62,9 +80,10 @@ post 200 /v1/bundles "$(order late late)"
 token=$(printf '%s' "$answer" | sed -n 's/.*"token":"\([^"]*\)".*/\1/p')
 
 echo
-echo "# What is left, what was sold, and Bob's orders"
+echo "# What is left, what was sold, the top events by revenue, and Bob's orders"
 request 200 GET "/v1/views/category?event=$event&min=$token"
 request 200 GET "/v1/views/order?by=status&event=$event&sum=total&count&min=$token"
+request 200 GET "/v1/views/order?status=paid&by=event&order=-sum.total&limit=3"
 request 200 GET "/v1/views/order?customer=bob&order=-placed_at&limit=1"
 
 echo

@@ -76,6 +76,11 @@ impl Feed {
         Ok(Counted { metrics: self.0.metrics.clone(), _permit: permit })
     }
 
+    /// Counts somebody among the followers who follows something else, until this is dropped.
+    pub fn place(&self) -> Result<impl Send + Sync + use<>, FeedError> {
+        self.count()
+    }
+
     /// Begins to read forwards.
     pub async fn follow(
         &self,

@@ -2,6 +2,7 @@
 
 use super::coalesced::Coalesced;
 use super::courtesy::Singles;
+use super::followed::Followed;
 use super::health::Health;
 use super::options::Options;
 use super::problem::Problem;
@@ -80,6 +81,7 @@ pub(super) struct Shared {
     /// Whether others than streams send commands.
     pub singles: Singles,
     pub rates: Arc<Rates>,
+    pub followed: Followed,
     /// By task.
     pub archive_tasks: [Arc<Coalesced<Result<Job, Stopped>>>; 3],
     /// Places for erasures that are under way.
@@ -107,6 +109,7 @@ impl Shared {
             spill: Arc::new(Spill::new(options.bulk_spill_max)),
             singles: Singles::default(),
             rates: Arc::new(Rates::new(options.caller_rate)),
+            followed: Followed::new(options.unread_max),
             archive_tasks: Default::default(),
             erasures: Arc::new(Semaphore::new(ERASURES_MAX)),
             reloads: Arc::default(),

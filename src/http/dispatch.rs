@@ -161,6 +161,12 @@ async fn lead(
         (Route::Feed, &Method::GET | &Method::HEAD) => {
             Box::pin(feed::run(shared, access, parts, request_id)).await
         }
+        (Route::View(view), &Method::GET) if request::prefers_events(headers) => {
+            Box::pin(views::follow(shared, access, view, None, parts)).await
+        }
+        (Route::Document(view, key), &Method::GET) if request::prefers_events(headers) => {
+            Box::pin(views::follow(shared, access, view, Some(key), parts)).await
+        }
         (_, &Method::GET | &Method::HEAD) => {
             Box::pin(read(shared, access, route, parts, request_id)).await
         }

@@ -8,7 +8,8 @@
 //! and the client comes back with the id of the last one it has.
 
 use super::Shared;
-use super::body::{self, Body, Chunk, uncached};
+use super::body::{self, Body, uncached};
+use super::event_stream::{CHUNK_BYTES, EventStream, Gone, HEARTBEAT};
 use super::incoming::{Client, Watch};
 use super::problem::Problem;
 use super::reads;
@@ -27,31 +28,23 @@ use crate::feed::{
 };
 use crate::log::Order;
 use crate::store::StoreError;
-use bytes::Bytes;
 use humantime_serde::re::humantime::parse_duration;
 use hyper::Response;
-use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
+use hyper::header::HeaderName;
 use hyper::http::request::Parts;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until};
 
 /// The longest that a long poll waits.
 const TIMEOUT_MAX: Duration = Duration::from_secs(300);
 /// How long a page goes on past events that its filter leaves out.
 const READ_MAX: Duration = Duration::from_secs(10);
-/// How often a stream without events says that it is there.
-const HEARTBEAT: Duration = Duration::from_secs(10);
 /// How many events a stream reads at once, and of how many bytes: it holds them for as long as its
 /// client does not read.
 const STREAM_READ: usize = 100;
 const STREAM_READ_BYTES: usize = 256 * 1024;
-/// The most bytes of one chunk of a stream.
-const CHUNK_BYTES: usize = 64 * 1024;
-/// The most chunks that wait for the client to read them.
-const CHUNKS: usize = 2;
 
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 
@@ -327,35 +320,34 @@ enum Ended {
     Failed(FeedError),
 }
 
+impl From<Gone> for Ended {
+    fn from(_: Gone) -> Ended {
+        Ended::Gone
+    }
+}
+
 impl Stream {
     fn begin(self, follower: Follower, request_id: RequestId) -> Response<Body> {
-        let (chunks, sent) = mpsc::channel(CHUNKS);
-        let task = tokio::spawn(async move {
-            match self.send_all(follower, &chunks).await {
-                Ok(()) => drop(chunks.send(Chunk::End).await),
+        let (stop, patience) = (self.shared.stop.clone(), self.shared.app.options.idle_timeout);
+        EventStream::respond(stop, patience, |client| async move {
+            match self.send_all(follower, &client).await {
+                Ok(()) => client.end().await,
                 Err(Ended::Gone) => {}
                 Err(Ended::Failed(error)) => {
                     tracing::warn!(%error, request_id = request_id.as_str(), "a stream of the feed broke off")
                 }
             }
-        });
-        let mut response = Response::new(Body::made(sent, task));
-        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
-        uncached(response)
+        })
     }
 
-    async fn send_all(
-        &self,
-        mut follower: Follower,
-        chunks: &mpsc::Sender<Chunk>,
-    ) -> Result<(), Ended> {
+    async fn send_all(&self, mut follower: Follower, client: &EventStream) -> Result<(), Ended> {
         let Stream { shared, access, watch } = self;
         // So that the client knows at once that it is connected, and where it stands.
         let mut sent_token = follower.token();
         let mut out = format!("id: {sent_token}\n: connected\n\n");
         loop {
             if !out.is_empty() {
-                send(shared, chunks, &mut out).await?;
+                client.send(std::mem::take(&mut out)).await?;
             }
             if shared.stop.is_cancelled() || watch.has_left() || access.has_ended() {
                 return Ok(());
@@ -372,7 +364,7 @@ impl Stream {
                 entry.write(&mut out);
                 out.push_str("\n\n");
                 if out.len() >= CHUNK_BYTES {
-                    send(shared, chunks, &mut out).await?;
+                    client.send(std::mem::take(&mut out)).await?;
                 }
             }
             if !page.events.is_empty() {
@@ -398,25 +390,6 @@ impl Stream {
             }
         }
     }
-}
-
-async fn send(
-    shared: &Shared,
-    chunks: &mpsc::Sender<Chunk>,
-    out: &mut String,
-) -> Result<(), Ended> {
-    let mut rest = Bytes::from(std::mem::take(out));
-    // A large event goes in parts that share its memory, so that no more of them wait than one.
-    while !rest.is_empty() {
-        let chunk = Chunk::Data(rest.split_to(rest.len().min(CHUNK_BYTES)));
-        tokio::select! {
-            biased;
-            sent = chunks.send(chunk) => sent.map_err(|_| Ended::Gone)?,
-            () = shared.stop.cancelled() => return Err(Ended::Gone),
-            () = sleep(shared.app.options.idle_timeout) => return Err(Ended::Gone),
-        }
-    }
-    Ok(())
 }
 
 #[cfg(test)]

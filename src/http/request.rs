@@ -266,6 +266,11 @@ pub fn wants_events(headers: &HeaderMap) -> bool {
         || (events.weight > 0.0 && events.weight == json.weight && events.is_named)
 }
 
+/// Whether they are wanted rather than JSON. Who takes both alike has always got JSON from views.
+pub fn prefers_events(headers: &HeaderMap) -> bool {
+    acceptance(headers, Media::Events).weight > acceptance(headers, Media::Json).weight
+}
+
 /// The parameters of a query, in the order of `known`. Unknown, repeated and undecodable ones are
 /// refused.
 ///

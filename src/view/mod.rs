@@ -21,6 +21,7 @@ mod lag;
 mod members;
 pub mod module;
 mod native;
+mod news;
 mod owners;
 mod places;
 mod position;

@@ -12,7 +12,7 @@ const LARGE_MAX: usize = QUERIES_MAX / 2;
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// How much a query may read.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Reads {
     /// What an index finds, up to its limit.
     Page,

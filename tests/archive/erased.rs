@@ -8,7 +8,7 @@ use crate::view::served::{until, with_views};
 use serde_json::{Value, json};
 use std::path::Path;
 
-async fn erase(server: &Server, entity: &str) -> Reply {
+pub async fn erase(server: &Server, entity: &str) -> Reply {
     send(client().delete(format!("{}/v1/entities/{entity}", server.base))).await.unwrap()
 }
 
@@ -128,6 +128,8 @@ async fn nothing_is_left(place: Place) {
         .into_string()
         .unwrap();
     std::fs::copy(shard.join(&listed), shard.join(listed.replace(".jsonl", "x.jsonl"))).unwrap();
+    // One that was killed while it wrote leaves a part of a file.
+    std::fs::write(shard.join(format!("{listed}#1")), "marker").unwrap();
 
     let erased = erase(&server, "account/a1").await;
     assert_eq!(
@@ -201,11 +203,8 @@ async fn nothing_is_left(place: Place) {
     assert_eq!(erase(&server, "account/a1").await.status, 200);
     assert_eq!(erase(&server, "account/nobody").await.told(), "404 entity-not-found");
     if let Place::Sqlite(data) = &place {
-        drop((server, other));
-        let connection = rusqlite::Connection::open(data.path().join("quokka.sqlite")).unwrap();
-        connection.execute_batch("VACUUM; PRAGMA wal_checkpoint(TRUNCATE);").unwrap();
-        drop(connection);
-        assert!(!holds(data.path(), "marker"));
+        // Also as the index of words has it.
+        assert!(!holds(data.path(), "marker") && !holds(data.path(), "6d61726b6572"));
     }
 }
 

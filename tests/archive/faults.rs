@@ -1,9 +1,11 @@
 //! An archive whose servers are killed, and whose files are away or damaged.
 
+use super::erased::erase;
 use super::{archive, rows, run, with_archive};
 use crate::e2e::load::{Load, check};
+use crate::support::front::Front;
 use crate::support::place::{Place, on_each_engine};
-use crate::support::quokka::{client, get, post};
+use crate::support::quokka::{Server, client, get, post};
 use crate::support::sinks::SinkServer;
 use quokka::archive::clear::{self, Versions};
 use quokka::core::Event;
@@ -12,6 +14,7 @@ use quokka::log::archive::list::{File, List};
 use quokka::store::conformance::{event, id, partition, store};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 pub fn files(folder: &Path) -> Vec<PathBuf> {
@@ -145,6 +148,7 @@ async fn files_that_are_away_or_damaged_are_told() {
 
     // Without the files, what needs one says so, and all else goes on.
     let server = setup.start();
+    server.has_logged("archived events cannot be read on this node").await;
     let deposit = async |id: &str, key: &str| {
         post(&client(), &server.base, &format!("account/{id}/deposit"), key, r#"{"amount":1}"#)
             .await
@@ -237,27 +241,30 @@ async fn damaged_partitions_keep_no_other_from_being_archived() {
     assert_eq!((count("account"), count("red_packet")), (0, 8));
 }
 
-/// The same in an object store, which goes away while the server runs.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_object_store_may_come_and_go() {
-    let (Some(place), Some(mut objects)) = (Place::sqlite(), SinkServer::objects()) else { return };
+fn with_bucket(place: &Place, endpoint: &str) -> Server {
     let mut setup = place
         .setup()
         .set("storage.shards", "1")
         .set("archive.url", "s3://quokka/events")
         .set("archive.after", "0s")
         .set("archive.every", "1day");
-    let endpoint = objects.url().replace("s3:", "http:");
     for (name, value) in [
         ("AWS_ACCESS_KEY_ID", "test"),
         ("AWS_SECRET_ACCESS_KEY", "secret"),
-        ("AWS_ENDPOINT", endpoint.as_str()),
+        ("AWS_ENDPOINT", endpoint),
         ("AWS_ALLOW_HTTP", "true"),
         ("AWS_REGION", "us-east-1"),
     ] {
         setup.settings.push((name.into(), value.into()));
     }
-    let server = setup.start();
+    setup.start()
+}
+
+/// The same in an object store, which goes away while the server runs.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_object_store_may_come_and_go() {
+    let (Some(place), Some(mut objects)) = (Place::sqlite(), SinkServer::objects()) else { return };
+    let server = with_bucket(&place, &objects.url());
     let deposit = async |key: &str| {
         post(&client(), &server.base, "account/a1/deposit", key, r#"{"amount":1}"#).await.unwrap()
     };
@@ -285,4 +292,26 @@ async fn an_object_store_may_come_and_go() {
     assert_eq!(run(&server).await, 21);
     assert_eq!(state(33).await.json()["state"]["balance"], 33);
     assert_eq!(archive(&server, "verify").await.json()["events"], 41);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_that_fails_with_200_erases_nothing() {
+    let (Some(place), Some(objects)) = (Place::sqlite(), SinkServer::objects()) else { return };
+    let is_failing = Arc::new(AtomicBool::new(true));
+    let fails = is_failing.clone();
+    let front = Front::before(objects.url(), move |request, _| {
+        (request.headers.contains_key("x-amz-copy-source") && fails.load(Ordering::SeqCst))
+            .then(|| (200, "<Error><Code>ServiceUnavailable</Code></Error>".into()))
+    })
+    .await;
+    let server = with_bucket(&place, &front.url);
+    for path in ["account/a1/deposit", "account/a2/deposit"] {
+        post(&client(), &server.base, path, "k", r#"{"amount":1}"#).await.unwrap();
+    }
+    assert_eq!(run(&server).await, 2);
+    assert_eq!(erase(&server, "account/a1").await.told(), "503 storage-unavailable");
+    server.has_logged("is read back as it was").await;
+    is_failing.store(false, Ordering::SeqCst);
+    assert_eq!(erase(&server, "account/a1").await.status, 200);
+    assert_eq!(archive(&server, "verify").await.json().get("damaged"), None);
 }

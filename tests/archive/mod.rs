@@ -1,6 +1,7 @@
 //! Whole servers with an archive: every question has the same answer before and after.
 
-mod erased;
+mod beside;
+pub mod erased;
 mod faults;
 mod left;
 mod restored;

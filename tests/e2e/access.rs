@@ -9,7 +9,7 @@ use std::process::Command;
 use std::time::Duration;
 
 /// The token that the program makes, and the section of the configuration that lets it in.
-fn new_token(name: &str, role: &str) -> (String, String) {
+pub fn new_token(name: &str, role: &str) -> (String, String) {
     let made = Command::new(env!("CARGO_BIN_EXE_quokka"))
         .args(["token", "new", name, "--role", role])
         .output()

@@ -84,11 +84,14 @@ impl Stream {
     pub async fn open(base: &str, query: &str, last: Option<&str>) -> Stream {
         let client =
             reqwest::Client::builder().read_timeout(Duration::from_secs(60)).build().unwrap();
-        let request =
-            client.get(format!("{base}/v1/feed?{query}")).header("accept", "text/event-stream");
+        let request = client.get(format!("{base}/v1/feed?{query}"));
         let request =
             if let Some(last) = last { request.header("last-event-id", last) } else { request };
-        let response = request.send().await.unwrap();
+        Stream::of(request).await
+    }
+
+    pub async fn of(request: reqwest::RequestBuilder) -> Stream {
+        let response = request.header("accept", "text/event-stream").send().await.unwrap();
         assert_eq!(
             (response.status().as_u16(), response.headers()["content-type"].to_str().unwrap()),
             (200, "text/event-stream")

@@ -1,6 +1,6 @@
 //! The whole server from outside, as services, operators and accidents meet it.
 
-mod access;
+pub mod access;
 mod batches;
 mod bulk;
 mod bulk_whole;
@@ -12,7 +12,7 @@ mod crash;
 mod developing;
 mod feed;
 mod feed_faults;
-mod follow;
+pub mod follow;
 mod found;
 mod hang_up;
 mod hanging;

@@ -3,7 +3,7 @@
 
 mod faults;
 mod literals;
-mod old_schemas;
+pub mod old_schemas;
 mod privileges;
 mod servers;
 mod sqlite;

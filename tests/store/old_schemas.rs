@@ -8,7 +8,7 @@ use mysql_async::prelude::Queryable;
 use quokka::core::{BundleId, BundlePart, EntityKey, Event, Json, ShardCount, StatePatch};
 use quokka::log::{Log, Order};
 use quokka::store::conformance::{account, event, id, options, partition, store};
-use quokka::store::{Content, OpenError, Options, StoreError, open};
+use quokka::store::{Content, OpenError, Options, Sql, StoreError, open};
 
 /// The table as version 1 made it; only its comments are left out.
 const MYSQL: &str = "CREATE TABLE `account` (
@@ -65,7 +65,7 @@ super::on_both_servers! { database:
 const VERSION_2: &str = "ALTER TABLE account ADD COLUMN state_base INTEGER NULL";
 
 /// A row as version 2 writes it.
-const ROW_OF_VERSION_2: &str = r#"INSERT INTO account (shard, event_id, entity_id, version, command_id, command_name, outcome, handler_version, request,
+pub const ROW_OF_VERSION_2: &str = r#"INSERT INTO account (shard, event_id, entity_id, version, command_id, command_name, outcome, handler_version, request,
   response, state, state_base, handled_at, committed_at) VALUES (8, 1, 'b', 1, 'k1', 'charge', 'accepted', '0123456789abcdef', '{"amount":10}',
   '{"balance":90}', '{"version":1}', NULL, 1700000000123, {time})"#;
 
@@ -77,7 +77,7 @@ const VERSION_3: [&str; 3] = [
 ];
 
 /// A row as those programs write it.
-const ROW_OF_VERSION_5: &str = r#"INSERT INTO account (committed_at, shard, event_id, entity_id, version, command_id, command_name, outcome,
+pub const ROW_OF_VERSION_5: &str = r#"INSERT INTO account (committed_at, shard, event_id, entity_id, version, command_id, command_name, outcome,
   handler_version, request, response, state, state_base, bundle_id, bundle_size, bundle_index, handled_at) VALUES ({time},9,1,'c',1,'k1','charge','accepted',
   '0123456789abcdef','{"amount":10}','{"balance":90}','{"version":1}',NULL,'0vn4gv9pq00n3rvagu60',2,1,1700000000123)"#;
 
@@ -123,6 +123,8 @@ async fn tables_of_earlier_schemas_are_brought_up_to_date(database: Database) {
         let time = "IF((SELECT edition FROM quokka_log WHERE id = 1 LOCK IN SHARE MODE) = 0, UTC_TIMESTAMP(6), NULL)";
         admin.query_drop(ROW_OF_VERSION_5.replace("{time}", time)).await.unwrap();
         what_earlier_programs_wrote_is_read(database.url()).await;
+        fencing_changes_no_row(database.url()).await;
+        assert_eq!(table_space(&database, &mut admin).await, space, "the rows were written anew");
         let there: &[&str] = match table {
             1 => &[],
             2 => &["state_base"],
@@ -186,7 +188,21 @@ async fn files_of_earlier_schemas_are_brought_up_to_date() {
             raw.execute_batch(&row.replace("{time}", "1704164645678901")).unwrap();
         }
         what_earlier_programs_wrote_is_read(file.url()).await;
+        fencing_changes_no_row(file.url()).await;
+        raw.execute_batch("VACUUM").unwrap();
+        let checked = raw.query_row("PRAGMA integrity_check", [], |row| row.get::<_, String>(0));
+        assert_eq!(checked.unwrap(), "ok");
     }
+}
+
+/// Not even those that are older than the column whose default it changes.
+async fn fencing_changes_no_row(url: &str) {
+    let store = store(url).await;
+    let rows =
+        async || store.select(Sql::plain("SELECT * FROM account"), usize::MAX).await.unwrap();
+    let before = rows().await;
+    store.fence_old_writers(&account()).await.unwrap();
+    assert_eq!(rows().await, before);
 }
 
 /// The rows that programs of versions 2 and 5 wrote beside this one.

@@ -5,6 +5,7 @@ pub mod certificates;
 pub mod cluster;
 #[cfg(feature = "etcd")]
 pub mod etcd;
+pub mod front;
 pub mod place;
 pub mod port;
 pub mod proxy;

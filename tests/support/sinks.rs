@@ -3,9 +3,11 @@
 //! the test process kills it.
 
 use super::port;
+use parking_lot::Mutex;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 const SUPERVISE: &str =
@@ -15,8 +17,16 @@ const SUPERVISE: &str =
 pub struct SinkServer {
     dir: tempfile::TempDir,
     port: u16,
-    scheme: &'static str,
+    kind: Kind,
     supervisor: Option<Child>,
+}
+
+#[derive(Clone, Copy)]
+enum Kind {
+    Redis,
+    Search,
+    OpenSearch,
+    Objects,
 }
 
 impl SinkServer {
@@ -27,36 +37,43 @@ impl SinkServer {
             .stdout(Stdio::null())
             .status()
             .is_ok_and(|status| status.success());
-        has_redis.then(|| SinkServer::start("redis")).or_else(|| missing("redis-server"))
+        has_redis.then(|| SinkServer::start(Kind::Redis)).or_else(|| missing("redis-server"))
     }
 
     /// A server that speaks the API of OpenSearch; it keeps nothing on disk.
     pub fn search() -> Option<SinkServer> {
-        let home = std::env::var("SEARCH_SERVER_HOME").unwrap_or_else(|_| {
-            format!("{}/.cache/search-server", std::env::var("HOME").unwrap_or_default())
-        });
-        let is_there = std::path::Path::new(&home).join("osmem-server").exists();
-        is_there
-            .then(|| SinkServer::start("http"))
+        is_installed("SEARCH_SERVER_HOME", "search-server", "osmem-server")
+            .then(|| SinkServer::start(Kind::Search))
             .or_else(|| missing("the search server (tests/tools/search-server install)"))
+    }
+
+    /// A real OpenSearch, shared by the tests that need one at the same time. It needs Java, so it
+    /// may be missing where all other servers are required.
+    pub fn opensearch() -> Option<Arc<SinkServer>> {
+        static RUNNING: Mutex<Weak<SinkServer>> = Mutex::new(Weak::new());
+        if !is_installed("SEARCH_NODE_HOME", "search-node", "installed") {
+            eprintln!("not tested: OpenSearch is not installed (tests/tools/opensearch install)");
+            return None;
+        }
+        let mut running = RUNNING.lock();
+        let start = || Arc::new(SinkServer::start(Kind::OpenSearch));
+        let server = running.upgrade().unwrap_or_else(start);
+        *running = Arc::downgrade(&server);
+        Some(server)
     }
 
     /// An object store that speaks S3, with the bucket `quokka`.
     pub fn objects() -> Option<SinkServer> {
-        let home = std::env::var("OBJECT_STORE_HOME").unwrap_or_else(|_| {
-            format!("{}/.cache/object-store", std::env::var("HOME").unwrap_or_default())
-        });
-        let is_there = std::path::Path::new(&home).join("weed").exists();
-        is_there
-            .then(|| SinkServer::start("s3"))
+        is_installed("OBJECT_STORE_HOME", "object-store", "weed")
+            .then(|| SinkServer::start(Kind::Objects))
             .or_else(|| missing("the object store (tests/tools/object-store install)"))
     }
 
-    fn start(scheme: &'static str) -> SinkServer {
+    fn start(kind: Kind) -> SinkServer {
         let mut server = SinkServer {
             dir: tempfile::tempdir().unwrap(),
             port: port::free(),
-            scheme,
+            kind,
             supervisor: None,
         };
         server.restart();
@@ -64,39 +81,28 @@ impl SinkServer {
     }
 
     pub fn url(&self) -> String {
-        format!("{}://127.0.0.1:{}", self.scheme, self.port)
+        let scheme = if let Kind::Redis = self.kind { "redis" } else { "http" };
+        format!("{scheme}://127.0.0.1:{}", self.port)
     }
 
     /// Starts it again, on its data and port.
     pub fn restart(&mut self) {
         let mut shell = Command::new("sh");
         shell.args(["-c", SUPERVISE, "supervise"]);
-        if self.scheme == "redis" {
-            shell.args([
-                "redis-server",
-                "--bind",
-                "127.0.0.1",
-                "--port",
-                &self.port.to_string(),
-                "--save",
-                "",
-                "--appendonly",
-                "yes",
-                "--appendfsync",
-                "always",
-            ]);
-            shell.arg("--dir").arg(self.dir.path());
-        } else if self.scheme == "s3" {
-            shell
-                .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/tools/object-store"))
-                .arg(self.dir.path())
-                .arg(self.port.to_string());
-            shell.args((0..10).map(|_| port::free().to_string()));
-        } else {
-            shell
-                .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/tools/search-server"))
-                .arg(self.port.to_string());
-        }
+        let tool = |name: &str| format!("{}/tests/tools/{name}", env!("CARGO_MANIFEST_DIR"));
+        let (dir, port) = (self.dir.path(), self.port.to_string());
+        match self.kind {
+            Kind::Redis => shell
+                .args(["redis-server", "--bind", "127.0.0.1", "--port", &port, "--save", ""])
+                .args(["--appendonly", "yes", "--appendfsync", "always", "--dir"])
+                .arg(dir),
+            Kind::Search => shell.arg(tool("search-server")).arg(port),
+            Kind::OpenSearch => shell.arg(tool("opensearch")).arg(dir).arg(port),
+            Kind::Objects => {
+                let further_ports = (0..10).map(|_| port::free().to_string());
+                shell.arg(tool("object-store")).arg(dir).arg(port).args(further_ports)
+            }
+        };
         self.supervisor = Some(
             shell
                 .stdin(Stdio::piped())
@@ -105,31 +111,28 @@ impl SinkServer {
                 .spawn()
                 .unwrap(),
         );
-        let give_up = Instant::now() + Duration::from_secs(60);
+        let give_up = Instant::now() + Duration::from_secs(120);
         while !self.is_up() {
             assert!(Instant::now() < give_up, "{} does not start", self.url());
             std::thread::sleep(Duration::from_millis(20));
         }
     }
 
-    /// Redis takes connections before it has read its data, and refuses all else until then.
+    /// Servers take connections before they have read their data, and refuse all else until then.
     fn is_up(&self) -> bool {
         let Ok(mut stream) = TcpStream::connect(("127.0.0.1", self.port)) else { return false };
-        if self.scheme == "s3" {
+        let get =
+            |path| format!("GET {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n");
+        let (question, expected) = match self.kind {
+            Kind::Redis => ("PING\r\n".to_owned(), "+PONG"),
+            Kind::Search => return true,
+            Kind::OpenSearch => (get("/_cluster/health?wait_for_status=yellow"), "HTTP/1.1 200"),
             // It answers with a 403 once it knows the bucket, and with others before.
-            let mut answer = [0; 12];
-            let asked = stream.write_all(
-                b"GET /quokka/ HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n",
-            );
-            return asked.and_then(|()| stream.read_exact(&mut answer)).is_ok()
-                && &answer == b"HTTP/1.1 403";
-        }
-        if self.scheme != "redis" {
-            return true;
-        }
-        let mut answer = [0; 5];
-        stream.write_all(b"PING\r\n").and_then(|()| stream.read_exact(&mut answer)).is_ok()
-            && &answer == b"+PONG"
+            Kind::Objects => (get("/quokka/"), "HTTP/1.1 403"),
+        };
+        let mut answer = vec![0; expected.len()];
+        stream.write_all(question.as_bytes()).and_then(|()| stream.read_exact(&mut answer)).is_ok()
+            && answer == expected.as_bytes()
     }
 
     /// Has Redis run a command.
@@ -147,6 +150,12 @@ impl SinkServer {
         drop(supervisor.stdin.take());
         supervisor.wait().unwrap();
     }
+}
+
+/// Whether a tool's folder has a file: the folder that the variable names, else one in `~/.cache`.
+fn is_installed(variable: &str, folder: &str, file: &str) -> bool {
+    let in_cache = |_| format!("{}/.cache/{folder}", std::env::var("HOME").unwrap_or_default());
+    std::path::Path::new(&std::env::var(variable).unwrap_or_else(in_cache)).join(file).exists()
 }
 
 fn missing(what: &str) -> Option<SinkServer> {

@@ -1,8 +1,12 @@
 //! Views on real servers: the conformance suite of sinks, and whole servers with views.
 
+mod followed;
+mod imports;
+mod refusing;
 pub mod served;
 mod sinks;
 
+use crate::support::front::Front;
 use crate::support::server::{Database, Engine};
 use crate::support::sinks::SinkServer;
 use quokka::store::conformance::store;
@@ -16,8 +20,14 @@ async fn redis() -> Option<(Make, SinkServer)> {
     Some((at(Arc::new(Redis::new(&server.url()).unwrap())), server))
 }
 
-async fn search() -> Option<(Make, SinkServer)> {
+async fn stand_in() -> Option<(Make, (SinkServer, Front))> {
     let server = SinkServer::search()?;
+    let front = Front::before(server.url(), refusing::as_elasticsearch).await;
+    Some((at(Arc::new(Elasticsearch::new(&front.url).unwrap())), (server, front)))
+}
+
+fn opensearch() -> Option<(Make, Arc<SinkServer>)> {
+    let server = SinkServer::opensearch()?;
     Some((at(Arc::new(Elasticsearch::new(&server.url()).unwrap())), server))
 }
 
@@ -43,6 +53,11 @@ mod in_redis {
 }
 
 mod in_opensearch {
-    quokka::sink_conformance! { documents: super::search().await }
-    quokka::sink_conformance! { queries: super::search().await }
+    quokka::sink_conformance! { documents: super::opensearch() }
+    quokka::sink_conformance! { queries: super::opensearch() }
+}
+
+mod in_stand_in {
+    quokka::sink_conformance! { documents: super::stand_in().await }
+    quokka::sink_conformance! { queries: super::stand_in().await }
 }

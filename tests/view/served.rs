@@ -52,14 +52,14 @@ pub async fn until(server: &Server, path: &str, mut is_right: impl FnMut(&Value)
     }
 }
 
-async fn admin(server: &Server, path: &str) -> Value {
+pub async fn admin(server: &Server, path: &str) -> Value {
     let reply =
         send(client().post(format!("{}/v1/admin/views/{path}", server.base))).await.unwrap();
     assert_eq!(reply.status, 200, "{path}: {}", reply.body);
     reply.json()
 }
 
-fn keys(found: &Value) -> Vec<&str> {
+pub fn keys(found: &Value) -> Vec<&str> {
     found["documents"]
         .as_array()
         .unwrap()

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-fn module(folder: &Path, name: &str, sink: &str) {
+pub fn module(folder: &Path, name: &str, sink: &str) {
     let text = format!(
         "export default {{ from: ['account'], sink: '{sink}', columns: {{ owner: 'string', balance: 'integer' }}, indexes: [['owner', 'balance']],
            map({{ entity_id, state }}) {{
@@ -140,6 +140,41 @@ async fn what_redis_drops_is_written_again() {
     deposit("a1").await;
     holds("a2", 1).await;
     holds("a1", 3).await;
+}
+
+/// Two installations with views of the same names; one of them has the names that it always had.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_prefix_keeps_installations_apart() {
+    let search = SinkServer::opensearch().or_else(|| SinkServer::search().map(Arc::new));
+    let (Some(redis), Some(search)) = (SinkServer::redis(), search) else { return };
+    let folder = tempfile::tempdir().unwrap();
+    module(folder.path(), "cached", "cache");
+    module(folder.path(), "searched", "search");
+    let places = [(); 2].map(|()| Place::sqlite().unwrap());
+    let setup =
+        |at: usize| with_sinks(with_views(places[at].setup(), folder.path()), &redis, &search);
+    let refused = setup(1).set("sinks.cache.prefix", "shop*").try_start().err().unwrap();
+    assert!(refused.contains("sinks.cache.prefix"), "{refused}");
+    let shop = setup(1).set("sinks.cache.prefix", "shop").set("sinks.search.prefix", "shop");
+    let servers = [(setup(0).start(), "quokka", 1), (shop.start(), "shop", 2)];
+    for (server, _, amount) in &servers {
+        let answer = command(server, "account/a1/deposit", &json!({ "amount": amount })).await;
+        let min = format!("min={}&wait=60s", answer["token"].as_str().unwrap());
+        assert_eq!(view(server, &format!("cached/a1?{min}")).await["document"]["balance"], *amount);
+        assert_eq!(
+            view(server, &format!("searched?{min}")).await["documents"][0]["balance"],
+            *amount
+        );
+    }
+    let mut other_program = redis::Client::open(redis.url()).unwrap();
+    for (_, prefix, amount) in servers {
+        let key = format!("{prefix}:{{cached}}:1:document:a1");
+        let cached = redis::cmd("HGET").arg(key).arg("balance").query::<i32>(&mut other_program);
+        assert_eq!(cached.unwrap(), amount);
+        let path = format!("/{prefix}-searched-1/_doc/a1");
+        let found = get(&client(), &search.url(), &path).await.unwrap().json();
+        assert_eq!(found["_source"]["balance"], amount);
+    }
 }
 
 alone_on_both! { whatever_is_killed_every_document_is_what_its_events_make: kill_everything; }

@@ -1,8 +1,8 @@
-// Orders: those of a customer, newest first, and the orders of each event by their status.
+// Orders: those of a customer, newest first, the orders of each event by their status, and what was paid for each event.
 export default {
   from: ["order"],
   columns: { customer: "string", event: "string", category: "string", seats: "json", total: "integer", status: "string", placed_at: "time" },
-  indexes: [["customer", "placed_at"], ["event", "status"]],
+  indexes: [["customer", "placed_at"], ["event", "status"], ["status", "event"]],
   map({ entity_id, command, committed_at, state }) {
     // When it was placed is set once, and stays.
     return { key: entity_id, set: { ...state, placed_at: command === "place" ? committed_at : undefined } };

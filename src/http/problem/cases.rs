@@ -261,7 +261,7 @@ impl Problem {
             }
             FeedError::TooMany => Problem::new(
                 Code::Overloaded,
-                "as many follow the feed of this server as it takes; try again later",
+                "as many follow the feed and the views of this server as it takes; try again later",
             )
             .with_retry_after(RETRY_SOON),
             FeedError::Store(error) => Problem::store(error),

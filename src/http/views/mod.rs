@@ -2,10 +2,14 @@
 
 mod admin;
 mod cursor;
+mod document;
+mod follow;
 mod own;
 mod page;
 mod parameters;
 mod wait;
 
 pub(super) use admin::{dead_letters, list, rebuild, settle};
-pub(super) use page::{document, query};
+pub(super) use document::document;
+pub(super) use follow::follow;
+pub(super) use page::query;

@@ -1,25 +1,24 @@
-//! Documents of a view: one by its key, and those that a query finds, or figures of them.
+//! The documents of a view that a query finds, or figures of them.
 
 use super::cursor::{cursor, of_documents, of_groups, read_cursor};
 use super::own::Own;
 use super::parameters::Parameters;
 use super::wait::{Wait, find_view};
 use crate::access::Access;
-use crate::core::feed_token::TypesCut;
 use crate::core::json::write_string;
 use crate::http::body::{self, Body, uncached};
 use crate::http::problem::{Code, Problem};
 use crate::http::request;
 use crate::http::unread::Outgoing;
 use crate::http::{App, Shared};
-use crate::view::document::Document;
 use crate::view::query::{Field, Figure, Filter, Group, GroupQuery, Ordering, Plan, Query};
-use crate::view::sink::{Groups, Sink, SinkError};
+use crate::view::sink::Groups;
 use crate::view::value::Value;
-use crate::view::{LiveView, Reads, change};
+use crate::view::{LiveView, Reads};
 use hyper::Response;
 use hyper::http::request::Parts;
 use std::fmt::Write;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// `GET /v1/views/{view}`.
@@ -30,55 +29,82 @@ pub async fn query(
     parts: &Parts,
 ) -> Result<Response<Body>, Problem> {
     let (app, text) = (&shared.app, parts.uri.query());
+    let page = Page::new(view_for_query(app, access, name, text).await?, access, text)?;
+    // First the turn: whoever does not read its answers keeps no place from others.
+    let turn = Outgoing::page_turn(parts, &shared.stop).await?;
+    Ok(turn.with(uncached(body::response(page.read(app).await?))))
+}
+
+/// The view, once queries find there what this one waits for.
+pub(super) async fn view_for_query(
+    app: &App,
+    access: &Access,
+    name: &str,
+    query: Option<&str>,
+) -> Result<Arc<LiveView>, Problem> {
     let view = find_view(app, access, name).await?;
-    let mut parameters = Parameters::read(&view.definition, text)?;
-    let limit = request::limit(parameters.limit.as_deref())?;
-    let seen = (view.generation, view.definition.clone());
-    let is_waited_for = parameters.token.is_some();
-    let wait = Wait::new(parameters.token.take(), parameters.wait.as_deref())?;
-    let view = wait.finish(app, access, view).await?;
-    if view.generation != seen.0 && view.definition != seen.1 {
-        // It was built anew meanwhile, with other columns.
-        parameters = Parameters::read(&view.definition, text)?;
-    }
-    if let Some(own) = Own::of(access, name, &view.definition)? {
-        parameters.filter.tests.extend(own.tests());
-    }
-    if !view.sink.answers_queries() {
-        let detail = format!(
-            "the documents of this view are in {:?}, where they are read by their keys: /v1/views/{name}/KEY",
-            view.definition.sink
-        );
-        return Err(Problem::new(Code::InvalidQuery, detail).with_text("view", name));
-    }
+    let Parameters { token, wait, limit, .. } = Parameters::read(&view.definition, query)?;
+    request::limit(limit.as_deref())?;
+    let is_waited_for = token.is_some();
+    let view = Wait::new(token, wait.as_deref())?.finish(app, access, view).await?;
     if is_waited_for {
         view.sink.refresh().await.map_err(Problem::sink)?;
     }
-    let busy = || {
-        Problem::new(
-            Code::Overloaded,
-            "more queries wait than this server answers in time; try again later",
-        )
-        .with_retry_after(Duration::from_secs(1))
-    };
-    // First the turn: whoever does not read its answers keeps no place from others.
-    let turn = Outgoing::page_turn(parts, &shared.stop).await?;
-    let plan = if parameters.is_grouped() {
-        None
-    } else {
-        Some(plan(&view, &parameters.filter, &parameters.order)?)
-    };
-    let reads = if plan.as_ref().is_some_and(|plan| plan.index.is_some()) {
-        Reads::Page
-    } else {
-        Reads::Many
-    };
-    let _place = app.views.query_place(reads).await.ok_or_else(busy)?;
-    let page = match plan {
-        Some(plan) => documents(app, &view, parameters, plan, limit).await?,
-        None => groups(app, &view, parameters, limit).await?,
-    };
-    Ok(turn.with(uncached(body::response(page))))
+    Ok(view)
+}
+
+/// What a caller's query asks of one generation of a view.
+pub(super) struct Page {
+    view: Arc<LiveView>,
+    pub parameters: Parameters,
+    /// None for groups.
+    plan: Option<Plan>,
+}
+
+impl Page {
+    pub fn new(view: Arc<LiveView>, access: &Access, query: Option<&str>) -> Result<Page, Problem> {
+        let name = view.name.as_str();
+        let mut parameters =
+            Parameters { token: None, wait: None, ..Parameters::read(&view.definition, query)? };
+        if let Some(own) = Own::of(access, name, &view.definition)? {
+            parameters.filter.tests.extend(own.tests());
+        }
+        if !view.sink.answers_queries() {
+            let detail = format!(
+                "the documents of this view are in {:?}, where they are read by their keys: /v1/views/{name}/KEY",
+                view.definition.sink
+            );
+            return Err(Problem::new(Code::InvalidQuery, detail).with_text("view", name));
+        }
+        let plan = if parameters.is_grouped() {
+            None
+        } else {
+            Some(plan(&view, &parameters.filter, &parameters.order)?)
+        };
+        Ok(Page { view, parameters, plan })
+    }
+
+    pub fn reads(&self) -> Reads {
+        if self.plan.as_ref().is_some_and(|plan| plan.index.is_some()) {
+            Reads::Page
+        } else {
+            Reads::Many
+        }
+    }
+
+    /// The answer, as JSON.
+    pub async fn read(self, app: &App) -> Result<String, Problem> {
+        let busy = || {
+            let detail = "more queries wait than this server answers in time; try again later";
+            Problem::new(Code::Overloaded, detail).with_retry_after(Duration::from_secs(1))
+        };
+        let limit = request::limit(self.parameters.limit.as_deref())?;
+        let _place = app.views.query_place(self.reads()).await.ok_or_else(busy)?;
+        match self.plan {
+            Some(plan) => documents(app, &self.view, self.parameters, plan, limit).await,
+            None => groups(app, &self.view, self.parameters, limit).await,
+        }
+    }
 }
 
 fn plan(view: &LiveView, filter: &Filter, order: &[Ordering]) -> Result<Plan, Problem> {
@@ -196,63 +222,11 @@ fn finish_page(mut out: String, next: Option<String>) -> String {
     out
 }
 
-/// `GET /v1/views/{view}/{key}`.
-pub async fn document(
-    app: &App,
-    access: &Access,
-    name: &str,
-    key: &str,
-    query: Option<&str>,
-) -> Result<Response<Body>, Problem> {
-    let view = find_view(app, access, name).await?;
-    let [min, wait] = request::parameters(query, ["min", "wait"])?;
-    let view = Wait::new(min.map(|token| token.into_owned()), wait.as_deref())?
-        .finish(app, access, view)
-        .await?;
-    // Read before the document, which then holds at least as much.
-    let reached = app.views.position(&view).await.map_err(Problem::sink)?;
-    let found = if change::check_key(key).is_ok() {
-        read(&*view.sink, key).await.map_err(Problem::sink)?
-    } else {
-        None
-    };
-    let own = Own::of(access, name, &view.definition)?;
-    let is_shown = |document: &Document| {
-        document.exists() && own.as_ref().is_none_or(|own| own.holds(document))
-    };
-    let Some(document) = found.filter(is_shown) else {
-        return Err(Problem::new(Code::NotInView, "the view has no document with this key")
-            .with_text("view", name)
-            .with_text("key", key));
-    };
-    let mut out = String::from("{\"view\":");
-    write_string(&mut out, name);
-    out.push_str(",\"key\":");
-    write_string(&mut out, key);
-    out.push_str(",\"document\":{");
-    write_columns(&mut out, view.definition.columns.keys().zip(&document.values));
-    out.push_str("},\"token\":");
-    write_string(
-        &mut out,
-        &TypesCut::through(&reached, usize::from(app.partitions.log().shards().get()))
-            .token(&app.identity),
-    );
-    out.push('}');
-    Ok(uncached(body::response(out)))
-}
-
-/// Reads a document, twice where that fails: a sink that was started again shows only when it is
-/// asked.
-async fn read(sink: &dyn Sink, key: &str) -> Result<Option<Document>, SinkError> {
-    let read = match sink.read(&[key]).await {
-        Err(SinkError::Unavailable(_)) => sink.read(&[key]).await,
-        read => read,
-    };
-    read.map(|mut read| read.documents.pop())
-}
-
 /// Appends `"column":value` for each column.
-fn write_columns<'a>(out: &mut String, columns: impl Iterator<Item = (&'a String, &'a Value)>) {
+pub(super) fn write_columns<'a>(
+    out: &mut String,
+    columns: impl Iterator<Item = (&'a String, &'a Value)>,
+) {
     for (number, (name, value)) in columns.enumerate() {
         let comma = if number > 0 { "," } else { "" };
         let _ = write!(out, "{comma}\"{name}\":");

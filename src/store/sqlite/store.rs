@@ -515,12 +515,10 @@ impl LeaseStore for SqliteStore {
     async fn swap_lease(&self, seen: Option<&Lease>, next: &Lease) -> Result<bool, StoreError> {
         const ENTER: &str = "INSERT INTO quokka_lease (id, holder, member, term, beat) VALUES (1, ?1, ?2, ?3, ?4) ON CONFLICT DO NOTHING";
         const CHANGE: &str = "UPDATE quokka_lease SET holder = ?1, member = ?2, term = ?3, beat = ?4 WHERE id = 1 AND holder IS ?5 AND term = ?6 AND beat = ?7";
-        let (path, busy_timeout) = (self.path.clone(), self.statement_timeout / 2);
         let (seen, next, member) = (seen.cloned(), next.clone(), write_member(&next.member)?);
-        let swapping = tokio::task::spawn_blocking(move || {
-            let connection = connection::open(&path, busy_timeout)?;
+        let swapping = self.on_own_connection(move |connection| {
             let (term, beat) = (signed(next.term.0), signed(next.beat));
-            match seen {
+            let changed = match seen {
                 None => connection.execute(ENTER, params![next.holder, member, term, beat]),
                 Some(seen) => connection.execute(
                     CHANGE,
@@ -534,10 +532,10 @@ impl LeaseStore for SqliteStore {
                         signed(seen.beat)
                     ],
                 ),
-            }
+            };
+            changed.map_err(|error| sqlite_read_error(&error))
         });
-        let changed = swapping.await.map_err(|error| StoreError::Unavailable(error.to_string()))?;
-        Ok(changed.map_err(|error| sqlite_read_error(&error))? == 1)
+        Ok(swapping.await? == 1)
     }
 }
 

@@ -9,8 +9,14 @@
     reason = "a suite of tests: its failures are panics"
 )]
 
+mod extremes;
 mod groups;
 
+pub use extremes::{
+    a_document_that_grows_stops_nothing, long_texts_are_compared,
+    pages_of_large_documents_are_shorter, sums_are_exact_or_refused,
+    the_smallest_number_is_not_nothing,
+};
 pub use groups::{groups_are_ordered_by_their_figures, groups_have_figures, sums_do_not_overflow};
 
 use super::database::Database;
@@ -54,6 +60,7 @@ macro_rules! sink_conformance {
             only_the_revision_that_was_read_is_changed
             racing_appliers_come_to_the_same_end
             offsets_are_kept
+            a_document_that_grows_stops_nothing
             a_forgotten_document_is_as_if_it_never_was
             a_removed_generation_leaves_nothing
         }
@@ -65,6 +72,10 @@ macro_rules! sink_conformance {
             documents_are_found_by_their_words
             documents_are_found_by_the_beginnings_of_words
             groups_have_figures
+            sums_are_exact_or_refused
+            long_texts_are_compared
+            the_smallest_number_is_not_nothing
+            pages_of_large_documents_are_shorter
         }
     };
     (sums: $make:expr) => {

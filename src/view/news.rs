@@ -1,0 +1,69 @@
+//! When the documents of a view may have changed, on whatever node it is updated.
+
+use super::updater::types_of;
+use super::views::{LiveView, Views};
+use crate::core::{EntityType, Partition, ShardId};
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+/// The shortest time between two news.
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+/// The longest: documents also change without an event, where they end or dead letters are retried.
+const PAUSE_MAX: Duration = Duration::from_secs(10);
+/// How long a view that is behind is waited for, and how soon another generation is noticed.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// How long a search server rests after a refresh, as a multiple of what that took.
+const REST_FACTOR: u32 = 4;
+
+impl Views {
+    /// Tells whenever queries may find something else than before, until nobody listens.
+    pub async fn tell_news(&self, name: &EntityType, news: &watch::Sender<()>) {
+        while !news.is_closed() {
+            match self.live().get(name).cloned() {
+                Some(view) => self.tell_news_of_generation(&view, news).await,
+                None => {
+                    news.send_replace(());
+                    sleep(CHECK_EVERY).await;
+                }
+            }
+        }
+    }
+
+    async fn tell_news_of_generation(&self, view: &LiveView, news: &watch::Sender<()>) {
+        let (tail, types) = (&self.0.parts.tail, types_of(&view.definition));
+        let (mut interest, erased) = (tail.follow_types(&types), tail.log().erased());
+        let is_shown =
+            || self.live().get(&view.name).is_some_and(|live| live.generation == view.generation);
+        let (mut told, mut told_at) = (None, Instant::now());
+        while is_shown() && !news.is_closed() {
+            let log = (self.heads(&types), *erased.borrow());
+            if told.as_ref() == Some(&log) && told_at.elapsed() < PAUSE_MAX {
+                tokio::select! {
+                    () = interest.changed() => {}
+                    () = sleep(CHECK_EVERY) => {}
+                }
+                continue;
+            }
+            let has_all = self.wait(&view.name, &log.0, Instant::now() + CHECK_EVERY).await.is_ok();
+            told_at = Instant::now();
+            let finds_all = view.sink.refresh().await.is_ok();
+            told = (has_all && finds_all).then_some(log);
+            news.send_replace(());
+            sleep((told_at.elapsed() * REST_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX)).await;
+        }
+    }
+
+    /// The newest event of each partition that has one.
+    fn heads(&self, types: &[EntityType]) -> Vec<(Partition, u64)> {
+        let tail = &self.0.parts.tail;
+        let mut found = Vec::new();
+        for entity_type in types {
+            let heads = tail.recent().heads(entity_type, tail.log().shards().get().into());
+            for (shard, head) in (0..).map(ShardId).zip(heads).filter(|(_, head)| *head > 0) {
+                found.push((Partition { entity_type: entity_type.clone(), shard }, head));
+            }
+        }
+        found
+    }
+}

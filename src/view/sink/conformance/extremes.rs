@@ -1,0 +1,110 @@
+//! Values at the limits of what servers take: an answer is right or refused, and nothing stops.
+
+use super::{Make, applied, definition, filter, keys, question, read, set, text};
+use crate::view::definition::Definition;
+use crate::view::query::{Figure, GroupQuery, Query, Test, plan};
+use crate::view::sink::{Sink, SinkError, apply};
+use crate::view::value::Value;
+use std::sync::Arc;
+
+fn json_of(bytes: usize) -> Value {
+    Value::Json(format!("[\"{}\"]", "x".repeat(bytes)))
+}
+
+/// A figure of all documents; none where the sink refuses it.
+async fn figure(sink: &dyn Sink, figure: Figure, column: &str) -> Option<Value> {
+    let query = GroupQuery {
+        filter: filter(&[]),
+        index: None,
+        by: Vec::new(),
+        figures: vec![(figure, definition().column(column).unwrap().0)],
+        order: Vec::new(),
+        after: None,
+        limit: 1,
+    };
+    match sink.group(&query).await {
+        Err(SinkError::Refused(_)) => None,
+        found => Some(found.unwrap().groups[0].figures[0].clone()),
+    }
+}
+
+/// Whatever a sink takes, it reads back: else the next change of that document would stop the view.
+pub async fn a_document_that_grows_stops_nothing(make: Make) {
+    let sink = make(definition()).await;
+    let changes = [set("large", 1, &[("json", json_of(17 << 20))]), set("small", 1, &[])];
+    let refused = apply(&*sink, definition().columns.len(), &changes).await.unwrap();
+    assert_eq!(read(&*sink, "large").await.is_some(), refused.is_empty());
+    assert!(read(&*sink, "small").await.is_some());
+    applied(&*sink, &[set("large", 2, &[("json", json_of(1))])]).await;
+    assert_eq!(read(&*sink, "large").await.unwrap().values[1], json_of(1));
+}
+
+/// The next page goes on behind them.
+pub async fn pages_of_large_documents_are_shorter(make: Make) {
+    let sink = make(definition()).await;
+    let large = |key: usize| set(&key.to_string(), 1, &[("json", json_of(1 << 20))]);
+    applied(&*sink, &(10..28).map(large).collect::<Vec<_>>()).await;
+    let first = sink.find(&question(&[], &[], 100)).await.unwrap();
+    let after = first.documents.last().map(|last| vec![text(&last.key)]);
+    let rest = sink.find(&Query { after, ..question(&[], &[], 100) }).await.unwrap();
+    assert!(first.has_more && !rest.has_more);
+    assert_eq!(first.documents.len() + rest.documents.len(), 18);
+}
+
+/// Also where the sum is small, and only its parts are large.
+pub async fn sums_are_exact_or_refused(make: Make) {
+    let sink = make(definition()).await;
+    let cases: [([i64; 3], bool); 4] = [
+        ([(1 << 53) - 2, 1, -(1 << 52)], false),
+        ([-3, 0, -4], false),
+        ([1 << 53, 1, 0], true),
+        ([(1 << 60) + 1, -(1 << 60), 5], true),
+    ];
+    for (version, (sizes, may_be_refused)) in (1..).zip(cases) {
+        let sized =
+            |at: usize| set(&at.to_string(), version, &[("size", Value::Integer(sizes[at]))]);
+        applied(&*sink, &[0, 1, 2].map(sized)).await;
+        match figure(&*sink, Figure::Sum, "size").await {
+            Some(sum) => assert_eq!(sum, Value::Json(sizes.iter().sum::<i64>().to_string())),
+            None => assert!(may_be_refused, "{sizes:?}"),
+        }
+    }
+}
+
+/// Search servers sort what holds nothing as if it held the smallest or the largest number.
+pub async fn the_smallest_number_is_not_nothing(make: Make) {
+    let sink = make(definition()).await;
+    let smallest = |key| set(key, 1, &[("size", Value::Integer(i64::MIN))]);
+    applied(&*sink, &[set("a", 1, &[]), smallest("b"), set("c", 1, &[]), smallest("d")]).await;
+    assert_eq!(figure(&*sink, Figure::Largest, "size").await, Some(Value::Integer(i64::MIN)));
+    let nothing = question(&[("size", Test::Equal(Value::Null))], &[], 9);
+    assert_eq!(keys(&sink.find(&nothing).await.unwrap()), "a c");
+}
+
+/// A text is one, however long it is.
+pub async fn long_texts_are_compared(make: Make) {
+    let scanned = Arc::new(Definition { scans: true, ..(*definition()).clone() });
+    let sink = make(scanned.clone()).await;
+    let long = |start: &str, end: &str| text(&format!("{start}{}{end}", "🍣 ".repeat(4001)));
+    let notes = [Value::Null, text("bob"), long("bob", "1"), long("bob", "2"), long("eve", "")];
+    let noted = |at: usize| set(&at.to_string(), 1, &[("note", notes[at].clone())]);
+    applied(&*sink, &[0, 1, 2, 3, 4].map(noted)).await;
+    let above = |bound, is_included| ("note", Test::Above { bound: text(bound), is_included });
+    let below = |bound, is_included| ("note", Test::Below { bound: text(bound), is_included });
+    for (tests, expected) in [
+        (vec![("note", Test::Equal(Value::Null))], "0"),
+        (vec![("note", Test::Equal(text("bob")))], "1"),
+        (vec![("note", Test::Equal(long("bob", "2")))], "3"),
+        (vec![("note", Test::OneOf(vec![text("bob"), long("eve", "")]))], "1 4"),
+        (vec![above("bob", true), below("boc", false)], "1 2 3"),
+        (vec![above("bob", false)], "2 3 4"),
+        (vec![below("bob", true)], "1"),
+    ] {
+        let filter = filter(&tests);
+        let plan = plan(&scanned, &filter, &[]).unwrap();
+        let found = sink.find(&Query { filter, plan, after: None, limit: 9 }).await.unwrap();
+        assert_eq!(keys(&found), expected);
+    }
+    let largest = figure(&*sink, Figure::Largest, "note").await;
+    assert!(largest.is_none_or(|largest| largest == notes[4]));
+}

@@ -1,0 +1,37 @@
+//! Stands before an HTTP server and answers some requests itself, as other servers of its kind are
+//! documented to.
+
+use axum::body::{Body, to_bytes};
+use axum::extract::Request;
+use axum::http::Response;
+use axum::http::request::Parts;
+use tokio_util::task::AbortOnDropHandle;
+
+pub struct Front {
+    pub url: String,
+    _task: AbortOnDropHandle<std::io::Result<()>>,
+}
+
+impl Front {
+    /// `answer` gives status and body, or none for what is passed on to `behind`.
+    pub async fn before(
+        behind: String,
+        answer: impl Fn(&Parts, &[u8]) -> Option<(u16, String)> + Clone + Send + Sync + 'static,
+    ) -> Front {
+        let client = super::quokka::client();
+        let handle = move |request: Request| async move {
+            let (parts, body) = request.into_parts();
+            let body = to_bytes(body, usize::MAX).await.unwrap();
+            if let Some((status, text)) = answer(&parts, &body) {
+                return Response::builder().status(status).body(Body::from(text)).unwrap();
+            }
+            let passed_on = client.request(parts.method, format!("{behind}{}", parts.uri));
+            let response = passed_on.headers(parts.headers).body(body).send().await.unwrap();
+            Response::from(response).map(Body::new)
+        };
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let serving = axum::serve(listener, axum::Router::new().fallback(handle));
+        Front { url, _task: AbortOnDropHandle::new(tokio::spawn(serving.into_future())) }
+    }
+}
