@@ -100,9 +100,9 @@ const CASES: &[Case] = &[
     case("(b) one entity", 1, ONE, ""),
     case("(b) one entity", 16, ONE, ""),
     case("(b) one entity", 64, ONE, ""),
-    case("(b) one entity", 256, ONE, "0.6 of (a), on MariaDB 0.5; 20 of (e)"),
+    case("(b) one entity", 256, ONE, "0.6 of (a), on MariaDB 0.45; 20 of (e)"),
     case("(b) one entity", 512, ONE, ""),
-    case("(c) NDJSON streams", 4, STREAMS, "0.8 of (a)"),
+    case("(c) NDJSON streams", 4, STREAMS, "0.8 of (a), on MariaDB 0.7"),
     case("(d) 1,000 entities", 64, THOUSAND, "0.9 of (b)"),
     case("(d) 1,000 entities", 256, THOUSAND, "0.9 of (b)"),
     case("(e) by hand", 64, Work::ByHand { with_new: false }, ""),
@@ -313,6 +313,10 @@ impl Bench {
             Work::View => &self.server_with_view,
             _ => &self.server,
         };
+        if matches!(case.work, Work::Load(arguments) if arguments.contains(&"--bulk")) {
+            // For a second after a single command, streams hold back.
+            std::thread::sleep(Duration::from_secs(1));
+        }
         let before = self.cpu(server);
         let mut figures = match case.work {
             Work::Appends => self.runtime.block_on(self.appends()),

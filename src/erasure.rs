@@ -126,14 +126,12 @@ impl Eraser {
         self.views.replace_newer(&entity.entity_type, &generations).await?;
         emptied?;
         self.views.take_out_again(entity, &generations).await.map_err(|error| blocked(&error))?;
-        self.views
-            .remove_replaced(&entity.entity_type, &generations)
-            .await
-            .map_err(|error| blocked(&error))?;
+        let removed = self.views.remove_replaced(&entity.entity_type, &generations).await;
         // A program that copies the journal may never let go of it.
         if let Err(error) = self.store.empty_journal().await {
             tracing::warn!(%error, "what was erased stays in the database's journal for now");
         }
+        removed.map_err(|error| blocked(&error))?;
         tracing::info!(entity_type = %entity.entity_type, "an entity was erased");
         Ok(Some(last))
     }

@@ -161,9 +161,13 @@ impl Archiver {
 
     /// Looks again and again for events that are to be archived.
     pub async fn follow(&self, stop: CancellationToken) {
-        if let Err(error) = self.find_earlier_files(None).await {
-            tracing::error!(%error, "archived events cannot be read on this node");
-        }
+        tokio::join!(
+            self.run_again_and_again(&stop),
+            stop.run_until_cancelled(self.check_at_start())
+        );
+    }
+
+    async fn run_again_and_again(&self, stop: &CancellationToken) {
         let mut is_failing = false;
         while !stop.is_cancelled() {
             let ended = tokio::select! {
@@ -181,6 +185,21 @@ impl Archiver {
                 () = sleep(self.options.every) => {}
                 () = stop.cancelled() => {}
             }
+        }
+    }
+
+    /// Logs what would show only once events are old enough, or are read.
+    async fn check_at_start(&self) {
+        // Earlier versions archived without it.
+        let files: Vec<_> = self.archive.known().all().cloned().collect();
+        for (entity_type, error) in self.fence_old_writers(&files).await {
+            tracing::warn!(%entity_type, %error, "servers from before the archive are not refused yet");
+        }
+        if let Err(error) = self.find_earlier_files(None).await {
+            tracing::error!(%error, "archived events cannot be read on this node");
+        }
+        if let Err(error) = self.check_shared().await {
+            tracing::error!(%error, "events cannot be archived");
         }
     }
 

@@ -2,10 +2,10 @@
 
 use super::archiver::{Archiver, Stopped, Throttle};
 use super::clear::{self, Versions};
-use crate::core::{EntityId, Version};
+use crate::core::{EntityId, EntityType, Version};
 use crate::log::archive::list::{File, TableRows};
 use crate::store::StoreError;
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 /// How many events one statement deletes, and of how many entities it looks for the newest version.
@@ -15,12 +15,33 @@ pub(super) const ENTITIES_MAX: usize = 200;
 impl Archiver {
     /// Deletes the events of files from their tables, except those that new commands need.
     pub(super) async fn prune(&self, files: &[Arc<File>]) -> Result<(), Stopped> {
+        let unfenced = self.fence_old_writers(files).await;
+        let mut files = files.to_vec();
+        files.retain(|file| !unfenced.contains_key(&file.partition.entity_type));
+        self.prune_fenced(&files).await?;
+        unfenced.into_values().next().map_or(Ok(()), |error| Err(error.into()))
+    }
+
+    /// Has the tables of these files refuse programs from before the archive; returns those that
+    /// do not yet, with the reasons.
+    pub(super) async fn fence_old_writers(
+        &self,
+        files: &[Arc<File>],
+    ) -> HashMap<EntityType, StoreError> {
+        let types: HashSet<&EntityType> =
+            files.iter().map(|file| &file.partition.entity_type).collect();
+        let mut unfenced = HashMap::new();
+        for entity_type in types {
+            if let Err(error) = self.store.fence_old_writers(entity_type).await {
+                unfenced.insert(entity_type.clone(), error);
+            }
+        }
+        unfenced
+    }
+
+    async fn prune_fenced(&self, files: &[Arc<File>]) -> Result<(), Stopped> {
         if files.is_empty() {
             return Ok(());
-        }
-        let types: HashSet<_> = files.iter().map(|file| &file.partition.entity_type).collect();
-        for entity_type in types {
-            self.store.fence_old_writers(entity_type).await?;
         }
         // From here on nobody appends who does not know these files.
         self.archive.list.renew().await?;

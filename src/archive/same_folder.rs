@@ -3,6 +3,7 @@
 
 use super::archiver::{Archiver, Probe, Stopped};
 use crate::core::Partition;
+use crate::log::archive::folder::FolderError;
 use bytes::Bytes;
 use futures_util::future::join_all;
 
@@ -44,9 +45,12 @@ impl Archiver {
         }
     }
 
-    /// Whether this node sees what another one has written.
-    pub async fn sees(&self, probe: Probe) -> bool {
-        let Ok(folder) = self.folder() else { return false };
-        folder.read_end(&probe.name(), 1).await.is_ok()
+    /// Whether this node sees what another one has written; none where it cannot look now.
+    pub async fn sees(&self, probe: Probe) -> Option<bool> {
+        match self.folder().ok()?.read_end(&probe.name(), 1).await {
+            Ok(_) => Some(true),
+            Err(FolderError::Missing(_)) => Some(false),
+            Err(FolderError::Unavailable(_)) => None,
+        }
     }
 }

@@ -8,7 +8,7 @@ use crate::log::archive::FileList;
 use crate::log::archive::list::{File, TableRows};
 use crate::store::StoreError;
 use parking_lot::MutexGuard;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -39,6 +39,8 @@ struct Run {
     entered: Vec<Arc<File>>,
     /// The age of the oldest event that was not archived when it began.
     oldest: Duration,
+    /// Whether the other nodes were asked if they see the folder, and none said no.
+    is_shared: bool,
 }
 
 /// When an event was committed.
@@ -58,14 +60,26 @@ impl Run {
 
 impl Archiver {
     pub(super) async fn run_partitions(&self, scope: Scope) -> Result<(), Stopped> {
-        let mut run =
-            Run { scope, began: SystemTime::now(), entered: Vec::new(), oldest: Duration::ZERO };
+        let mut run = Run {
+            scope,
+            began: SystemTime::now(),
+            entered: Vec::new(),
+            oldest: Duration::ZERO,
+            is_shared: false,
+        };
         let mut errors = Vec::new();
-        self.check_shared().await?;
         // With those that a run entered which was cut off before it put them in force.
         let known = self.archive.refresh_all().await?;
-        self.prune(&self.unpruned_files(scope, &known).await?).await?;
+        let unpruned = self.unpruned_files(scope, &known).await?;
+        let pruned = self.prune(&unpruned).await;
         let mut partitions = self.partitions(scope, &mut errors).await?;
+        if let Err(error) = pruned {
+            // Rows are deleted in the order of their files, so these types wait. Others go on.
+            let waiting: HashSet<_> =
+                unpruned.iter().map(|file| &file.partition.entity_type).collect();
+            partitions.retain(|(partition, _)| !waiting.contains(&partition.entity_type));
+            errors.push(error);
+        }
         partitions.sort();
         let first = partitions
             .partition_point(|(partition, _)| Some(partition) <= self.gave_up_at().as_ref());
@@ -181,6 +195,10 @@ impl Archiver {
         run.oldest = run.oldest.max(Duration::from_micros(u64::try_from(age).unwrap_or(0)));
         if !self.is_worth_a_file(run, partition, after, until, first.time).await? {
             return Ok(None);
+        }
+        if !run.is_shared {
+            self.check_shared().await?;
+            run.is_shared = true;
         }
         let read_start = self.log.read_start();
         let events = self.read_old_events(run, partition, after, until, first.shown_by).await?;

@@ -21,10 +21,12 @@ pub struct Followed {
     turns: Mutex<HashMap<(String, Reads), Turn>>,
     /// A permit for each byte of large answers.
     memory: Arc<Semaphore>,
+    bytes_max: usize,
 }
 
-/// Lets questions through one at a time, in the order in which they came.
-pub type Turn = Arc<tokio::sync::Mutex<()>>;
+/// Lets questions through one at a time, in the order in which they came. Holds when one of them
+/// was last given up after a long wait for the sink.
+pub type Turn = Arc<tokio::sync::Mutex<Option<Instant>>>;
 
 /// An answer as a server-sent event.
 #[derive(Clone)]
@@ -52,6 +54,7 @@ impl Followed {
             questions: Tasks::default(),
             turns: Mutex::default(),
             memory: Arc::new(Semaphore::new(bytes_max.min(Semaphore::MAX_PERMITS))),
+            bytes_max,
         }
     }
 
@@ -59,6 +62,12 @@ impl Followed {
     /// a sink that hangs hold up the others.
     pub fn turn(&self, sink: &str, reads: Reads) -> Turn {
         self.turns.lock().entry((sink.to_owned(), reads)).or_default().clone()
+    }
+
+    /// Whether a new follower may begin with this event. Half of the memory is left for the next
+    /// answers to those who are there.
+    pub fn admits(&self, first: &Bytes) -> bool {
+        first.len() < COUNTED_MIN || self.memory.available_permits() >= self.bytes_max / 2
     }
 
     /// The event for an answer of one line; none where there is no room for it.
@@ -139,6 +148,7 @@ mod tests {
         let kept = followed.event(&large).unwrap();
         assert_eq!(followed.event(&large), None);
         assert_eq!(followed.event("{}").unwrap(), "data: {}\n\n");
+        assert!(!followed.admits(&kept) && followed.admits(&Bytes::new()));
         drop(kept);
         assert!(followed.event(&large).is_some());
     }

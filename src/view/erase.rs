@@ -169,7 +169,12 @@ impl Views {
                     // A sink that was taken out of the configuration is its operator's to clean.
                     && let Ok(sink) = self.sink(&view, &generation)
                 {
-                    sink.remove().await?;
+                    sink.remove().await.map_err(|error| {
+                        Stopped::Unavailable(format!(
+                            "an earlier version of the view {view} cannot be removed from the sink {:?}: {error}",
+                            generation.definition.sink
+                        ))
+                    })?;
                 }
             }
         }

@@ -50,7 +50,8 @@ impl Views {
             let finds_all = view.sink.refresh().await.is_ok();
             told = (has_all && finds_all).then_some(log);
             news.send_replace(());
-            sleep((told_at.elapsed() * REST_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX)).await;
+            let pause_min = if finds_all { PAUSE_MIN } else { CHECK_EVERY };
+            sleep((told_at.elapsed() * REST_FACTOR).clamp(pause_min, PAUSE_MAX)).await;
         }
     }
 

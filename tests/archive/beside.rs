@@ -2,7 +2,7 @@
 
 use super::erased::erase;
 use super::faults::files;
-use super::{archive, rows, run, with_archive};
+use super::{NOTES, add, archive, rows, run, with_archive};
 use crate::store::old_schemas::{ROW_OF_VERSION_2, ROW_OF_VERSION_5};
 use crate::support::cluster::Nodes;
 use crate::support::place::{Place, on_each_engine};
@@ -60,7 +60,11 @@ async fn no_row_is_deleted_before_old_servers_are_refused() {
         let Some(place) = Place::on(engine).await else { continue };
         let Place::Server(database) = &place else { unreachable!() };
         let folder = tempfile::tempdir().unwrap();
-        let server = with_archive(place.setup(), folder.path()).start();
+        let entities = tempfile::tempdir().unwrap();
+        std::fs::write(entities.path().join("note.js"), NOTES).unwrap();
+        std::fs::copy("examples/bank/entities/account.js", entities.path().join("account.js"))
+            .unwrap();
+        let server = with_archive(place.setup().entities(entities.path()), folder.path()).start();
         let mut dump = database.admin().await;
         for expected in [(503, 2), (200, 1)] {
             dump.query_drop("BEGIN; SELECT * FROM account").await.unwrap();
@@ -68,6 +72,12 @@ async fn no_row_is_deleted_before_old_servers_are_refused() {
             deposit(&server).await;
             let told = archive(&server, "run").await.status;
             assert_eq!((told, rows(&place, "account").await), expected);
+            // Other types do not wait.
+            for text in ["one", "two"] {
+                add(&server, "n1", "", text).await;
+            }
+            archive(&server, "run").await;
+            assert_eq!(rows(&place, "note").await, 1);
             dump.query_drop("COMMIT").await.unwrap();
             run(&server).await;
         }

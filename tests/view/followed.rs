@@ -143,3 +143,27 @@ async fn customers_follow_their_own_documents_while_their_tokens_hold() {
     server.signal(Signal::HUP);
     assert_eq!((next(&mut eves_list).await, next(&mut not_hers).await), (Value::Null, Value::Null));
 }
+
+/// Clients are not left to take an old answer for the newest.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn streams_are_cut_off_when_their_sink_hangs() {
+    let (Some(place), Some(redis)) = (Place::sqlite(), SinkServer::redis()) else { return };
+    let views = tempfile::tempdir().unwrap();
+    module(views.path(), "cached", "cache");
+    let setup = with_views(place.setup(), views.path()).set("sinks.cache.kind", "redis");
+    let server = setup.set("sinks.cache.url", &redis.url()).start();
+    let mut document = Stream::of(request(&server, "cached/a")).await;
+    assert_eq!(next(&mut document).await["key"], "a");
+    open(&server, "a", "bob", 7).await;
+    assert_eq!(next(&mut document).await["document"]["balance"], 7);
+    let mut streams = Vec::new();
+    for key in 0..50 {
+        let request = request(&server, &format!("cached/{key}"));
+        streams.push(request.header("accept", "text/event-stream").send().await.unwrap());
+    }
+    redis.run("CLIENT PAUSE 600000");
+    open(&server, "b", "bob", 7).await;
+    for stream in streams {
+        assert!(!stream.text().await.unwrap_err().is_timeout());
+    }
+}

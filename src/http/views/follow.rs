@@ -78,6 +78,9 @@ pub async fn follow(
     };
     let _turn = Outgoing::page_turn(parts, &shared.stop).await?;
     let first = question.ask(view).await?;
+    if !shared.followed.admits(&first) {
+        return Err(no_room());
+    }
     let follower = Follower {
         shared: shared.clone(),
         access: access.clone(),
@@ -96,6 +99,11 @@ pub async fn follow(
     }))
 }
 
+fn no_room() -> Problem {
+    let detail = "too many large answers are followed (limits.unread_max); ask for less";
+    Problem::new(Code::Overloaded, detail).with_retry_after(Duration::from_secs(1))
+}
+
 impl Question {
     async fn ask(&self, view: Arc<LiveView>) -> Result<Bytes, Problem> {
         let answer = match &self.key {
@@ -107,10 +115,7 @@ impl Question {
                 Page::new(view, &self.access, self.query.as_deref())?.read(&self.shared.app).await?
             }
         };
-        self.shared.followed.event(&answer).ok_or_else(|| {
-            let detail = "too many large answers are followed (limits.unread_max); ask for less";
-            Problem::new(Code::Overloaded, detail).with_retry_after(Duration::from_secs(1))
-        })
+        self.shared.followed.event(&answer).ok_or_else(no_room)
     }
 
     /// Asks whenever there are news or somebody joins, until nobody follows or it fails for long.
@@ -121,16 +126,24 @@ impl Question {
         let view = followed.views.join(self.view.to_string(), tell_news);
         let (mut news, mut failing_since) = (view.values.clone(), None);
         loop {
-            let turn = tokio::select! {
+            let waits_since = Instant::now();
+            let mut turn = tokio::select! {
                 biased;
                 () = answers.closed() => return,
                 turn = self.turn.lock() => turn,
             };
+            // Else each would wait in its turn for a sink that hangs, and the last one for hours.
+            if turn.is_some_and(|given_up| given_up > waits_since) {
+                return;
+            }
             news.mark_unchanged();
             let asked_at = Instant::now();
             let asked =
                 async { self.ask(find_view(app, &self.access, self.view.as_str()).await?).await };
             let asked = asked.await;
+            if asked.is_err() && asked_at.elapsed() >= FAILING_MAX {
+                *turn = Some(Instant::now());
+            }
             drop(turn);
             let Ok(event) = asked else {
                 // Clients that come back are told why.

@@ -82,8 +82,10 @@ impl SearchSink {
                 });
             let mut words = search::kept(texts, self.definition.matching());
             for (name, value) in columns() {
-                if let Value::Text(text) = value {
-                    words.extend(long_texts::mark(name, text));
+                if let Value::Text(text) = value
+                    && let Some(mark) = long_texts::mark(name, text)
+                {
+                    words.extend([mark, long_texts::flag(name)]);
                 }
             }
             out.push_str(&format!(",\"{WORDS}\":{}", json!(words)));

@@ -2,8 +2,8 @@
 //! from them only where that loses nothing.
 
 use super::SearchSink;
-use super::long_texts::{self, COMPARED_MAX};
-use super::queries::{among_words, any_of, compared};
+use super::long_texts::COMPARED_MAX;
+use super::queries::{any_of, compared, is_long};
 use super::server::{Body, parse, unreadable};
 use crate::view::query::{Field, Figure, Group, GroupOrdering, GroupQuery};
 use crate::view::sink::{Groups, SinkError};
@@ -119,7 +119,7 @@ impl SearchSink {
         let mut holds_something = json!({ "exists": { "field": field } });
         if self.may_be_long(name) {
             parts["too_long"] = json!({ "filter": { "bool": { "must_not": [holds_something] } } });
-            holds_something = any_of([holds_something, among_words(&long_texts::marks_of(name))]);
+            holds_something = any_of([holds_something, is_long(name)]);
         }
         json!({ "filter": holds_something, "aggs": parts })
     }

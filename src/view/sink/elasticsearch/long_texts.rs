@@ -22,12 +22,9 @@ pub fn mark(column: &str, text: &str) -> Option<String> {
     })
 }
 
-/// What holds for all marks of a column, and for no other word.
-pub fn marks_of(column: &str) -> [Test; 2] {
-    [
-        Test::Above { bound: Value::Text(format!("~{column}=")), is_included: true },
-        Test::Below { bound: Value::Text(format!("~{column}>")), is_included: false },
-    ]
+/// A word beside every mark of a column. Servers may be set to refuse ranges of words.
+pub fn flag(column: &str) -> String {
+    format!("~{column}")
 }
 
 /// What holds for the marks of those long texts that pass a test.
@@ -38,7 +35,8 @@ pub fn marks_that_pass(column: &str, test: &Test) -> Vec<Test> {
     };
     let marked =
         |bound: &Value| Value::Text(format!("~{column}={}", bound.text().unwrap_or_default()));
-    let [first, last] = marks_of(column);
+    let first = Test::Above { bound: Value::Text(format!("~{column}=")), is_included: true };
+    let last = Test::Below { bound: Value::Text(format!("~{column}>")), is_included: false };
     match test {
         Test::Equal(value) => one_of(std::slice::from_ref(value)),
         Test::OneOf(values) => one_of(values),

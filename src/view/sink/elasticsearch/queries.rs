@@ -44,8 +44,8 @@ fn passes(name: &str, tests: &[Test]) -> Json {
     json!({ "range": { name: range } })
 }
 
-pub(super) fn among_words(tests: &[Test]) -> Json {
-    passes(WORDS, tests)
+pub(super) fn is_long(column: &str) -> Json {
+    json!({ "term": { WORDS: long_texts::flag(column) } })
 }
 
 impl SearchSink {
@@ -71,10 +71,9 @@ impl SearchSink {
             all.push(if !self.may_be_long(&name) {
                 in_column
             } else if *test == Test::Equal(Value::Null) {
-                let is_long = among_words(&long_texts::marks_of(&name));
-                json!({ "bool": { "filter": [in_column], "must_not": [is_long] } })
+                json!({ "bool": { "filter": [in_column], "must_not": [is_long(&name)] } })
             } else {
-                any_of([in_column, among_words(&long_texts::marks_that_pass(&name, test))])
+                any_of([in_column, passes(WORDS, &long_texts::marks_that_pass(&name, test))])
             });
         }
         all.extend(filter.words.iter().flatten().map(|word| match word.strip_suffix('*') {
