@@ -60,6 +60,12 @@ impl BusyEntities {
         }
         busiest.map(|(_, (_, entity_id))| entity_id)
     }
+
+    /// Has what is busy stay so, however long a test takes.
+    #[cfg(test)]
+    pub fn stop_halving(&self) {
+        self.0.lock().halved_at += Duration::from_secs(3600);
+    }
 }
 
 impl Counts {

@@ -62,7 +62,7 @@ pub struct Router {
     /// By shard, the link to its owner; none where this node handles it.
     links_by_shard: ArcSwap<Vec<Option<Arc<Link>>>>,
     links_by_node: parking_lot::Mutex<BTreeMap<NodeId, Arc<Link>>>,
-    busy: BusyEntities,
+    pub(super) busy: BusyEntities,
     /// Whether a command with a caller has come. From then on, an owner of a version that does not
     /// take callers gets no commands at all: one client may send commands with a caller and
     /// without, and they have to keep their order.

@@ -60,6 +60,7 @@ impl Net {
 
     /// Sends as many bundles as it takes for their entity to be busy. They run here.
     async fn make_busy(&self) {
+        self.router.busy.stop_halving();
         for id in ["a", "b", "c", "d"] {
             assert_eq!(self.bundle_later(id, "note").await.unwrap(), is("First", None));
         }

@@ -185,7 +185,7 @@ async fn a_tenant_sees_the_entities_that_begin_with_its_name() {
     auth.roles.insert("customer".into(), Role { rules, entity: Some("{tenant}-*".into()) });
     auth.tokens.get_mut("alice").unwrap().claims = [("tenant".into(), "b".into())].into();
     let server = start_for(&auth).await;
-    let entities = ["a-1", "b-1", "b", "b-2", "c-1", "b.4", "b-3", "a-2", "b-1", "bb-1", "c-2"];
+    let entities = ["a-1", "b-1", "b", "b-2", "c-1", "b_4", "b-3", "a-2", "b-1", "bb-1", "c-2"];
     for (key, entity) in entities.iter().enumerate() {
         let path = format!("/v1/entities/account/{entity}/add");
         assert_eq!(ask(&server, "admin", "POST", &path, &format!("k{key}")).await.0, 200);
