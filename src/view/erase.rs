@@ -25,6 +25,11 @@ const TRIES_MAX: usize = 20;
 /// Generations of views, each with the documents that an entity was taken out of.
 pub type Generations = BTreeMap<(EntityType, u32), BTreeSet<String>>;
 
+/// One whose file is gone is in no list that would name it.
+fn in_view(view: &EntityType, error: &dyn std::fmt::Display) -> Stopped {
+    Stopped::Unavailable(format!("the view {view}: {error}"))
+}
+
 impl Views {
     /// The generations that are made of a type.
     async fn generations_of(
@@ -49,8 +54,11 @@ impl Views {
     /// place, or a right is missing.
     pub async fn check_erasable(&self, entity_type: &EntityType) -> Result<(), Stopped> {
         for (view, generation) in self.generations_of(entity_type).await? {
-            self.module(&view, &generation).await?;
-            self.sink(&view, &generation)?.prepare().await?;
+            let checked = async {
+                self.module(&view, &generation).await?;
+                Ok(self.sink(&view, &generation)?.prepare().await?)
+            };
+            checked.await.map_err(|error: Stopped| in_view(&view, &error))?;
         }
         // No entity has this id: this only shows whether rows may be deleted.
         let entity_id = EntityId::trusted("");
@@ -72,7 +80,8 @@ impl Views {
             let reached = self
                 .sink(&view, &generation)?
                 .offsets()
-                .await?
+                .await
+                .map_err(|error| in_view(&view, &error))?
                 .get(partition)
                 .map_or(0, |offset| offset.event_id);
             if reached < event_id {

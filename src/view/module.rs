@@ -223,11 +223,11 @@ fn read_definition(returned: &Json) -> Result<Definition, Fault> {
 
 fn in_folder(own: &Sources, problem: Problem) -> Problem {
     let file = own.files.keys().find(|name| js::beside(FOLDER, name) == problem.file);
-    Problem {
-        file: file.unwrap_or(&problem.file).clone(),
-        message: problem.message.replace(FOLDER, ""),
-        ..problem
+    let mut message = problem.message.replace(FOLDER, "");
+    if message.contains("cannot import \"../") {
+        message.push_str(" (views import from their own folder, and from that of --entities)");
     }
+    Problem { file: file.unwrap_or(&problem.file).clone(), message, ..problem }
 }
 
 struct JsMap {

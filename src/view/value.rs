@@ -84,7 +84,9 @@ impl Kind {
             Kind::String => Value::Text(text.to_owned()),
             Kind::Integer => Value::Integer(text.parse().ok()?),
             Kind::Number => {
-                Value::Number(text.parse().ok().filter(|number: &f64| number.is_finite())?)
+                let number = text.parse().ok().filter(|number: &f64| number.is_finite())?;
+                // To search servers, -0 is less than 0.
+                Value::Number(if number == 0.0 { 0.0 } else { number })
             }
             Kind::Boolean => match text {
                 "true" | "1" => Value::Boolean(true),
@@ -110,7 +112,7 @@ impl Kind {
             Kind::Number => "a number",
             Kind::Boolean => "true or false",
             Kind::Time => {
-                "a time of RFC 3339 such as 2026-12-17T18:00:00Z, or milliseconds since 1970"
+                "a time of RFC 3339 such as 2026-12-17T18:00:00Z, or milliseconds since 1970, from the year 1000 to 9999-12-30T22:00:00Z"
             }
             Kind::Json => "a document",
         }
@@ -174,6 +176,7 @@ mod tests {
             (Kind::Integer, "-9223372036854775808", "-9223372036854775808"),
             (Kind::Number, "1.5", "1.5"),
             (Kind::Number, "3", "3"),
+            (Kind::Number, "-0.0", "0"),
             (Kind::Number, "1e300", "1e300"),
             (Kind::Boolean, "false", "false"),
             (Kind::Time, r#""2026-12-17T19:00:00.5+01:00""#, r#""2026-12-17T18:00:00.500000Z""#),

@@ -64,7 +64,7 @@ async fn rows(place: &Place, table: &str) -> u64 {
 }
 
 /// Changes rows behind the back of servers; how many.
-async fn execute(place: &Place, statement: &str) -> u64 {
+pub async fn execute(place: &Place, statement: &str) -> u64 {
     match place {
         Place::Sqlite(folder) => {
             let connection =

@@ -43,6 +43,6 @@ async fn a_view_imports_from_the_folder_of_entity_types_and_from_no_other() {
         write("other/money.js", "export const cents = () => 0;");
         import_from("other/money.js");
         let told = setup.try_start().err().unwrap();
-        assert!(told.contains("cannot import"), "{told}");
+        assert!(told.contains("cannot import") && told.contains("--entities"), "{told}");
     }
 }

@@ -3,6 +3,7 @@
 use super::served::{admin, command, keys, until, view, with_views};
 use super::sinks::module;
 use crate::archive::erased::erase;
+use crate::archive::execute;
 use crate::support::front::Front;
 use crate::support::place::Place;
 use crate::support::quokka::{Server, client, get};
@@ -122,4 +123,23 @@ async fn a_full_redis_is_still_read() {
     assert_eq!(view(&server, "cached/a1").await["document"]["balance"], 1);
     redis.run("CONFIG SET maxmemory 0");
     until(&server, "/v1/views/cached/a1", |found| found["document"]["balance"] == 2).await;
+}
+
+/// It may still hold documents, until it is given up as docs/views.md says.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_view_whose_file_and_sink_are_gone_is_named_by_erasures() {
+    let (Some(place), Some(redis)) = (Place::sqlite(), SinkServer::redis()) else { return };
+    let views = tempfile::tempdir().unwrap();
+    module(views.path(), "cached", "other");
+    let server = serve(&place, views.path(), "redis", &redis.url());
+    command(&server, "account/a1/deposit", &json!({ "amount": 1 })).await;
+    server.stop();
+    let server = place.setup().start();
+    assert_eq!(erase(&server, "account/a1").await.told(), "503 storage-unavailable");
+    server.has_logged("the view cached: ").await;
+    let manual = include_str!("../../docs/views.md").lines();
+    for statement in manual.filter(|line| line.starts_with("DELETE FROM")) {
+        execute(&place, &statement.replace("NAME", "cached")).await;
+    }
+    assert_eq!(erase(&server, "account/a1").await.status, 200);
 }

@@ -367,7 +367,7 @@ fn comparable(
     match Field::find(name, definition) {
         Some((_, Kind::Json)) => Err(Problem::invalid_query(
             parameter,
-            format!("{name} holds documents, which have no order"),
+            format!("{name} holds documents, which have no order and cannot be compared"),
         )),
         Some(found) => Ok(found),
         None => Err(no_column(parameter, name, definition)),

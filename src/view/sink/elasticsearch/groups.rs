@@ -20,7 +20,7 @@ impl SearchSink {
         if query.order != GroupOrdering::by_columns(query.by.len()) {
             // What the server orders by figures is neither exact nor in pages.
             return Err(SinkError::Refused(
-                "a search server has groups in the order of the columns of by only; a view in the database orders them by figures, too".into(),
+                "a search server has groups in the order of the columns of by only, ascending; a view in the database orders them by figures, too".into(),
             ));
         }
         let body = self.question(query);
