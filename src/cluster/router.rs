@@ -140,7 +140,7 @@ impl Router {
     }
 
     /// The link to the owner of a shard; none where this node handles it.
-    fn link_to_owner(&self, shard: ShardId) -> Option<Arc<Link>> {
+    pub(super) fn link_to_owner(&self, shard: ShardId) -> Option<Arc<Link>> {
         self.links_by_shard.load().get(usize::from(shard.0)).cloned().flatten()
     }
 

@@ -1,13 +1,13 @@
 //! Routers whose maps change under them, with an owner in the hands of the test.
 
-use super::link::wire::{FromOwner, ToOwner};
+use super::link::wire::FromOwner;
 use super::link::{Handled, TAKES_BUNDLES};
 use super::router::{Asker, Pending, Router};
 use super::tests_support::{
     Here, Owner, PATIENCE, SILENCE_MAX, Session, account, command, handle, note, outcome_text,
     sent_by,
 };
-use crate::core::{Epoch, Member, NodeId, ShardMap, Term};
+use crate::core::{Epoch, Member, NodeId, ShardId, ShardMap, Term};
 use crate::partition::{BundleError, BundleResult, Bundled, Command, CommandError, WhenFull};
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,11 +28,23 @@ impl Net {
     }
 
     async fn with(timeout: Duration, mut owner: Owner) -> (Net, Session) {
-        let here = Here::new(timeout).await;
+        // The owner says nothing while the test waits for a commit, however slow the disk is.
+        let here = Here::with_silence_max(timeout, PATIENCE).await;
         let router = Arc::new(Router::among_others(NodeId::trusted("here"), here.context.clone()));
         router.follow(&map(&owner.member, 1, "there"));
         let session = owner.session().await;
         (Net { here, router, owner }, session)
+    }
+
+    /// Waits until this end of a link that the owner has taken is open, too.
+    async fn until_linked(&self) {
+        let link = self.router.link_to_owner(ShardId(0)).unwrap();
+        let linked = async {
+            while link.session().await.is_none() {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        };
+        tokio::time::timeout(PATIENCE, linked).await.unwrap();
     }
 
     async fn submit(&self, id: &str) -> Pending {
@@ -166,9 +178,7 @@ async fn commands_keep_their_order_when_the_link_is_made_again() {
     let lock = net.here.locked();
     session.cut().await;
     let mut again = net.owner.session().await;
-    // The link is open: it asks whether the owner is there.
-    assert_eq!(again.hear().await, Some(ToOwner::Ping));
-    again.say(&FromOwner::Pong).await;
+    net.until_linked().await;
     let mut second = net.submit_later("b");
     let owner = tokio::spawn(async move {
         let request = again.command().await;
@@ -309,9 +319,7 @@ async fn bundles_come_back_from_owners_who_do_not_answer() {
         session.cut().await;
         assert_eq!(passed_on.await.unwrap(), is(expected, None), "{id}");
         session = net.owner.session().await;
-        // The link is open once something comes over it.
-        assert_eq!(session.hear().await, Some(ToOwner::Ping));
-        session.say(&FromOwner::Pong).await;
+        net.until_linked().await;
     }
     // An owner that stops has not run it.
     for (id, name, expected) in [("i", "note", "First"), ("j", "open", "0 is refused")] {
@@ -357,8 +365,7 @@ async fn callers_go_with_their_commands() {
 
     // In bundles as well.
     session = net.owner.session().await;
-    assert_eq!(session.hear().await, Some(ToOwner::Ping));
-    session.say(&FromOwner::Pong).await;
+    net.until_linked().await;
     net.make_busy().await;
     let commands = [sent_by("alice", note("hot", "e")), note("hot", "f")];
     let commands =

@@ -72,6 +72,10 @@ pub struct Here {
 
 impl Here {
     pub async fn new(timeout: Duration) -> Here {
+        Here::with_silence_max(timeout, SILENCE_MAX).await
+    }
+
+    pub async fn with_silence_max(timeout: Duration, silence_max: Duration) -> Here {
         let folder = tempfile::tempdir().unwrap();
         let url = format!("sqlite:{}", folder.path().join(FILE).display());
         let options = store::Options {
@@ -86,7 +90,7 @@ impl Here {
         let context = LinkContext {
             partitions: node(store.clone(), timeout),
             peer,
-            silence_max: SILENCE_MAX,
+            silence_max,
             metrics: ForwardMetrics::new(),
         };
         Here { context: Arc::new(context), store, folder }

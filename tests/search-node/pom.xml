@@ -1,4 +1,4 @@
-<!-- The jars of a server of OpenSearch, which ../opensearch fetches. -->
+<!-- The jars of a server of OpenSearch, which ../tools/opensearch fetches. -->
 <project>
   <modelVersion>4.0.0</modelVersion>
   <groupId>quokka</groupId>
