@@ -27,9 +27,12 @@ impl Net {
         Net::with(timeout, Owner::listen("there").await).await
     }
 
-    async fn with(timeout: Duration, mut owner: Owner) -> (Net, Session) {
+    async fn with(timeout: Duration, owner: Owner) -> (Net, Session) {
         // The owner says nothing while the test waits for a commit, however slow the disk is.
-        let here = Here::with_silence_max(timeout, PATIENCE).await;
+        Net::of(Here::with_silence_max(timeout, PATIENCE).await, owner).await
+    }
+
+    async fn of(here: Here, mut owner: Owner) -> (Net, Session) {
         let router = Arc::new(Router::among_others(NodeId::trusted("here"), here.context.clone()));
         router.follow(&map(&owner.member, 1, "there"));
         let session = owner.session().await;
@@ -147,7 +150,7 @@ async fn commands_keep_their_order_when_their_way_changes() {
 /// here first, then the ones that come.
 #[tokio::test]
 async fn commands_keep_their_order_when_their_owner_falls_silent() {
-    let (net, session) = Net::new(LONG).await;
+    let (net, session) = Net::of(Here::new(LONG).await, Owner::listen("there").await).await;
     let mut pending = Vec::new();
     for id in ["a", "b", "c"] {
         pending.push(net.submit(id).await);
