@@ -1,12 +1,35 @@
-//! Links the program of development builds to a fixed address.
-//!
-//! Unoptimised code has megabytes of relocations, which each server and handler process would read
-//! and apply. Tests hold this program to limits of memory, and it still takes more than a release.
+//! Tells the program its commit, and links development builds to a fixed address.
+
+use std::path::Path;
+use std::process::Command;
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
+    println!("cargo::rerun-if-env-changed=SOURCE_COMMIT");
     let setting = |name| std::env::var(name).unwrap_or_default();
+    let given = Some(setting("SOURCE_COMMIT")).filter(|commit| !commit.is_empty());
+    let commit = given.or_else(checked_out).unwrap_or_else(|| "unknown".into());
+    println!("cargo::rustc-env=BUILT_FROM={commit:.7}");
+    // Unoptimised code has megabytes of relocations, which each server and handler process would
+    // read and apply. Tests hold this program to limits of memory.
     if setting("PROFILE") == "debug" && setting("TARGET").ends_with("-linux-gnu") {
         println!("cargo::rustc-link-arg-bins=-no-pie");
     }
+}
+
+fn checked_out() -> Option<String> {
+    // Else git would find the repository of a project that holds a copy of these sources.
+    if !Path::new(".git").exists() {
+        return None;
+    }
+    let moves = git(&["rev-parse", "--git-path", "logs/HEAD"])?;
+    if Path::new(&moves).exists() {
+        println!("cargo::rerun-if-changed={moves}");
+    }
+    git(&["rev-parse", "HEAD"])
+}
+
+fn git(arguments: &[&str]) -> Option<String> {
+    let output = Command::new("git").args(arguments).output().ok()?;
+    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }

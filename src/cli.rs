@@ -1,6 +1,7 @@
 //! The command line: what can be asked of the program, and how it explains itself.
 
 mod cert;
+mod verify;
 
 use crate::bench;
 use crate::config::Overrides;
@@ -8,11 +9,12 @@ pub use cert::{CertArgs, CertHolder};
 use clap::{Args, Parser, Subcommand};
 use std::path::PathBuf;
 use std::time::Duration;
+pub use verify::VerifyArgs;
 
 /// A document database server: JSON commands in, versioned JSON documents out, every command
 /// handled once.
 #[derive(Debug, Parser)]
-#[command(name = "quokka", version, after_help = EXAMPLES, arg_required_else_help = true)]
+#[command(name = "quokka", version = crate::program::IN_WORDS.as_str(), after_help = EXAMPLES, arg_required_else_help = true)]
 pub struct Cli {
     /// What to do.
     #[command(subcommand)]
@@ -50,6 +52,9 @@ pub enum Command {
     /// them again
     #[command(after_help = ARCHIVE_EXAMPLES)]
     Archive(ArchiveArgs),
+    /// Read the whole log, and name holes and other damage
+    #[command(after_help = verify::EXAMPLES)]
+    Verify(VerifyArgs),
     /// Make a token for a caller
     #[command(after_help = TOKEN_EXAMPLES)]
     Token(TokenArgs),

@@ -15,6 +15,7 @@
 mod load;
 mod units;
 
+pub(crate) use load::misleading::in_sqlite_url;
 pub use load::{ConfigError, Overrides, Problem, load, load_from};
 pub use units::{Secret, Size, StorageUrl};
 
@@ -279,7 +280,7 @@ pub struct Limits {
     pub header_timeout: Duration,
     /// The largest head of a request.
     pub header_bytes_max: Size,
-    /// How long a client may take to send the body of a request.
+    /// How long a client may take for each KiB of the body of a request.
     #[serde(with = "humantime_serde")]
     pub body_timeout: Duration,
     /// How long a connection may be idle.
@@ -374,6 +375,9 @@ pub struct Node {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Shutdown {
+    /// How long a node goes on serving after SIGTERM, while it tells balancers that it is not ready.
+    #[serde(with = "humantime_serde")]
+    pub delay: Duration,
     /// How long a stopping node may take to finish the commands that it has accepted.
     #[serde(with = "humantime_serde")]
     pub grace: Duration,
@@ -441,7 +445,7 @@ impl Default for Config {
                 header_timeout: Duration::from_secs(5),
                 header_bytes_max: Size::kibibytes(16),
                 body_timeout: Duration::from_secs(30),
-                idle_timeout: Duration::from_secs(60),
+                idle_timeout: Duration::from_secs(75),
             },
             cluster: Cluster {
                 node: host_name(),
@@ -464,7 +468,7 @@ impl Default for Config {
                 memory_max: Size::mebibytes(32),
                 poll: Duration::from_millis(100),
             },
-            shutdown: Shutdown { grace: Duration::from_secs(10) },
+            shutdown: Shutdown { delay: Duration::ZERO, grace: Duration::from_secs(10) },
             log: Log { format: logging::Format::Human, level: "info".into() },
         }
     }
@@ -479,10 +483,11 @@ impl Config {
             archive: Archive { url: archive_url, ..self.archive.clone() },
             ..self.clone()
         })?;
-        if self.storage.url_file.is_some() {
-            // The URL came from the file; a configuration that gives both is refused.
-            text = text.split_inclusive('\n').filter(|line| !line.starts_with("url = ")).collect();
-        }
+        // Such a URL came from its file; a configuration that gives both is refused.
+        let lines: Vec<&str> = text.split_inclusive('\n').collect();
+        let has_file =
+            |at: usize| lines.get(at + 1).is_some_and(|next| next.starts_with("url_file = "));
+        text = (0..lines.len()).filter(|at| !has_file(*at)).map(|at| lines[at]).collect();
         // The password is hidden when it is serialized, and the hidden form could not be read back.
         text = text
             .split_inclusive('\n')

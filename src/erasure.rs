@@ -132,7 +132,6 @@ impl Eraser {
             tracing::warn!(%error, "what was erased stays in the database's journal for now");
         }
         removed.map_err(|error| blocked(&error))?;
-        tracing::info!(entity_type = %entity.entity_type, "an entity was erased");
         Ok(Some(last))
     }
 

@@ -39,6 +39,7 @@
 //! the code that decides, [`partition`] queues, batches and commits, [`cluster`] brings commands to
 //! the node that owns them, [`feed`] gives the log out, [`view`] derives documents from it,
 //! [`archive`] moves old events to files, [`erasure`] removes an entity wherever it was copied,
+//! [`verify`] finds what is wrong in a log,
 //! [`access`] knows who may ask what, [`http`] speaks to clients, over [`tls`] where that is set,
 //! [`server`] puts them together. ARCHITECTURE.md follows one command
 //! through all of them.
@@ -60,9 +61,13 @@ pub mod log;
 pub mod logging;
 pub mod metrics;
 pub mod partition;
+pub mod program;
+mod proxy;
 pub mod server;
 pub mod store;
+mod text_file;
 pub mod tls;
+pub mod verify;
 pub mod view;
 
 pub use config::Config;

@@ -1,9 +1,14 @@
 //! Logs: structured lines on standard error, for people or as JSON.
 
+mod repeats;
+
+use repeats::Repeats;
 use serde::{Deserialize, Serialize};
 use std::io::IsTerminal;
+use tracing::level_filters::LevelFilter;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::MakeWriter;
+use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
 /// How log lines look.
@@ -39,12 +44,15 @@ pub enum LoggingError {
 
 /// Takes all log lines of this process from now on.
 pub fn init(options: &Options) -> Result<(), LoggingError> {
-    subscriber(options, std::io::stderr, std::io::stderr().is_terminal())?.try_init()?;
+    let (repeats, is_terminal) = (Repeats::default(), std::io::stderr().is_terminal());
+    subscriber(options, repeats.clone(), std::io::stderr, is_terminal)?.try_init()?;
+    std::thread::spawn(move || repeats.follow());
     Ok(())
 }
 
 fn subscriber<W>(
     options: &Options,
+    repeats: Repeats,
     writer: W,
     is_terminal: bool,
 ) -> Result<Box<dyn tracing::Subscriber + Send + Sync>, LoggingError>
@@ -52,10 +60,14 @@ where
     W: for<'w> MakeWriter<'w> + Send + Sync + 'static,
 {
     let filter = EnvFilter::builder().parse(&options.level)?;
+    // Who asks for the level debug wants every line.
+    let repeats = (filter.max_level_hint() < Some(LevelFilter::DEBUG)).then_some(repeats);
     let lines = tracing_subscriber::fmt().with_env_filter(filter).with_writer(writer);
     Ok(match options.format {
-        Format::Human => Box::new(lines.with_ansi(is_terminal).finish()),
-        Format::Json => Box::new(lines.json().flatten_event(true).with_span_list(false).finish()),
+        Format::Human => Box::new(lines.with_ansi(is_terminal).finish().with(repeats)),
+        Format::Json => {
+            Box::new(lines.json().flatten_event(true).with_span_list(false).finish().with(repeats))
+        }
     })
 }
 
@@ -83,7 +95,8 @@ mod tests {
         let lines = Lines::default();
         let writer = lines.clone();
         let options = Options { format, level: level.into() };
-        let subscriber = subscriber(&options, move || writer.clone(), false).unwrap();
+        let subscriber =
+            subscriber(&options, Repeats::default(), move || writer.clone(), false).unwrap();
         tracing::subscriber::with_default(subscriber, || {
             let _span = tracing::error_span!("request", trace_id = "abc").entered();
             tracing::info!(rows = 3, "batch written");
@@ -108,6 +121,29 @@ mod tests {
         let text = logged(Format::Human, "debug");
         assert!(text.contains("batch written rows=3") && text.contains("not at info"), "{text}");
         assert!(!text.contains('\u{1b}'), "{text}");
+    }
+
+    #[test]
+    fn a_fault_that_goes_on_is_counted_and_hides_no_other() {
+        let (lines, repeats) = (Lines::default(), Repeats::default());
+        let (writer, options) =
+            (lines.clone(), Options { format: Format::Human, level: "info".into() });
+        let subscriber = subscriber(&options, repeats.clone(), move || writer.clone(), false);
+        let _in_force = tracing::subscriber::set_default(subscriber.unwrap());
+        let minute = |causes: &[&str]| {
+            for (number, cause) in causes.iter().enumerate() {
+                tracing::error!(cause, request_id = number.to_string(), number, "failed");
+            }
+            repeats.sum_up();
+            let text = String::from_utf8(std::mem::take(&mut lines.0.lock().unwrap())).unwrap();
+            (text.lines().count(), text)
+        };
+        let (count, text) = minute(&[&["away"; 1000][..], &["full"]].concat());
+        assert!(count == 5 && text.contains("times=997") && text.contains("full"), "{text}");
+        let (count, text) = minute(&["away"; 50]);
+        assert!(count == 1 && text.contains(r#"times=50 line="failed cause=away""#), "{text}");
+        assert_eq!(minute(&[]).0, 0);
+        assert!(minute(&["away"]).1.contains("ERROR"));
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! The `quokka` program: arguments, configuration, log, and which function to call.
 
+mod examine;
 mod issue;
 mod operate;
 
@@ -28,6 +29,7 @@ fn main() -> ExitCode {
         Command::Token(TokenArgs { action: TokenAction::New { name, roles } }) => {
             new_token(&name, &roles)
         }
+        Command::Verify(args) => ask(examine::run(&args)),
         Command::Cert(args) => issue::certificate(&args),
     };
     match outcome {
@@ -45,8 +47,8 @@ fn load(settings: &Settings) -> anyhow::Result<Config> {
 
 fn serve(settings: &Settings) -> anyhow::Result<()> {
     let config = load(settings)?;
-    start_log(&config)?;
     bound_driver_memory();
+    start_log(&config)?;
     let settings = settings.clone();
     let reread: server::Reread =
         Arc::new(move || config::load(settings.config.as_deref(), &settings.overrides()));

@@ -2,20 +2,25 @@
 //!
 //! Handles are made once and kept by whoever counts, since looking a metric up by its labels costs
 //! more than counting. Labels come from fixed sets: entity types and commands of the handlers in
-//! force, never what a caller sent.
+//! force, never what a caller sent. Counters stand at 0 from the start, or `increase()` would miss
+//! the first fault.
 
-use crate::core::{CommandName, EntityType};
+mod commands;
+pub mod node;
+mod requests;
+
+pub use commands::{CommandCounters, CommandOutcome};
+pub use requests::RequestMetrics;
+
+use crate::core::EntityType;
 use metrics::{
     Counter, Gauge, Histogram, Unit, counter, describe_counter, describe_gauge, describe_histogram,
     gauge, histogram,
 };
 use metrics_exporter_prometheus::{BuildError, Matcher, PrometheusBuilder, PrometheusHandle};
-use std::collections::{BTreeMap, HashMap};
-use std::sync::OnceLock;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-const COMMANDS_TOTAL: &str = "quokka_commands_total";
-const COMMAND_SECONDS: &str = "quokka_command_seconds";
 const BATCH_ROWS: &str = "quokka_batch_rows";
 const COMMIT_SECONDS: &str = "quokka_commit_seconds";
 const CONFLICTS_TOTAL: &str = "quokka_conflicts_total";
@@ -65,15 +70,9 @@ fn builder() -> Result<PrometheusBuilder, BuildError> {
 }
 
 fn describe() {
-    describe_counter!(
-        COMMANDS_TOTAL,
-        "Commands that were answered, by entity type, command and outcome."
-    );
-    describe_histogram!(
-        COMMAND_SECONDS,
-        Unit::Seconds,
-        "Time from taking a command to its answer."
-    );
+    commands::describe();
+    requests::describe();
+    node::describe();
     describe_histogram!(BATCH_ROWS, "Events written by one statement.");
     describe_histogram!(
         COMMIT_SECONDS,
@@ -146,7 +145,11 @@ fn describe() {
     describe_gauge!(SHARDS_OWNED, "Shards that this node owns.");
     describe_gauge!(IS_LEADER, "1 where this node leads the cluster, else 0.");
     describe_gauge!(MAP_EPOCH, "The number of the shard map that this node follows.");
-    describe_gauge!(MAP_AGE, Unit::Seconds, "Time since a leader last confirmed the shard map.");
+    describe_gauge!(
+        MAP_AGE,
+        Unit::Seconds,
+        "Time since a leader last confirmed the shard map, or since the start."
+    );
 }
 
 /// The metrics as text, sorted by their names and labels, so that two readings can be compared line
@@ -194,16 +197,6 @@ fn labels(line: &str) -> String {
     }
 }
 
-/// A counter that is shown from its first count on: what never happened is not shown as 0.
-#[derive(Debug, Clone, Default)]
-struct LateCounter(OnceLock<Counter>);
-
-impl LateCounter {
-    fn count(&self, make: impl FnOnce() -> Counter) {
-        self.0.get_or_init(make).increment(1);
-    }
-}
-
 /// Runs for ever; see [`UPKEEP`].
 pub async fn upkeep(handle: PrometheusHandle) {
     let mut interval = tokio::time::interval(UPKEEP);
@@ -231,14 +224,15 @@ pub fn log_went_back() -> Counter {
 #[derive(Debug)]
 pub struct ForwardMetrics {
     forwarded: Counter,
-    unreachable: LateCounter,
-    handed_back: LateCounter,
+    unreachable: Counter,
+    handed_back: Counter,
 }
 
 impl ForwardMetrics {
     /// All of them, from 0.
     pub fn new() -> ForwardMetrics {
-        let (unreachable, handed_back) = Default::default();
+        let [unreachable, handed_back] = ["unreachable", "handed_back"]
+            .map(|reason| counter!(FALLBACKS_TOTAL, "reason" => reason));
         ForwardMetrics { forwarded: counter!(FORWARDED_TOTAL), unreachable, handed_back }
     }
 
@@ -250,12 +244,8 @@ impl ForwardMetrics {
     /// One is handled here instead.
     pub fn fell_back(&self, reason: Fallback) {
         match reason {
-            Fallback::Unreachable => {
-                self.unreachable.count(|| counter!(FALLBACKS_TOTAL, "reason" => "unreachable"))
-            }
-            Fallback::HandedBack => {
-                self.handed_back.count(|| counter!(FALLBACKS_TOTAL, "reason" => "handed_back"))
-            }
+            Fallback::Unreachable => self.unreachable.increment(1),
+            Fallback::HandedBack => self.handed_back.increment(1),
         }
     }
 }
@@ -377,95 +367,6 @@ impl Default for ArchiveMetrics {
     }
 }
 
-/// What became of a command, as it is counted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum CommandOutcome {
-    /// Committed.
-    Accepted,
-    /// Committed as a rejection.
-    Rejected,
-    /// Answered with what an earlier try made.
-    Replayed,
-    /// Refused before it ran: unknown, not valid, the wrong version, a full queue.
-    Refused,
-    /// The handler failed, or what it made is not valid.
-    HandlerFailed,
-    /// The database is away, the node is stopping, or quokka has a fault.
-    Unavailable,
-    /// It may have happened.
-    Unknown,
-}
-
-impl CommandOutcome {
-    const ALL: [CommandOutcome; 7] = [
-        CommandOutcome::Accepted,
-        CommandOutcome::Rejected,
-        CommandOutcome::Replayed,
-        CommandOutcome::Refused,
-        CommandOutcome::HandlerFailed,
-        CommandOutcome::Unavailable,
-        CommandOutcome::Unknown,
-    ];
-
-    fn label(self) -> &'static str {
-        match self {
-            CommandOutcome::Accepted => "accepted",
-            CommandOutcome::Rejected => "rejected",
-            CommandOutcome::Replayed => "replayed",
-            CommandOutcome::Refused => "refused",
-            CommandOutcome::HandlerFailed => "handler_failed",
-            CommandOutcome::Unavailable => "unavailable",
-            CommandOutcome::Unknown => "unknown",
-        }
-    }
-}
-
-/// The counters of one entity type's commands. Make them again when its handlers change; counts go
-/// on.
-#[derive(Debug)]
-pub struct CommandCounters {
-    entity_type: EntityType,
-    known: HashMap<CommandName, Outcomes>,
-    /// Of all commands that the handlers do not know, under the label `(unknown)`.
-    unknown: Outcomes,
-    seconds: Histogram,
-}
-
-type Outcomes = [LateCounter; CommandOutcome::ALL.len()];
-
-/// The label of commands that the handlers do not know.
-const UNKNOWN: &str = "(unknown)";
-
-impl CommandCounters {
-    /// For the commands that the handlers know.
-    pub fn new<'a>(
-        entity_type: &EntityType,
-        commands: impl IntoIterator<Item = &'a CommandName>,
-    ) -> CommandCounters {
-        let known =
-            commands.into_iter().map(|command| (command.clone(), Outcomes::default())).collect();
-        CommandCounters {
-            entity_type: entity_type.clone(),
-            known,
-            unknown: Outcomes::default(),
-            seconds: histogram!(COMMAND_SECONDS),
-        }
-    }
-
-    /// Counts an answered command and the time since it was taken.
-    pub fn count(&self, command: &CommandName, outcome: CommandOutcome, time: Duration) {
-        let (label, outcomes) = self
-            .known
-            .get(command)
-            .map_or((UNKNOWN, &self.unknown), |outcomes| (command.as_str(), outcomes));
-        outcomes[outcome as usize].count(|| {
-            let entity_type = self.entity_type.as_str().to_owned();
-            counter!(COMMANDS_TOTAL, "type" => entity_type, "command" => label.to_owned(), "outcome" => outcome.label())
-        });
-        self.seconds.record(time);
-    }
-}
-
 /// Why a statement was refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Conflict {
@@ -486,7 +387,7 @@ pub struct BatchMetrics {
     pub rows: Histogram,
     /// Seconds until they were durable.
     pub commit_seconds: Histogram,
-    conflicts: [LateCounter; 4],
+    conflicts: [Counter; 4],
 }
 
 impl BatchMetrics {
@@ -495,14 +396,14 @@ impl BatchMetrics {
         BatchMetrics {
             rows: histogram!(BATCH_ROWS),
             commit_seconds: histogram!(COMMIT_SECONDS),
-            conflicts: Default::default(),
+            conflicts: ["position", "key", "interrupted", "unknown"]
+                .map(|reason| counter!(CONFLICTS_TOTAL, "reason" => reason)),
         }
     }
 
     /// Counts a refused statement.
     pub fn conflict(&self, reason: Conflict) {
-        let label = ["position", "key", "interrupted", "unknown"][reason as usize];
-        self.conflicts[reason as usize].count(|| counter!(CONFLICTS_TOTAL, "reason" => label));
+        self.conflicts[reason as usize].increment(1);
     }
 }
 
@@ -573,6 +474,7 @@ pub fn connections() -> Gauge {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::core::CommandName;
 
     #[test]
     fn metrics_are_shown_with_their_names_and_unknown_commands_share_one_label() {
@@ -604,6 +506,9 @@ mod tests {
             r#"quokka_batch_rows_bucket{le="10"} 1"#,
             r#"quokka_commit_seconds_bucket{le="0.002"} 0"#,
             r#"quokka_conflicts_total{reason="key"} 1"#,
+            r#"quokka_conflicts_total{reason="position"} 0"#,
+            r#"quokka_commands_total{type="account",command="charge",outcome="rejected"} 0"#,
+            r#"quokka_command_duration_seconds_count{type="account",command="charge"} 1"#,
             "quokka_queue_depth 4",
             "# TYPE quokka_command_seconds histogram",
             "# HELP quokka_queue_depth Commands waiting in all queues.",
@@ -611,9 +516,6 @@ mod tests {
             assert!(text.lines().any(|shown| shown == line), "{line} is not in\n{text}");
         }
         assert!(!text.contains("odd"), "{text}");
-        for never in ["position", "rejected"] {
-            assert!(!text.contains(never), "{never} never happened:\n{text}");
-        }
     }
 
     #[test]
@@ -626,12 +528,5 @@ mod tests {
             a_bucket{c=\"y\",le=\"5\"} 1\na_bucket{c=\"y\",le=\"+Inf\"} 1\na_sum{c=\"y\"} 3\na_count{c=\"y\"} 1\n\
             # HELP b Second.\n# TYPE b counter\nb{x=\"1\"} 2\nb{x=\"10\"} 3\nb{x=\"2\"} 1\n";
         assert_eq!(sorted(text), expected);
-    }
-
-    #[test]
-    fn outcomes_count_where_their_label_stands() {
-        for (index, outcome) in CommandOutcome::ALL.into_iter().enumerate() {
-            assert_eq!(index, outcome as usize);
-        }
     }
 }

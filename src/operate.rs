@@ -5,7 +5,7 @@ use anyhow::Context;
 use quokka::archive::status::{ArchiveStatus, Files, Job};
 use quokka::cli::{ArchiveAction, ArchiveArgs, ClusterArgs, Trust, ViewAction, ViewArgs};
 use quokka::cluster::Status;
-use quokka::cluster::peer::{Server, get, post};
+use quokka::cluster::peer::{PeerError, Server, get, post};
 use std::time::Duration;
 
 /// How often progress is asked for.
@@ -19,13 +19,23 @@ fn server(url: &str, trust: &Trust) -> anyhow::Result<Server> {
     Ok(Server::new(url, trust.token.as_deref(), trust.ca.as_deref())?)
 }
 
+/// What a server has said against a request, else why it could not be asked.
+fn failed(url: &Server, error: PeerError) -> anyhow::Error {
+    if let PeerError::Refused { status, body } = &error
+        && let Ok(problem) = serde_json::from_str::<serde_json::Value>(body)
+        && let (Some(code), Some(detail)) = (problem["code"].as_str(), problem["detail"].as_str())
+    {
+        return anyhow::anyhow!("{url} answered {} {code}: {detail}", status.as_u16());
+    }
+    anyhow::anyhow!("cannot ask {url}: {error}")
+}
+
 /// `quokka cluster`.
 pub async fn cluster(args: &ClusterArgs) -> anyhow::Result<()> {
     let url = &server(&args.url, &args.trust)?;
     let asked = tokio::time::timeout(ANSWER_WITHIN, get::<Status>(url, "/v1/cluster")).await;
-    let status = asked
-        .context("the node gave no answer in time")?
-        .with_context(|| format!("cannot ask {url}"))?;
+    let status =
+        asked.context("the node gave no answer in time")?.map_err(|error| failed(url, error))?;
     print(if args.json { serde_json::to_string(&status)? } else { status.to_string() }.trim_end())
 }
 
@@ -35,12 +45,12 @@ pub async fn view(args: &ViewArgs) -> anyhow::Result<()> {
     let status = async || {
         get::<quokka::view::status::ViewsStatus>(url, "/v1/views")
             .await
-            .with_context(|| format!("cannot ask {url}"))
+            .map_err(|error| failed(url, error))
     };
     let act = async |path: String| {
         let answered =
             post::<(), serde_json::Value>(url, &format!("/v1/admin/views/{path}"), &()).await;
-        answered.with_context(|| format!("cannot ask {url}"))
+        answered.map_err(|error| failed(url, error))
     };
     let settle = async |name: &str, how: &str, entity: &Option<String>| {
         let query = entity.as_ref().map(|entity| format!("?entity={entity}")).unwrap_or_default();
@@ -111,9 +121,7 @@ pub async fn view(args: &ViewArgs) -> anyhow::Result<()> {
 pub async fn archive(args: &ArchiveArgs) -> anyhow::Result<()> {
     let url = &server(&args.url, &args.trust)?;
     let status = async || {
-        get::<ArchiveStatus>(url, "/v1/admin/archive")
-            .await
-            .with_context(|| format!("cannot ask {url}"))
+        get::<ArchiveStatus>(url, "/v1/admin/archive").await.map_err(|error| failed(url, error))
     };
     let act = match args.action {
         ArchiveAction::List { files: false } => {
@@ -126,7 +134,7 @@ pub async fn archive(args: &ArchiveArgs) -> anyhow::Result<()> {
         ArchiveAction::List { files: true } => {
             let files = get::<Files>(url, "/v1/admin/archive/files")
                 .await
-                .with_context(|| format!("cannot ask {url}"))?;
+                .map_err(|error| failed(url, error))?;
             return print(
                 if args.json { serde_json::to_string(&files)? } else { files.to_string() }
                     .trim_end(),
@@ -150,7 +158,7 @@ pub async fn archive(args: &ArchiveArgs) -> anyhow::Result<()> {
     };
     let path = format!("/v1/admin/archive/{act}");
     let job: Job = tokio::select! {
-        done = post::<(), Job>(url, &path, &()) => done.with_context(|| format!("cannot ask {url}"))?,
+        done = post::<(), Job>(url, &path, &()) => done.map_err(|error| failed(url, error))?,
         () = show => unreachable!("progress is shown until the server answers"),
     };
     bar.finish_and_clear();

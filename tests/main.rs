@@ -7,6 +7,7 @@ mod cluster;
 mod e2e;
 mod handler;
 mod http;
+mod running;
 mod store;
 mod support;
 mod tls;

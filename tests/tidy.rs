@@ -10,12 +10,12 @@ use std::process::Command;
 /// layer are on top.
 const LAYERS: &[&[&str]] = &[
     &["core"],
-    &["clock", "metrics", "logging", "tls"],
+    &["clock", "metrics", "logging", "program", "proxy", "text_file", "tls"],
     &["access", "store", "handler"],
     &["log"],
     &["partition"],
     &["cluster", "view", "feed", "archive"],
-    &["erasure"],
+    &["erasure", "verify"],
     &["http"],
 ];
 const LINES_MAX: usize = 700;
@@ -661,6 +661,7 @@ fn scripts_can_be_run() {
     scripts.extend(
         ["tests/run", "tests/readme", ".ci/run", "deploy/entrypoint.sh"].map(PathBuf::from),
     );
+    scripts.extend(["tests/deploy", "deploy/debian/postinst"].map(PathBuf::from));
     let is_executable = |path: &PathBuf| {
         std::fs::metadata(root().join(path)).unwrap().permissions().mode() & 0o111 != 0
     };

@@ -8,7 +8,7 @@ use crate::log::archive::folder::Folder;
 use bytes::Bytes;
 
 /// Where the files of a partition are, in the form that tools for data read as columns.
-pub(super) fn folder_of(partition: &Partition) -> String {
+pub(crate) fn folder_of(partition: &Partition) -> String {
     format!("entity_type={}/shard={}", partition.entity_type, partition.shard)
 }
 

@@ -18,3 +18,4 @@ mod verify;
 mod write;
 
 pub use archiver::{ArchivePolicy, Archiver, Options, Probe, Stopped};
+pub(crate) use files::folder_of;

@@ -1,6 +1,12 @@
 //! Heartbeats between nodes and their leader, as JSON over HTTP.
+//!
+//! Nodes of different versions form one cluster: members that a node does not know are passed over,
+//! and each one that is added needs a default.
 
+use super::peer::{Peer, PeerError};
 use crate::core::{Member, NodeId, ShardMap};
+use crate::program::Program;
+use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +22,28 @@ pub enum Question {
     Heartbeat(Heartbeat),
     /// Which process is this? Answered with an [`Identity`](super::reach::Identity).
     Identity,
+    /// A heartbeat of a program of schema 2, which knows no other question. Answered with a
+    /// [`Reply`] alone.
+    #[serde(untagged)]
+    Bare(Heartbeat),
+}
+
+/// Sends a heartbeat to a leader of whatever version.
+pub(super) async fn send(
+    peer: &Peer,
+    url: &str,
+    heartbeat: Heartbeat,
+) -> Result<Result<Reply, Refusal>, PeerError> {
+    match peer.post(url, PATH, &Question::Heartbeat(heartbeat.clone())).await {
+        Err(error) if takes_only_bare(&error) => peer.post(url, PATH, &heartbeat).await.map(Ok),
+        answered => answered,
+    }
+}
+
+/// Whether this is how a node of this cluster with a program of schema 2 answers a question.
+pub(super) fn takes_only_bare(error: &PeerError) -> bool {
+    matches!(error, PeerError::Refused { status: StatusCode::BAD_REQUEST, body }
+        if body.contains("this is no heartbeat: missing field `node`"))
 }
 
 /// A heartbeat: a node reports to the leader that it is alive.
@@ -28,9 +56,13 @@ pub struct Heartbeat {
     /// Whether it can reach the database.
     pub is_ready: bool,
     /// Whether it is stopping.
+    #[serde(default)]
     pub is_leaving: bool,
     /// The map that it follows.
     pub map: Arc<ShardMap>,
+    /// What it runs; none where it does not tell.
+    #[serde(default)]
+    pub program: Option<Program>,
 }
 
 /// The leader's answer.
@@ -39,6 +71,7 @@ pub struct Reply {
     /// The map in force.
     pub map: Arc<ShardMap>,
     /// All nodes that the leader knows.
+    #[serde(default)]
     pub nodes: Vec<NodeStatus>,
 }
 
@@ -50,12 +83,17 @@ pub struct NodeStatus {
     /// Where it takes requests.
     pub url: String,
     /// How many shards it owns.
+    #[serde(default)]
     pub shards: usize,
     /// How long ago it was heard; none where it never was.
     pub last_heartbeat: Option<Duration>,
     /// Whether the leader receives its heartbeats but could not reach it at its URL for several
     /// heartbeats. Such a node owns no shards.
+    #[serde(default)]
     pub is_cut_off: bool,
+    /// What it runs; none where it does not tell.
+    #[serde(default)]
+    pub program: Option<Program>,
 }
 
 /// Why a heartbeat is not taken.
@@ -95,4 +133,33 @@ pub enum Refusal {
     /// No leader can have made the node's map yet.
     #[error("the map that the node follows has an impossible number")]
     Epoch,
+    /// A reason that a later version knows.
+    #[error("the leader, of another version, says {0}")]
+    #[serde(untagged)]
+    Other(serde_json::Value),
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::{from_value, json};
+
+    #[test]
+    fn what_earlier_and_later_versions_say_is_understood() {
+        let node = json!({"id": "a", "url": "http://a", "zone": "b"});
+        let map = json!({"epoch": 1, "term": 1, "members": [node], "owners": [0], "weights": [1]});
+        let beat = json!({"node": node, "instance": "i", "is_ready": true, "map": map, "load": 3});
+        let known: Heartbeat = from_value(beat.clone()).unwrap();
+        assert_eq!(
+            from_value(json!({"heartbeat": beat})).ok(),
+            Some(Question::Heartbeat(known.clone()))
+        );
+        assert_eq!(from_value(beat).ok(), Some(Question::Bare(known)));
+        assert_eq!(from_value(json!("identity")).ok(), Some(Question::Identity));
+        let reply: Reply = from_value(json!({"map": map, "nodes": [node], "hint": 1})).unwrap();
+        assert_eq!((reply.nodes[0].is_cut_off, &reply.nodes[0].program), (false, &None));
+        let refusal: Refusal = from_value(json!({"TooOld": {"oldest": 9}})).unwrap();
+        assert!(refusal.to_string().contains("TooOld"));
+        assert_eq!(from_value(json!("Shards")).ok(), Some(Refusal::Shards));
+    }
 }

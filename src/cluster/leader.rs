@@ -14,6 +14,7 @@
 
 use super::heartbeat::{Heartbeat, NodeStatus, Refusal};
 use crate::core::{Epoch, NodeId, ShardCount, ShardMap, Term};
+use crate::program::Program;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -58,6 +59,7 @@ struct KnownNode {
     /// When it was last found at its URL.
     reached: Instant,
     is_cut_off: bool,
+    program: Option<Program>,
 }
 
 impl KnownNode {
@@ -166,6 +168,7 @@ impl Leader {
             heard: now,
             reached,
             is_cut_off,
+            program: heartbeat.program.clone(),
         };
         self.nodes.insert(heartbeat.node.id.clone(), known);
         self.reassign_shards(now);
@@ -253,6 +256,7 @@ impl Leader {
             shards: self.map.owned_by(id),
             last_heartbeat: Some(now - known.heard),
             is_cut_off: known.is_cut_off,
+            program: known.program.clone(),
         });
         let silent =
             self.map.members.iter().filter(|member| !self.nodes.contains_key(&member.id)).map(
@@ -262,6 +266,7 @@ impl Leader {
                     shards: self.map.owned_by(&member.id),
                     last_heartbeat: None,
                     is_cut_off: false,
+                    program: None,
                 },
             );
         let mut nodes: Vec<NodeStatus> = heard.chain(silent).collect();
@@ -294,6 +299,7 @@ mod tests {
     fn beat(name: &str, map: &ShardMap) -> Heartbeat {
         let node = Member { id: NodeId::new(name).unwrap(), url: format!("http://{name}") };
         Heartbeat {
+            program: None,
             node,
             instance: format!("{name}1"),
             is_ready: true,

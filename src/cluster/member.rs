@@ -8,7 +8,7 @@
 //! wrong, and owns no shards meanwhile.
 
 use super::election::{Candidacy, Leadership};
-use super::heartbeat::{self, Heartbeat, NodeStatus, Question, Refusal, Reply};
+use super::heartbeat::{self, Heartbeat, NodeStatus, Refusal};
 use super::leader::{Leader, Timeouts};
 use super::options::{
     HEARTBEATS_GATHERED, HEARTBEATS_MISSED_MAX, HEARTBEATS_UNREACHED_MAX, Topology,
@@ -18,6 +18,7 @@ use super::reach::{self, Identity, JoinError, ProbeResult};
 use super::router::Router;
 use crate::core::{Member, ShardMap};
 use crate::metrics::ClusterMetrics;
+use crate::program::Program;
 use crate::store::Store;
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
@@ -77,6 +78,8 @@ pub struct ClusterState {
     pub nodes: Vec<NodeStatus>,
     /// When a leader last confirmed the map; none where there is no leader to ask.
     pub confirmed: Option<Instant>,
+    /// Whether a leader did not take the last heartbeat, or cannot reach this node.
+    pub is_left_out: bool,
 }
 
 /// What the tasks of a node's membership share.
@@ -149,6 +152,7 @@ impl Membership {
                 leadership: Leadership::Unknown,
                 nodes: Vec::new(),
                 confirmed: None,
+                is_left_out: false,
             }),
             leader: Mutex::default(),
             is_storage_ready: watch::Sender::new(true),
@@ -180,7 +184,11 @@ impl Membership {
 
     /// Which process this is.
     pub fn identity(&self) -> Identity {
-        Identity { node: self.own.id.clone(), instance: self.instance.clone() }
+        Identity {
+            node: self.own.id.clone(),
+            instance: self.instance.clone(),
+            program: Some(Program::this()),
+        }
     }
 
     /// Looks for this node at its own URL. Whether it is found there before it is time to give up,
@@ -239,7 +247,8 @@ impl Membership {
             | Refusal::Unreachable { .. }
             | Refusal::NotLeading
             | Refusal::Shards
-            | Refusal::Epoch => {}
+            | Refusal::Epoch
+            | Refusal::Other(_) => {}
         }
     }
 
@@ -251,7 +260,7 @@ impl Membership {
     ) {
         let mut ticks = tokio::time::interval(self.heartbeat_interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut history = HeartbeatHistory::new();
+        let (mut history, began) = (HeartbeatHistory::new(), Instant::now());
         loop {
             tokio::select! {
                 _ = ticks.tick() => {}
@@ -268,8 +277,10 @@ impl Membership {
             };
             self.react_to(&outcome, &mut history);
             self.log_changes(outcome, &mut history);
+            let is_left_out = history.logged_error.is_some() || history.was_cut_off;
+            self.update_state(|state| state.is_left_out = is_left_out);
             let confirmed = self.state.load().confirmed;
-            self.metrics.age(confirmed.map(|confirmed| confirmed.elapsed()).unwrap_or_default());
+            self.metrics.age(confirmed.unwrap_or(began).elapsed());
         }
     }
 
@@ -282,17 +293,13 @@ impl Membership {
             is_ready: *self.is_storage_ready.borrow(),
             is_leaving: self.leaving.is_cancelled(),
             map: self.state.load().map.clone(),
+            program: Some(Program::this()),
         };
         let answer = match leadership {
             Leadership::Unknown => return Ok(false),
             Leadership::Mine(_) => self.hear(&heartbeat).await,
             Leadership::Other(leader) => {
-                let question = Question::Heartbeat(heartbeat);
-                let posted = self.peer.post::<_, Result<Reply, Refusal>>(
-                    &leader.url,
-                    heartbeat::PATH,
-                    &question,
-                );
+                let posted = heartbeat::send(&self.peer, &leader.url, heartbeat);
                 tokio::time::timeout(self.timeouts.silence_max / 2, posted)
                     .await
                     .map_err(|_| HeartbeatError::Failed("no answer in time".to_owned()))?
@@ -306,7 +313,8 @@ impl Membership {
             | Refusal::NameHeld { .. }
             | Refusal::Unreachable { .. }
             | Refusal::Shards
-            | Refusal::Epoch => HeartbeatError::Refused(refusal),
+            | Refusal::Epoch
+            | Refusal::Other(_) => HeartbeatError::Refused(refusal),
         })?;
         if !reply.map.can_follow(&self.state.load().map) {
             let reason = format!("the leader's map has an impossible number: {}", reply.map.epoch);

@@ -4,7 +4,7 @@
 //! without it. Then the others send new commands elsewhere, while it finishes what it has.
 
 use super::election::Leadership;
-use super::heartbeat::{Heartbeat, NodeStatus, Refusal, Reply};
+use super::heartbeat::{Heartbeat, NodeStatus, PATH, Question, Refusal, Reply};
 use super::leader;
 use super::link::{self, LinkContext};
 use super::member::{ClusterState, Joining, Membership};
@@ -16,8 +16,10 @@ use super::status::{NodeEntry, Status};
 use crate::core::{Member, ShardId, ShardMap};
 use crate::metrics::ForwardMetrics;
 use crate::partition::Partitions;
+use crate::program::Program;
 use crate::store::Store;
 use bytes::Bytes;
+use futures_util::future::join_all;
 use hyper::http::request::Parts;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -26,6 +28,9 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+
+/// How long other nodes are given to say what they run.
+const PROGRAMS_WITHIN: Duration = Duration::from_millis(250);
 
 /// A node's part in its cluster; a clone shares it.
 #[derive(Clone)]
@@ -189,6 +194,25 @@ impl Cluster {
         .await;
     }
 
+    /// Whether this node owns no shards because it does not get on with the leader.
+    pub fn is_left_out(&self) -> bool {
+        let state = self.0.membership.state.load();
+        state.is_left_out && state.map.owned_by(&self.0.membership.own.id) == 0
+    }
+
+    /// As [`Cluster::status`]. Nodes whose program no leader has told are asked for it.
+    pub async fn status_with_programs(&self) -> Status {
+        let mut status = self.status();
+        let unknown = status.nodes.iter_mut().filter(|node| node.program.is_none());
+        let asking = unknown.map(|node| async {
+            let peer = &self.0.membership.peer;
+            let asked = peer.post::<_, Identity>(&node.url, PATH, &Question::Identity).await;
+            node.program = asked.ok().and_then(|identity| identity.program);
+        });
+        let _ = tokio::time::timeout(PROGRAMS_WITHIN, join_all(asking)).await;
+        status
+    }
+
     /// What operators see.
     pub fn status(&self) -> Status {
         let membership = &self.0.membership;
@@ -213,6 +237,7 @@ impl Cluster {
                 shards: state.map.owned_by(&status.id),
                 last_heartbeat_ms: heard(status),
                 is_cut_off: status.is_cut_off,
+                program: status.program.clone(),
             })
             .collect();
         for Member { id, url } in &state.map.members {
@@ -223,8 +248,12 @@ impl Cluster {
                     shards: state.map.owned_by(id),
                     last_heartbeat_ms: None,
                     is_cut_off: false,
+                    program: None,
                 });
             }
+        }
+        if let Some(own) = nodes.iter_mut().find(|node| node.id == membership.own.id) {
+            own.program = Some(Program::this());
         }
         nodes.sort_by(|one, other| one.id.cmp(&other.id));
         let shards = (0..state.map.owners.len())

@@ -232,8 +232,19 @@ async fn send(
     let stream = connector.connect(&address).await.map_err(PeerError::Connect)?;
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
     // Ends with the last of its bodies.
-    tokio::spawn(connection);
-    Ok(sender.send_request(request).await?)
+    let connection = tokio::spawn(connection);
+    let failed = match sender.send_request(request).await {
+        Ok(response) => return Ok(response),
+        Err(error) => error,
+    };
+    drop(sender);
+    // Where it broke before it had the request, only the connection knows why.
+    if (failed.is_canceled() || failed.is_closed())
+        && let Ok(Err(cause)) = connection.await
+    {
+        return Err(cause.into());
+    }
+    Err(failed.into())
 }
 
 /// Where to connect to, what stands in `Host`, and the path.

@@ -8,6 +8,7 @@
 use super::heartbeat::{self, Question};
 use super::peer::{Peer, PeerError};
 use crate::core::NodeId;
+use crate::program::Program;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::io;
@@ -20,6 +21,9 @@ pub struct Identity {
     pub node: NodeId,
     /// Its process: drawn when it starts.
     pub instance: String,
+    /// What it runs; none where it does not tell.
+    #[serde(default)]
+    pub program: Option<Program>,
 }
 
 /// What answers at an address where a certain process should be.
@@ -72,6 +76,8 @@ pub async fn probe(peer: &Peer, url: &str, instance: &str, patience: Duration) -
     match asked.await {
         Ok(Ok(identity)) if identity.instance == instance => ProbeResult::Expected,
         Ok(Ok(identity)) => ProbeResult::OtherProcess(identity.node),
+        // It cannot say which process it is.
+        Ok(Err(error)) if heartbeat::takes_only_bare(&error) => ProbeResult::Expected,
         Ok(Err(PeerError::Refused { status, .. })) if status.is_server_error() => {
             ProbeResult::Unknown(format!("what answers there says {status}"))
         }

@@ -1,6 +1,7 @@
 //! What operators see of a cluster, as JSON and as a table.
 
 use crate::core::NodeId;
+use crate::program::Program;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -38,6 +39,9 @@ pub struct NodeEntry {
     /// no shards.
     #[serde(default)]
     pub is_cut_off: bool,
+    /// What it runs; none where it does not tell.
+    #[serde(default)]
+    pub program: Option<Program>,
 }
 
 /// A table for people.
@@ -55,16 +59,17 @@ impl fmt::Display for Status {
             (widest(|node| node.id.as_str().len(), 4), widest(|node| node.url.len(), 3));
         writeln!(
             f,
-            "{:id_width$}  {:url_width$}  {:>6}  {:>9}",
+            "{:id_width$}  {:url_width$}  {:>6}  {:>9}  PROGRAM",
             "NODE", "URL", "SHARDS", "HEARTBEAT"
         )?;
         for node in &self.nodes {
+            let program = node.program.as_ref().map_or("-".into(), Program::to_string);
             let heard = node
                 .last_heartbeat_ms
                 .map_or("-".to_owned(), |age| format!("{} ago", seconds(age)));
             writeln!(
                 f,
-                "{:id_width$}  {:url_width$}  {:>6}  {heard:>9}",
+                "{:id_width$}  {:url_width$}  {:>6}  {heard:>9}  {program}",
                 node.id.as_str(),
                 node.url,
                 node.shards
@@ -104,6 +109,11 @@ mod tests {
             shards,
             last_heartbeat_ms,
             is_cut_off: id == "c",
+            program: (id == "a").then(|| Program {
+                version: "1.2.3".into(),
+                commit: "abc".into(),
+                schema: 7,
+            }),
         };
         let status = Status {
             node: NodeId::trusted("b"),
@@ -125,10 +135,10 @@ mod tests {
         let expected = "\
 as b sees it: a leads, map 12 (confirmed 1.2 s ago)
 
-NODE       URL                    SHARDS  HEARTBEAT
-a          http://a:9865               2  0.0 s ago
-c          http://c:9865               0  0.1 s ago
-long-name  http://long-name:9865       1          -
+NODE       URL                    SHARDS  HEARTBEAT  PROGRAM
+a          http://a:9865               2  0.0 s ago  1.2.3 (commit abc, schema 7)
+c          http://c:9865               0  0.1 s ago  -
+long-name  http://long-name:9865       1          -  -
 
 the leader hears c but cannot reach it at http://c:9865: it owns no shards until that is mended
 

@@ -5,11 +5,15 @@
 //! table with [`Config`].
 
 mod certificates;
+mod cluster;
+pub(super) mod misleading;
 mod rules;
 
-use super::{Cluster, Config, Election, Secret, StorageUrl, Topology};
+use super::{Config, StorageUrl};
 use crate::access::Callers;
+use crate::text_file;
 use certificates::check_certificates;
+use cluster::finish_cluster;
 use figment::providers::{Format, Serialized, Toml};
 use figment::value::{Dict, Map, Value};
 use figment::{Figment, Metadata, Profile, Provider};
@@ -95,8 +99,7 @@ impl Provider for &Layer {
 
 /// Reads the file, the process's environment and the command line.
 pub fn load(file: Option<&Path>, overrides: &Overrides) -> Result<Config, ConfigError> {
-    // A variable that is not valid Unicode cannot hold a setting; its name alone decides whether it
-    // is meant to.
+    // What is not UTF-8 becomes a character that no setting may hold.
     let environment = std::env::vars_os().map(|(name, value)| {
         (name.to_string_lossy().into_owned(), value.to_string_lossy().into_owned())
     });
@@ -116,6 +119,8 @@ pub fn load_from(
         Ok(layer) => layers.extend(layer),
         Err(problem) => problems.push(problem),
     }
+    let environment: Vec<(String, String)> = environment.into_iter().collect();
+    problems.extend(environment.iter().filter_map(|(name, _)| hidden_variable(name)));
     layers.extend(environment_layers(environment, &known));
     layers.push(command_line_layer(overrides));
     for layer in &layers {
@@ -125,12 +130,20 @@ pub fn load_from(
         layers.iter().fold(Figment::from(defaults()), |figment, layer| figment.merge(layer));
     for (key, rule) in RULES {
         let value = figment.find_value(key).ok().filter(|value| value.to_empty().is_none());
-        if let Some(value) = value
-            && !rule.allows(&figment, key)
-        {
-            let source = figment
-                .find_metadata(key)
-                .map_or_else(|| DEFAULTS.into(), |metadata| metadata.name.to_string());
+        let Some(value) = value else { continue };
+        let source_of = |key: &str| {
+            let metadata = figment.find_metadata(key);
+            metadata.map(|metadata| metadata.name.to_string())
+        };
+        let (source, before) = (source_of(key).unwrap_or_else(|| DEFAULTS.into()), problems.len());
+        let is_allowed = rule.allows(&figment, key);
+        if !is_allowed || !matches!(rule, Rule::Time(..) | Rule::Bytes(..)) {
+            misleading::find(key, &value, &mut |key, message| {
+                let source = source_of(key).unwrap_or_else(|| source.clone());
+                problems.push(Problem { key: key.into(), source, message });
+            });
+        }
+        if !is_allowed && problems.len() == before {
             problems.push(Problem {
                 key: (*key).into(),
                 source,
@@ -170,11 +183,21 @@ fn known_keys() -> Dict {
 fn read_file(path: &Path) -> Result<Layer, Problem> {
     let name = path.display().to_string();
     let fail = |message: String| Problem { key: String::new(), source: name.clone(), message };
-    let text = std::fs::read_to_string(path)
+    let text = text_file::read(path)
         .map_err(|error| fail(format!("the configuration file cannot be read: {error}")))?;
     let settings = Toml::from_str::<Dict>(&text)
         .map_err(|error| fail(error.to_string().trim_end().to_string()))?;
     Ok(Layer { name, settings })
+}
+
+/// The first name of an .env file may begin with its byte-order mark, and would be passed over.
+fn hidden_variable(name: &str) -> Option<Problem> {
+    let seen = name.trim_start_matches(misleading::is_unseen).trim_start();
+    (seen != name && seen.starts_with(ENVIRONMENT_PREFIX)).then(|| Problem {
+        key: String::new(),
+        source: format!("the environment variable {seen}"),
+        message: "has an invisible character before its name, such as a byte-order mark".into(),
+    })
 }
 
 /// One layer a variable, so that each is named where it is wrong.
@@ -385,8 +408,11 @@ fn finish(mut config: Config, layers: &[Layer]) -> Result<Config, ConfigError> {
                 );
             }
             (Some((url, _)), Some((file, _))) if url > file => config.storage.url_file = None,
-            _ => match std::fs::read_to_string(path).map(|text| text.trim().to_string()) {
-                Ok(url) if is_storage_url(&url) => config.storage.url = StorageUrl::new(url),
+            _ => match text_file::read(path).map(|text| text.trim().to_string()) {
+                Ok(url) if is_storage_url(&url) => match misleading::in_setting("url", &url) {
+                    Some(reason) => refuse("storage.url", &path.display().to_string(), reason),
+                    None => config.storage.url = StorageUrl::new(url),
+                },
                 Ok(_) => refuse(
                     "storage.url_file",
                     source,
@@ -423,13 +449,18 @@ fn finish(mut config: Config, layers: &[Layer]) -> Result<Config, ConfigError> {
     check_certificates(&config, &mut |key, message| refuse(key, "all layers together", message));
     for (name, sink) in &mut config.sinks {
         let key = format!("sinks.{name}.url_file");
-        match sink.url_file.as_ref().map(|path| (path, std::fs::read_to_string(path))) {
+        match sink.url_file.as_ref().map(|path| (path, text_file::read(path))) {
             Some(_) if !sink.url.expose().is_empty() => refuse(
                 &key,
                 "all layers together",
                 "the url is set beside it; give one of the two".into(),
             ),
-            Some((_, Ok(url))) => sink.url = StorageUrl::new(url.trim()),
+            Some((path, Ok(url))) => {
+                if let Some(reason) = misleading::in_setting("url", &url) {
+                    refuse(&format!("sinks.{name}.url"), &path.display().to_string(), reason);
+                }
+                sink.url = StorageUrl::new(url.trim());
+            }
             Some((path, Err(error))) => refuse(
                 &key,
                 "all layers together",
@@ -456,147 +487,6 @@ fn finish(mut config: Config, layers: &[Layer]) -> Result<Config, ConfigError> {
         }
     }
     if problems.is_empty() { Ok(config) } else { Err(ConfigError(problems)) }
-}
-
-/// Checks rules that span several keys of `[cluster]`, and reads the password from its file.
-fn finish_cluster(config: &mut Config, refuse: &mut impl FnMut(&str, &str, String)) {
-    const TOGETHER: &str = "all layers together";
-    let cluster = &mut config.cluster;
-    if let Some(path) = &cluster.etcd_password_file {
-        match std::fs::read_to_string(path) {
-            Ok(_) if cluster.etcd_password.is_some() => refuse(
-                "cluster.etcd_password_file",
-                TOGETHER,
-                "cluster.etcd_password is set beside it; give one of the two".into(),
-            ),
-            Ok(text) => cluster.etcd_password = Some(Secret::new(text.trim())),
-            Err(error) => refuse(
-                "cluster.etcd_password_file",
-                TOGETHER,
-                format!("{} cannot be read: {error}", path.display()),
-            ),
-        }
-    }
-    if cluster.etcd_user.is_some() != cluster.etcd_password.is_some() {
-        refuse(
-            "cluster.etcd_user",
-            TOGETHER,
-            "and the password go together: give both or none".into(),
-        );
-    }
-    check_nodes(cluster, &mut |key, message| refuse(key, TOGETHER, message));
-    if cluster.topology == Topology::Elected && cluster.election == Election::Etcd {
-        if cluster.etcd.is_empty() {
-            refuse(
-                "cluster.etcd",
-                TOGETHER,
-                "is empty, and cluster.election is \"etcd\": name its endpoints".into(),
-            );
-        }
-        if !cfg!(feature = "etcd") {
-            refuse(
-                "cluster.election",
-                TOGETHER,
-                "is \"etcd\", and this program was built without it: build it with --features etcd, or let the \"database\" elect".into(),
-            );
-        }
-    }
-    let is_everywhere = |listen: &str| {
-        listen.rsplit_once(':').is_some_and(|(host, _)| matches!(host, "0.0.0.0" | "[::]"))
-    };
-    if cluster.topology == Topology::Elected
-        && cluster.advertise.is_none()
-        && is_everywhere(&config.listen)
-    {
-        let message = format!(
-            "is not set, and others cannot reach this node at {}: name the URL that they can use",
-            config.listen
-        );
-        refuse("cluster.advertise", TOGETHER, message);
-    }
-}
-
-/// Nodes that cannot find each other by their settings, as far as that shows without a network.
-fn check_nodes(cluster: &Cluster, refuse: &mut impl FnMut(&str, String)) {
-    let same = |url: &str| {
-        url::Url::parse(url)
-            .map_or_else(|_| url.to_owned(), |url| url.as_str().trim_end_matches('/').to_owned())
-    };
-    if let Some(problem) = cluster.advertise.as_deref().and_then(unreachable) {
-        refuse("cluster.advertise", problem);
-    }
-    for (at, node) in cluster.nodes.iter().enumerate() {
-        if let Some(problem) = unreachable(&node.url) {
-            refuse("cluster.nodes", format!("{}: {problem}", node.id));
-        }
-        for before in &cluster.nodes[..at] {
-            if before.id == node.id {
-                refuse(
-                    "cluster.nodes",
-                    format!(
-                        "names {} twice, at {} and at {}: give every node a name of its own",
-                        node.id, before.url, node.url
-                    ),
-                );
-            } else if same(&before.url) == same(&node.url) {
-                refuse(
-                    "cluster.nodes",
-                    format!(
-                        "has {} for both {} and {}: give every node a URL of its own",
-                        node.url, before.id, node.id
-                    ),
-                );
-            }
-        }
-    }
-    if cluster.topology != Topology::Static {
-        return;
-    }
-    if cluster.nodes.is_empty() {
-        return refuse(
-            "cluster.nodes",
-            "is empty, and cluster.topology is \"static\": name all nodes".into(),
-        );
-    }
-    let Some(own) = cluster.nodes.iter().find(|node| node.id == cluster.node) else {
-        let names: Vec<&str> = cluster.nodes.iter().map(|node| node.id.as_str()).collect();
-        let message = format!(
-            "does not name this node, whose cluster.node is \"{}\"; it names {}",
-            cluster.node,
-            names.join(", ")
-        );
-        return refuse("cluster.nodes", message);
-    };
-    if let Some(advertise) =
-        cluster.advertise.as_deref().filter(|advertise| same(advertise) != same(&own.url))
-    {
-        refuse(
-            "cluster.advertise",
-            format!(
-                "is {advertise}, and cluster.nodes has {} for this node: leave it out, or give the same URL",
-                own.url
-            ),
-        );
-    }
-}
-
-/// Why no node can be reached at a URL, where the URL alone shows that.
-fn unreachable(url: &str) -> Option<String> {
-    let parsed = url::Url::parse(url).ok()?;
-    let is_everywhere = match parsed.host()? {
-        url::Host::Ipv4(address) => address.is_unspecified(),
-        url::Host::Ipv6(address) => {
-            address.is_unspecified()
-                || address.to_ipv4_mapped().is_some_and(|address| address.is_unspecified())
-        }
-        url::Host::Domain(_) => false,
-    };
-    if is_everywhere {
-        return Some(format!(
-            "is {url}, which stands for every address of a machine: give the one that the other nodes can use"
-        ));
-    }
-    (parsed.port() == Some(0)).then(|| format!("is {url}, and nobody can connect to port 0: give the port on which the node can be reached"))
 }
 
 /// Which layer of the four a source belongs to: all environment variables are one.

@@ -405,7 +405,7 @@ fn the_url_can_stand_in_a_file() {
 fn a_password_is_shown_nowhere() {
     for (url, expected) in [
         ("mysql://app:hunter2@db:3306/quokka", "mysql://app:***@db:3306/quokka"),
-        ("mysql://app:hun/te@r2@db/quokka", "mysql://app:***@db/quokka"),
+        ("mysql://app:hun:te@r2@db/quokka", "mysql://app:***@db/quokka"),
         ("mysql://app@db/quokka", "mysql://app@db/quokka"),
         ("sqlite:a:b@c", "sqlite:a:b@c"),
     ] {
@@ -427,6 +427,11 @@ fn what_is_printed_reads_back_as_the_same() {
     let printed = Config::default().to_toml().unwrap();
     assert!(printed.contains("# path is not set"), "{printed}");
     assert_eq!(from_file(&printed), Ok(Config::default()));
+    let secret = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&secret, "sqlite:q").unwrap();
+    let file = format!("archive.url = \"s3://b/f\"\nstorage.url_file = {:?}", secret.path());
+    let config = from_file(&file).unwrap();
+    assert_eq!(from_file(&config.to_toml().unwrap()), Ok(config));
 }
 
 #[test]
@@ -509,6 +514,7 @@ fn no_error_shows_a_password() {
         "[sinks.cache]\nkind = \"rediss\"\nurl = \"redis://u:hunter2@h\"",
         "[sinks]\ncache = [\"redis://u:hunter2@h\"]",
         "[storage]\nurl = \"postgres://u:hunter2@h\"",
+        "[storage]\nurl = \"mysql://u:/hunter2@h/q\"",
         "[archive]\nurl = \"ftp://u:hunter2@h\"",
         "[cluster]\netcd = [\"http://u:hunter2@h/x y\"]",
         "[cluster]\netcd_password = [\"hunter2\"]",

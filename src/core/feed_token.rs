@@ -149,6 +149,26 @@ pub struct EntityCut {
     pub version: Version,
     /// The event id of its partition that was last passed; at or after that version's.
     pub event_id: u64,
+    /// Tells that event from another one in its place, after a restore.
+    pub mark: Option<Mark>,
+}
+
+/// The lowest 24 bits of the time at which an event was committed, six a byte.
+///
+/// In a token they stand above the 64th bit of its four numbers. Programs that do not know them drop
+/// them there, and so take the token.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Mark([u8; 4]);
+
+impl Mark {
+    /// Of an event that was committed at this time.
+    pub fn of(committed_at: i64) -> Option<Mark> {
+        Mark::known([0, 6, 12, 18].map(|shift| (committed_at >> shift) as u8 & 0x3f))
+    }
+
+    fn known(bits: [u8; 4]) -> Option<Mark> {
+        (bits != [0; 4]).then_some(Mark(bits))
+    }
 }
 
 /// Any token that is a `since`.
@@ -246,19 +266,34 @@ impl EntityCut {
     /// The cut as a token.
     pub fn token(&self, log: &LogIdentity) -> String {
         let mut content = vec![FORMAT_ENTITY];
-        put_text(&mut content, self.entity_type.as_str());
-        put_text(&mut content, self.entity_id.as_str());
-        put(&mut content, self.version);
-        put(&mut content, self.event_id);
+        let (entity_type, entity_id) = (self.entity_type.as_str(), self.entity_id.as_str());
+        let parts = [
+            (entity_type.len() as u64, entity_type),
+            (entity_id.len() as u64, entity_id),
+            (self.version, ""),
+            (self.event_id, ""),
+        ];
+        for ((number, text), bits) in parts.into_iter().zip(self.mark.map_or([0; 4], |mark| mark.0))
+        {
+            put_wide(&mut content, u128::from(bits) << 64 | u128::from(number));
+            content.extend_from_slice(text.as_bytes());
+        }
         seal(&log.of_feed(), content)
     }
 
     fn parse(mut content: &[u8]) -> Option<EntityCut> {
-        let entity_type = EntityType::new(take_text(&mut content)?).ok()?;
-        let entity_id =
-            EntityId::new(take_text(&mut content)?, super::ids::ENTITY_ID_LIMIT).ok()?;
-        let (version, event_id) = (take(&mut content)?, take(&mut content)?);
-        content.is_empty().then_some(EntityCut { entity_type, entity_id, version, event_id })
+        let bits = |mut content: &[u8]| Some((take_wide(&mut content)? >> 64) as u8);
+        let (first, entity_type) = (bits(content)?, take_text(&mut content)?);
+        let (second, entity_id) = (bits(content)?, take_text(&mut content)?);
+        let (third, version) = (bits(content)?, take(&mut content)?);
+        let (fourth, event_id) = (bits(content)?, take(&mut content)?);
+        content.is_empty().then_some(EntityCut {
+            entity_type: EntityType::new(entity_type).ok()?,
+            entity_id: EntityId::new(entity_id, super::ids::ENTITY_ID_LIMIT).ok()?,
+            version,
+            event_id,
+            mark: Mark::known([first, second, third, fourth]),
+        })
     }
 }
 
@@ -278,8 +313,12 @@ impl Cut {
     }
 }
 
+fn put(content: &mut Vec<u8>, number: u64) {
+    put_wide(content, number.into());
+}
+
 /// LEB128: seven bits a byte, lowest first.
-fn put(content: &mut Vec<u8>, mut number: u64) {
+fn put_wide(content: &mut Vec<u8>, mut number: u128) {
     while number >= 0x80 {
         content.push(number as u8 | 0x80);
         number >>= 7;
@@ -293,11 +332,15 @@ fn put_text(content: &mut Vec<u8>, text: &str) {
 }
 
 fn take(content: &mut &[u8]) -> Option<u64> {
-    let mut number = 0_u64;
+    take_wide(content).map(|number| number as u64)
+}
+
+fn take_wide(content: &mut &[u8]) -> Option<u128> {
+    let mut number = 0;
     for shift in (0..64).step_by(7) {
         let (byte, rest) = content.split_first()?;
         *content = rest;
-        number |= u64::from(byte & 0x7f) << shift;
+        number |= u128::from(byte & 0x7f) << shift;
         if byte & 0x80 == 0 {
             return Some(number);
         }
@@ -342,6 +385,7 @@ mod tests {
             types.token(&log())
         );
         let entity = EntityCut {
+            mark: None,
             entity_type: EntityType::trusted("account"),
             entity_id: EntityId::trusted("a1"),
             version: 3,
@@ -469,7 +513,7 @@ mod tests {
 
         #[test]
         fn entity_cuts_read_back(name in "[a-p][a-z0-9_]{0,47}", id in "[0-9A-Za-z_-]{1,64}", version in any::<u64>(), event_id in any::<u64>()) {
-            let cut = EntityCut { entity_type: EntityType::trusted(&name), entity_id: EntityId::trusted(&id), version, event_id };
+            let cut = EntityCut { entity_type: EntityType::trusted(&name), entity_id: EntityId::trusted(&id), version, event_id, mark: Mark::of((version ^ event_id) as i64) };
             prop_assert_eq!(Cut::read(&cut.token(&log()), &log(), 64), Ok(Cut::Entity(cut)));
         }
 

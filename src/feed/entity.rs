@@ -4,7 +4,7 @@
 //! and none once its cut has moved past what others wrote.
 
 use super::{Delivered, FeedError, PAGE_BYTES, Page, SCAN_MAX, Selection, Tokens};
-use crate::core::feed_token::{Cut, EntityCut};
+use crate::core::feed_token::{Cut, EntityCut, Mark};
 use crate::core::{EntityKey, LogIdentity, Partition};
 use crate::log::{Entry, Sequence, Tail, fitting};
 use crate::store::{Content, StoreError};
@@ -17,6 +17,23 @@ pub(super) struct EntityReader {
     cut: EntityCut,
     /// The log that it began to read.
     log: LogIdentity,
+}
+
+/// The mark of an event of a partition; none where that is not known to be there.
+async fn mark_at(
+    tail: &Tail,
+    partition: &Partition,
+    event_id: u64,
+) -> Result<Option<Mark>, StoreError> {
+    if event_id == 0 || event_id > tail.recent().head(partition) {
+        return Ok(None);
+    }
+    match tail.read(partition, (event_id - 1, event_id), 1, 1).await {
+        Ok(found) => Ok(found.first().and_then(|entry| Mark::of(entry.stored.committed_at))),
+        // It may be of another entity. Whoever reads that is told.
+        Err(StoreError::Corrupt(_)) => Ok(None),
+        Err(error) => Err(error),
+    }
 }
 
 impl EntityReader {
@@ -60,6 +77,7 @@ impl EntityReader {
             entity_id: entity.entity_id.clone(),
             version,
             event_id,
+            mark: mark_at(tail, &partition, event_id).await?,
         };
         Ok(EntityReader { entity, partition, cut, log })
     }
@@ -70,6 +88,13 @@ impl EntityReader {
 
     pub fn is_ahead(&self, tail: &Tail) -> bool {
         self.cut.event_id > tail.recent().head(&self.partition)
+    }
+
+    /// Whether the log still has the event that was passed last.
+    pub async fn is_same_log(&self, tail: &Tail) -> Result<bool, StoreError> {
+        let Some(passed) = self.cut.mark else { return Ok(true) };
+        let there = mark_at(tail, &self.partition, self.cut.event_id).await?;
+        Ok(there.is_none_or(|there| there == passed))
     }
 
     pub fn is_at_start(&self) -> bool {
@@ -93,6 +118,12 @@ impl EntityReader {
         {
             let wanted = limit - page.events.len();
             let (entries, is_all) = self.read(tail, head, wanted, bytes_max - bytes).await?;
+            // Before the cut moves: a failure must not leave it behind events that nobody got.
+            let is_short = entries.last().is_none_or(|last| last.event().event_id < head);
+            let end = match is_all && is_short {
+                true => Some((head, mark_at(tail, &self.partition, head).await?)),
+                false => None,
+            };
             scanned += entries.len();
             for entry in entries {
                 self.pass(&entry)?;
@@ -102,8 +133,8 @@ impl EntityReader {
                     page.events.push(Delivered { entry, token });
                 }
             }
-            if is_all {
-                self.cut.event_id = head;
+            if let Some(end) = end {
+                (self.cut.event_id, self.cut.mark) = end;
             }
         }
         if let (Tokens::Each, Some(last)) = (tokens, page.events.last_mut()) {
@@ -114,7 +145,7 @@ impl EntityReader {
     }
 
     fn pass(&mut self, entry: &Entry) -> Result<(), StoreError> {
-        let (event, EntityCut { entity_type, entity_id, version, event_id }) =
+        let (event, EntityCut { entity_type, entity_id, version, event_id, mark }) =
             (entry.event(), &mut self.cut);
         if event.version != *version + 1 {
             tracing::error!(%entity_type, %entity_id, version, found = event.version, "the entity misses a version; nothing behind it is given out");
@@ -123,6 +154,7 @@ impl EntityReader {
             )));
         }
         (*version, *event_id) = (event.version, event.event_id);
+        *mark = Mark::of(entry.stored.committed_at);
         Ok(())
     }
 
@@ -185,6 +217,7 @@ impl EntityReader {
             for entry in entries {
                 (self.cut.version, self.cut.event_id) =
                     (entry.event().version - 1, entry.event().event_id - 1);
+                self.cut.mark = None;
                 if selection.shows(&entry) {
                     bytes += entry.weight();
                     found.push(entry);

@@ -125,12 +125,11 @@ impl Feed {
                 return Err(FeedError::Ahead);
             }
         }
-        match &follower.reader {
-            Reader::Types(reader) if !reader.is_same_log(&follower.tail).await? => {
-                Err(FeedError::Ahead)
-            }
-            Reader::Types(_) | Reader::Entity(_) => Ok(follower),
-        }
+        let is_same_log = match &follower.reader {
+            Reader::Types(reader) => reader.is_same_log(&follower.tail).await?,
+            Reader::Entity(reader) => reader.is_same_log(&follower.tail).await?,
+        };
+        if is_same_log { Ok(follower) } else { Err(FeedError::Ahead) }
     }
 
     /// Reads a page backwards: what is not above the cut, newest first.

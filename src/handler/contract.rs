@@ -47,6 +47,11 @@ pub trait Handlers: Send + Sync + 'static {
         self.description().entity_id_max
     }
 
+    /// What in its code cannot work as it is meant, in words. It is served all the same.
+    fn warnings(&self) -> &[String] {
+        &[]
+    }
+
     /// Whether the type's code is gone: its entities are read, and it takes no commands.
     fn is_retired(&self) -> bool {
         false

@@ -32,7 +32,6 @@ const NAMED: &[&str] = &[
 /// All others, of the vocabularies of 2020-12 and the two that it took over from before.
 const OTHER: &[&str] = &[
     "$anchor",
-    "$comment",
     "$dynamicAnchor",
     "$dynamicRef",
     "$id",
@@ -44,10 +43,7 @@ const OTHER: &[&str] = &[
     "contentMediaType",
     "default",
     "dependentRequired",
-    "deprecated",
-    "description",
     "enum",
-    "examples",
     "exclusiveMaximum",
     "exclusiveMinimum",
     "format",
@@ -63,12 +59,39 @@ const OTHER: &[&str] = &[
     "minimum",
     "multipleOf",
     "pattern",
-    "readOnly",
     "required",
-    "title",
     "type",
     "uniqueItems",
+];
+/// Keywords that demand nothing: of JSON Schema, OpenAPI, editors and generators of forms.
+const DESCRIBING: &[&str] = &[
+    "$comment",
+    "comment",
+    "defaultSnippets",
+    "deprecated",
+    "deprecationMessage",
+    "description",
+    "discriminator",
+    "doc",
+    "enumDescriptions",
+    "enumNames",
+    "errorMessage",
+    "example",
+    "examples",
+    "externalDocs",
+    "label",
+    "markdownDescription",
+    "markdownEnumDescriptions",
+    "placeholder",
+    "propertyOrder",
+    "readOnly",
+    "summary",
+    "tags",
+    "title",
+    "unit",
+    "units",
     "writeOnly",
+    "xml",
 ];
 /// How alike two names must be, from 0 to 1, for one to be taken for a misspelling of the other.
 const LIKENESS_MIN: f64 = 0.6;
@@ -77,6 +100,24 @@ const LIKENESS_MIN: f64 = 0.6;
 /// whoever writes schemas.
 pub fn unknown(schema: &Value) -> Option<SchemaError> {
     find(schema, &mut String::new())
+}
+
+/// Takes out what only describes, so that nothing is refused for the way in which that is written.
+pub fn drop_descriptions(schema: &mut Value) {
+    let Some(keywords) = schema.as_object_mut() else { return };
+    keywords.retain(|keyword, _| !DESCRIBING.contains(&keyword.as_str()));
+    for (keyword, value) in keywords {
+        match (keyword.as_str(), value) {
+            (name, value) if ONE.contains(&name) => drop_descriptions(value),
+            (name, Value::Array(list)) if LIST.contains(&name) => {
+                list.iter_mut().for_each(drop_descriptions)
+            }
+            (name, Value::Object(named)) if NAMED.contains(&name) => {
+                named.values_mut().for_each(drop_descriptions)
+            }
+            _ => {}
+        }
+    }
 }
 
 fn find(schema: &Value, pointer: &mut String) -> Option<SchemaError> {
@@ -90,7 +131,8 @@ fn find(schema: &Value, pointer: &mut String) -> Option<SchemaError> {
             name if NAMED.contains(&name) => {
                 value.as_object().and_then(|schemas| find_in_members(schemas, pointer))
             }
-            name if OTHER.contains(&name) || name.starts_with("x-") => None,
+            name if OTHER.contains(&name) || DESCRIBING.contains(&name) => None,
+            name if name.starts_with("x-") => None,
             name => Some(SchemaError { pointer: pointer.clone(), message: message(name) }),
         };
         pointer.truncate(before);
@@ -124,7 +166,10 @@ fn push(pointer: &mut String, step: &str) {
 }
 
 fn message(name: &str) -> String {
-    let known = ONE.iter().chain(LIST).chain(NAMED).chain(OTHER);
+    if name == "nullable" {
+        return r#"JSON Schema has no keyword "nullable"; write type: ["string", "null"]"#.into();
+    }
+    let known = ONE.iter().chain(LIST).chain(NAMED).chain(OTHER).chain(DESCRIBING);
     let near = known
         .map(|known| (strsim::normalized_damerau_levenshtein(name, known), known))
         .filter(|(likeness, _)| *likeness >= LIKENESS_MIN);

@@ -47,9 +47,10 @@ pub enum Edit<'a> {
 impl Schema {
     /// Compiles a schema; on error, what is wrong at which part of the schema.
     pub fn compile(schema: &Json) -> Result<Schema, SchemaError> {
-        let value: serde_json::Value = schema
+        let mut value: serde_json::Value = schema
             .parse()
             .map_err(|error| SchemaError { pointer: String::new(), message: error.to_string() })?;
+        keywords::drop_descriptions(&mut value);
         if let Some(draft) = value
             .get("$schema")
             .filter(|draft| draft.as_str().map(|name| name.trim_end_matches('#')) != Some(DRAFT))

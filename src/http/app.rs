@@ -19,6 +19,7 @@ use crate::core::LogIdentity;
 use crate::erasure::Eraser;
 use crate::feed::Feed;
 use crate::log::archive::Archive;
+use crate::metrics::RequestMetrics;
 use crate::partition::Partitions;
 use crate::view::Views;
 use bytes::Bytes;
@@ -77,6 +78,7 @@ pub(super) struct Shared {
     pub app: App,
     /// The name of this node, for `Quokka-Handled-By`.
     pub node: HeaderValue,
+    pub requests: RequestMetrics,
     pub spill: Arc<Spill>,
     /// Whether others than streams send commands.
     pub singles: Singles,
@@ -97,6 +99,7 @@ impl Shared {
     /// Fails where the node's name is no header.
     pub fn new(
         app: App,
+        requests: RequestMetrics,
         stop: CancellationToken,
         stop_reading: CancellationToken,
     ) -> io::Result<Shared> {
@@ -106,6 +109,7 @@ impl Shared {
         })?;
         Ok(Shared {
             node,
+            requests,
             spill: Arc::new(Spill::new(options.bulk_spill_max)),
             singles: Singles::default(),
             rates: Arc::new(Rates::new(options.caller_rate)),

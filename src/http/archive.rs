@@ -4,7 +4,9 @@ use super::body::Body;
 use super::json;
 use super::problem::{Code, Problem};
 use super::request;
+use super::request_id::RequestId;
 use super::{App, Shared};
+use crate::access::Access;
 use crate::archive::status::{ArchiveStatus, Files, Task};
 use crate::archive::{Archiver, Stopped};
 use crate::core::EntityKey;
@@ -64,15 +66,23 @@ pub(super) async fn act(
 /// `DELETE /v1/entities/{type}/{id}`: goes on where the caller goes away.
 pub(super) async fn erase(
     shared: &Shared,
+    access: &Access,
     entity: EntityKey,
     query: Option<&str>,
+    request_id: &RequestId,
 ) -> Result<Response<Body>, Problem> {
     request::parameters(query, [])?;
     let (eraser, key) = (shared.app.eraser.clone(), entity.clone());
     let place = shared.erasures.clone().acquire_owned().await;
+    let (access, request_id) = (access.clone(), request_id.clone());
     let erased = tokio::spawn(async move {
         let _place = place;
-        eraser.erase(&key).await
+        let erased = eraser.erase(&key).await;
+        if let Ok(Some(_)) = erased {
+            let (caller, request_id) = (access.name(), request_id.as_str());
+            tracing::info!(target: "quokka::audit", entity = %key, caller, request_id, "an entity was erased");
+        }
+        erased
     })
     .await
     .map_err(|error| Problem::internal(error.to_string()))?;

@@ -42,9 +42,9 @@ pub(super) fn asker<'a>(app: &App, parts: &Parts, trace_id: Option<&'a str>) -> 
 }
 
 /// `GET /v1/cluster`.
-pub(super) fn status(app: &App, query: Option<&str>) -> Result<Response<Body>, Problem> {
+pub(super) async fn status(app: &App, query: Option<&str>) -> Result<Response<Body>, Problem> {
     request::parameters(query, [])?;
-    json::respond(&app.cluster.status())
+    json::respond(&app.cluster.status_with_programs().await)
 }
 
 fn check_peer(app: &App, parts: &Parts) -> Result<(), Problem> {
@@ -79,6 +79,10 @@ pub(super) async fn heartbeat(
     match question(shared, parts, body).await? {
         // A refusal is an answer, too: the node has to know which one it is.
         cluster::Question::Heartbeat(beat) => json::respond(&cluster.hear(&beat).await),
+        cluster::Question::Bare(beat) => match cluster.hear(&beat).await {
+            Ok(reply) => json::respond(&reply),
+            Err(refusal) => Err(Problem::new(Code::Forbidden, refusal.to_string())),
+        },
         cluster::Question::Identity => json::respond(&cluster.identity()),
     }
 }

@@ -14,15 +14,17 @@ use super::rights::Needs;
 use super::routes::{RESOURCES, Route};
 use super::unread::Outgoing;
 use super::{
-    App, Shared, answers, archive, bulk, bundles, cluster, feed, listing, operations, reads, views,
+    App, Shared, answers, archive, bulk, bundles, cluster, counted, feed, listing, operations,
+    reads, views,
 };
 use crate::access::{Access, Credentials, Right};
 use crate::cluster::peer::FORWARDED;
-use hyper::header::{AUTHORIZATION, CONTENT_LENGTH, HeaderValue};
+use hyper::header::{AUTHORIZATION, CONNECTION, CONTENT_LENGTH, HeaderValue};
 use hyper::http::request::Parts;
-use hyper::{Method, Request, Response};
+use hyper::{Method, Request, Response, Version};
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Instant;
 use tracing::Instrument;
 
 /// Answers one request.
@@ -32,6 +34,8 @@ pub(super) async fn answer(
     request: Request<impl RequestBody>,
 ) -> Response<Body> {
     let (parts, body) = request.into_parts();
+    let (began, route) = (Instant::now(), Route::find(parts.uri.path()));
+    let label = counted::label(route.as_ref(), &parts.method);
     let request_id = RequestId::of(&parts.headers);
     let (id, trace_id) = (request_id.as_str(), request_id.trace_id());
     // A span costs time at every request, so there is one only where the request carries a trace or
@@ -49,7 +53,7 @@ pub(super) async fn answer(
         match (refused, page.as_ref().and_then(|page| page.preflight(&parts))) {
             (Some(problem), _) => Err(problem),
             (None, Some(response)) => Ok(response),
-            (None, None) => dispatch(shared, door, &parts, body, &request_id).await,
+            (None, None) => dispatch(shared, door, route, &parts, body, &request_id).await,
         }
     });
     let dispatched =
@@ -62,7 +66,12 @@ pub(super) async fn answer(
         *response.body_mut() = Body::empty();
     }
     tracing::debug!(method = %parts.method, path = parts.uri.path(), status = response.status().as_u16(), request_id = id, trace_id, "request");
+    shared.requests.count(label, response.status().as_u16(), began.elapsed());
     let headers = response.headers_mut();
+    if shared.app.health.is_draining() && parts.version < Version::HTTP_2 {
+        // So that the client's next request goes through the balancer again.
+        headers.insert(CONNECTION, HeaderValue::from_static("close"));
+    }
     headers.entry(answers::HANDLED_BY).or_insert_with(|| shared.node.clone());
     if let Some(by) =
         parts.headers.get(FORWARDED).filter(|_| shared.app.cluster.is_of_this_cluster(&parts))
@@ -79,12 +88,13 @@ pub(super) async fn answer(
 async fn dispatch(
     shared: &Arc<Shared>,
     door: &Door,
+    route: Option<Route<'_>>,
     parts: &Parts,
     body: impl RequestBody,
     request_id: &RequestId,
 ) -> Result<Response<Body>, Problem> {
     let path = parts.uri.path();
-    let route = Route::find(path).ok_or_else(|| Problem::not_found(path, RESOURCES))?;
+    let route = route.ok_or_else(|| Problem::not_found(path, RESOURCES))?;
     let needs = route.needs(&parts.method);
     let is_here = door.leads_to(&needs);
     let is_audited = needs.is_audited(&parts.method);
@@ -145,7 +155,7 @@ async fn lead(
         (Route::Entity(entity_type, entity_id), &Method::DELETE) => {
             let entity =
                 app.types(access).entity(entity_type, entity_id, Right::Erase(entity_type))?;
-            archive::erase(shared, entity, query).await
+            archive::erase(shared, access, entity, query, request_id).await
         }
         (Route::ActOnArchive(task), &Method::POST) => {
             Box::pin(archive::act(shared, *task, query)).await
@@ -215,8 +225,8 @@ async fn read(
         Route::Index => Ok(operations::index(access)),
         Route::Live => Ok(operations::live()),
         Route::Ready => operations::ready(shared, access).await,
-        Route::Metrics => Ok(operations::metrics(app)),
-        Route::Cluster => cluster::status(app, query),
+        Route::Metrics => Ok(operations::metrics(app).await),
+        Route::Cluster => cluster::status(app, query).await,
         Route::Archive => archive::status(app, query).await,
         Route::ArchivedFiles => archive::files(app, query).await,
         Route::Views => views::list(app, query).await,

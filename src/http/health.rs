@@ -1,7 +1,9 @@
 //! Whether a node should get requests.
 
+use crate::metrics::node;
 use crate::store::Store;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -17,6 +19,7 @@ const FAILED_CHECK_AGE_MAX: Duration = Duration::from_millis(200);
 #[derive(Clone)]
 pub struct Health {
     store: Arc<dyn Store>,
+    is_draining: Arc<AtomicBool>,
     last: Arc<Mutex<Option<Check>>>,
 }
 
@@ -28,7 +31,30 @@ struct Check {
 impl Health {
     /// Asks the store.
     pub fn new(store: Arc<dyn Store>) -> Health {
-        Health { store, last: Arc::default() }
+        Health { store, is_draining: Arc::default(), last: Arc::default() }
+    }
+
+    /// From now on the node asks for no more requests, and still answers them.
+    pub fn drain(&self) {
+        self.is_draining.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether it does.
+    pub fn is_draining(&self) -> bool {
+        self.is_draining.load(Ordering::Relaxed)
+    }
+
+    /// Sets the metrics of the database. Ends within about a second.
+    pub async fn measure(&self) {
+        let (in_use, allowed) = self.store.connections();
+        node::STORAGE_CONNECTIONS.set(in_use as f64);
+        node::STORAGE_CONNECTIONS_MAX.set(allowed as f64);
+        let offset = tokio::time::timeout(CHECK_TIMEOUT, self.store.clock_offset());
+        let (is_ready, offset) = tokio::join!(self.is_storage_ready(), offset);
+        node::STORAGE_UP.set(is_ready.into());
+        if let Ok(Some(offset)) = offset {
+            node::CLOCK_OFFSET.set(offset);
+        }
     }
 
     /// Whether the database answered and took writes, at most a second ago. Ends within a second;

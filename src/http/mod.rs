@@ -25,6 +25,7 @@ mod commands;
 mod connection;
 #[cfg(test)]
 mod connection_tests;
+mod counted;
 mod courtesy;
 mod dispatch;
 mod door;

@@ -9,6 +9,7 @@ use super::{App, Shared};
 use crate::access::{Access, Area, Right};
 use crate::core::{EntityType, HandlerVersion};
 use crate::metrics;
+use crate::program::Program;
 use hyper::Response;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use serde::Serialize;
@@ -20,6 +21,8 @@ struct Readiness {
     reasons: Vec<Reason>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     stopped_views: Vec<StoppedView>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<Reason>,
 }
 
 #[derive(Serialize)]
@@ -52,9 +55,10 @@ const LINKS: &str = r#"{"entities":"/v1/entities/{type}","commands":"/v1/command
 pub fn index(access: &Access) -> Response<Body> {
     let version = match access {
         // It tells which faults there may be.
-        Access::Nobody => "",
+        Access::Nobody => String::new(),
         Access::Open(_) | Access::Of(_) => {
-            concat!(r#""version":""#, env!("CARGO_PKG_VERSION"), r#"","#)
+            let Program { version, commit, schema } = Program::this();
+            format!(r#""version":{version:?},"commit":{commit:?},"schema":{schema},"#)
         }
     };
     body::response(format!(r#"{{"name":"quokka",{version}"links":{LINKS}}}"#))
@@ -69,7 +73,7 @@ pub fn live() -> Response<Body> {
 pub(super) async fn ready(shared: &Shared, access: &Access) -> Result<Response<Body>, Problem> {
     let mut reasons = Vec::new();
     let mut add = |code: Code, detail| reasons.push(Reason { code: code.as_str(), detail });
-    if shared.stop.is_cancelled() {
+    if shared.stop.is_cancelled() || shared.app.health.is_draining() {
         add(Code::ShuttingDown, "the node is stopping");
     }
     if !shared.app.health.is_storage_ready().await {
@@ -78,25 +82,37 @@ pub(super) async fn ready(shared: &Shared, access: &Access) -> Result<Response<B
     // What views stopped at quotes documents.
     let shows_views = access.allows(Right::Admin(Area::Views));
     let stopped = shared.app.views.stopped().into_iter().filter(|_| shows_views);
-    readiness(reasons, stopped.map(|(view, reason)| StoppedView { view, reason }).collect())
+    let stopped = stopped.map(|(view, reason)| StoppedView { view, reason }).collect();
+    let left_out = shared.app.cluster.is_left_out().then_some(Reason {
+        code: "no-shards",
+        detail: "the leader does not take this node, so it owns no shards; its log says why",
+    });
+    readiness(reasons, stopped, left_out)
 }
 
-/// A view that does not go on is shown, and is no reason to keep commands away.
+/// A view that does not go on is shown, and is no reason to keep commands away. Nor is a node
+/// without shards: it answers right, and an upgrade that waited for it might never reach the leader.
 fn readiness(
     reasons: Vec<Reason>,
     stopped_views: Vec<StoppedView>,
+    warning: Option<Reason>,
 ) -> Result<Response<Body>, Problem> {
+    let warnings = Vec::from_iter(warning);
     if reasons.is_empty() {
-        return json::respond(&Readiness { status: "ready", reasons, stopped_views });
+        return json::respond(&Readiness { status: "ready", reasons, stopped_views, warnings });
     }
     let stopped_views = Vec::new();
-    let mut response = json::respond(&Readiness { status: "not ready", reasons, stopped_views })?;
+    let mut response =
+        json::respond(&Readiness { status: "not ready", reasons, stopped_views, warnings })?;
     *response.status_mut() = NOT_READY;
     Ok(response)
 }
 
 /// `GET /metrics`.
-pub(super) fn metrics(app: &App) -> Response<Body> {
+pub(super) async fn metrics(app: &App) -> Response<Body> {
+    app.health.measure().await;
+    metrics::node::measure_process();
+    metrics::node::QUEUE_LONGEST.set(app.partitions.longest_queue() as f64);
     metrics::queue_depth().set(app.partitions.queue_depth() as f64);
     metrics::oldest_append().set(app.partitions.oldest_append().as_secs_f64());
     let mut response = body::response(metrics::render(&app.metrics));
@@ -169,14 +185,14 @@ mod tests {
 
     #[test]
     fn a_node_that_is_not_ready_gives_all_its_reasons() {
-        let ready = readiness(Vec::new(), Vec::new()).unwrap();
+        let ready = readiness(Vec::new(), Vec::new(), None).unwrap();
         assert_eq!(
             (ready.status().as_u16(), ready.body().bytes()),
             (200, &br#"{"status":"ready"}"#[..])
         );
         let stopped =
             StoppedView { view: EntityType::trusted("share"), reason: "no \"disk\"".into() };
-        let without_view = readiness(Vec::new(), vec![stopped]).unwrap();
+        let without_view = readiness(Vec::new(), vec![stopped], None).unwrap();
         let expected =
             br#"{"status":"ready","stopped_views":[{"view":"share","reason":"no \"disk\""}]}"#;
         assert_eq!(
@@ -185,7 +201,7 @@ mod tests {
         );
         let reason = |code: Code, detail| Reason { code: code.as_str(), detail };
         let reasons = vec![reason(Code::ShuttingDown, "a"), reason(Code::StorageUnavailable, "b")];
-        let not_ready = readiness(reasons, Vec::new()).unwrap();
+        let not_ready = readiness(reasons, Vec::new(), None).unwrap();
         let expected = br#"{"status":"not ready","reasons":[{"code":"shutting-down","detail":"a"},{"code":"storage-unavailable","detail":"b"}]}"#;
         assert_eq!((not_ready.status().as_u16(), not_ready.body().bytes()), (503, &expected[..]));
     }

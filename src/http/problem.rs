@@ -206,7 +206,7 @@ impl Problem {
     /// answered.
     fn log(&self, request_id: &RequestId) {
         let content = &*self.0;
-        let (code, cause) = (content.code.as_str(), content.cause.as_deref().unwrap_or_default());
+        let (code, cause) = (content.code.as_str(), content.cause.as_deref());
         let (trace_id, request_id) = (request_id.trace_id(), request_id.as_str());
         let (entity, command_id) = (content.entity.as_deref(), content.command_id.as_deref());
         match content.code {

@@ -5,7 +5,17 @@ use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
 use std::fmt::Display;
 use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
+
+/// How many bytes of a body earn its sender the whole time again.
+const STEP: usize = 1024;
+
+/// A text without the byte-order mark that editors on Windows put before it.
+pub fn without_mark(text: Bytes) -> Bytes {
+    let mark = "\u{feff}".as_bytes();
+    if text.starts_with(mark) { text.slice(mark.len()..) } else { text }
+}
 
 /// The body of a request, as its connection gives it.
 pub trait RequestBody:
@@ -18,8 +28,8 @@ impl<B: hyper::body::Body<Data = Bytes, Error: Display + Send> + Unpin + Send + 
 {
 }
 
-/// Reads a whole body of at most `bytes_max` bytes within `timeout`, or until the node, which is
-/// stopping, waits for bodies no longer (`stop_reading`).
+/// Reads a whole body of at most `bytes_max` bytes, each KiB within `timeout`, or until the node,
+/// which is stopping, waits for bodies no longer (`stop_reading`).
 ///
 /// A body that announces more is refused before any of it is read; one that announces nothing, as
 /// soon as it is more.
@@ -37,11 +47,8 @@ pub async fn read_body(
     }
     tokio::select! {
         biased;
-        read = collect(body, bytes_max) => read,
+        read = collect(body, bytes_max, timeout) => read.map(without_mark),
         () = stop_reading.cancelled() => Err(Problem::shutting_down()),
-        () = tokio::time::sleep(timeout) => {
-            Err(Problem::new(Code::RequestTimeout, format!("the body was not complete after {} seconds; nothing happened", timeout.as_secs_f32())))
-        }
     }
 }
 
@@ -50,16 +57,33 @@ fn too_large(bytes_max: usize) -> Problem {
         .with_number("bytes_max", bytes_max as u64)
 }
 
-async fn collect(mut body: impl RequestBody, bytes_max: usize) -> Result<Bytes, Problem> {
+fn too_slow(timeout: Duration) -> Problem {
+    let seconds = timeout.as_secs_f32();
+    let detail = format!("less than 1 KiB of the body came in {seconds} seconds; nothing happened");
+    Problem::new(Code::RequestTimeout, detail)
+}
+
+async fn collect(
+    mut body: impl RequestBody,
+    bytes_max: usize,
+    timeout: Duration,
+) -> Result<Bytes, Problem> {
     let mut first = Bytes::new();
     let mut more = BytesMut::new();
-    while let Some(frame) = body.frame().await {
+    let (mut deadline, mut since) = (Instant::now() + timeout, 0);
+    while let Some(frame) =
+        timeout_at(deadline, body.frame()).await.map_err(|_| too_slow(timeout))?
+    {
         let frame = frame.map_err(|error| {
             Problem::new(Code::MalformedJson, format!("the body broke off: {error}"))
         })?;
         let Ok(data) = frame.into_data() else { continue };
         if first.len() + more.len() + data.len() > bytes_max {
             return Err(too_large(bytes_max));
+        }
+        since += data.len();
+        if since >= STEP {
+            (deadline, since) = (Instant::now() + timeout, 0);
         }
         if first.is_empty() {
             first = data;
@@ -113,6 +137,20 @@ mod tests {
                 .await
                 .map_err(|problem| problem.code());
         assert_eq!(announced, Err(Code::RequestTooLarge));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_body_is_read_as_long_as_it_is_steady() {
+        use futures_util::StreamExt;
+        for (each_second, expected) in [(100, Ok(30_000)), (10, Err(Code::RequestTimeout))] {
+            let frames = futures_util::stream::iter(0..300).then(move |_| async move {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                Ok::<_, Infallible>(Frame::data(Bytes::from(vec![b' '; each_second])))
+            });
+            let (body, time) = (StreamBody::new(frames.boxed()), Duration::from_secs(30));
+            let read = read_body(body, 1 << 20, time, &CancellationToken::new()).await;
+            assert_eq!(read.map(|body| body.len()).map_err(|problem| problem.code()), expected);
+        }
     }
 
     #[tokio::test]

@@ -180,7 +180,8 @@ pub fn check_content(headers: &HeaderMap, media: Media) -> Result<(), Problem> {
     let is_media = media.is(parts.next().unwrap_or_default());
     let is_utf8 = parts.all(|parameter| match parameter.split_once('=') {
         Some((name, value)) if name.trim().eq_ignore_ascii_case("charset") => {
-            value.trim().trim_matches('"').eq_ignore_ascii_case("utf-8")
+            let name = value.trim().trim_matches('"');
+            name.eq_ignore_ascii_case("utf-8") || name.eq_ignore_ascii_case("utf8")
         }
         _ => true,
     });

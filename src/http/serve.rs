@@ -31,6 +31,7 @@ pub async fn serve(
     let connections_max =
         connections_within(options.connections_max, raise_open_files(), options.files_reserved);
     let options = Options { connections_max, ..options.clone() };
+    metrics::node::CONNECTIONS_MAX.set(connections_max as f64);
     let _upkeep = AbortOnDropHandle::new(tokio::spawn(metrics::upkeep(app.metrics.clone())));
     let (stop, stop_reading) = (CancellationToken::new(), CancellationToken::new());
     let _stop_reading = AbortOnDropHandle::new(tokio::spawn(cancel_after(
@@ -41,7 +42,8 @@ pub async fn serve(
     let operators = app.operators.take();
     let answers = if operators.is_some() { Answers::Clients } else { Answers::All };
     let door = Arc::new(Door::new(&listener, &options, answers)?);
-    let shared = Arc::new(Shared::new(app, stop.clone(), stop_reading)?);
+    let requests = metrics::RequestMetrics::new(&super::counted::LABELS);
+    let shared = Arc::new(Shared::new(app, requests, stop.clone(), stop_reading)?);
     let rates = shared.rates.clone();
     let _forgetting = AbortOnDropHandle::new(tokio::spawn(async move { rates.forget().await }));
     let service = |door: Arc<Door>| {

@@ -346,7 +346,7 @@ async fn what_cannot_be_served_says_why() {
         (json("5").header("content-encoding", "gzip"), "415 unsupported-media-type"),
         (json("5").header("idempotency-key", ""), "400 invalid-command-id"),
         (json("5 6"), "400 malformed-json"),
-        (json("\u{feff}5"), "400 malformed-json"),
+        (json("5\u{feff}"), "400 malformed-json"),
         (json(r#"{"a":1,"a":2}"#), "400 malformed-json"),
         (json("{}"), "400 invalid-request"),
         (plain(""), "400 invalid-request"),

@@ -133,11 +133,9 @@ impl Bundle {
                 ) => Err(CommandError::Overloaded { retry_after: RETRY_AFTER }),
             };
             if let Some(handlers) = handlers_of(entity_type) {
-                handlers.counters.count(
-                    &command.name,
-                    metrics::outcome(&told),
-                    self.began.elapsed(),
-                );
+                let time = self.began.elapsed();
+                handlers.counters.count(&command.name, metrics::outcome(&told), time);
+                handlers.counters.name_if_slow(&command.entity_id, &command.name, time);
             }
         }
         // The receiver is gone where the caller has given up.

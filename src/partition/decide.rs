@@ -62,11 +62,9 @@ impl PartitionContext {
             Verdict::Later | Verdict::Abandoned | Verdict::Archived => return,
         };
         if let Some(handlers) = self.handlers.load().as_ref() {
-            handlers.counters.count(
-                &envelope.command.name,
-                metrics::outcome(&result),
-                envelope.queued_at.elapsed(),
-            );
+            let (command, time) = (&envelope.command, envelope.queued_at.elapsed());
+            handlers.counters.count(&command.name, metrics::outcome(&result), time);
+            handlers.counters.name_if_slow(&command.entity_id, &command.name, time);
         }
         envelope.answer(result);
     }

@@ -259,6 +259,14 @@ impl Partitions {
         self.0.shared.queued.load(Ordering::Relaxed) + self.0.line.commands()
     }
 
+    /// How many wait in the fullest queue.
+    pub fn longest_queue(&self) -> usize {
+        let types = self.0.types.load();
+        let queues = types.values().flat_map(|queues| &queues.queues).filter_map(OnceLock::get);
+        let length = |queue: &Queue| queue.requests.max_capacity() - queue.requests.capacity();
+        queues.map(length).max().unwrap_or(0)
+    }
+
     /// Takes no more commands, finishes those taken, returns when all are answered.
     pub async fn shut_down(&self) {
         self.0.shared.closing.cancel();

@@ -67,27 +67,23 @@ pub(super) fn follow_keys(callers: &Callers) {
 }
 
 /// Puts in force what the configuration says now. Whatever is wrong with it, those before it stay.
-pub(super) fn read_again(callers: &Callers, reread: Option<&Reread>, begun_with: &Config) {
+pub(super) fn read_again(callers: &Callers, reread: Option<&Reread>) -> Option<Config> {
     let Some(reread) = reread else {
         tracing::info!("[auth] is not read again: this program does not say how");
-        return;
+        return None;
     };
     let replaced = reread().map_err(|error| error.to_string()).and_then(|config| {
         callers.replace(&config.auth).map_err(|(key, reason)| format!("{key}: {reason}"))?;
-        if (Config { auth: begun_with.auth.clone(), ..config.clone() }) != *begun_with {
-            tracing::warn!(
-                "settings outside of [auth] have changed, too: they take effect at the next start"
-            );
-        }
-        Ok(config.auth)
+        Ok(config)
     });
-    match replaced {
-        Ok(auth) => {
+    match &replaced {
+        Ok(config) => {
             follow_keys(callers);
-            announce(&auth);
+            announce(&config.auth);
         }
         Err(reason) => {
             tracing::error!(reason, "[auth] could not be read again; what was in force stays")
         }
     }
+    replaced.ok()
 }

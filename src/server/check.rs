@@ -5,10 +5,15 @@ use super::error::ServeError;
 use super::options::certificate_files;
 use super::storage::store_options;
 use super::useless_rules::useless_rules;
+use super::warnings::{lacking_privileges, warnings};
 use crate::config::Config;
-use crate::handler::RandomKey;
+use crate::core::EntityType;
 use crate::handler::js::{LoadError, Problem};
-use crate::store::{self, Inspection};
+use crate::handler::{HandlerSet, RandomKey};
+use crate::program::SCHEMA;
+use crate::store::format::{self, OLDEST_PROGRAM, OLDEST_SCHEMA};
+use crate::store::scan::Table;
+use crate::store::{self, Inspection, OpenError, Store, StoreError};
 use crate::tls::{Certificates, install_provider};
 use crate::view::Module;
 
@@ -34,8 +39,12 @@ pub async fn check(config: Config) -> Result<String, ServeError> {
             commands.join(", ")
         ));
     }
-    let Inspection { engine, exists, tables } = store::inspect(&store_options(&config)?).await?;
-    let views = load_views(&config, handlers.keys().chain(&tables), &options)
+    for warning in handlers.values().flat_map(|handlers| handlers.warnings()) {
+        found.push_str(&format!("\nwarning: {warning}"));
+    }
+    let inspection = store::inspect(&store_options(&config)?).await?;
+    let tables = &inspection.tables;
+    let views = load_views(&config, handlers.keys().chain(tables), &options)
         .await
         .map_err(|error| in_folder(config.views.path.as_deref(), error))?;
     let problems: Vec<Problem> = views.iter().flat_map(Module::problems).collect();
@@ -51,16 +60,69 @@ pub async fn check(config: Config) -> Result<String, ServeError> {
             view.definition.from.join(", ")
         ));
     }
-    for useless in useless_rules(&config.auth, &handlers, &tables, &views) {
+    for useless in useless_rules(&config.auth, &handlers, tables, &views) {
         found.push_str(&format!("\n{useless}"));
     }
+    Ok(format!("{found}\n{}", check_database(&config, &handlers, &inspection).await?))
+}
+
+async fn check_database(
+    config: &Config,
+    handlers: &HandlerSet,
+    inspection: &Inspection,
+) -> Result<String, ServeError> {
+    let Inspection { engine, exists, tables, findings } = inspection;
     if !exists {
-        found.push_str("\nthe database does not exist yet; `quokka serve` makes it");
-        return Ok(found);
+        return Ok("the database does not exist yet; `quokka serve` makes it".into());
     }
-    found.push_str(&format!("\nthe database can be used: {engine}"));
+    let mut upgrade = None;
+    if !tables.is_empty() {
+        let store = store::open_as_it_is(&store_options(config)?).await?;
+        let found = coming_upgrade(&*store, tables).await;
+        upgrade = found.map_err(|error| OpenError::Unsuitable(error.to_string()))?;
+    }
+    let has_views = config.views.path.is_some();
+    let is_needed = |privilege: &&str| match *privilege {
+        "SELECT" | "INSERT" | "UPDATE" => true,
+        "CREATE" => handlers.keys().any(|entity_type| !tables.contains(entity_type)),
+        "ALTER" => upgrade.is_some(),
+        "DELETE" => has_views || config.archive.url.is_some(),
+        _ => false,
+    };
+    if findings.lacking.iter().any(is_needed) {
+        return Err(OpenError::Unsuitable(lacking_privileges(findings).unwrap_or_default()).into());
+    }
+    let mut lines = vec![format!("the database can be used: {engine}")];
+    lines.extend(upgrade);
     for retired in tables.iter().filter(|entity_type| !handlers.contains_key(*entity_type)) {
-        found.push_str(&format!("\n  {retired} is retired: it has a table and no code, so it can be read and takes no commands"));
+        lines.push(format!("  {retired} is retired: it has a table and no code, so it can be read and takes no commands"));
     }
-    Ok(found)
+    let all = [findings.warnings.clone(), warnings(config, findings)].concat();
+    lines.extend(all.iter().map(|warning| format!("warning: {warning}")));
+    Ok(lines.join("\n"))
+}
+
+/// What a start would change of the tables that there are, in words.
+async fn coming_upgrade(
+    store: &dyn Store,
+    tables: &[EntityType],
+) -> Result<Option<String>, StoreError> {
+    let mut outdated = Vec::new();
+    for entity_type in tables {
+        if Table::of(store, entity_type).await?.is_outdated {
+            outdated.push(entity_type.as_str());
+        }
+    }
+    if outdated.is_empty() {
+        return Ok(None);
+    }
+    let way_back = match format::oldest_allowed(store).await? < OLDEST_SCHEMA {
+        true => "there is no way back to the program that made them but a backup",
+        false => "the way back stays open",
+    };
+    Ok(Some(format!(
+        "  `quokka serve` brings these tables to schema {SCHEMA}: {}\n  \
+         the oldest program that opens them then is {OLDEST_PROGRAM}: {way_back}",
+        outdated.join(", ")
+    )))
 }

@@ -2,7 +2,8 @@
 //!
 //! Start: storage, handlers, tables, workers, listener; nothing is accepted before all of it is
 //! there. Stop (SIGTERM, SIGINT): the listener first, then requests under way, then the queues, all
-//! within `shutdown.grace`. SIGHUP loads handlers and certificates again, and who may ask.
+//! within `shutdown.grace`. SIGHUP loads handlers and certificates again, who may ask, and the
+//! database's password.
 
 mod callers;
 mod check;
@@ -12,10 +13,14 @@ mod options;
 mod reload;
 mod roles;
 mod run;
+mod signals;
 mod storage;
+mod systemd;
 mod useless_rules;
+mod warnings;
 
 pub use callers::Reread;
 pub use check::check;
 pub use error::ServeError;
 pub use run::{Builder, serve, serve_again};
+pub use storage::store_options;

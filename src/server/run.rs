@@ -1,36 +1,40 @@
 //! Starts the parts in order, and stops them in the other.
 
-use super::callers::{self, Reread, follow_keys, read_again, refuse_open};
+use super::callers::{self, Reread, follow_keys, refuse_open};
 use super::code::{in_folder, js_options, known, load, load_views, prepare_types};
 use super::error::ServeError;
 use super::options::{certificate_files, feed_options, http_options, partition_options, sinks};
-use super::reload::{Loaded, reload, reload_on_signal, versions};
+use super::reload::{Loaded, reload, versions};
 use super::roles::{ArchivePolicy, join_cluster, own_url, start_views};
+use super::signals::{Again, leave_when_told};
 use super::storage::{open_store, try_for};
+use super::systemd::{notify, taking_time};
 use crate::access::Callers;
 use crate::archive::{self, Archiver};
-use crate::cluster::{Cluster, JoinError};
+use crate::cluster::Cluster;
 use crate::config::Config;
 use crate::erasure::Eraser;
 use crate::feed::Feed;
 use crate::handler::js;
 use crate::handler::native::Entity;
 use crate::handler::{HandlerSet, RandomKey};
-use crate::http::{self, App, Health, Reload};
+use crate::http::{self, App, Health};
 use crate::log::Log;
 use crate::log::archive::Archive;
 use crate::log::archive::folder::Folder;
 use crate::metrics;
 use crate::partition::Partitions;
+use crate::program::{self, Program};
 use crate::store::{self, Store};
 use crate::tls::{Certificates, install_provider};
 use crate::view::{Module, View, Views};
-use std::io::{self, Write};
+use metrics_exporter_prometheus::PrometheusHandle;
+use sd_notify::NotifyState;
+use std::io::Write;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -135,7 +139,11 @@ async fn prepare_code(
     let prepared = try_for(config.storage.retry_for, is_passing, async || {
         prepare_types(store, &mut handlers).await
     });
-    prepared.await.map_err(ServeError::Tables)?;
+    taking_time(prepared).await.map_err(ServeError::Tables)?;
+    // No program needs it, and the user may not be allowed to make a table.
+    if let Err(error) = store::format::record(store).await {
+        tracing::info!(%error, "the schema is not noted in quokka_formats");
+    }
     let mut modules = load_views(config, handlers.keys(), &options)
         .await
         .map_err(|error| in_folder(config.views.path.as_deref(), error))?;
@@ -175,7 +183,7 @@ async fn run(
         .map(Arc::new)
         .map_err(|(key, reason)| ServeError::Callers { key, reason })?;
     follow_keys(&callers);
-    let metrics = metrics::install()?;
+    let metrics = install_metrics(&config)?;
     let certificates = Arc::new(Certificates::load(certificate_files(&config))?);
     let Code { handlers, modules, options: js, is_loaded } =
         prepare_code(&config, &*store, origin).await?;
@@ -240,9 +248,15 @@ async fn run(
     };
     let (stopping, stopped) = oneshot::channel();
     let _renewal = AbortOnDropHandle::new(tokio::spawn(certificates.clone().follow()));
-    let again =
-        Again { config: config.clone(), callers: callers.clone(), reread, certificates, reload };
-    let shutdown = leave_when_told(cluster.clone(), again, stopping)?;
+    let again = Again {
+        config: config.clone(),
+        callers: callers.clone(),
+        reread,
+        certificates,
+        reload,
+        store: store.clone(),
+    };
+    let shutdown = leave_when_told(cluster.clone(), app.health.clone(), again, stopping)?;
     // Served at once: the node has to answer under its own URL before it is ready.
     let (served, ()) = tokio::join!(
         http::serve(listener, app, shutdown),
@@ -254,6 +268,16 @@ async fn run(
     finish(&cluster, &partitions, &views, since, config.shutdown.grace).await;
     tracing::info!("stopped");
     refused.map_or(Ok(()), |error| Err(ServeError::Cluster(error)))
+}
+
+/// Begins to count, with what never changes.
+fn install_metrics(config: &Config) -> Result<PrometheusHandle, ServeError> {
+    let handle = metrics::install()?;
+    let Program { version, commit, schema } = Program::this();
+    metrics::node::build(version, commit, schema);
+    metrics::node::QUEUE_MAX.set(config.commands.queue_max as f64);
+    metrics::node::FOLLOWERS_MAX.set(config.feed.followers_max as f64);
+    Ok(handle)
 }
 
 /// The address for operators, where they have one of their own.
@@ -301,53 +325,12 @@ async fn announce(
             .map(|(entity_type, _)| entity_type.to_string())
             .collect();
         callers::announce(&config.auth);
-        tracing::info!(node = config.cluster.node, %address, storage, entity_types = types.join(","), "quokka is ready");
+        tracing::info!(node = config.cluster.node, %address, storage, entity_types = types.join(","), version = *program::IN_WORDS, "quokka is ready");
+        notify(NotifyState::Ready);
         // For people, and for programs that start a server on a port of the system's choice. Nobody
         // may be reading.
         let _ = writeln!(std::io::stdout(), "quokka listens on {}", own_url(config, address));
     }
-}
-
-/// What SIGHUP has read again.
-struct Again {
-    /// With which the server began.
-    config: Config,
-    callers: Arc<Callers>,
-    reread: Option<Reread>,
-    certificates: Arc<Certificates>,
-    reload: Option<Reload>,
-}
-
-/// Waits for a signal to stop, or for the cluster to refuse the node, and leaves the cluster then.
-/// `stopping` gets when that began, and why it was refused.
-fn leave_when_told(
-    cluster: Cluster,
-    again: Again,
-    stopping: oneshot::Sender<(Instant, Option<JoinError>)>,
-) -> io::Result<impl Future<Output = ()>> {
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut hang_up = signal(SignalKind::hangup())?;
-    Ok(async move {
-        let refused = loop {
-            tokio::select! {
-                _ = terminate.recv() => break None,
-                _ = tokio::signal::ctrl_c() => break None,
-                error = cluster.refused() => break Some(error),
-                // Beside the loop: however long it takes, the server can be stopped.
-                _ = hang_up.recv() => {
-                    read_again(&again.callers, again.reread.as_ref(), &again.config);
-                    drop(tokio::spawn(reload_on_signal(
-                        again.certificates.clone(),
-                        again.reload.clone(),
-                    )));
-                }
-            }
-        };
-        tracing::info!("stopping");
-        let _ = stopping.send((Instant::now(), refused));
-        cluster.say_farewell().await;
-        cluster.close_links();
-    })
 }
 
 /// Finishes what was accepted.

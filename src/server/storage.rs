@@ -1,6 +1,7 @@
 //! Opens the database, which may not be there yet.
 
 use super::error::ServeError;
+use super::warnings::warnings;
 use crate::config::Config;
 use crate::core::ShardCount;
 use crate::store::{self, Store};
@@ -11,7 +12,8 @@ use tokio::time::Instant;
 /// How long the start waits before it tries again what the database did not do.
 const START_RETRY: Duration = Duration::from_millis(200);
 
-pub(super) fn store_options(config: &Config) -> Result<store::Options, ServeError> {
+/// How the database of a configuration is opened.
+pub fn store_options(config: &Config) -> Result<store::Options, ServeError> {
     Ok(store::Options {
         url: config.storage.url.expose().to_owned(),
         shards: ShardCount::new(config.storage.shards)
@@ -24,7 +26,12 @@ pub(super) fn store_options(config: &Config) -> Result<store::Options, ServeErro
 pub(super) async fn open_store(config: &Config) -> Result<Arc<dyn Store>, ServeError> {
     let options = store_options(config)?;
     let is_passing = |error: &store::OpenError| matches!(error, store::OpenError::Unavailable(_));
-    Ok(try_for(config.storage.retry_for, is_passing, async || store::open(&options).await).await?)
+    let open = async || store::open(&options).await;
+    let store = try_for(config.storage.retry_for, is_passing, open).await?;
+    for warning in warnings(config, &store.findings().await) {
+        tracing::warn!("{warning}");
+    }
+    Ok(store)
 }
 
 /// Tries something that may be repeated until it succeeds, or fails for a reason that does not

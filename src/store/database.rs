@@ -1,6 +1,6 @@
 //! A whole database, and how it is opened.
 
-use super::error::StoreError;
+use super::error::{OpenError, StoreError};
 use super::events::EventStore;
 use super::lease::Lease;
 use super::sql::{Cells, Dialect, Sql};
@@ -34,7 +34,7 @@ impl std::fmt::Debug for Options {
 }
 
 /// What [`inspect`] finds.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct Inspection {
     /// Name and version of the engine, for people.
     pub engine: String,
@@ -42,6 +42,23 @@ pub struct Inspection {
     pub exists: bool,
     /// The entity types that have a table.
     pub tables: Vec<EntityType>,
+    /// What else an operator should know.
+    pub findings: Findings,
+}
+
+/// Limits and settings of a database server, as far as it tells them.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Findings {
+    /// The privileges that quokka uses for anything, and that its user lacks.
+    pub lacking: Vec<&'static str>,
+    /// The most bytes of a statement.
+    pub max_allowed_packet: Option<usize>,
+    /// How many connections the user may have.
+    pub connections_max: Option<usize>,
+    /// As [`Store::clock_offset`].
+    pub clock_offset: Option<f64>,
+    /// What is wrong whatever the configuration is, in words. Opening the database logs it.
+    pub warnings: Vec<String>,
 }
 
 /// Keeps the lease by which a cluster elects its leader.
@@ -94,4 +111,25 @@ pub trait Store: EventStore + LeaseStore + SqlStore {
 
     /// Name and version of the engine, for people.
     fn engine(&self) -> String;
+
+    /// What an operator should know of it.
+    async fn findings(&self) -> Findings {
+        Findings::default()
+    }
+
+    /// How many connections are in use, and how many may be.
+    fn connections(&self) -> (usize, usize) {
+        (0, 0)
+    }
+
+    /// By how many seconds this machine's clock is ahead of the database's; none without an answer.
+    async fn clock_offset(&self) -> Option<f64> {
+        Some(0.0)
+    }
+
+    /// Uses user, password and certificates of this URL from now on. Where it fails, those before
+    /// stay.
+    async fn log_in_again(&self, _url: &str) -> Result<(), OpenError> {
+        Ok(())
+    }
 }

@@ -19,7 +19,7 @@ pub enum OpenError {
     },
     /// The database was written by a newer quokka.
     #[error(
-        "the database has schema version {stored}, newer than the {known} that this quokka knows"
+        "the database has schema version {stored}, newer than the {known} that this quokka knows; its table quokka_formats names the oldest one that opens it"
     )]
     Newer {
         /// In the database.
@@ -97,6 +97,11 @@ impl StoreError {
 mod mysql_code {
     pub const DUPLICATE_KEY: u16 = 1062;
     pub const UNKNOWN_DATABASE: u16 = 1049;
+    /// No further connection for anybody; and none for this user.
+    pub const SERVER_LIMIT: u16 = 1040;
+    pub const USER_LIMIT: [u16; 2] = [1203, 1226];
+    /// The login is refused; and refused since the whole server demands TLS.
+    pub const LOGIN_REFUSED: [u16; 2] = [1045, 3159];
     /// Gave up on a statement that may succeed at once: record changed, lock wait timeout,
     /// deadlock, killed query.
     pub const INTERRUPTED: [u16; 4] = [1020, 1205, 1213, 1317];
@@ -133,6 +138,9 @@ fn mysql_text(error: &mysql_async::ServerError) -> String {
 pub(super) fn mysql_connect_text(error: &mysql_async::Error) -> String {
     match error {
         mysql_async::Error::Server(error) => format!("{}: {}", mysql_text(error), error.message),
+        mysql_async::Error::Io(error) if error.to_string().contains("UnknownIssuer") => {
+            format!("{error}; ?ssl-ca=FILE in storage.url names the authority of the database")
+        }
         mysql_async::Error::Io(error) => error.to_string(),
         mysql_async::Error::Driver(mysql_async::DriverError::UnexpectedPacket { .. }) => {
             "it does not speak the protocol of MySQL".into()
@@ -203,6 +211,26 @@ fn mysql_code_of(error: &mysql_async::Error) -> Option<u16> {
 /// Whether the connection failed because the database named in the URL does not exist.
 pub(super) fn mysql_is_unknown_database(error: &mysql_async::Error) -> bool {
     mysql_code_of(error) == Some(mysql_code::UNKNOWN_DATABASE)
+}
+
+/// Whether the server allows no further connection.
+pub(super) fn mysql_is_out_of_connections(error: &mysql_async::Error) -> bool {
+    mysql_code_of(error) == Some(mysql_code::SERVER_LIMIT) || mysql_is_user_limit(error)
+}
+
+/// Whether it allows none to this user, which it says once it has taken the password.
+pub(super) fn mysql_is_user_limit(error: &mysql_async::Error) -> bool {
+    mysql_code_of(error).is_some_and(|code| mysql_code::USER_LIMIT.contains(&code))
+}
+
+/// Whether the server refused the login.
+pub(super) fn mysql_is_login_refused(error: &mysql_async::Error) -> bool {
+    mysql_code_of(error).is_some_and(|code| mysql_code::LOGIN_REFUSED.contains(&code))
+}
+
+/// Whether the server gave up on a statement that may succeed at once.
+pub(super) fn mysql_is_interrupted(error: &mysql_async::Error) -> bool {
+    mysql_code_of(error).is_some_and(|code| mysql_code::INTERRUPTED.contains(&code))
 }
 
 /// Whether a key was taken: an answer rather than a failure, after which the connection is as good
@@ -316,6 +344,12 @@ pub(super) fn sqlite_append_error(error: &rusqlite::Error) -> AppendError {
         }
         _ => AppendError::Unavailable(sqlite_text(error)),
     }
+}
+
+/// Whether an append failed for want of room.
+pub(super) fn sqlite_is_full(error: &AppendError) -> bool {
+    let full = || rusqlite::ffi::Error::new(rusqlite::ffi::SQLITE_FULL).to_string();
+    matches!(error, AppendError::Unavailable(text) if *text == full())
 }
 
 /// What a failed COMMIT means, where its transaction could be rolled back afterwards.

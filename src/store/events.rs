@@ -35,6 +35,10 @@ pub(crate) const EVENT_COLUMNS: &[&str] = &[
     "committed_at",
 ];
 
+/// The columns that came after the first schema.
+pub(crate) const ADDED_COLUMNS: [&str; 7] =
+    ["state_base", "bundle_id", "bundle_size", "bundle_index", "caller", "shape", "tasks"];
+
 /// What of events is read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Content {

@@ -8,7 +8,7 @@
 //!
 //! Rows of events are appended and then stay as they are, with two exceptions, which go through
 //! [`SqlStore`]: [`prune`] deletes archived ones and empties those of erased entities, and
-//! `restore` brings archived ones back.
+//! `restore` brings archived ones back and mends a damaged log.
 //!
 //! [`conformance`] holds the tests that every implementation passes.
 
@@ -16,6 +16,7 @@ pub mod conformance;
 mod database;
 mod error;
 mod events;
+pub mod format;
 mod lease;
 #[cfg(test)]
 pub mod memory;
@@ -23,14 +24,15 @@ pub mod mysql;
 mod open;
 pub mod prune;
 pub(crate) mod restore;
+pub(crate) mod scan;
 pub mod sql;
 pub mod sqlite;
 pub mod table;
 
-pub use database::{Inspection, LeaseStore, Options, SqlStore, Store};
+pub use database::{Findings, Inspection, LeaseStore, Options, SqlStore, Store};
 pub use error::{AppendError, OpenError, StoreError};
+pub(crate) use events::{ADDED_COLUMNS, EVENT_COLUMNS, FIRST_READ, next_read};
 pub use events::{Content, End, EventStore, Heads, KeptState, Listing, LogNow};
-pub(crate) use events::{EVENT_COLUMNS, FIRST_READ, next_read};
 pub use lease::Lease;
-pub use open::{check_url, inspect, open};
+pub use open::{check_url, inspect, open, open_as_it_is};
 pub use sql::{Cells, Dialect, Sql};

@@ -20,6 +20,16 @@ pub async fn open(options: &Options) -> Result<Arc<dyn Store>, OpenError> {
     }
 }
 
+/// Opens a database that quokka has used, of whatever earlier format, to read it. Changes nothing,
+/// so a backup or a replica will do.
+pub async fn open_as_it_is(options: &Options) -> Result<Arc<dyn Store>, OpenError> {
+    check_url(&options.url)?;
+    if options.url.starts_with("mysql:") {
+        return Ok(Arc::new(mysql::MysqlStore::open_as_it_is(options).await?));
+    }
+    Ok(Arc::new(sqlite::SqliteStore::open_as_it_is(options).await?))
+}
+
 /// Checks a URL, as far as that is possible without opening it.
 pub fn check_url(url: &str) -> Result<(), OpenError> {
     match url.split_once(':') {

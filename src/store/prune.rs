@@ -1,7 +1,7 @@
 //! What tables of events lose: rows that are in files of the archive, and all that was recorded of
 //! an erased entity.
 
-use super::table::name;
+use super::table::{name, of_events};
 use super::{Cells, Dialect, SqlStore, Store, StoreError};
 use crate::core::event::ERASED;
 use crate::core::{EntityId, EntityType, Version};
@@ -49,7 +49,7 @@ pub async fn needed(
         }
         let mut select = Query::select();
         select
-            .from(name(entity_type.as_str()))
+            .from(name(&of_events(store.dialect(), entity_type)))
             .columns(["entity_id", "version", "state_base", "command_name"].map(name))
             .cond_where(any);
         for cells in store.select(store.dialect().query(&select), BYTES_MAX).await? {
@@ -91,7 +91,10 @@ pub async fn delete(
         );
     }
     let mut delete = Query::delete();
-    delete.from_table(name(entity_type.as_str())).cond_where(any).and_where(condition);
+    delete
+        .from_table(name(&of_events(store.dialect(), entity_type)))
+        .cond_where(any)
+        .and_where(condition);
     store.execute(vec![store.dialect().query(&delete)]).await.map(|_| ())
 }
 
@@ -105,7 +108,7 @@ pub async fn erase(
         if store.dialect() == Dialect::Sqlite { "' ' || version" } else { "CONCAT(' ', version)" };
     let mut update = Query::update();
     update
-        .table(name(entity_type.as_str()))
+        .table(name(&of_events(store.dialect(), entity_type)))
         .and_where(Expr::col(name("entity_id")).eq(id.as_str()));
     update
         .and_where(Expr::col(name("version")).gte(*from))

@@ -1,19 +1,16 @@
-//! Rows of archived events, back in their table.
+//! Rows of archived events, back in their table; and those that stand for lost ones.
 //!
 //! This is the one INSERT into tables of events that passes over a key that is taken: a row that is
 //! there already is the same event, left by a call that was cut off.
 
 use super::table::{self, IfExists, number, text};
-use super::{Dialect, EVENT_COLUMNS, SqlStore, StoreError};
+use super::{ADDED_COLUMNS, Dialect, EVENT_COLUMNS, SqlStore, StoreError};
 use crate::core::{EventOutcome, Json, Partition, StoredEvent};
 use jiff::Timestamp;
 use sea_query::{Expr, ExprTrait, Query, SelectStatement, Value};
 
 /// About how many bytes one statement writes.
 const BYTES_MAX: usize = 1 << 20;
-/// The columns that came after the first schema.
-const ADDED: [&str; 7] =
-    ["state_base", "bundle_id", "bundle_size", "bundle_index", "caller", "shape", "tasks"];
 
 /// Writes the rows of events as they were before they were archived, the last ones first. Those
 /// that are there already stay as they are.
@@ -23,7 +20,7 @@ pub async fn insert(
     events: &[StoredEvent],
 ) -> Result<(), StoreError> {
     let (keys, others) = EVENT_COLUMNS.split_at(2);
-    let others = [others, &ADDED].concat();
+    let others = [others, &ADDED_COLUMNS].concat();
     let (mut rows, mut bytes) = (Vec::new(), 0);
     for (at, stored) in events.iter().enumerate().rev() {
         rows.push(row(store.dialect(), partition, stored)?);
@@ -31,7 +28,7 @@ pub async fn insert(
         if bytes >= BYTES_MAX || at == 0 {
             table::insert(
                 store,
-                partition.entity_type.as_str(),
+                &table::of_events(store.dialect(), &partition.entity_type),
                 keys,
                 &others,
                 std::mem::take(&mut rows),
@@ -44,12 +41,31 @@ pub async fn insert(
     Ok(())
 }
 
+/// Puts a whole state in the place of the change that a row holds.
+pub async fn make_whole(
+    store: &dyn SqlStore,
+    partition: &Partition,
+    event_id: u64,
+    state: &Json,
+) -> Result<(), StoreError> {
+    let mut update = Query::update();
+    update
+        .table(table::name(&table::of_events(store.dialect(), &partition.entity_type)))
+        .value(table::name("state"), state.as_str())
+        .value(table::name("state_base"), Value::BigUnsigned(None))
+        .and_where(Expr::col(table::name("shard")).eq(partition.shard.0))
+        .and_where(Expr::col(table::name("event_id")).eq(event_id))
+        // It may have been erased since it was read.
+        .and_where(Expr::col(table::name("state_base")).is_not_null());
+    store.execute(vec![store.dialect().query(&update)]).await.map(drop)
+}
+
 /// Counts the rows of some events of a partition, as part of another statement.
-pub fn count(partition: &Partition, first: u64, last: u64) -> SelectStatement {
+pub fn count(dialect: Dialect, partition: &Partition, first: u64, last: u64) -> SelectStatement {
     let mut events = Query::select();
     events
         .expr(Expr::cust("COUNT(*)"))
-        .from(table::name(partition.entity_type.as_str()))
+        .from(table::name(&table::of_events(dialect, &partition.entity_type)))
         .and_where(Expr::col(table::name("shard")).eq(partition.shard.0))
         .and_where(Expr::col(table::name("event_id")).between(first, last));
     events

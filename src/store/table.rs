@@ -1,7 +1,8 @@
 //! What statements are made of that are built for all engines alike: names, values, and rows that
 //! are written.
 
-use super::{Sql, SqlStore, StoreError};
+use super::{Dialect, Sql, SqlStore, StoreError};
+use crate::core::EntityType;
 use sea_query::{Alias, DynIden, Expr, IntoIden, OnConflict, Query, Value};
 
 /// How many rows one statement writes.
@@ -10,6 +11,12 @@ const ROWS_MAX: usize = 500;
 /// The name of a table or column.
 pub fn name(name: &str) -> DynIden {
     Alias::new(name).into_iden()
+}
+
+/// The name of the table of an entity type. SQLite keeps some names to itself.
+pub fn of_events(dialect: Dialect, entity_type: &EntityType) -> String {
+    let is_reserved = dialect == Dialect::Sqlite && entity_type.as_str().starts_with("sqlite_");
+    if is_reserved { format!("_{entity_type}") } else { entity_type.to_string() }
 }
 
 /// A text as a value.

@@ -12,7 +12,7 @@ mod certificates;
 mod connector;
 pub mod issue;
 mod names;
-mod pem;
+pub(crate) mod pem;
 mod provider;
 mod stream;
 

@@ -80,7 +80,7 @@ pub async fn execute(place: &Place, statement: &str) -> u64 {
 }
 
 /// The whole feed of some types, page by page.
-async fn feed(server: &Server, query: &str) -> Vec<Value> {
+pub async fn feed(server: &Server, query: &str) -> Vec<Value> {
     let (mut events, mut since) = (Vec::new(), String::new());
     loop {
         let reply =

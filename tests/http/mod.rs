@@ -41,7 +41,7 @@ pub async fn odd_bodies_are_told_apart(base: &str) {
     let json = "content-type: application/json\r\n";
     let deep = |depth| [vec![b'['; depth], vec![b']'; depth]].concat();
     let cases: Vec<(Vec<u8>, u16, &str)> = vec![
-        (post(json, b"\xef\xbb\xbf{\"amount\":1}"), 400, "malformed-json"),
+        (post(json, b" \xef\xbb\xbf{\"amount\":1}"), 400, "malformed-json"),
         (post(json, b"{\"amount\":1} x"), 400, "malformed-json"),
         (post(json, b"{\"amount\":1}{\"amount\":1}"), 400, "malformed-json"),
         (post(json, b"{\"amount\":\"\xff\"}"), 400, "malformed-json"),

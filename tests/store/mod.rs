@@ -60,7 +60,7 @@ mod mysql_with_defaults {
 }
 
 /// Waits until a condition holds.
-async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
+pub async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
     let give_up = std::time::Instant::now() + std::time::Duration::from_secs(60);
     while !holds().await {
         assert!(std::time::Instant::now() < give_up, "never: {what}");

@@ -17,7 +17,6 @@ use std::time::{Duration, Instant};
 crate::store::on_both_servers! { database_alone:
     locks_and_lost_writes_are_told_and_left
     odd_settings_change_nothing
-    a_full_disk_is_told_and_left
 }
 
 /// A server with clients that send until they are answered.
@@ -379,16 +378,17 @@ export const commands = {
 };
 "#;
 
-/// Files of a server that are written all the time and must not meet the limit, the redo log above
-/// all, are smaller than this.
+/// Files of a new server that are written all the time and must not meet the limit, the redo log
+/// above all, are smaller than this. Those of a shared one grow with every test.
 const FILE_MAX: u64 = 36 << 20;
 
-async fn a_full_disk_is_told_and_left(database: Database) {
-    let restore = match database.server().engine() {
-        Engine::MySql => vec!["SET GLOBAL max_binlog_size = DEFAULT".to_owned()],
-        Engine::MariaDb => Vec::new(),
-    };
-    restoring(&database, &restore, a_full_disk(&database)).await;
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_disk_is_told_and_left() {
+    for engine in [Engine::MariaDb, Engine::MySql] {
+        if let Some(database) = engine.database_on_new_server().await {
+            a_full_disk(&database).await;
+        }
+    }
 }
 
 async fn a_full_disk(database: &Database) {

@@ -52,6 +52,25 @@ impl Setup {
         self
     }
 
+    /// Runs another command than `serve` with these settings: whether it succeeded, and all that it
+    /// printed.
+    pub fn run(&self, arguments: &[&str]) -> (bool, String) {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_quokka"));
+        command.args(arguments).env("QUOKKA_STORAGE__URL", &self.storage);
+        command.envs(self.entities.iter().map(|folder| ("QUOKKA_ENTITIES__PATH", folder)));
+        let output = command.envs(self.settings.iter().cloned()).output().unwrap();
+        (
+            output.status.success(),
+            String::from_utf8([output.stdout, output.stderr].concat()).unwrap(),
+        )
+    }
+
+    /// Adds a variable that is no setting.
+    pub fn env(mut self, name: &str, value: &str) -> Setup {
+        self.settings.push((name.into(), value.into()));
+        self
+    }
+
     /// Starts the server and waits until it says where it listens.
     pub fn start(&self) -> Server {
         match self.try_start() {

@@ -17,6 +17,7 @@
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Opts, OptsBuilder};
+use quokka::tls::issue::{self, Holder};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -84,7 +85,7 @@ pub struct Database {
 pub enum Settings {
     /// Those of [`HOSTILE`].
     Hostile,
-    /// The engine's own defaults.
+    /// The engine's own defaults, and a certificate for `localhost`.
     Defaults,
 }
 
@@ -120,6 +121,15 @@ impl Engine {
         server.revive().await;
         let shared = server.lock.read().await;
         Some(Database { _shared: Some(shared), ..Database::make(server).await })
+    }
+
+    /// A fresh database on a server that no other test has used, or will.
+    pub async fn database_on_new_server(self) -> Option<Database> {
+        let server = Server::find(self, Settings::Hostile).await?;
+        if server.own.is_none() {
+            return missing(self, "must be the tests' own to be new");
+        }
+        Some(Database::make(Box::leak(Box::new(server))).await)
     }
 
     /// A fresh database, with no other test on the server; none also where the server is not the
@@ -195,6 +205,11 @@ impl Server {
     /// Which kind it is.
     pub fn engine(&self) -> Engine {
         self.engine
+    }
+
+    /// Where its files are.
+    pub fn folder(&self) -> &Path {
+        &self.own.as_ref().unwrap().dir
     }
 
     /// Its port on 127.0.0.1.
@@ -295,6 +310,8 @@ impl Server {
         command.push("--bind-address=127.0.0.1".into());
         if settings == Settings::Hostile {
             command.extend(HOSTILE.map(str::to_owned));
+        } else {
+            command.extend(with_certificate(&dir));
         }
         let admin = OptsBuilder::default()
             .ip_or_hostname("127.0.0.1")
@@ -312,6 +329,15 @@ impl Server {
         server.start().await;
         Some(server)
     }
+}
+
+/// Makes an authority in the server's folder, and what it signs; returns the server's options.
+fn with_certificate(dir: &Path) -> [String; 3] {
+    issue::authority(dir).unwrap();
+    issue::certificate(dir, "database", &Holder::Node(vec!["localhost".into()])).unwrap();
+    issue::certificate(dir, "client", &Holder::Client).unwrap();
+    [("ca", "ca"), ("cert", "database"), ("key", "database-key")]
+        .map(|(option, file)| format!("--ssl-{option}={}/{file}.pem", dir.display()))
 }
 
 /// Starts the shell that starts the server and kills it when the pipe closes. In a group of its

@@ -132,7 +132,7 @@ impl Keys {
 
 async fn fetch(url: &url::Url) -> Result<Vec<u8>, reqwest::Error> {
     // Whoever stands between could have tokens of its own believed.
-    let client = reqwest::Client::builder().https_only(url.scheme() == "https").build()?;
+    let client = crate::proxy::client_for(url).https_only(url.scheme() == "https").build()?;
     let mut answer = client.get(url.clone()).send().await?.error_for_status()?;
     let mut text = Vec::new();
     while let Some(chunk) = answer.chunk().await? {

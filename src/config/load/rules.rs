@@ -158,6 +158,7 @@ pub(in crate::config) const RULES: &[(&str, Rule)] = &[
     ("cluster.key", Text(is_given, "the path of a readable file")),
     ("cluster.heartbeat", Time(ms(50), s(10))),
     ("cluster.forward_timeout", Time(ms(50), s(10))),
+    ("shutdown.delay", Time(s(0), s(600))),
     ("shutdown.grace", Time(s(0), s(600))),
     ("log.format", Word(&["human", "json"])),
     (

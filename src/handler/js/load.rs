@@ -99,10 +99,14 @@ pub async fn load_sources(
     let modules = sources.modules.iter().zip(manifests).enumerate().map(
         |(place, (entity_type, manifest))| {
             let version = HandlerVersion(sources.version(entity_type, &manifest.imports).into());
-            let Manifest { commands, entity_id_max, .. } = manifest;
+            let Manifest { commands, entity_id_max, mistakes, .. } = manifest;
+            let folder = label.trim_end_matches('/');
+            let warnings: Vec<String> =
+                mistakes.iter().map(|found| format!("{folder}/{found}")).collect();
+            warnings.iter().for_each(|warning| warn!("{warning}"));
             let description =
                 Description { entity_type: entity_type.clone(), version, commands, entity_id_max };
-            let handlers = JsHandlers { description, place, pool: pool.clone() };
+            let handlers = JsHandlers { description, warnings, place, pool: pool.clone() };
             (entity_type.clone(), Arc::new(handlers) as Arc<dyn Handlers>)
         },
     );
@@ -112,6 +116,7 @@ pub async fn load_sources(
 /// The handlers of one entity type.
 struct JsHandlers {
     description: Description,
+    warnings: Vec<String>,
     place: usize,
     pool: Arc<Pool>,
 }
@@ -120,6 +125,10 @@ struct JsHandlers {
 impl Handlers for JsHandlers {
     fn description(&self) -> &Description {
         &self.description
+    }
+
+    fn warnings(&self) -> &[String] {
+        &self.warnings
     }
 
     fn is_suspect(&self, entity_id: &EntityId, command: &CommandName) -> bool {

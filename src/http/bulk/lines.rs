@@ -5,6 +5,7 @@ use crate::core::{CommandId, EntityType, Json, Precondition, Version};
 use crate::http::App;
 use crate::http::commands::{self, Target};
 use crate::http::problem::{Code, Problem};
+use crate::http::read_body::without_mark;
 use crate::http::request::IDEMPOTENCY_KEY;
 use crate::partition::{Command, Reference};
 use bytes::{Buf, Bytes};
@@ -69,6 +70,8 @@ impl Lines {
             return Some(Err(problem.with_number("bytes_max", self.max as u64)));
         }
         let line = if start.is_empty() { rest } else { [&start, &*rest].concat().into() };
+        // Of any line: files are sent one after another.
+        let line = without_mark(line);
         (!line.trim_ascii().is_empty()).then_some(Ok(line))
     }
 }

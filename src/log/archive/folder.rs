@@ -51,6 +51,19 @@ impl Folder {
     /// From `file:///folder` or `s3://bucket/folder`. Keys and endpoint of an object store are
     /// taken from the environment, as other programs take them (`AWS_ACCESS_KEY_ID` and so on).
     pub fn new(url: &str) -> Result<Folder, String> {
+        let opened = Folder::as_it_is(url)?;
+        if let Some(folder) = &opened.local {
+            DirBuilder::new()
+                .recursive(true)
+                .mode(0o700)
+                .create(folder)
+                .map_err(|error| format!("{}: {error}", folder.display()))?;
+        }
+        Ok(opened)
+    }
+
+    /// The same for those who only read: a folder that is missing is not made.
+    pub fn as_it_is(url: &str) -> Result<Folder, String> {
         let texts = std::env::vars_os()
             .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
         Folder::in_environment(url, texts)
@@ -66,18 +79,12 @@ impl Folder {
         } else {
             None
         };
-        if let Some(folder) = &local {
-            DirBuilder::new()
-                .recursive(true)
-                .mode(0o700)
-                .create(folder)
-                .map_err(|error| format!("{}: {error}", folder.display()))?;
-        }
         // By itself it gives up every request after 30 seconds.
         let mut options = vec![("timeout".to_owned(), format!("{}s", WRITE_MAX.as_secs()))];
         // It knows them by their names in small letters.
         let of_aws = environment.filter(|(name, _)| name.starts_with("AWS_"));
         options.extend(of_aws.map(|(name, value)| (name.to_ascii_lowercase(), value)));
+        options.extend(without_proxy(&options));
         let (store, root) =
             object_store::parse_url_opts(&url, options).map_err(|error| error.to_string())?;
         Ok(Folder { store, root, local })
@@ -169,6 +176,16 @@ impl Folder {
         };
         Ok(found.iter().filter_map(|meta| name(&meta.location)).collect())
     }
+}
+
+/// What keeps the proxy of the environment from an object store on this machine. The library has
+/// no switch for that, and leaves the environment alone once it is given a proxy for nothing.
+fn without_proxy(options: &[(String, String)]) -> Vec<(String, String)> {
+    let is_here = |url: &str| Url::parse(url).is_ok_and(|url| crate::proxy::is_loopback(&url));
+    let is_endpoint = |name: &str| matches!(name, "aws_endpoint" | "aws_endpoint_url");
+    let endpoint = options.iter().find(|(name, url)| is_endpoint(name) && is_here(url));
+    let Some((_, url)) = endpoint else { return Vec::new() };
+    vec![("proxy_url".into(), url.clone()), ("proxy_excludes".into(), "*,0.0.0.0/0,::/0".into())]
 }
 
 async fn on_disk<T: Send + 'static>(

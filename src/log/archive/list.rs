@@ -290,7 +290,7 @@ impl List {
     /// Takes a file out of the list that is [`TableRows::Restoring`], unless one of its events is
     /// not in the table, or another file follows it; whether it did.
     pub async fn remove(&self, file: &File) -> Result<bool, StoreError> {
-        let events = restore::count(&file.partition, file.first, file.last);
+        let events = restore::count(self.0.dialect(), &file.partition, file.first, file.last);
         let (mut next, mut is_next) = (Query::select(), Query::select());
         // The inner LIMIT lets MySQL read the table that it deletes from.
         next.column(name("name"))

@@ -4,7 +4,7 @@
 //! the outcome is unknown. That is true of a command that may be archived.
 
 use super::failures::setup_error;
-use super::pool::{Failure, Pool};
+use super::pool::{Failure, Patience, Pool};
 use super::rows::Cells;
 use super::statement;
 use crate::core::EntityType;
@@ -23,7 +23,7 @@ pub(super) async fn fence(pool: &Pool, entity_type: &EntityType) -> Result<(), S
     let is_mariadb = pool.server().is_some_and(|server| server.is_mariadb());
     let change = if is_mariadb { "SET DEFAULT (0 - version)" } else { "DROP DEFAULT" };
     let statement = format!("ALTER TABLE {table} ALTER COLUMN bundle_size {change}");
-    match pool.query_within(statement.as_bytes(), PATIENCE).await {
+    match pool.query_within(statement.as_bytes(), Patience::Locks(PATIENCE)).await {
         Ok(_) => Ok(()),
         // Where an administrator makes the tables, archiving has never needed this privilege.
         Err(Failure::Sent(error)) if mysql_is_denied(&error) => {

@@ -10,13 +10,17 @@
 //! Works on a database that other programs use too: its own tables start with `quokka_`, those of
 //! entity types have the type's name.
 
+mod address;
 mod append_all;
 mod barrier;
 mod combine;
 mod failures;
 mod fence;
+mod findings;
+mod migrate;
 mod open;
 mod pool;
+mod privileges;
 mod rows;
 mod server;
 mod statement;

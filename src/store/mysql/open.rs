@@ -5,38 +5,19 @@
 //! two that enter the row, one loses and reads the other's. The steps from one version of the
 //! schema to the next may run twice, too.
 
+use super::address::Address;
 use super::pool::{Failure, NotConnected, Pool};
 use super::rows::Cells;
 use super::statement::{self, Statement};
+use super::{findings, privileges};
 use crate::core::LogIdentity;
 use crate::store::Options;
 use crate::store::error::{
     OpenError, StoreError, mysql_is_denied, mysql_is_duplicate_key, mysql_setup_text,
 };
-use mysql_async::{Opts, OptsBuilder, Row};
+use crate::store::format::{self, OLDEST_SCHEMA};
+use mysql_async::Row;
 
-/// Version 2 has the column `state_base` in the tables of events, version 3 has `bundle_id`,
-/// `bundle_size` and `bundle_index`; tables of earlier versions are brought up to date where they
-/// are made. In version 4 the newest row of an entity may hold a change, too. Version 5 has an
-/// archive.
-///
-/// Programs before version 5 know nothing of archived events, and would take an archived command
-/// for a new one: so a table refuses those of version 2, the only released ones, before it loses a
-/// row ([`super::fence`]). Until then, programs of an earlier version that run already go on, and
-/// those that start later refuse to. What programs of version 2 write, this one reads: their rows
-/// leave the columns of version 3 NULL, so that events of the bundles that they take look as if
-/// each command had come alone. Those of version 3 take each newest row for a whole one and let
-/// their changes start from it: `log/states.rs` reads on below, and they themselves cannot read
-/// such events, only their newest state.
-///
-/// Some programs of version 5 do not know the columns `caller`, `shape` and `tasks`, and the
-/// version stays so that there is a way back to them. They demand certain columns of a table and
-/// allow others, name each one that they read or write, and pass over members of archived lines
-/// that they do not know. So they open the database and go on, and their rows leave the three NULL.
-/// What they copy loses the three: events that they archive, bring back from files, or write again
-/// into a file in which they erase others. Where they erase an entity in its table, `caller` and
-/// `tasks` stay there until a program that knows them erases it once more.
-const SCHEMA_VERSION: u32 = 5;
 const META: &str = include_str!("../../../schema/mysql/quokka_meta.sql");
 const BARRIER: &str = include_str!("../../../schema/mysql/quokka_barrier.sql");
 const LEASE: &str = include_str!("../../../schema/mysql/quokka_lease.sql");
@@ -45,43 +26,76 @@ const ARCHIVE_FILES: &str = include_str!("../../../schema/mysql/quokka_archive_f
 
 /// Connects and prepares the database; returns what makes its log itself.
 pub(super) async fn open(options: &Options) -> Result<(Pool, LogIdentity), OpenError> {
-    let (opts, database) = parse(&options.url)?;
-    let pool = Pool::new(opts.clone(), options.pool, options.statement_timeout);
+    let pool = Pool::new(Address::parse(&options.url)?, options.pool, options.statement_timeout);
     match pool.query(b"DO 0").await {
         Ok(_) => {}
         Err(Failure::NotSent(NotConnected::UnknownDatabase)) => {
-            create_database(opts, &database, options).await?;
+            create_database(&pool.address(), options).await?;
             query(&pool, b"DO 0").await?;
         }
         Err(failure) => return Err(unavailable(failure)),
     }
     check_server(&pool)?;
-    create_table(&pool, META, "quokka_meta").await.map_err(unavailable)?;
-    create_table(&pool, BARRIER, "quokka_barrier").await.map_err(unavailable)?;
-    create_table(&pool, LEASE, "quokka_lease").await.map_err(unavailable)?;
-    create_table(&pool, LOG, "quokka_log").await.map_err(unavailable)?;
-    create_table(&pool, ARCHIVE_FILES, "quokka_archive_files").await.map_err(unavailable)?;
-    insert_once(&pool, &statement::insert_log()).await?;
-    // Change nothing, and fail at once for a user who lacks the privileges to write.
-    query(&pool, b"UPDATE quokka_barrier SET writes = writes WHERE FALSE").await?;
-    query(&pool, b"UPDATE quokka_lease SET beat = beat WHERE FALSE").await?;
-    let identity = agree_on_settings(&pool, options).await?;
+    for warning in findings::warnings(&pool) {
+        tracing::warn!("{warning}");
+    }
+    let identity = naming_privileges(&pool, prepare(&pool, options).await).await?;
     Ok((pool, identity))
+}
+
+async fn prepare(pool: &Pool, options: &Options) -> Result<LogIdentity, OpenError> {
+    create_table(pool, META, "quokka_meta").await.map_err(unavailable)?;
+    create_table(pool, BARRIER, "quokka_barrier").await.map_err(unavailable)?;
+    create_table(pool, LEASE, "quokka_lease").await.map_err(unavailable)?;
+    create_table(pool, LOG, "quokka_log").await.map_err(unavailable)?;
+    create_table(pool, ARCHIVE_FILES, "quokka_archive_files").await.map_err(unavailable)?;
+    insert_once(pool, &statement::insert_log()).await?;
+    // Change nothing, and fail at once for a user who lacks the privileges to write.
+    query(pool, b"UPDATE quokka_barrier SET writes = writes WHERE FALSE").await?;
+    query(pool, b"UPDATE quokka_lease SET beat = beat WHERE FALSE").await?;
+    agree_on_settings(pool, options).await
+}
+
+/// The server names one privilege at a time, and each would cost the operator another start.
+async fn naming_privileges<T>(pool: &Pool, outcome: Result<T, OpenError>) -> Result<T, OpenError> {
+    let Err(OpenError::Unsuitable(mut reason)) = outcome else { return outcome };
+    let lacking = privileges::lacking(pool).await;
+    if !lacking.is_empty() {
+        reason = format!("{reason}; of all that quokka uses, it lacks {}", lacking.join(", "));
+    }
+    Err(OpenError::Unsuitable(reason))
+}
+
+/// Connects to a database that quokka has used, also on a server that takes no writes.
+pub(super) async fn open_as_it_is(options: &Options) -> Result<(Pool, LogIdentity), OpenError> {
+    let pool = Pool::new(Address::parse(&options.url)?, options.pool, options.statement_timeout);
+    let (_, secret) = compare(&pool, options).await?;
+    Ok((pool, LogIdentity::new(secret)))
+}
+
+/// Takes user, password and TLS of another URL of the same database.
+pub(super) async fn log_in_again(pool: &Pool, url: &str) -> Result<(), OpenError> {
+    let address = Address::parse(url)?;
+    if !address.leads_to_same(&pool.address()) {
+        return Err(OpenError::Url("another host, port or database takes a new start".into()));
+    }
+    pool.log_in_again(address).await.map_err(|reason| unavailable(Failure::NotSent(reason)))
 }
 
 /// Connects as [`open`] does, and changes nothing. None where the database does not exist yet.
 pub(super) async fn open_existing(options: &Options) -> Result<Option<Pool>, OpenError> {
-    let (opts, _) = parse(&options.url)?;
-    let pool = Pool::new(opts, 1, options.statement_timeout);
+    let pool = Pool::new(Address::parse(&options.url)?, 1, options.statement_timeout);
     match pool.query(b"DO 0").await {
         Ok(_) => {}
-        Err(Failure::NotSent(NotConnected::UnknownDatabase)) => return Ok(None),
+        Err(Failure::NotSent(NotConnected::UnknownDatabase)) => {
+            return pool.address().of_server().map(|_| None);
+        }
         Err(failure) => return Err(unavailable(failure)),
     }
     check_server(&pool)?;
     let meta = b"SELECT 1 FROM information_schema.TABLES WHERE TABLE_SCHEMA = DATABASE() AND TABLE_NAME = 'quokka_meta'";
     if !query(&pool, meta).await?.is_empty() {
-        compare(&pool, options).await?;
+        naming_privileges(&pool, compare(&pool, options).await).await?;
     }
     Ok(Some(pool))
 }
@@ -113,37 +127,9 @@ pub(super) async fn create_table(pool: &Pool, file: &str, table: &str) -> Result
     pool.query(statement::insert_nothing(table).as_bytes()).await.map(|_| ())
 }
 
-/// The driver's options, and the database's name. Errors never quote the URL, which holds a
-/// password.
-pub(super) fn parse(url: &str) -> Result<(Opts, String), OpenError> {
-    let opts = Opts::from_url(url).map_err(|error| {
-        OpenError::Url(match error {
-            mysql_async::UrlError::UnknownParameter { param } => {
-                format!("unknown parameter {param}")
-            }
-            mysql_async::UrlError::InvalidParamValue { param, .. } => {
-                format!("parameter {param} has an invalid value")
-            }
-            _ => "it is not of the form mysql://user:password@host:port/database".into(),
-        })
-    })?;
-    match opts.db_name() {
-        Some(name) if !name.is_empty() => {
-            let name = name.to_owned();
-            Ok((opts, name))
-        }
-        _ => Err(OpenError::Url(
-            "it names no database: mysql://user:password@host:port/database".into(),
-        )),
-    }
-}
-
-async fn create_database(opts: Opts, database: &str, options: &Options) -> Result<(), OpenError> {
-    let server = Pool::new(
-        OptsBuilder::from_opts(opts).db_name(None::<String>).into(),
-        1,
-        options.statement_timeout,
-    );
+async fn create_database(address: &Address, options: &Options) -> Result<(), OpenError> {
+    let server = Pool::new(address.of_server()?, 1, options.statement_timeout);
+    let database = &address.database;
     let quoted = database.replace('`', "``");
     let sql = format!(
         "CREATE DATABASE IF NOT EXISTS `{quoted}` CHARACTER SET utf8mb4 COLLATE utf8mb4_bin"
@@ -165,7 +151,7 @@ async fn insert_once(pool: &Pool, entry: &Statement) -> Result<(), OpenError> {
 
 /// Enters this program's settings where the database has none, then compares.
 async fn agree_on_settings(pool: &Pool, options: &Options) -> Result<LogIdentity, OpenError> {
-    let entry = statement::insert_meta(SCHEMA_VERSION, options.shards.get(), &rand::random());
+    let entry = statement::insert_meta(OLDEST_SCHEMA, options.shards.get(), &rand::random());
     insert_once(pool, &entry).await?;
     let (stored, secret) = compare(pool, options).await?;
     let rows = query(pool, b"SELECT restored FROM quokka_log WHERE id = 1").await?;
@@ -175,11 +161,12 @@ async fn agree_on_settings(pool: &Pool, options: &Options) -> Result<LogIdentity
         .and_then(|row| Cells::new(row).number("restored").ok())
         .unwrap_or(0);
     // Last of the checks: a node that is refused must not shut out those of the earlier version.
-    if stored < SCHEMA_VERSION {
+    if stored < OLDEST_SCHEMA {
         let raise = format!(
-            "UPDATE quokka_meta SET schema_version = {SCHEMA_VERSION} WHERE schema_version < {SCHEMA_VERSION}"
+            "UPDATE quokka_meta SET schema_version = {OLDEST_SCHEMA} WHERE schema_version < {OLDEST_SCHEMA}"
         );
         query(pool, raise.as_bytes()).await?;
+        format::tell_raised(stored);
     }
     Ok(LogIdentity::new(secret).restored(restored))
 }
@@ -197,9 +184,7 @@ async fn compare(pool: &Pool, options: &Options) -> Result<(u32, [u8; 32]), Open
         .ok_or_else(|| OpenError::Unsuitable("quokka_meta is empty".into()))?;
     let mut cells = Cells::new(row);
     let stored: u32 = cells.number("schema_version").map_err(unreadable)?;
-    if stored > SCHEMA_VERSION {
-        return Err(OpenError::Newer { stored, known: SCHEMA_VERSION });
-    }
+    format::admit(stored)?;
     let shards: u16 = cells.number("shards").map_err(unreadable)?;
     if shards != options.shards.get() {
         return Err(OpenError::Shards { configured: options.shards.get(), stored: shards });

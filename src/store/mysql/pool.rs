@@ -10,19 +10,22 @@
 //! `wait_timeout`, and a statement sent then would have an unknown outcome. Nothing is retried
 //! here.
 
+use super::address::Address;
 use super::server::Server;
 use crate::store::error::{
-    mysql_connect_text, mysql_is_duplicate_key, mysql_is_full, mysql_is_read_only,
-    mysql_is_unknown_database,
+    mysql_connect_text, mysql_is_duplicate_key, mysql_is_full, mysql_is_login_refused,
+    mysql_is_out_of_connections, mysql_is_read_only, mysql_is_unknown_database,
+    mysql_is_user_limit,
 };
+use arc_swap::ArcSwap;
 use mysql_async::prelude::Queryable;
-use mysql_async::{Conn, Opts, OptsBuilder, Row, Value};
+use mysql_async::{Conn, Row, Value};
 use parking_lot::Mutex;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::timeout;
+use tokio::time::{timeout, timeout_at};
 
 /// How long a connection may lie idle and still be used again; well below the session's
 /// `wait_timeout`.
@@ -32,6 +35,8 @@ const IDLE_MAX: Duration = Duration::from_secs(30);
 const FOUND_LATE: Duration = Duration::from_millis(200);
 /// How long connecting may take.
 const CONNECT_MAX: Duration = Duration::from_secs(5);
+/// For how long the pool does without a connection that the server did not allow.
+const WITHHELD_FOR: Duration = Duration::from_secs(2);
 /// How long saying goodbye may take.
 const DISCONNECT_MAX: Duration = Duration::from_secs(1);
 
@@ -102,6 +107,8 @@ pub(super) enum Failure {
 pub(super) enum NotConnected {
     /// The server does not know the database.
     UnknownDatabase,
+    /// The server allows no further one.
+    TooMany(mysql_async::Error),
     /// Anything else, in words.
     Other(String),
 }
@@ -110,9 +117,20 @@ impl std::fmt::Display for NotConnected {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             NotConnected::UnknownDatabase => f.write_str("the database does not exist"),
+            NotConnected::TooMany(error) => f.write_str(&mysql_connect_text(error)),
             NotConnected::Other(text) => f.write_str(text),
         }
     }
+}
+
+/// When the server is asked to abort a statement.
+#[derive(Clone, Copy)]
+pub(super) enum Patience {
+    /// Once it has run for so long.
+    Time(Duration),
+    /// Where a look, made so often, finds it waiting for the lock of a table; it gives up by itself
+    /// after a second of that.
+    Locks(Duration),
 }
 
 /// What a statement was answered.
@@ -153,7 +171,9 @@ async fn run_up_to(
 pub(super) struct Pool(Arc<Inner>);
 
 struct Inner {
-    opts: Opts,
+    address: ArcSwap<Address>,
+    /// How many connections there may be: fewer than configured while the server refuses more.
+    allowed: AtomicUsize,
     session: String,
     permits: Arc<Semaphore>,
     /// Fewer than the connections: appends that wait for a lock leave some for reads.
@@ -187,18 +207,11 @@ struct Borrowed {
 
 impl Pool {
     /// Connects when first needed.
-    pub(super) fn new(opts: Opts, size: usize, statement_timeout: Duration) -> Pool {
-        // Known values spare a round trip at each connect. The socket file is never preferred: the
-        // URL says where to go.
-        let opts = OptsBuilder::from_opts(opts)
-            .prefer_socket(false)
-            .client_found_rows(false)
-            .tcp_nodelay(true)
-            .max_allowed_packet(Some(1 << 30))
-            .wait_timeout(Some(60));
+    pub(super) fn new(address: Address, size: usize, statement_timeout: Duration) -> Pool {
         let wait = lock_wait(statement_timeout);
         Pool(Arc::new(Inner {
-            opts: opts.into(),
+            address: ArcSwap::from_pointee(address),
+            allowed: AtomicUsize::new(size.max(1)),
             session: format!(
                 "{SESSION}, lock_wait_timeout = {wait}, innodb_lock_wait_timeout = {wait}"
             ),
@@ -247,7 +260,7 @@ impl Pool {
         statement: &[u8],
         bytes_max: usize,
     ) -> Result<Vec<Row>, Failure> {
-        let patience = self.0.statement_timeout * 3 / 4;
+        let patience = Patience::Time(self.0.statement_timeout * 3 / 4);
         self.run(self.borrow(None).await, statement, Some(patience), bytes_max)
             .await
             .map(|answer| answer.rows)
@@ -259,9 +272,17 @@ impl Pool {
     pub(super) async fn query_within(
         &self,
         statement: &[u8],
-        patience: Duration,
+        patience: Patience,
     ) -> Result<Vec<Row>, Failure> {
-        self.run(self.borrow(None).await, statement, Some(patience), usize::MAX)
+        let mut borrowed = self.borrow(None).await.map_err(Failure::NotSent)?;
+        if let (Patience::Locks(_), Some(conn)) = (patience, &mut borrowed.conn) {
+            // There may be no second connection to ask by. This one does not go back.
+            borrowed.generation = u64::MAX;
+            let set =
+                timeout(self.0.statement_timeout, conn.query_drop("SET lock_wait_timeout = 1"));
+            set.await.map_err(|_| Failure::TimedOut)?.map_err(Failure::Sent)?;
+        }
+        self.run(Ok(borrowed), statement, Some(patience), usize::MAX)
             .await
             .map(|answer| answer.rows)
     }
@@ -285,7 +306,7 @@ impl Pool {
         &self,
         borrowed: Result<Borrowed, NotConnected>,
         statement: &[u8],
-        patience: Option<Duration>,
+        patience: Option<Patience>,
         bytes_max: usize,
     ) -> Result<Answer, Failure> {
         let mut borrowed = borrowed.map_err(Failure::NotSent)?;
@@ -296,7 +317,7 @@ impl Pool {
         let is_asked = AtomicBool::new(false);
         let give_up = async {
             let Some(patience) = patience else { return std::future::pending().await };
-            tokio::time::sleep(patience).await;
+            Box::pin(self.lose_patience(id, patience)).await;
             is_asked.store(true, Ordering::Relaxed);
             // Boxed, since this runs a statement in its turn. Whether it gets through shows in what
             // becomes of the other one.
@@ -335,6 +356,48 @@ impl Pool {
                 Err(Failure::TimedOut)
             }
         }
+    }
+
+    /// Waits until the statement of a connection is to be aborted.
+    async fn lose_patience(&self, id: u32, patience: Patience) {
+        let every = match patience {
+            Patience::Time(time) => return tokio::time::sleep(time).await,
+            Patience::Locks(every) => every,
+        };
+        let works = format!(
+            "SELECT 1 FROM information_schema.PROCESSLIST WHERE ID = {id} \
+             AND COALESCE(STATE, '') NOT LIKE 'Waiting for%lock'"
+        );
+        loop {
+            tokio::time::sleep(every).await;
+            if !self.query(works.as_bytes()).await.is_ok_and(|rows| !rows.is_empty()) {
+                return;
+            }
+        }
+    }
+
+    /// How connections are made.
+    pub(super) fn address(&self) -> Arc<Address> {
+        self.0.address.load_full()
+    }
+
+    /// Makes all connections anew in this way, if the server takes it. They get the privileges that
+    /// their user has by now.
+    pub(super) async fn log_in_again(&self, address: Address) -> Result<(), NotConnected> {
+        match self.connect(&address).await {
+            Ok(conn) => close(conn, None),
+            Err(NotConnected::TooMany(error)) if mysql_is_user_limit(&error) => {}
+            Err(refused) => return Err(refused),
+        }
+        self.0.address.store(Arc::new(address));
+        self.drop_idle();
+        Ok(())
+    }
+
+    /// How many connections are in use, and how many may be.
+    pub(super) fn connections(&self) -> (usize, usize) {
+        let allowed = self.0.allowed.load(Ordering::Relaxed);
+        (allowed.saturating_sub(self.0.permits.available_permits()), allowed)
     }
 
     /// What the server that was connected to last said about itself.
@@ -380,15 +443,26 @@ impl Pool {
     /// A connection; where `wanted` is given, one whose statements wait so long for locks.
     async fn borrow(&self, wanted: Option<LockWait>) -> Result<Borrowed, NotConnected> {
         let pool = Arc::clone(&self.0);
-        let permit =
-            timeout(pool.statement_timeout, Arc::clone(&pool.permits).acquire_owned()).await;
-        let Ok(Ok(permit)) = permit else {
-            return Err(NotConnected::Other("all connections are busy".into()));
-        };
-        let generation = pool.generation.load(Ordering::Relaxed);
-        let (mut conn, mut lock_wait) = match self.take_idle(wanted) {
-            Some(Idle { conn, lock_wait, .. }) => (conn, lock_wait),
-            None => (self.connect().await?, LockWait::Long),
+        let deadline = tokio::time::Instant::now() + pool.statement_timeout;
+        let (permit, generation, mut conn, mut lock_wait) = loop {
+            let permit = timeout_at(deadline, Arc::clone(&pool.permits).acquire_owned()).await;
+            let Ok(Ok(permit)) = permit else {
+                return Err(NotConnected::Other("all connections are busy".into()));
+            };
+            let generation = pool.generation.load(Ordering::Relaxed);
+            if let Some(Idle { conn, lock_wait, .. }) = self.take_idle(wanted) {
+                break (permit, generation, conn, lock_wait);
+            }
+            match self.connect(&self.address()).await {
+                Ok(conn) => break (permit, generation, conn, LockWait::Long),
+                Err(refused @ NotConnected::TooMany(_)) => {
+                    let can_wait = self.withhold(permit) || !pool.idle.lock().is_empty();
+                    if !can_wait || tokio::time::Instant::now() >= deadline {
+                        return Err(refused);
+                    }
+                }
+                Err(refused) => return Err(refused),
+            }
         };
         if let Some(wanted) = wanted.filter(|wanted| *wanted != lock_wait) {
             let change = format!(
@@ -410,6 +484,22 @@ impl Pool {
         Ok(Borrowed { conn: Some(conn), lock_wait, permit: Some(permit), generation, pool })
     }
 
+    /// Does without one connection for a while, so that callers wait for those that there are. False
+    /// where it is the last one.
+    fn withhold(&self, permit: OwnedSemaphorePermit) -> bool {
+        let fewer = |allowed: usize| (allowed > 1).then(|| allowed - 1);
+        if self.0.allowed.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fewer).is_err() {
+            return false;
+        }
+        let pool = Arc::clone(&self.0);
+        tokio::spawn(async move {
+            tokio::time::sleep(WITHHELD_FOR).await;
+            pool.allowed.fetch_add(1, Ordering::Relaxed);
+            drop(permit);
+        });
+        true
+    }
+
     /// The connection that was used last, of those that wait for locks as is wanted where there is
     /// one.
     fn take_idle(&self, wanted: Option<LockWait>) -> Option<Idle> {
@@ -421,9 +511,9 @@ impl Pool {
         Some(stack.remove(place))
     }
 
-    async fn connect(&self) -> Result<Conn, NotConnected> {
+    async fn connect(&self, address: &Address) -> Result<Conn, NotConnected> {
         let connecting = async {
-            let mut conn = Conn::new(self.0.opts.clone()).await?;
+            let mut conn = address.connect().await?;
             conn.query_drop(&self.0.session).await?;
             let server = Server::read(&mut conn).await?;
             Ok((conn, server))
@@ -436,6 +526,13 @@ impl Pool {
             Ok(Err(error)) if mysql_is_unknown_database(&error) => {
                 Err(NotConnected::UnknownDatabase)
             }
+            Ok(Err(error)) if mysql_is_out_of_connections(&error) => {
+                Err(NotConnected::TooMany(error))
+            }
+            Ok(Err(error)) if mysql_is_login_refused(&error) && !address.has_tls() => {
+                let hint = "where the server demands TLS, storage.url needs ?ssl-mode=REQUIRED";
+                Err(NotConnected::Other(format!("{}; {hint}", mysql_connect_text(&error))))
+            }
             Ok(Err(error)) => Err(NotConnected::Other(mysql_connect_text(&error))),
             Err(_) => Err(NotConnected::Other("connecting takes too long".into())),
         }
@@ -446,7 +543,10 @@ impl Pool {
     fn remember_server(&self, server: Server) {
         let mut known = self.0.server.lock();
         if known.as_deref() != Some(&server) {
-            server.warn();
+            // Opening tells those of the first connection.
+            for risk in server.risks().iter().filter(|_| known.is_some()) {
+                tracing::warn!("{risk}");
+            }
             *known = Some(Arc::new(server));
         }
     }

@@ -17,12 +17,17 @@ pub(super) struct Server {
     max_allowed_packet: usize,
     is_read_only: bool,
     flush_log_at_commit: String,
+    /// Whether it has a binary log in files of its own, for which `sync_binlog` counts.
     has_binlog: bool,
     sync_binlog: String,
+    /// How many connections the user may have; 0 for any number.
+    user_connections_max: usize,
 }
 
 const SETTINGS: &str = "SELECT VERSION(), @@max_allowed_packet, @@global.read_only, @@innodb_read_only, \
-    @@global.innodb_flush_log_at_trx_commit, @@global.log_bin, @@global.sync_binlog";
+    @@global.innodb_flush_log_at_trx_commit, @@global.log_bin, @@global.sync_binlog, @@max_user_connections";
+/// From 12.3 on, MariaDB can keep its binary log in InnoDB, which then syncs once for both.
+const BINLOG_ENGINE: &str = "SHOW GLOBAL VARIABLES LIKE 'binlog_storage_engine'";
 
 impl Server {
     pub(super) async fn read(conn: &mut Conn) -> Result<Server, mysql_async::Error> {
@@ -32,14 +37,26 @@ impl Server {
         let mut next =
             (0..).map(|at| row.take_opt::<String, _>(at).and_then(Result::ok).unwrap_or_default());
         let mut text = || next.next().unwrap_or_default();
-        Ok(Server {
+        let mut server = Server {
             version: text(),
             max_allowed_packet: text().parse().unwrap_or(0),
             is_read_only: is_on(&text()) | is_on(&text()),
             flush_log_at_commit: text(),
             has_binlog: is_on(&text()),
             sync_binlog: text(),
-        })
+            user_connections_max: text().parse().unwrap_or(0),
+        };
+        if server.has_binlog && server.is_mariadb() {
+            let found: Option<(String, Option<String>)> = conn.query_first(BINLOG_ENGINE).await?;
+            server.has_binlog =
+                found.and_then(|(_, engine)| engine).is_none_or(|name| name.is_empty());
+        }
+        Ok(server)
+    }
+
+    /// How many connections the user may have, where that is limited.
+    pub(super) fn user_connections_max(&self) -> Option<usize> {
+        Some(self.user_connections_max).filter(|max| *max > 0)
     }
 
     /// What people call it.
@@ -90,14 +107,22 @@ impl Server {
         })
     }
 
-    /// Says aloud which settings break the promise of durability.
-    pub(super) fn warn(&self) {
-        if self.flush_log_at_commit != "1" {
-            tracing::warn!(innodb_flush_log_at_trx_commit = %self.flush_log_at_commit, "answered commands can be lost in a crash of the database: set it to 1");
+    /// Which settings break the promise of durability, in words.
+    pub(super) fn risks(&self) -> Vec<String> {
+        let risk = |name: &str, value: &str| {
+            format!(
+                "answered commands can be lost in a crash of the database: {name}={value}, set it to 1"
+            )
+        };
+        let mut risks = Vec::new();
+        // MariaDB's 3 syncs more often than 1.
+        if !matches!(self.flush_log_at_commit.as_str(), "1" | "3") {
+            risks.push(risk("innodb_flush_log_at_trx_commit", &self.flush_log_at_commit));
         }
         if self.has_binlog && self.sync_binlog != "1" {
-            tracing::warn!(sync_binlog = %self.sync_binlog, "answered commands can be lost in a crash of the database: set it to 1");
+            risks.push(risk("sync_binlog", &self.sync_binlog));
         }
+        risks
     }
 
     fn family(&self) -> Family {
@@ -122,6 +147,7 @@ mod tests {
             flush_log_at_commit: "1".into(),
             has_binlog: true,
             sync_binlog: "1".into(),
+            user_connections_max: 0,
         }
     }
 

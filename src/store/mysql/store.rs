@@ -1,12 +1,15 @@
 //! The store on a server.
 
+use super::address::Address;
 use super::append_all;
 use super::barrier::Barrier;
 use super::combine::Combiner;
 use super::failures::{read_error, setup_error};
 use super::fence::fence;
+use super::findings::{clock_offset, findings};
+use super::migrate::migrate;
 use super::open;
-use super::pool::{Failure, Pool};
+use super::pool::{Failure, Patience, Pool};
 use super::rows::Cells;
 use super::server;
 use super::statement;
@@ -20,12 +23,11 @@ use crate::store::error::{
 };
 use crate::store::lease::{read_member, write_member};
 use crate::store::{
-    Cells as TextCells, Content, Dialect, EVENT_COLUMNS, End, EventStore, FIRST_READ, Heads,
-    Inspection, KeptState, Lease, LeaseStore, Listing, LogNow, Options, Sql, SqlStore, Store,
-    next_read,
+    Cells as TextCells, Content, Dialect, EVENT_COLUMNS, End, EventStore, FIRST_READ, Findings,
+    Heads, Inspection, KeptState, Lease, LeaseStore, Listing, LogNow, Options, Sql, SqlStore,
+    Store, next_read,
 };
 use async_trait::async_trait;
-use bytestring::ByteString;
 use mysql_async::Row;
 use std::collections::{HashMap, HashSet};
 use std::ops::RangeInclusive;
@@ -53,7 +55,7 @@ const PACKET_OVERHEAD: usize = 1024;
 
 /// Checks a URL, as far as that is possible without a server.
 pub fn check_url(url: &str) -> Result<(), OpenError> {
-    open::parse(url).map(|_| ())
+    Address::parse(url).map(|_| ())
 }
 
 const EVENTS: &str = include_str!("../../../schema/mysql/events.sql");
@@ -72,7 +74,7 @@ pub struct MysqlStore {
 /// Looks whether a database can be used, and changes nothing.
 pub(in crate::store) async fn inspect(options: &Options) -> Result<Inspection, OpenError> {
     let Some(pool) = open::open_existing(options).await? else {
-        return Ok(Inspection { engine: String::new(), exists: false, tables: Vec::new() });
+        return Ok(Inspection::default());
     };
     let engine = pool.server().map_or_else(String::new, |server| server.name());
     let rows = pool
@@ -80,7 +82,7 @@ pub(in crate::store) async fn inspect(options: &Options) -> Result<Inspection, O
         .await
         .map_err(|failure| OpenError::Unavailable(read_error(failure).to_string()))?;
     let tables = entity_types(rows).map_err(|error| OpenError::Unavailable(error.to_string()))?;
-    Ok(Inspection { engine, exists: true, tables })
+    Ok(Inspection { engine, exists: true, tables, findings: findings(&pool).await })
 }
 
 /// The entity types whose tables have these names. A table whose name no entity type can have
@@ -98,16 +100,26 @@ impl MysqlStore {
     /// Connects, makes the database and quokka's own tables where they are missing, and checks that
     /// they fit this program and its options.
     pub async fn open(options: &Options) -> Result<MysqlStore, OpenError> {
-        let (pool, identity) = open::open(options).await?;
+        Ok(MysqlStore::on(open::open(options).await?, options))
+    }
+
+    /// Connects to a database that quokka has used, and changes nothing.
+    pub(in crate::store) async fn open_as_it_is(
+        options: &Options,
+    ) -> Result<MysqlStore, OpenError> {
+        Ok(MysqlStore::on(open::open_as_it_is(options).await?, options))
+    }
+
+    fn on((pool, identity): (Pool, LogIdentity), options: &Options) -> MysqlStore {
         let combiner = Combiner::new(pool.clone());
-        Ok(MysqlStore {
+        MysqlStore {
             pool,
             shards: options.shards,
             identity,
             barrier: Barrier::new(),
             combiner,
             is_procedure_checked: OnceCell::new(),
-        })
+        }
     }
 
     async fn rows(&self, statement: Statement) -> Result<Vec<Row>, StoreError> {
@@ -178,47 +190,6 @@ impl MysqlStore {
         Ok(())
     }
 
-    /// Brings a table of an earlier version of the schema up to date.
-    async fn migrate(&self, entity_type: &EntityType) -> Result<(), StoreError> {
-        let mut missing = self.missing_columns(entity_type).await?;
-        while !missing.is_empty() {
-            let add = statement::add_columns(entity_type, &missing);
-            let added = self.pool.query(add.as_bytes()).await;
-            let left = self.missing_columns(entity_type).await?;
-            // Another process may have been faster, also with some of them only.
-            if left.len() == missing.len()
-                && let Err(failure) = added
-            {
-                let reason = match setup_error(failure) {
-                    StoreError::Unavailable(reason) => reason,
-                    error => error.to_string(),
-                };
-                return Err(StoreError::Unavailable(format!(
-                    "table {entity_type} lacks columns, and this failed: {reason}: {}",
-                    String::from_utf8_lossy(add.as_bytes())
-                )));
-            }
-            missing = left;
-        }
-        Ok(())
-    }
-
-    /// The columns, with their definitions, that came to the schema after the table was made.
-    async fn missing_columns(
-        &self,
-        entity_type: &EntityType,
-    ) -> Result<Vec<(&'static str, &'static str)>, StoreError> {
-        let rows = self.rows(statement::columns(entity_type)).await?;
-        let there: Vec<ByteString> = rows
-            .into_iter()
-            .map(|row| Cells::new(row).text("COLUMN_NAME"))
-            .collect::<Result<_, _>>()?;
-        Ok(statement::ADDED
-            .into_iter()
-            .filter(|(name, _)| !there.iter().any(|column| column.eq_ignore_ascii_case(name)))
-            .collect())
-    }
-
     fn max_allowed_packet(&self) -> usize {
         self.pool.server().map_or(0, |server| server.max_allowed_packet())
     }
@@ -269,7 +240,7 @@ impl EventStore for MysqlStore {
                 )));
             }
         }
-        self.migrate(entity_type).await
+        migrate(&self.pool, entity_type).await
     }
 
     async fn tables(&self) -> Result<Vec<EntityType>, StoreError> {
@@ -665,7 +636,10 @@ impl Store for MysqlStore {
         // setting.
         match self
             .pool
-            .query_within(statement::barrier(self.barrier.slot()).as_bytes(), PROBE_PATIENCE)
+            .query_within(
+                statement::barrier(self.barrier.slot()).as_bytes(),
+                Patience::Time(PROBE_PATIENCE),
+            )
             .await
         {
             Err(Failure::Sent(error)) if mysql_is_killed(&error) => {
@@ -673,6 +647,22 @@ impl Store for MysqlStore {
             }
             outcome => outcome.map(|_| ()).map_err(read_error),
         }
+    }
+
+    async fn findings(&self) -> Findings {
+        findings(&self.pool).await
+    }
+
+    fn connections(&self) -> (usize, usize) {
+        self.pool.connections()
+    }
+
+    async fn clock_offset(&self) -> Option<f64> {
+        clock_offset(&self.pool).await
+    }
+
+    async fn log_in_again(&self, url: &str) -> Result<(), OpenError> {
+        open::log_in_again(&self.pool, url).await
     }
 
     fn engine(&self) -> String {

@@ -2,6 +2,7 @@
 
 use crate::core::{LogIdentity, ShardCount};
 use crate::store::error::{OpenError, StoreError, sqlite_is_busy, sqlite_read_error};
+use crate::store::format::{self, OLDEST_SCHEMA};
 use rusqlite::{Connection, OpenFlags, TransactionBehavior, params};
 use std::fs::OpenOptions;
 use std::io;
@@ -9,14 +10,6 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// Version 2 has the column `state_base`, version 3 has `bundle_id`, `bundle_size` and
-/// `bundle_index`. [`create_events`] adds them to tables of earlier versions. In version 4 the
-/// newest row of an entity may hold a change, too. Version 5 has an archive. Programs of version 2
-/// that run already go on: the rows that they write leave the columns of version 3 NULL.
-///
-/// The columns `caller`, `shape` and `tasks` are as new to some programs of version 5, which open
-/// the file all the same: see the version of the schema in `store::mysql`.
-const SCHEMA_VERSION: u32 = 5;
 /// The columns that a table of an earlier version of the schema lacks.
 const ADDED: [(&str, &str); 7] = [
     ("state_base", "INTEGER"),
@@ -58,7 +51,11 @@ pub(super) fn path_of(url: &str) -> Result<PathBuf, OpenError> {
 fn create(path: &Path) -> io::Result<()> {
     match OpenOptions::new().write(true).create_new(true).mode(0o600).open(path) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
-        _ => Ok(()),
+        Err(_) => Ok(()),
+        Ok(_) => {
+            tracing::info!(database = ?std::path::absolute(path)?, "made the database");
+            Ok(())
+        }
     }
 }
 
@@ -118,10 +115,10 @@ pub(super) fn prepare(
 ) -> Result<LogIdentity, OpenError> {
     let unavailable = |error: rusqlite::Error| OpenError::Unavailable(error.to_string());
     make_folder(path).map_err(|error| {
-        OpenError::Unavailable(format!("cannot make the folder of the database: {error}"))
+        OpenError::Unavailable(format!("cannot make the folder of the database {path:?}: {error}"))
     })?;
     create(path).map_err(|error| {
-        OpenError::Unavailable(format!("cannot make the file of the database: {error}"))
+        OpenError::Unavailable(format!("cannot make the file of the database {path:?}: {error}"))
     })?;
     let mut connection = open(path, busy_timeout).map_err(unavailable)?;
     let mode = write_ahead(&connection, busy_timeout).map_err(unavailable)?;
@@ -139,20 +136,23 @@ pub(super) fn prepare(
     let enter = "INSERT INTO quokka_meta (id, schema_version, shards, log_secret) VALUES (1, ?1, ?2, ?3) ON CONFLICT DO NOTHING";
     let secret: [u8; 32] = rand::random();
     transaction
-        .execute(enter, params![SCHEMA_VERSION, shards.get(), secret])
+        .execute(enter, params![OLDEST_SCHEMA, shards.get(), secret])
         .map_err(unavailable)?;
-    let secret = compare(&transaction, shards)?;
+    let (stored, secret) = compare(&transaction, shards)?;
     // Last of the checks: a node that is refused must not shut out those of the earlier version.
     transaction
         .execute(
             "UPDATE quokka_meta SET schema_version = ?1 WHERE schema_version < ?1",
-            [SCHEMA_VERSION],
+            [OLDEST_SCHEMA],
         )
         .map_err(unavailable)?;
     let restored: i64 = transaction
         .query_row("SELECT restored FROM quokka_log WHERE id = 1", [], |row| row.get(0))
         .map_err(unavailable)?;
     transaction.commit().map_err(unavailable)?;
+    if stored < OLDEST_SCHEMA {
+        format::tell_raised(stored);
+    }
     Ok(LogIdentity::new(secret).restored(restored.unsigned_abs()))
 }
 
@@ -191,19 +191,29 @@ pub(super) fn open_existing(
     Ok(Some(connection))
 }
 
-/// Compares what the file says of itself with this program and its options; returns the secret.
-fn compare(connection: &Connection, shards: ShardCount) -> Result<[u8; 32], OpenError> {
+/// What makes the log of a file itself that quokka has used. Changes nothing.
+pub(super) fn identify(
+    path: &Path,
+    shards: ShardCount,
+    busy_timeout: Duration,
+) -> Result<LogIdentity, OpenError> {
+    let connection = open_existing(path, shards, busy_timeout)?
+        .ok_or_else(|| OpenError::Url(format!("there is no file {}", path.display())))?;
+    Ok(LogIdentity::new(compare(&connection, shards)?.1))
+}
+
+/// Compares what the file says of itself with this program and its options; returns the version
+/// of the schema, and the secret.
+fn compare(connection: &Connection, shards: ShardCount) -> Result<(u32, [u8; 32]), OpenError> {
     let read = "SELECT schema_version, shards, log_secret FROM quokka_meta WHERE id = 1";
     let (stored, stored_shards, secret): (u32, u16, [u8; 32]) = connection
         .query_row(read, [], |row| Ok((row.get(0)?, row.get(1)?, row.get(2)?)))
         .map_err(|error| OpenError::Unavailable(error.to_string()))?;
-    if stored > SCHEMA_VERSION {
-        return Err(OpenError::Newer { stored, known: SCHEMA_VERSION });
-    }
+    format::admit(stored)?;
     if stored_shards != shards.get() {
         return Err(OpenError::Shards { configured: shards.get(), stored: stored_shards });
     }
-    Ok(secret)
+    Ok((stored, secret))
 }
 
 /// A new folder is for its owner only: it will hold everybody's documents.
@@ -284,6 +294,7 @@ pub(super) fn create_events(connection: &Connection, table: &str) -> Result<(), 
         if !is_there()? {
             added?;
         }
+        tracing::info!(table = table.trim_matches('"'), column, "the table was brought up to date");
     }
     Ok(())
 }

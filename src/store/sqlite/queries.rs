@@ -2,19 +2,17 @@
 
 use super::rows::integer;
 use crate::core::EntityType;
+use crate::store::Dialect;
 use crate::store::LogNow;
 use crate::store::error::{StoreError, sqlite_read_error};
+use crate::store::table::of_events;
 use rusqlite::OptionalExtension;
 use rusqlite::{Connection, Row};
 
 /// The quoted name of an entity type's table. SQLite keeps names that start with `sqlite_` to
 /// itself; those get an underscore in front, with which no entity type starts.
 pub(super) fn table(entity_type: &EntityType) -> String {
-    if entity_type.as_str().starts_with("sqlite_") {
-        format!("\"_{entity_type}\"")
-    } else {
-        format!("\"{entity_type}\"")
-    }
+    format!("\"{}\"", of_events(Dialect::Sqlite, entity_type))
 }
 
 /// The first id that has a state among the rows of a statement, else the last id, and how many rows

@@ -17,6 +17,7 @@ pub(super) struct Readers {
     /// How many connections had another file open than the one that has its name by now.
     files_changed: Arc<AtomicU64>,
     permits: Arc<Semaphore>,
+    size: usize,
     statement_timeout: Duration,
 }
 
@@ -24,7 +25,12 @@ impl Readers {
     pub(super) fn new(path: PathBuf, size: usize, statement_timeout: Duration) -> Readers {
         let (idle, files_changed, permits) =
             (Arc::default(), Arc::default(), Arc::new(Semaphore::new(size)));
-        Readers { path: Arc::new(path), idle, files_changed, permits, statement_timeout }
+        Readers { path: Arc::new(path), idle, files_changed, permits, size, statement_timeout }
+    }
+
+    /// How many are in use, and how many may be.
+    pub(super) fn connections(&self) -> (usize, usize) {
+        (self.size - self.permits.available_permits(), self.size)
     }
 
     /// How often the file was found to be another one.

@@ -22,7 +22,7 @@ use crate::store::{
 use async_trait::async_trait;
 use rusqlite::{Connection, OptionalExtension, params};
 use std::ops::RangeInclusive;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// About how many entries of entities that do not exist a listing passes.
@@ -46,6 +46,20 @@ impl SqliteStore {
     /// Opens the file, makes it and its folder where they are missing, and checks that it fits this
     /// program and its options.
     pub async fn open(options: &Options) -> Result<SqliteStore, OpenError> {
+        SqliteStore::open_by(options, connection::prepare).await
+    }
+
+    /// Opens a file that quokka has used, and changes nothing.
+    pub(in crate::store) async fn open_as_it_is(
+        options: &Options,
+    ) -> Result<SqliteStore, OpenError> {
+        SqliteStore::open_by(options, connection::identify).await
+    }
+
+    async fn open_by(
+        options: &Options,
+        identify: fn(&Path, ShardCount, Duration) -> Result<LogIdentity, OpenError>,
+    ) -> Result<SqliteStore, OpenError> {
         let path = connection::path_of(&options.url)?;
         survive_file_limits();
         let (shards, statement_timeout, readers) =
@@ -54,7 +68,7 @@ impl SqliteStore {
             // Shorter than the time-out of callers: so the error says that a locked file was not
             // written, instead of that the outcome is unknown.
             let busy_timeout = statement_timeout / 2;
-            let identity = connection::prepare(&path, shards, busy_timeout)?;
+            let identity = identify(&path, shards, busy_timeout)?;
             let unavailable = |error: rusqlite::Error| OpenError::Unavailable(error.to_string());
             let writer = Writer::start(
                 connection::OpenFile::open(&path, busy_timeout).map_err(unavailable)?,
@@ -104,7 +118,12 @@ pub(in crate::store) async fn inspect(options: &Options) -> Result<Inspection, O
             .as_ref()
             .map_or(Ok(Vec::new()), tables)
             .map_err(|error| OpenError::Unavailable(error.to_string()))?;
-        Ok(Inspection { engine: engine_name(), exists: found.is_some(), tables })
+        Ok(Inspection {
+            engine: engine_name(),
+            exists: found.is_some(),
+            tables,
+            ..Inspection::default()
+        })
     });
     looking.await.unwrap_or_else(|error| Err(OpenError::Unavailable(error.to_string())))
 }
@@ -596,6 +615,10 @@ impl Store for SqliteStore {
             }
             Err(error) => Err(StoreError::Unavailable(error.to_string())),
         }
+    }
+
+    fn connections(&self) -> (usize, usize) {
+        self.readers.connections()
     }
 
     fn engine(&self) -> String {

@@ -4,6 +4,7 @@ use super::recorded;
 use super::session::{Limits, Session, Stop};
 use crate::core::Work;
 use crate::handler::js::language::context::LoadContext;
+use crate::handler::js::language::mistakes;
 use crate::handler::js::language::module::Module;
 use crate::handler::js::process::protocol::{End, Flush, Keep, Load, Problem, Report};
 use crate::handler::js::process::watch::Shared;
@@ -35,7 +36,8 @@ impl Engine {
             let is_overrun = shared.is_overrun();
             shared.idle();
             let report: Report = match loaded {
-                Ok((module, manifest)) => {
+                Ok((module, mut manifest)) => {
+                    manifest.mistakes = mistakes::find(&module, &manifest, &load.files);
                     engine.modules.push(Some(module));
                     Ok(manifest)
                 }

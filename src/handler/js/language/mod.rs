@@ -9,6 +9,7 @@ mod fresh;
 mod host;
 mod imports;
 mod memory;
+pub mod mistakes;
 pub mod module;
 mod prelude;
 pub mod sources;

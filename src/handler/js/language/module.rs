@@ -126,6 +126,7 @@ impl Module {
             entity_id_max,
             imports: imports.found.borrow().clone(),
             slow: forms.as_ref().as_ref().err().cloned(),
+            mistakes: Vec::new(),
         };
         let (entity_type, files) = (entity_type.clone(), from.files.clone());
         let (residents, recorder) = Default::default();

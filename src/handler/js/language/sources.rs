@@ -210,7 +210,12 @@ pub fn locate(source: &str, words: &[&str]) -> Option<(u32, u32)> {
         found = Some(at);
         from = at + word.len();
     }
-    let before = &source[..found?];
+    place_of(source, found?)
+}
+
+/// Line and column of a byte.
+pub fn place_of(source: &str, at: usize) -> Option<(u32, u32)> {
+    let before = source.get(..at)?;
     let line = before.matches('\n').count() + 1;
     let column = before.rsplit('\n').next().map_or(0, |line| line.chars().count()) + 1;
     Some((u32::try_from(line).ok()?, u32::try_from(column).ok()?))

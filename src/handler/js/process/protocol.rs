@@ -109,6 +109,8 @@ pub struct Manifest {
     /// Why it cannot be evaluated anew in the same realm, so that each command needs one of its
     /// own.
     pub slow: Option<Problem>,
+    /// What in its handlers cannot work as it is meant.
+    pub mistakes: Vec<Problem>,
 }
 
 /// One thing that is wrong in the sources of handlers.

@@ -38,12 +38,15 @@ pub struct Answer {
 
 impl Server {
     pub fn new(url: &str) -> Result<Server, String> {
-        let client = Client::builder()
+        let mut url = Url::parse(url).map_err(|error| error.to_string())?;
+        // Else what is joined to it takes the place of its last part.
+        url.set_path(&format!("{}/", url.path().trim_end_matches('/')));
+        let client = crate::proxy::client_for(&url)
             .connect_timeout(CONNECT_MAX)
             .timeout(ANSWER_MAX)
             .build()
             .map_err(|error| error.to_string())?;
-        Ok(Server { client, url: Url::parse(url).map_err(|error| error.to_string())? })
+        Ok(Server { client, url })
     }
 
     pub async fn send(
@@ -83,7 +86,10 @@ impl Server {
         let failed = |error: reqwest::Error| {
             SinkError::new(format!("the search server cannot be asked: {}", error.without_url()))
         };
-        let url = self.url.join(path).map_err(|error| SinkError::new(error.to_string()))?;
+        let url = self
+            .url
+            .join(path.trim_start_matches('/'))
+            .map_err(|error| SinkError::new(error.to_string()))?;
         let request = self.client.request(method, url);
         let request = match body {
             Body::None => request,

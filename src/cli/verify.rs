@@ -1,0 +1,46 @@
+//! The arguments of `quokka verify`.
+
+use clap::Args;
+use std::path::PathBuf;
+
+pub(super) const EXAMPLES: &str = "\
+Reads database and archive by itself, beside servers or from a backup. Exits with 1 where something
+is wrong. Changes nothing without --mend.
+
+Examples:
+  quokka verify --config quokka.toml
+  quokka verify --save monday.txt
+  quokka verify --against monday.txt --save tuesday.txt
+  quokka verify --mend";
+
+/// What to verify.
+#[derive(Debug, Clone, Args)]
+pub struct VerifyArgs {
+    /// The configuration file (TOML)
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    /// The database [default: sqlite:quokka-data/quokka.sqlite]
+    #[arg(long, value_name = "URL")]
+    pub storage: Option<String>,
+    /// Write hashes of the log to this file
+    #[arg(long, value_name = "FILE")]
+    pub save: Option<PathBuf>,
+    /// Prove that the log which was saved there is the beginning of today's
+    #[arg(long, value_name = "FILE")]
+    pub against: Option<PathBuf>,
+    /// Read only so many of the partitions, drawn at random: 1%
+    #[arg(long, value_name = "PERCENT", value_parser = share, conflicts_with_all = ["save", "mend"])]
+    pub sample: Option<f64>,
+    /// Show what cannot be recovered, ask, and close holes by events that say so
+    #[arg(long, conflicts_with_all = ["save", "against"])]
+    pub mend: bool,
+    /// Do not ask
+    #[arg(long, requires = "mend")]
+    pub yes: bool,
+}
+
+fn share(text: &str) -> Result<f64, &'static str> {
+    let percent = text.strip_suffix('%').and_then(|number| number.parse::<f64>().ok());
+    let percent = percent.filter(|percent| *percent > 0.0 && *percent <= 100.0);
+    Ok(percent.ok_or("allowed: more than 0%, up to 100%")? / 100.0)
+}

@@ -1,0 +1,186 @@
+//! Finds characters and parts of addresses, paths and names that would silently lead elsewhere than
+//! their writer means, such as to a new, empty database.
+//!
+//! A path that exists as it is written is taken: somebody's data may be there.
+
+use figment::value::Value;
+use std::path::Path;
+use url::Url;
+
+/// Calls `refuse` with the whole key of each such text in a value, and with what is wrong.
+pub(super) fn find(key: &str, value: &Value, refuse: &mut impl FnMut(&str, String)) {
+    match value {
+        Value::String(_, text) => {
+            in_setting(key, text).into_iter().for_each(|why| refuse(key, why))
+        }
+        Value::Array(_, values) => values.iter().for_each(|value| find(key, value, refuse)),
+        Value::Dict(_, members) => {
+            members.iter().for_each(|(name, value)| find(&format!("{key}.{name}"), value, refuse));
+        }
+        _ => {}
+    }
+}
+
+/// What is wrong with the text of a setting. Never quotes it: it may hold a password.
+pub(super) fn in_setting(key: &str, text: &str) -> Option<String> {
+    let unless_there = |path: &str| in_path(path).filter(|_| !Path::new(path).exists());
+    if let Some(path) = sqlite_path(text) {
+        return unless_there(path);
+    }
+    match key.rsplit('.').next()? {
+        "level" | "sha256" => None,
+        "etcd_password" => unseen(text),
+        "url" if key == "archive.url" => in_url(text).or_else(|| in_archive_url(text.trim())),
+        "url" | "advertise" | "etcd" => in_url(text),
+        "keys" if text.contains("://") => unseen(text.trim_ascii()),
+        "path" | "url_file" | "etcd_password_file" | "certificate" | "key" | "keys" | "ca"
+        | "client_ca" => unless_there(text),
+        _ => in_name(text),
+    }
+}
+
+fn sqlite_path(url: &str) -> Option<&str> {
+    url.strip_prefix("sqlite:").map(|path| path.strip_prefix("//").unwrap_or(path))
+}
+
+/// What is odd about the name of a SQLite file, also where it exists.
+pub(crate) fn in_sqlite_url(url: &str) -> Option<String> {
+    in_path(sqlite_path(url)?)
+}
+
+/// Whether a character does not show in a terminal or an editor.
+pub(super) fn is_unseen(character: char) -> bool {
+    character.is_control()
+        || matches!(character, '\u{a0}' | '\u{200b}' | '\u{202a}'..='\u{202e}' | '\u{feff}')
+}
+
+fn unseen(text: &str) -> Option<String> {
+    text.chars().find_map(|character| match character {
+        '\r' => Some("holds a carriage return, as lines of a file from Windows do".into()),
+        '\n' => Some("holds a line break".into()),
+        char::REPLACEMENT_CHARACTER => Some("holds bytes that are not UTF-8".into()),
+        _ if is_unseen(character) => {
+            Some(format!("holds the invisible character U+{:04X}", u32::from(character)))
+        }
+        _ => None,
+    })
+}
+
+fn in_name(text: &str) -> Option<String> {
+    const QUOTES: [char; 4] = ['"', '\'', '“', '”'];
+    if let Some(reason) = unseen(text) {
+        Some(reason)
+    } else if text.trim() != text {
+        Some("begins or ends with a space".into())
+    } else if text.starts_with(QUOTES) && text.ends_with(QUOTES) {
+        Some("has quotes that would be a part of it".into())
+    } else {
+        None
+    }
+}
+
+fn in_path(path: &str) -> Option<String> {
+    let reason = if path.starts_with("~/") || path.starts_with("/~/") {
+        "has a ~, which only a shell takes for a home folder"
+    } else if path.contains("${") || path.split('/').any(|part| part.starts_with('$')) {
+        "has a variable that nothing has replaced"
+    } else if path.split_once('?').is_some_and(|(_, rest)| rest.contains('=')) {
+        "has parameters behind a ?, which would be a part of the file's name"
+    } else if path.contains(" #") {
+        "has a comment behind a #, which would be a part of the file's name"
+    } else if path.starts_with("file:") {
+        "has a file: URL in the place of a path"
+    } else {
+        return in_name(path);
+    };
+    Some(reason.into())
+}
+
+fn in_url(text: &str) -> Option<String> {
+    // Whoever reads a URL leaves these out.
+    let text = text.trim_ascii();
+    if let Some(reason) = in_name(text) {
+        return Some(reason);
+    }
+    let (_, rest) = text.split_once("://")?;
+    let (authority, behind) = rest.split_at(rest.find(['/', '?', '#'])?);
+    let path = if behind.starts_with('/') { behind.split('?').next()? } else { behind };
+    let is_cut_short = path.split_once('@').is_some_and(|(_, host)| host.contains(['/', ':', '.']))
+        || (behind.contains('@') && Url::parse(text).is_err());
+    if authority.contains(':') && is_cut_short {
+        return Some(
+            "has a password with characters that end it early: write @ as %40, # as %23, / as %2F, \
+             ? as %3F and % as %25"
+                .into(),
+        );
+    }
+    behind
+        .contains('#')
+        .then(|| "has a #, and what follows would be left out: write it as %23".into())
+}
+
+fn in_archive_url(text: &str) -> Option<String> {
+    let url = Url::parse(text).ok()?;
+    if url.port().is_some() {
+        return Some("has a port behind the bucket: the server is named by AWS_ENDPOINT".into());
+    }
+    let folder = url.to_file_path().ok().filter(|folder| !folder.exists())?;
+    if !text.starts_with("file:/") || text.starts_with("file:///./") {
+        return Some(format!("would be {}: give the whole path", folder.display()));
+    }
+    in_path(&folder.to_string_lossy())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_would_lead_elsewhere_is_named() {
+        for (key, text, expected) in [
+            ("storage.url", "sqlite:q.sqlite\r", "carriage return"),
+            ("storage.url", "sqlite: q.sqlite", "space"),
+            ("storage.url", "sqlite:\"q.sqlite\"", "quotes"),
+            ("storage.url", "sqlite:~/q.sqlite", "~"),
+            ("storage.url", "sqlite://$HOME/q.sqlite", "variable"),
+            ("storage.url", "sqlite:q.sqlite?mode=rwc", "parameters"),
+            ("storage.url", "sqlite:q.sqlite # ours", "comment"),
+            ("storage.url", "sqlite:file:q.sqlite", "file:"),
+            ("storage.url", "sqlite:b\u{fffd}r.sqlite", "UTF-8"),
+            ("storage.url", "mysql://u:p@db/quokka\u{200b}", "U+200B"),
+            ("storage.url", "mysql://u:12/x@db/quokka", "%2F"),
+            ("storage.url", "mysql://u:p@s#x@db:3306/quokka", "%40"),
+            ("storage.url", "mysql://u:p?x@db/quokka", "%3F"),
+            ("storage.url", "mysql://u:p/x?y@db/quokka", "%3F"),
+            ("storage.url", "mysql://u:p@db/quokka#2", "left out"),
+            ("sinks.cache.url", "redis://:a/b@cache:6379", "%2F"),
+            ("archive.url", "file:no-such-folder", "whole path"),
+            ("archive.url", "file:///data/${STAGE}", "variable"),
+            ("archive.url", "file:///data/a#1", "left out"),
+            ("archive.url", "s3://store:9000/bucket", "AWS_ENDPOINT"),
+            ("views.path", "views\r", "carriage return"),
+            ("auth.jwt.audience", "shop\n", "line break"),
+        ] {
+            let found = in_setting(key, text).unwrap_or_default();
+            assert!(found.contains(expected), "{text:?}: {found}");
+        }
+    }
+
+    #[test]
+    fn what_leads_where_it_should_is_taken() {
+        let folder = tempfile::tempdir().unwrap();
+        let used_before = folder.path().join("q.sqlite\r");
+        std::fs::write(&used_before, "").unwrap();
+        for (key, text) in [
+            ("storage.url", &*format!("sqlite:{}", used_before.display())),
+            ("storage.url", "sqlite:My Documents/bär.sqlite"),
+            ("storage.url", "mysql://u:p@db:3306/quokka\r\n"),
+            ("storage.url", "mysql://u@tenant:p@ss$@db/quokka?ssl-ca=/run/quokka@1/ca.pem"),
+            ("archive.url", "file:///var/lib/quokka@1/archive\r"),
+            ("archive.url", "s3://bucket/folder"),
+            ("cluster.etcd_password", " \"x\""),
+        ] {
+            assert_eq!(in_setting(key, text), None, "{text:?}");
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! The node as a whole: its build, its process, its database and its limits.
+
+use metrics::{describe_gauge, gauge};
+use metrics_process::Collector;
+
+const BUILD_INFO: &str = "quokka_build_info";
+
+/// A gauge that is set seldom, with its name and meaning.
+pub struct Figure(&'static str, &'static str);
+
+/// Whether the database is there.
+pub const STORAGE_UP: Figure =
+    Figure("quokka_storage_up", "1 where the database answers and takes writes, else 0.");
+/// How busy the pool is.
+pub const STORAGE_CONNECTIONS: Figure =
+    Figure("quokka_storage_connections", "Connections to the database that are in use.");
+/// How large it is.
+pub const STORAGE_CONNECTIONS_MAX: Figure = Figure(
+    "quokka_storage_connections_max",
+    "Connections that storage.pool and the database allow.",
+);
+/// Whether handlers see the right time.
+pub const CLOCK_OFFSET: Figure = Figure(
+    "quokka_storage_clock_offset_seconds",
+    "How far this node's clock is ahead of the database's.",
+);
+/// How near a partition is to refusing commands.
+pub const QUEUE_LONGEST: Figure =
+    Figure("quokka_queue_depth_longest", "Commands waiting in the fullest queue.");
+/// `commands.queue_max`
+pub const QUEUE_MAX: Figure = Figure("quokka_queue_max", "The most commands that one queue takes.");
+/// `limits.connections_max`, or what the limit of open files leaves.
+pub const CONNECTIONS_MAX: Figure =
+    Figure("quokka_http_connections_max", "The most HTTP connections.");
+/// `feed.followers_max`
+pub const FOLLOWERS_MAX: Figure =
+    Figure("quokka_feed_followers_max", "The most requests for the feed at once.");
+
+impl Figure {
+    /// Shows this value from now on.
+    pub fn set(&self, value: f64) {
+        gauge!(self.0).set(value);
+    }
+}
+
+pub(super) fn describe() {
+    for figure in [
+        STORAGE_UP,
+        STORAGE_CONNECTIONS,
+        STORAGE_CONNECTIONS_MAX,
+        CLOCK_OFFSET,
+        QUEUE_LONGEST,
+        QUEUE_MAX,
+        CONNECTIONS_MAX,
+        FOLLOWERS_MAX,
+    ] {
+        describe_gauge!(figure.0, figure.1);
+        figure.set(0.0);
+    }
+    describe_gauge!(BUILD_INFO, "Always 1; the labels say which program this is.");
+    Collector::default().describe();
+}
+
+/// Shows which program this is.
+pub fn build(version: String, commit: String, schema: u32) {
+    let labels = [("version", version), ("commit", commit), ("schema", schema.to_string())];
+    gauge!(BUILD_INFO, &labels).set(1.0);
+}
+
+/// Sets `process_*`: of the server, without its handler processes.
+pub fn measure_process() {
+    Collector::default().collect();
+}

@@ -1,0 +1,58 @@
+//! HTTP requests, by route and status.
+
+use metrics::{Counter, Histogram, Unit, counter, describe_counter, describe_histogram, histogram};
+use std::time::Duration;
+
+const REQUESTS_TOTAL: &str = "quokka_http_requests_total";
+const REQUEST_SECONDS: &str = "quokka_http_request_seconds";
+
+/// Those that somebody may alert on. Others are shown from their first answer on.
+const STATUSES: [u16; 10] = [200, 400, 401, 403, 404, 422, 429, 500, 503, 504];
+
+pub(super) fn describe() {
+    describe_counter!(REQUESTS_TOTAL, "Requests that were answered, by route and status.");
+    describe_histogram!(
+        REQUEST_SECONDS,
+        Unit::Seconds,
+        "Time from the head of a request to the head of its answer, by route."
+    );
+}
+
+/// Counts requests; make it once.
+#[derive(Debug)]
+pub struct RequestMetrics(Vec<OfRoute>);
+
+#[derive(Debug)]
+struct OfRoute {
+    route: &'static str,
+    statuses: [Counter; STATUSES.len()],
+    seconds: Histogram,
+}
+
+fn total(route: &'static str, status: u16) -> Counter {
+    counter!(REQUESTS_TOTAL, "route" => route, "status" => status.to_string())
+}
+
+impl RequestMetrics {
+    /// Of these routes, from 0.
+    pub fn new(routes: &[&'static str]) -> RequestMetrics {
+        let of = |&route| OfRoute {
+            route,
+            statuses: STATUSES.map(|status| total(route, status)),
+            seconds: histogram!(REQUEST_SECONDS, "route" => route),
+        };
+        RequestMetrics(routes.iter().map(of).collect())
+    }
+
+    /// Counts an answer on one of the routes.
+    pub fn count(&self, route: &'static str, status: u16, time: Duration) {
+        let known = self.0.iter().find(|known| known.route == route);
+        debug_assert!(known.is_some(), "{route} is not among the routes");
+        let Some(known) = known else { return };
+        known.seconds.record(time);
+        match STATUSES.iter().position(|known| *known == status) {
+            Some(at) => known.statuses[at].increment(1),
+            None => total(route, status).increment(1),
+        }
+    }
+}

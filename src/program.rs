@@ -1,0 +1,37 @@
+//! Which program this is. docs/upgrade.md says what its numbers mean.
+
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::sync::LazyLock;
+
+/// The format of the tables that this program makes.
+pub const SCHEMA: u32 = 6;
+
+/// [`Program::this`], in words.
+pub static IN_WORDS: LazyLock<String> = LazyLock::new(|| Program::this().to_string());
+
+/// A build of quokka.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Program {
+    /// Such as `0.2.0`.
+    pub version: String,
+    /// What it was built from; `unknown` where the sources did not tell.
+    pub commit: String,
+    /// The format of the tables that it makes.
+    pub schema: u32,
+}
+
+impl Program {
+    /// The one that runs.
+    pub fn this() -> Program {
+        let (version, commit) = (env!("CARGO_PKG_VERSION").into(), env!("BUILT_FROM").into());
+        Program { version, commit, schema: SCHEMA }
+    }
+}
+
+impl fmt::Display for Program {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} (commit {}, schema {})", self.version, self.commit, self.schema)
+    }
+}

@@ -1,0 +1,65 @@
+//! What the start and `quokka check` tell of a database that does not quite fit the configuration.
+
+use crate::config::{self, Config, Topology};
+use crate::store::Findings;
+
+/// From how many seconds on a difference between the clocks is told.
+const CLOCK_OFFSET_MAX: f64 = 1.0;
+
+pub(super) fn warnings(config: &Config, findings: &Findings) -> Vec<String> {
+    let mut warnings = Vec::from_iter(lacking_privileges(findings));
+    // Escaping may double an event.
+    let needed = 2 * config.limits.document_max.as_usize();
+    if let Some(packet) = findings.max_allowed_packet.filter(|packet| *packet < needed) {
+        warnings.push(format!(
+            "max_allowed_packet of the database is {packet}: request, response and state of a \
+             command may take {} bytes together, less than limits.document_max; set it to {needed}",
+            packet / 2
+        ));
+    }
+    if let Some(allowed) = findings.connections_max.filter(|max| *max < config.storage.pool) {
+        warnings.push(format!(
+            "the database allows its user {allowed} connections, and this node may take them all: \
+             storage.pool of all nodes together should be no more"
+        ));
+    }
+    if let Some(offset) = findings.clock_offset.filter(|offset| offset.abs() > CLOCK_OFFSET_MAX) {
+        warnings.push(format!(
+            "the clock of this machine, which handlers see, differs from the database's by \
+             {offset:+.1} seconds"
+        ));
+    }
+    let archive = config.archive.url.as_deref().and_then(|url| url::Url::parse(url).ok());
+    if archive.is_some_and(|url| url.query().is_some() || !url.username().is_empty()) {
+        warnings.push("user and parameters in archive.url have no effect: keys, region and endpoint come from \
+             AWS_ACCESS_KEY_ID and other variables".into());
+    }
+    let url = config.storage.url.expose();
+    if let Some(reason) = config::in_sqlite_url(url) {
+        warnings
+            .push(format!("storage.url {reason}; a file of just that name exists, and is used"));
+    }
+    if url.starts_with("sqlite:") && config.cluster.topology != Topology::Single {
+        warnings.push("nodes can share a SQLite file only on one machine".into());
+    }
+    warnings
+}
+
+/// All privileges that are missing, each with what it is for.
+pub(super) fn lacking_privileges(findings: &Findings) -> Option<String> {
+    let with_use = |privilege: &&str| {
+        let used_for = match *privilege {
+            "CREATE" => "new entity types, views and erasing",
+            "ALTER" => "upgrades",
+            "DELETE" => "the archive, views and erasing",
+            "DROP" | "CREATE VIEW" => "views",
+            "EXECUTE" => "bundles of several entity types",
+            "CREATE ROUTINE" => "the first bundle of several entity types",
+            _ => "everything",
+        };
+        format!("{privilege} (for {used_for})")
+    };
+    let all: Vec<String> = findings.lacking.iter().map(with_use).collect();
+    (!all.is_empty())
+        .then(|| format!("the database's user lacks the privileges {}", all.join(", ")))
+}

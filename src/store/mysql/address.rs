@@ -1,0 +1,249 @@
+//! What a `mysql:` URL says: where the database is, who logs in, and with which TLS.
+//!
+//! The parameters of TLS are those of MySQL's own client. Errors never quote the URL, which holds a
+//! password.
+
+use crate::store::error::OpenError;
+use crate::tls;
+use mysql_async::{ClientIdentity, Conn, DriverError, Error, Opts, OptsBuilder, SslOpts, UrlError};
+use rustls::RootCertStore;
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
+use url::Url;
+
+const FORM: &str = "mysql://user:password@host:port/database";
+/// Parameters that the driver takes, and that quokka's own pool does not follow.
+const WITHOUT_EFFECT: [&str; 13] = [
+    "pool_min",
+    "pool_max",
+    "inactive_connection_ttl",
+    "ttl_check_interval",
+    "conn_ttl",
+    "abs_conn_ttl",
+    "abs_conn_ttl_jitter",
+    "reset_connection",
+    "max_allowed_packet",
+    "wait_timeout",
+    "prefer_socket",
+    "client_found_rows",
+    "tcp_nodelay",
+];
+/// The driver's own parameters of TLS, of which the first switches it on.
+const TLS_OF_DRIVER: [&str; 4] = ["require_ssl", "verify_ca", "verify_identity", "built_in_roots"];
+/// The driver forgives a wrong name where the text of the error has this word. rustls has it there
+/// only as the name that was expected, which no other of its errors quotes.
+const ANY_NAME: &str = "NotValidForName";
+
+/// How to connect to a database.
+#[derive(Clone)]
+pub(super) struct Address {
+    opts: Opts,
+    /// Whether a server that has no TLS is spoken to without it.
+    is_tls_optional: bool,
+    /// What is used once the certificate has shown another name, where that is allowed.
+    for_any_name: Arc<OnceLock<Opts>>,
+    /// The name of the database.
+    pub database: String,
+    /// Parameters that change nothing.
+    pub without_effect: Vec<String>,
+}
+
+/// The parameters `ssl-mode`, `ssl-ca`, `ssl-cert` and `ssl-key`.
+#[derive(Default, PartialEq)]
+struct Tls {
+    mode: Option<String>,
+    ca: Option<PathBuf>,
+    certificate: Option<PathBuf>,
+    key: Option<PathBuf>,
+}
+
+impl Address {
+    /// Reads a URL, and the files that it names.
+    pub(super) fn parse(url: &str) -> Result<Address, OpenError> {
+        Address::read(url).map_err(OpenError::Url)
+    }
+
+    fn read(url: &str) -> Result<Address, String> {
+        let mut url = Url::parse(url).map_err(|_| format!("it is not of the form {FORM}"))?;
+        let tls = Tls::take_from(&mut url);
+        let opts = Opts::from_url(url.as_str()).map_err(|error| match error {
+            UrlError::UnknownParameter { param } => format!(
+                "unknown parameter {param}; those of TLS are ssl-mode, ssl-ca, ssl-cert and ssl-key"
+            ),
+            UrlError::InvalidParamValue { param, .. } => {
+                format!("parameter {param} has an invalid value")
+            }
+            _ => format!("it is not of the form {FORM}"),
+        })?;
+        let database = opts.db_name().filter(|name| !name.is_empty()).map(str::to_owned);
+        let database = database.ok_or_else(|| format!("it names no database: {FORM}"))?;
+        if url.path().trim_matches('/').contains('/') {
+            return Err(format!("it has a / behind the name of the database: {FORM}"));
+        }
+        let mut names: Vec<String> = url.query_pairs().map(|(name, _)| name.into()).collect();
+        let ssl = if tls == Tls::default() {
+            opts.ssl_opts().cloned()
+        } else if let Some(name) = names.iter().find(|name| TLS_OF_DRIVER.contains(&name.as_str()))
+        {
+            return Err(format!("{name} does not go with the parameters ssl-…: use ssl-mode"));
+        } else {
+            tls.options()?
+        };
+        names.retain(|name| {
+            let name = name.as_str();
+            WITHOUT_EFFECT.contains(&name) || (ssl.is_none() && TLS_OF_DRIVER[1..].contains(&name))
+        });
+        // Known values spare a round trip at each connect. The socket file is never preferred: the
+        // URL says where to go.
+        let opts = OptsBuilder::from_opts(opts)
+            .ssl_opts(ssl.map(completed))
+            .prefer_socket(false)
+            .client_found_rows(false)
+            .tcp_nodelay(true)
+            .max_allowed_packet(Some(1 << 30))
+            .wait_timeout(Some(60));
+        let is_tls_optional = tls.mode.as_deref() == Some("PREFERRED");
+        Ok(Address {
+            opts: opts.into(),
+            is_tls_optional,
+            for_any_name: Arc::default(),
+            database,
+            without_effect: names,
+        })
+    }
+
+    /// Of the server alone, to make the database there. Refuses a name that looks like a slip.
+    pub(super) fn of_server(&self) -> Result<Address, OpenError> {
+        let is_odd = |found: &char| found.is_whitespace() || "\"'&;={".contains(*found);
+        let variable = self.database.starts_with('$').then_some('$');
+        if let Some(odd) = self.database.chars().find(is_odd).or(variable) {
+            return Err(OpenError::Url(format!(
+                "there is no such database, and none is made whose name has {odd:?} in it"
+            )));
+        }
+        let opts = OptsBuilder::from_opts(self.opts.clone()).db_name(None::<String>).into();
+        Ok(Address { opts, for_any_name: Arc::default(), ..self.clone() })
+    }
+
+    /// Whether both lead to one database, whoever logs in.
+    pub(super) fn leads_to_same(&self, other: &Address) -> bool {
+        let (one, other) = (&self.opts, &other.opts);
+        (one.ip_or_hostname(), one.tcp_port(), one.socket(), one.db_name())
+            == (other.ip_or_hostname(), other.tcp_port(), other.socket(), other.db_name())
+    }
+
+    /// Whether it asks for TLS.
+    pub(super) fn has_tls(&self) -> bool {
+        self.opts.ssl_opts().is_some()
+    }
+
+    /// Connects, and logs in.
+    pub(super) async fn connect(&self) -> Result<Conn, Error> {
+        let lenient = self.opts.ssl_opts().filter(|ssl| ssl.skip_domain_validation());
+        match Conn::new(self.for_any_name.get().unwrap_or(&self.opts).clone()).await {
+            // Not from the first try on: a proxy may find the server by the name that is asked for.
+            Err(error) if lenient.is_some() && error.to_string().contains("not valid for name") => {
+                let ssl = lenient
+                    .map(|ssl| ssl.clone().with_danger_tls_hostname_override(Some(ANY_NAME)));
+                let opts = OptsBuilder::from_opts(self.opts.clone()).ssl_opts(ssl);
+                Conn::new(self.for_any_name.get_or_init(|| opts.into()).clone()).await
+            }
+            Err(Error::Driver(DriverError::NoClientSslFlagFromServer)) if self.is_tls_optional => {
+                Conn::new(OptsBuilder::from_opts(self.opts.clone()).ssl_opts(None)).await
+            }
+            connected => connected,
+        }
+    }
+}
+
+impl Tls {
+    /// Leaves the other parameters in the URL.
+    fn take_from(url: &mut Url) -> Tls {
+        let (mut tls, mut others) = (Tls::default(), Vec::new());
+        for (name, value) in url.query_pairs().into_owned() {
+            match name.to_ascii_lowercase().replace(['-', '_'], "").as_str() {
+                "sslmode" => tls.mode = Some(value.to_ascii_uppercase().replace('-', "_")),
+                "sslca" => tls.ca = Some(value.into()),
+                "sslcert" => tls.certificate = Some(value.into()),
+                "sslkey" => tls.key = Some(value.into()),
+                _ => others.push((name, value)),
+            }
+        }
+        url.query_pairs_mut().clear().extend_pairs(others);
+        tls
+    }
+
+    fn options(&self) -> Result<Option<SslOpts>, String> {
+        let has_files = self.ca.is_some() || self.certificate.is_some() || self.key.is_some();
+        let strict = SslOpts::default();
+        let mut options = match (self.mode.as_deref().unwrap_or("VERIFY_IDENTITY"), &self.ca) {
+            (mode @ ("DISABLED" | "PREFERRED"), _) if has_files => {
+                return Err(format!("ssl-mode={mode} takes no ssl-ca, ssl-cert or ssl-key"));
+            }
+            ("DISABLED", _) => return Ok(None),
+            ("PREFERRED" | "REQUIRED", None) => strict.with_danger_accept_invalid_certs(true),
+            ("REQUIRED" | "VERIFY_CA", Some(_)) => strict.with_danger_skip_domain_validation(true),
+            ("VERIFY_CA", None) => return Err("ssl-mode=VERIFY_CA needs ssl-ca=FILE".into()),
+            ("VERIFY_IDENTITY", _) => strict,
+            _ => {
+                let modes = "DISABLED, PREFERRED, REQUIRED, VERIFY_CA or VERIFY_IDENTITY";
+                return Err(format!("ssl-mode may be {modes}"));
+            }
+        };
+        if let Some(ca) = &self.ca {
+            let found = tls::pem::certificates(ca).map_err(|error| format!("ssl-ca: {error}"))?;
+            let roots = found.iter().map(|root| root.to_vec().into()).collect();
+            options = options.with_root_certs(roots).with_disable_built_in_roots(true);
+        }
+        let identity = match (self.certificate.clone(), self.key.clone()) {
+            (None, None) => None,
+            (Some(certificate), Some(key)) => {
+                tls::pem::certificates(&certificate)
+                    .map_err(|error| format!("ssl-cert: {error}"))?;
+                tls::pem::key(&key).map_err(|error| format!("ssl-key: {error}"))?;
+                Some(ClientIdentity::new(certificate.into(), key.into()))
+            }
+            _ => return Err("ssl-cert and ssl-key go together".into()),
+        };
+        Ok(Some(options.with_client_identity(identity)))
+    }
+}
+
+/// Adds the authorities of the system where none is named.
+fn completed(mut options: SslOpts) -> SslOpts {
+    if options.root_certs().is_empty() && !options.accept_invalid_certs() {
+        let mut found = rustls_native_certs::load_native_certs().certs;
+        // The driver fails at one that it cannot read.
+        found.retain(|root| RootCertStore::empty().add(root.clone()).is_ok());
+        options = options.with_root_certs(found.iter().map(|root| root.to_vec().into()).collect());
+    }
+    options
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_would_not_be_followed_is_refused_or_named() {
+        let read = |rest: &str| Address::read(&format!("mysql://u:S3cret@db/{rest}"));
+        for (rest, expected) in [
+            ("q/shop", "a / behind"),
+            ("q?useSSL=true", "ssl-mode"),
+            ("q?ssl-mode=on", "VERIFY_IDENTITY"),
+            ("q?ssl-mode=VERIFY_CA", "needs ssl-ca"),
+            ("q?ssl-mode=PREFERRED&ssl-ca=x", "takes no ssl-ca"),
+            ("q?ssl_ca=/no/such.pem", "ssl-ca: /no/such.pem"),
+            ("q?ssl-key=x", "go together"),
+            ("q?ssl-mode=DISABLED&require_ssl=true", "does not go with"),
+        ] {
+            let error = read(rest).err().unwrap();
+            assert!(error.contains(expected) && !error.contains("S3cret"), "{rest}: {error}");
+        }
+        let idle = read("q/?pool_max=50&verify_ca=true").unwrap().without_effect;
+        assert_eq!(idle, ["pool_max", "verify_ca"]);
+        for rest in ["q&ssl-mode=REQUIRED", "q\"", "$NAME", "q_${STAGE}", "q%0D"] {
+            assert!(read(rest).unwrap().of_server().is_err(), "{rest}");
+        }
+    }
+}

@@ -1,0 +1,36 @@
+//! What an operator should know of a server before it hurts.
+
+use super::pool::Pool;
+use super::privileges;
+use super::rows::Cells;
+use crate::clock::now_micros;
+use crate::store::Findings;
+
+pub(super) async fn findings(pool: &Pool) -> Findings {
+    let Some(server) = pool.server() else { return Findings::default() };
+    Findings {
+        lacking: privileges::lacking(pool).await,
+        max_allowed_packet: Some(server.max_allowed_packet()),
+        connections_max: server.user_connections_max(),
+        clock_offset: clock_offset(pool).await,
+        warnings: warnings(pool),
+    }
+}
+
+pub(super) fn warnings(pool: &Pool) -> Vec<String> {
+    let mut warnings = pool.server().map(|server| server.risks()).unwrap_or_default();
+    for name in &pool.address().without_effect {
+        warnings.push(format!("the parameter {name} of storage.url has no effect"));
+    }
+    warnings
+}
+
+/// By how many seconds this machine's clock is surely ahead of the server's: the time that the
+/// question takes is no difference.
+pub(super) async fn clock_offset(pool: &Pool) -> Option<f64> {
+    let before = now_micros();
+    let now = b"SELECT TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC_TIMESTAMP(6))";
+    let there: i64 = Cells::new(pool.query(now).await.ok()?.pop()?).number("time").ok()?;
+    let here = there.max(before).min(now_micros());
+    Some((here - there) as f64 / 1e6)
+}

@@ -1,0 +1,86 @@
+//! Which privileges the user lacks, as `SHOW GRANTS` tells: it has those of active roles, too.
+//!
+//! One that is given for some table or column counts as there. Where another table lacks it, the
+//! statement that needs it names it.
+
+use super::pool::Pool;
+use super::rows::Cells;
+use regex::Regex;
+
+/// All that quokka ever uses; the last two on MySQL only.
+const USED: [&str; 10] = [
+    "SELECT",
+    "INSERT",
+    "UPDATE",
+    "CREATE",
+    "ALTER",
+    "DELETE",
+    "DROP",
+    "CREATE VIEW",
+    "EXECUTE",
+    "CREATE ROUTINE",
+];
+
+/// None where the server does not tell.
+pub(super) async fn lacking(pool: &Pool) -> Vec<&'static str> {
+    let Ok(rows) = pool.query(b"SHOW GRANTS").await else { return Vec::new() };
+    let lines: Vec<_> = rows.into_iter().flat_map(|row| Cells::new(row).text("grant")).collect();
+    let is_mariadb = pool.server().is_some_and(|server| server.is_mariadb());
+    let used = if is_mariadb { &USED[..USED.len() - 2] } else { &USED };
+    let database = &pool.address().database;
+    used.iter().copied().filter(|privilege| !has(&lines, database, privilege)).collect()
+}
+
+fn has(lines: &[impl AsRef<str>], database: &str, privilege: &str) -> bool {
+    let says = |verb: &str| {
+        let mut lines =
+            lines.iter().filter_map(|line| line.as_ref().strip_prefix(verb)?.split_once(" ON "));
+        lines.any(|(list, target)| names(list, privilege) && covers(target, database))
+    };
+    says("GRANT ") && !says("REVOKE ")
+}
+
+fn names(list: &str, privilege: &str) -> bool {
+    let mut names = list.split(", ").filter_map(|item| item.split(" (").next());
+    names.any(|name| name == privilege || name == "ALL PRIVILEGES")
+}
+
+/// Whether what stands behind ON is the database, or in it.
+fn covers(target: &str, database: &str) -> bool {
+    if target.starts_with("*.*") {
+        return true;
+    }
+    let quoted = target.trim_start_matches("PROCEDURE ").strip_prefix('`');
+    let Some((name, _)) = quoted.and_then(|rest| rest.split_once("`.")) else { return false };
+    let name = name.replace("``", "`");
+    let (mut pattern, mut characters) = (String::new(), name.chars());
+    while let Some(character) = characters.next() {
+        match character {
+            '%' => pattern.push_str(".*"),
+            '_' => pattern.push('.'),
+            '\\' => pattern.extend(characters.next().map(|next| regex::escape(&next.to_string()))),
+            other => pattern.push_str(&regex::escape(&other.to_string())),
+        }
+    }
+    Regex::new(&format!("(?i)^{pattern}$")).is_ok_and(|pattern| pattern.is_match(database))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn grants_are_read_in_all_their_forms() {
+        for (lines, expected) in [
+            (&["GRANT ALL PRIVILEGES ON *.* TO `u`@`%`"][..], true),
+            (&["GRANT SELECT, CREATE ON `my\\_shop`.* TO `u`@`%`"], true),
+            (&["GRANT `app` TO `u`@`%`", "GRANT CREATE ON `my%`.* TO `app`"], true),
+            (&["GRANT SELECT (`a`, `b`), CREATE ON `my_shop`.`t` TO `u`@`%`"], true),
+            (&["GRANT CREATE VIEW, CREATE ROUTINE ON `my_shop`.* TO `u`@`%`"], false),
+            (&["GRANT USAGE ON *.* TO `u`@`%`", "GRANT CREATE ON `my`.* TO `u`@`%`"], false),
+            (&["GRANT CREATE ON *.* TO `u`", "REVOKE CREATE ON `my_shop`.* FROM `u`"], false),
+        ] {
+            assert_eq!(has(lines, "my_shop", "CREATE"), expected, "{lines:?}");
+        }
+    }
+}

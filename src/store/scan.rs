@@ -1,0 +1,143 @@
+//! Reads a table of events as it is: of any format, and on behind rows that cannot be read.
+
+use super::table::of_events;
+use super::{ADDED_COLUMNS, Cells, Dialect, EVENT_COLUMNS, KeptState, Sql, SqlStore, StoreError};
+use crate::core::{
+    BundlePart, CommandId, CommandName, EntityId, EntityType, Event, EventOutcome, HandlerVersion,
+    Json, Needs, ShardCount, ShardId, StoredEvent,
+};
+use std::ops::RangeInclusive;
+use std::str::FromStr;
+
+/// The most bytes that are read at once.
+const BYTES_MAX: usize = 8 << 20;
+
+/// The event id of a row, and its event or why that cannot be read.
+pub type Row = (u64, Result<StoredEvent, StoreError>);
+
+/// A table of events.
+#[derive(Debug, Clone)]
+pub struct Table {
+    name: String,
+    columns: String,
+    /// Whether it lacks columns that this program would add.
+    pub is_outdated: bool,
+}
+
+impl Table {
+    /// Looks which columns it has.
+    pub async fn of(store: &dyn SqlStore, entity_type: &EntityType) -> Result<Table, StoreError> {
+        let name = of_events(store.dialect(), entity_type);
+        let is_sqlite = store.dialect() == Dialect::Sqlite;
+        let list = match is_sqlite {
+            true => format!("SELECT name FROM pragma_table_info('{name}')"),
+            false => format!("SHOW COLUMNS FROM `{name}`"),
+        };
+        let there = store.select(Sql::plain(list), BYTES_MAX).await?;
+        let has = |column| there.iter().any(|row| row[0].as_deref() == Some(column));
+        let mut columns = EVENT_COLUMNS[1..].to_vec();
+        columns.extend(ADDED_COLUMNS.map(|column| if has(column) { column } else { "NULL" }));
+        let mut columns = columns.join(", ");
+        if !is_sqlite {
+            let time = "TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', committed_at)";
+            columns = columns.replace("committed_at", time);
+        }
+        Ok(Table { name, columns, is_outdated: !ADDED_COLUMNS.into_iter().all(has) })
+    }
+
+    /// The first rows of these event ids, in their order: at least one where there is one.
+    pub async fn rows(
+        &self,
+        store: &dyn SqlStore,
+        shard: ShardId,
+        ids: RangeInclusive<u64>,
+        limit: usize,
+    ) -> Result<Vec<Row>, StoreError> {
+        let (Table { name, columns, .. }, (first, last)) = (self, ids.into_inner());
+        let select = format!(
+            "SELECT {columns} FROM `{name}` WHERE shard = {shard} \
+             AND event_id BETWEEN {first} AND {last} ORDER BY event_id LIMIT {limit}"
+        );
+        store.select(Sql::plain(select), BYTES_MAX).await?.into_iter().map(row).collect()
+    }
+
+    /// The shard and event id of some rows that are in no partition.
+    pub async fn strays(
+        &self,
+        store: &dyn SqlStore,
+        shards: ShardCount,
+    ) -> Result<Vec<Cells>, StoreError> {
+        let select = format!(
+            "SELECT shard, event_id FROM `{}` WHERE shard >= {} LIMIT 100",
+            self.name,
+            shards.get()
+        );
+        store.select(Sql::plain(select), BYTES_MAX).await
+    }
+}
+
+fn row(cells: Cells) -> Result<Row, StoreError> {
+    let mut cells = Reader(cells.into_iter());
+    let event_id = cells.number("event_id")?;
+    Ok((event_id, cells.event(event_id)))
+}
+
+/// The cells of a row, taken from left to right.
+struct Reader(std::vec::IntoIter<Option<String>>);
+
+impl Reader {
+    fn text(&mut self, column: &str) -> Result<String, StoreError> {
+        self.0.next().flatten().ok_or_else(|| StoreError::unreadable(column))
+    }
+
+    fn document(&mut self) -> Option<Json> {
+        self.0.next().flatten().map(Json::trusted)
+    }
+
+    fn optional<T: FromStr>(&mut self, column: &str) -> Result<Option<T>, StoreError> {
+        let parsed = self.0.next().flatten().map(|text| text.parse()).transpose();
+        parsed.map_err(|_| StoreError::unreadable(column))
+    }
+
+    fn number<T: FromStr>(&mut self, column: &str) -> Result<T, StoreError> {
+        self.optional(column)?.ok_or_else(|| StoreError::unreadable(column))
+    }
+
+    fn event(mut self, event_id: u64) -> Result<StoredEvent, StoreError> {
+        let mut event = Event {
+            event_id,
+            entity_id: EntityId::trusted(&self.text("entity_id")?),
+            version: self.number("version")?,
+            command_id: CommandId::trusted(&self.text("command_id")?),
+            command: CommandName::trusted(&self.text("command_name")?),
+            outcome: match self.text("outcome")?.as_str() {
+                "accepted" => EventOutcome::Accepted,
+                "rejected" => EventOutcome::Rejected,
+                _ => return Err(StoreError::unreadable("outcome")),
+            },
+            handler_version: HandlerVersion(self.text("handler_version")?.into()),
+            request: self.document().unwrap_or_else(Json::null),
+            response: Json::trusted(self.text("response")?),
+            state: self.document(),
+            handled_at: self.number("handled_at")?,
+            patch: None,
+            bundle: None,
+            caller: None,
+            shape: 0,
+            tasks: None,
+            needs: Needs::default(),
+        };
+        let committed_at = self.number("committed_at")?;
+        let kept =
+            KeptState::from_columns(event.version, event.state, self.optional("state_base")?)?;
+        (event.state, event.patch) = (kept.state, kept.patch);
+        let id: Option<String> = self.optional("bundle_id")?;
+        let (size, index) = (self.optional("bundle_size")?, self.optional("bundle_index")?);
+        event.bundle = BundlePart::from_columns(id.as_deref(), size, index)
+            .map_err(|_| StoreError::unreadable("bundle_id"))?;
+        event.caller = self.document();
+        event.shape = self.optional("shape")?.unwrap_or(0);
+        event.tasks = self.document();
+        Ok(StoredEvent { event, committed_at })
+    }
+}

@@ -1,0 +1,187 @@
+//! Hashes of a partition, one for each 4,096 events. People keep them for years, so what is hashed
+//! must never change:
+//!
+//! ```text
+//! place = account/7 LF event_id LF entity_id LF version LF handled_at LF committed_at LF bundle
+//! seal  = SHA-256(salt, content)     the salt derives from the log's secret and the place
+//! leaf  = SHA-256(0x00, "quokka 1", place, seal)
+//! node  = SHA-256(0x01, left, right)                                    the tree of RFC 6962
+//! ```
+//!
+//! The content has whole states, so tables and files give the same bytes. A member that is NULL is
+//! left out, so one that a later version adds changes nothing for the events before it.
+
+use crate::core::json::write_string;
+use crate::core::{Event, EventOutcome, Json, LogIdentity, Partition, StoredEvent};
+use data_encoding::HEXLOWER;
+use sha2::{Digest, Sha256};
+use std::collections::VecDeque;
+use std::fmt::Write;
+use std::ops::Range;
+
+const EVENTS: u64 = 4096;
+
+type Hash = [u8; 32];
+
+/// The events of a partition from the beginning of a block up to one of it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Block {
+    pub last: u64,
+    pub root: String,
+    /// A hash of what erasing leaves.
+    pub places: String,
+    /// How many of them are erased.
+    pub erased: u64,
+}
+
+impl Block {
+    pub fn ids(&self) -> Range<u64> {
+        self.last.saturating_sub(1) / EVENTS * EVENTS + 1..self.last.saturating_add(1)
+    }
+}
+
+/// Hashes events as they come, and compares with earlier hashes.
+#[derive(Clone)]
+pub struct Blocks {
+    partition: Partition,
+    log: LogIdentity,
+    /// Of the block that is not complete.
+    leaves: Vec<Hash>,
+    places: Sha256,
+    erased: u64,
+    last: u64,
+    /// The earlier ones that were not come to yet.
+    pub earlier: VecDeque<Block>,
+    /// Earlier ones that differ, each with what it is now.
+    pub changed: Vec<(Block, Block)>,
+    pub made: Vec<Block>,
+}
+
+impl Blocks {
+    pub fn new(partition: Partition, log: LogIdentity, earlier: VecDeque<Block>) -> Blocks {
+        let (leaves, places, changed, made) = Default::default();
+        Blocks { partition, log, leaves, places, erased: 0, last: 0, earlier, changed, made }
+    }
+
+    /// Takes the next event, with its whole state.
+    pub fn add(&mut self, StoredEvent { event, committed_at }: &StoredEvent, state: Option<Json>) {
+        let Event { event_id, entity_id, version, handled_at, .. } = event;
+        self.compare_below(*event_id);
+        if *event_id > self.last.next_multiple_of(EVENTS) {
+            self.end_block();
+        }
+        let partition = &self.partition;
+        let mut place = format!(
+            "{partition}\n{event_id}\n{entity_id}\n{version}\n{handled_at}\n{committed_at}\n"
+        );
+        if let Some(part) = &event.bundle {
+            let _ = write!(place, "{} {} {}", part.id.0, part.size, part.index);
+        }
+        let salt = self.log.derive("salt", &[place.as_bytes()]);
+        let seal = hash(&[&salt[..16], content(event, state.as_ref()).as_bytes()]);
+        self.leaves.push(hash(&[b"\0quokka 1", place.as_bytes(), &seal]));
+        self.places.update(salt);
+        self.erased += u64::from(event.is_erased());
+        self.last = *event_id;
+    }
+
+    /// There are no more events.
+    pub fn finish(&mut self) {
+        self.compare_below(self.last + 1);
+        self.end_block();
+    }
+
+    fn compare_below(&mut self, event_id: u64) {
+        while self.earlier.front().is_some_and(|earlier| earlier.last < event_id) {
+            let now = self.so_far();
+            let differing = self.earlier.pop_front().filter(|earlier| *earlier != now);
+            self.changed.extend(differing.map(|earlier| (earlier, now)));
+        }
+    }
+
+    fn end_block(&mut self) {
+        if !self.leaves.is_empty() {
+            self.made.push(self.so_far());
+        }
+        (self.leaves, self.places, self.erased) = Default::default();
+    }
+
+    fn so_far(&self) -> Block {
+        let places = HEXLOWER.encode(&self.places.clone().finalize()[..12]);
+        Block {
+            last: self.last,
+            root: HEXLOWER.encode(&root(&self.leaves)),
+            places,
+            erased: self.erased,
+        }
+    }
+}
+
+fn content(event: &Event, state: Option<&Json>) -> String {
+    let mut out = String::with_capacity(event.weight());
+    out.push_str("{\"command_id\":");
+    write_string(&mut out, event.command_id.as_str());
+    out.push_str(",\"command\":");
+    write_string(&mut out, event.command.as_str());
+    let (request, response) = (&event.request, &event.response);
+    let rejected = event.outcome == EventOutcome::Rejected;
+    let _ = write!(out, r#","request":{request},"response":{response},"rejected":{rejected}"#);
+    out.push_str(",\"handler_version\":");
+    write_string(&mut out, &event.handler_version.0);
+    let shape = (event.shape > 0).then(|| Json::trusted(event.shape.to_string()));
+    for (name, value) in [
+        ("caller", event.caller.as_ref()),
+        ("shape", shape.as_ref()),
+        ("state", state),
+        ("tasks", event.tasks.as_ref()),
+    ] {
+        if let Some(value) = value.filter(|value| !value.is_null()) {
+            let _ = write!(out, ",\"{name}\":{value}");
+        }
+    }
+    out + "}"
+}
+
+fn hash(parts: &[&[u8]]) -> Hash {
+    parts.iter().fold(Sha256::new(), Sha256::chain_update).finalize().into()
+}
+
+fn root(leaves: &[Hash]) -> Hash {
+    match leaves {
+        [] => hash(&[]),
+        [leaf] => *leaf,
+        _ => {
+            let (left, right) = leaves.split_at(leaves.len().next_power_of_two() / 2);
+            hash(&[&[1], &root(left), &root(right)])
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::conformance::{event, partition};
+
+    fn hashed(ids: impl Iterator<Item = u64>, earlier: &[Block]) -> Blocks {
+        let mut blocks =
+            Blocks::new(partition(7), LogIdentity::new([7; 32]), earlier.to_vec().into());
+        for id in ids {
+            blocks.add(&StoredEvent { event: event(id, "a", id, "k"), committed_at: 1 }, None);
+        }
+        blocks.finish();
+        blocks
+    }
+
+    #[test]
+    fn every_beginning_is_known_again_and_a_loss_shows_in_its_block() {
+        for length in [1, 4095, 4096, 4097] {
+            let earlier = hashed(1..=length, &[]).made;
+            assert_eq!(earlier.len() as u64, length.div_ceil(EVENTS));
+            let grown = hashed(1..=4100, &earlier);
+            assert!(grown.changed.is_empty() && grown.earlier.is_empty(), "{length}");
+            let holed = hashed((1..=4100).filter(|id| *id != length), &earlier);
+            assert_eq!(Vec::from_iter(holed.changed.iter().map(|(was, _)| was.last)), [length]);
+            assert_eq!(hashed(1..length, &earlier).earlier.len(), 1);
+        }
+    }
+}

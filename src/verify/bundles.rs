@@ -1,0 +1,57 @@
+//! Finds bundles of which only a part is there. Where the rest was the end of its partition, nothing
+//! else shows that it is lost.
+
+use crate::core::{BundleId, EntityId, Event, Partition};
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+
+/// The bundles of which not all events were met yet.
+#[derive(Default)]
+pub struct Bundles(HashMap<BundleId, Open>);
+
+struct Open {
+    size: u32,
+    met: u32,
+    /// Of one of its events.
+    place: (Partition, u64, EntityId),
+}
+
+impl Bundles {
+    pub fn meet(&mut self, partition: &Partition, event: &Event) {
+        let Some(part) = event.bundle.as_ref().filter(|part| part.size > 1) else { return };
+        let place = (partition.clone(), event.event_id, event.entity_id.clone());
+        self.add(part.id.clone(), Open { size: part.size, met: 1, place });
+    }
+
+    pub fn join(&mut self, others: Bundles) {
+        others.0.into_iter().for_each(|(id, open)| self.add(id, open));
+    }
+
+    fn add(&mut self, id: BundleId, open: Open) {
+        match self.0.entry(id) {
+            Entry::Vacant(new) => drop(new.insert(open)),
+            Entry::Occupied(known) if known.get().met + open.met >= open.size => {
+                drop(known.remove())
+            }
+            Entry::Occupied(mut known) => known.get_mut().met += open.met,
+        }
+    }
+
+    /// How many events are missing, and a line for each bundle. Only those count that were committed
+    /// when the partitions had these heads, before any was read.
+    pub fn unfinished(self, heads: &HashMap<Partition, u64>) -> (u64, Vec<String>) {
+        let (mut missing, mut lines) = (0, Vec::new());
+        for (BundleId(id), Open { size, met, place: (partition, event_id, entity_id) }) in self.0 {
+            if heads.get(&partition).is_some_and(|head| event_id <= *head) {
+                missing += u64::from(size.saturating_sub(met));
+                lines.push(format!(
+                    "{partition} event {event_id}: {}/{entity_id}: its bundle {id} has only {met} \
+                     of {size} events",
+                    partition.entity_type
+                ));
+            }
+        }
+        lines.sort();
+        (missing, lines)
+    }
+}

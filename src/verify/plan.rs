@@ -1,0 +1,205 @@
+//! Decides which events close the holes of a partition, and says what they do not bring back.
+//!
+//! Each is a rejection, so it leaves its entity as it was, and views and most followers pass it. A
+//! missing version takes a missing event id between its neighbours. An event id that is left over
+//! goes to an entity of its own, which does not exist by that.
+
+use super::walk::{Gap, Hole, LOST, numbered};
+use crate::core::{
+    CommandId, CommandName, EntityId, Event, EventOutcome, HandlerVersion, Json, Needs, Partition,
+    ShardCount, StoredEvent, Version,
+};
+use std::collections::BTreeMap;
+
+/// Where a partition lacks more, it is a case for a backup.
+const EVENTS_MAX: u64 = 1_000_000;
+
+/// What [`super::mend`] is to do to a partition.
+#[derive(Debug)]
+pub struct Plan {
+    pub(super) partition: Partition,
+    pub(super) events: Vec<StoredEvent>,
+    /// Rows that get whole states in the place of changes that do not fit, by event id.
+    pub(super) states: Vec<(u64, Json)>,
+    /// What cannot be recovered, and what is left as it is, in words.
+    pub losses: Vec<String>,
+}
+
+impl Plan {
+    /// How many rows it writes.
+    pub fn rows(&self) -> usize {
+        self.events.len() + self.states.len()
+    }
+
+    /// One that does nothing, for this reason.
+    pub(super) fn none(partition: Partition, reason: &str) -> Plan {
+        let losses = vec![format!("{partition} is left as it is: {reason}")];
+        Plan { partition, events: Vec::new(), states: Vec::new(), losses }
+    }
+
+    /// The gaps come in the order of their ends, so each leaves those behind it the most room by
+    /// taking the first ids that it can.
+    pub(super) fn new(
+        partition: Partition,
+        shards: ShardCount,
+        holes: &[Hole],
+        gaps: Vec<Gap>,
+    ) -> Plan {
+        if holes.iter().map(|hole| hole.ids.end - hole.ids.start).sum::<u64>() > EVENTS_MAX {
+            return Plan::none(partition, "it lacks more than a million events");
+        }
+        let mut free: BTreeMap<u64, i64> = holes
+            .iter()
+            .flat_map(|hole| hole.ids.clone().map(|id| (id, hole.committed_at)))
+            .collect();
+        let mut plan =
+            Plan { partition, events: Vec::new(), states: Vec::new(), losses: Vec::new() };
+        for gap in gaps {
+            plan.close(gap, &mut free);
+        }
+        if !free.is_empty() {
+            let (partition, count) = (&plan.partition, free.len());
+            plan.losses.push(format!(
+                "{partition}: of {count} of its lost events nothing tells whose they were"
+            ));
+        }
+        for place @ (event_id, _) in free {
+            let mut ids =
+                (0_u64..).map(|number| EntityId::trusted(&format!("{LOST}-{event_id}-{number}")));
+            let id = ids.find(|id| shards.shard_of(id) == plan.partition.shard);
+            plan.events.extend(id.map(|id| lost(place, id, 1, &[])));
+        }
+        plan.events.sort_by_key(|stored| stored.event.event_id);
+        plan
+    }
+
+    fn close(&mut self, gap: Gap, free: &mut BTreeMap<u64, i64>) {
+        let mut tell = |what: String| {
+            self.losses.push(format!("{}/{}: {what}", self.partition.entity_type, gap.entity_id))
+        };
+        let room = free.range(gap.room.clone()).map(|(id, time)| (*id, *time));
+        let places: Vec<(Version, (u64, i64))> = gap.versions.clone().zip(room).collect();
+        let versions = numbered("version", &gap.versions);
+        if gap.versions.start + (places.len() as u64) < gap.versions.end {
+            return tell(format!(
+                "left as it is, since other events have taken the places of {versions}"
+            ));
+        }
+        if !places.is_empty() {
+            tell(format!("command id, request, response and state of {versions}"));
+        }
+        if !gap.guessed.is_empty() {
+            let newest = if gap.is_newest_guessed {
+                "; its newest state is among them, so check it"
+            } else {
+                ""
+            };
+            tell(format!(
+                "the state at {} may lack what the lost events changed{newest}",
+                numbered("version", &gap.guessed)
+            ));
+        }
+        for (version, place) in places {
+            free.remove(&place.0);
+            let left_out = if version + 1 == gap.versions.end { &gap.left_out[..] } else { &[] };
+            let mut stored = lost(place, gap.entity_id.clone(), version, left_out);
+            stored.event.state.clone_from(&gap.state_before);
+            if gap.is_erased {
+                stored.event = stored.event.erased();
+            }
+            self.events.push(stored);
+        }
+        self.states.extend(gap.unfit);
+    }
+}
+
+/// An event that says that it stands for a lost one. It keeps the later changes that were left out.
+fn lost(
+    (event_id, committed_at): (u64, i64),
+    entity_id: EntityId,
+    version: Version,
+    left_out: &[String],
+) -> StoredEvent {
+    let details = if left_out.is_empty() {
+        String::new()
+    } else {
+        format!(r#","details":{{"left_out":[{}]}}"#, left_out.join(","))
+    };
+    let message = "the event in this place was lost";
+    let event = Event {
+        event_id,
+        entity_id,
+        version,
+        // Ids that callers choose hold no spaces.
+        command_id: CommandId::trusted(&format!("lost {version}")),
+        command: CommandName::trusted(LOST),
+        outcome: EventOutcome::Rejected,
+        handler_version: HandlerVersion(Default::default()),
+        request: Json::null(),
+        response: Json::trusted(format!(r#"{{"code":"lost"{details},"message":"{message}"}}"#)),
+        state: None,
+        patch: None,
+        handled_at: committed_at / 1000,
+        bundle: None,
+        caller: None,
+        shape: 0,
+        tasks: None,
+        needs: Needs::default(),
+    };
+    StoredEvent { event, committed_at }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::core::StatePatch;
+    use crate::store::conformance::{event, partition};
+    use crate::verify::walk::{Found, Walk};
+    use rand::{RngExt, SeedableRng};
+
+    fn walked(log: &BTreeMap<u64, StoredEvent>) -> (usize, Plan) {
+        let shards = ShardCount::new(1).unwrap();
+        let mut walk = Walk::new(partition(0), shards, None);
+        log.values().for_each(|stored| walk.pass(stored, Found::InTable));
+        walk.finish();
+        (walk.faults.len(), Plan::new(partition(0), shards, &walk.holes, walk.gaps))
+    }
+
+    #[test]
+    fn whatever_rows_are_lost_the_log_is_whole_after_mending_also_where_that_was_cut_off() {
+        for seed in 0..300 {
+            let mut dice = rand_xoshiro::Xoshiro256PlusPlus::seed_from_u64(seed);
+            let (mut log, mut versions) = (BTreeMap::new(), [0; 4]);
+            for id in 1..=60 {
+                let entity = dice.random_range(0..versions.len());
+                versions[entity] += 1;
+                let version = versions[entity];
+                let mut event = event(id, &entity.to_string(), version, &id.to_string());
+                event.state = Some(Json::trusted(format!(r#"{{"v{version}":1}}"#)));
+                if version > 1 && dice.random_bool(0.7) {
+                    let patch = format!(
+                        r#"[{{"op":"remove","path":"/v{}"}},{{"op":"add","path":"/v{version}","value":1}}]"#,
+                        version - 1
+                    );
+                    (event.state, event.patch) =
+                        (None, Some(StatePatch { base: 1, patch: Json::trusted(patch) }));
+                }
+                log.insert(id, StoredEvent { event, committed_at: 0 });
+            }
+            assert_eq!(walked(&log).0, 0, "seed {seed}");
+            log.retain(|id, _| *id == 60 || (*id != 30 && dice.random_bool(0.7)));
+            let (faults, first) = walked(&log);
+            assert!(faults > 0, "seed {seed}");
+            let written = dice.random_range(0..=first.events.len());
+            let by_id = |stored: StoredEvent| (stored.event.event_id, stored);
+            log.extend(first.events.into_iter().rev().take(written).map(by_id));
+            let (_, second) = walked(&log);
+            log.extend(second.events.into_iter().map(by_id));
+            for (id, state) in second.states {
+                let event = &mut log.get_mut(&id).unwrap().event;
+                (event.state, event.patch) = (Some(state), None);
+            }
+            assert_eq!((walked(&log).0, log.len()), (0, 60), "seed {seed}");
+        }
+    }
+}

@@ -1,0 +1,238 @@
+//! Goes through all partitions, a few at a time.
+
+use super::blocks::{Block, Blocks};
+use super::bundles::Bundles;
+use super::plan::Plan;
+use super::saved::Saved;
+use super::source::Source;
+use super::walk::{Walk, numbered};
+use crate::core::{EntityType, Partition, ShardId};
+use crate::log::archive::Archive;
+use crate::log::archive::folder::Folder;
+use crate::store::scan::Table;
+use crate::store::{self, OpenError, Store, StoreError, format};
+use futures_util::{StreamExt, stream};
+use rand::seq::IteratorRandom;
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use tokio_util::task::AbortOnDropHandle;
+
+/// How many partitions are read at once.
+const AT_ONCE: usize = 4;
+/// The first format with a list of archived files.
+const SCHEMA_WITH_ARCHIVE: u32 = 5;
+
+/// What to verify.
+#[derive(Debug, Clone)]
+pub struct Options {
+    /// The database.
+    pub store: store::Options,
+    /// `archive.url`
+    pub archive: Option<String>,
+    /// Whether [`Report::saved`] is wanted.
+    pub saves: bool,
+    /// Whether [`Report::plans`] are.
+    pub plans: bool,
+    /// An earlier log that has to be the beginning of this one.
+    pub against: Option<Saved>,
+    /// Only this share of the partitions with events, from 0 to 1, drawn at random.
+    pub sample: Option<f64>,
+    /// Counts the events that were read.
+    pub progress: Arc<AtomicU64>,
+}
+
+/// What was found.
+#[derive(Debug, Default)]
+pub struct Report {
+    /// How many events were read.
+    pub events: u64,
+    /// In how many partitions.
+    pub partitions: usize,
+    /// What is wrong, each with its place.
+    pub faults: Vec<String>,
+    /// Where the earlier log is not the beginning of this one.
+    pub differences: Vec<String>,
+    /// Where that cannot be told, since events were erased.
+    pub not_comparable: Vec<String>,
+    /// Bundles that lack events, where holes that were closed account for that.
+    pub notes: Vec<String>,
+    /// The hashes of this log.
+    pub saved: Saved,
+    /// How holes can be closed.
+    pub plans: Vec<Plan>,
+}
+
+/// Why a log could not be read to its end.
+#[derive(Debug, thiserror::Error)]
+pub enum VerifyError {
+    /// The database cannot be opened.
+    #[error(transparent)]
+    Open(#[from] OpenError),
+    /// It stopped answering.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// The files cannot be found.
+    #[error("archive.url: {0}")]
+    Archive(String),
+    /// The earlier log is of another database.
+    #[error("the file of --against was saved from another database")]
+    OtherLog,
+    /// What was agreed to is not what would be done now.
+    #[error("{0} has changed since it was read, and is left as it is: run --mend again")]
+    Changed(Partition),
+    /// A fault of quokka.
+    #[error(transparent)]
+    Broken(#[from] tokio::task::JoinError),
+}
+
+/// Reads the log, and changes nothing.
+pub async fn verify(options: &Options) -> Result<Report, VerifyError> {
+    let source = Arc::new(open(options).await?);
+    let log = source.store.identity();
+    let mut report = Report { saved: Saved::of(log), ..Report::default() };
+    if options.against.as_ref().is_some_and(|earlier| earlier.log != report.saved.log) {
+        return Err(VerifyError::OtherLog);
+    }
+    let earlier = options.against.clone().unwrap_or_default();
+    let heads = heads(&*source.store).await?;
+    let mut partitions = partitions(&source, &earlier, &mut report).await?;
+    if let Some(share) = options.sample {
+        let count = (partitions.len() as f64 * share).ceil() as usize;
+        partitions = partitions.into_iter().sample(&mut rand::rng(), count);
+    }
+    let begin = |(partition, table): (Partition, Table)| {
+        let earlier = earlier.blocks.get(&partition).cloned().unwrap_or_default();
+        let is_hashed = options.saves || !earlier.is_empty();
+        let blocks = is_hashed.then(|| Blocks::new(partition.clone(), log.clone(), earlier.into()));
+        let source = source.clone();
+        let walking = async move { source.walk(&table, &partition, blocks).await };
+        AbortOnDropHandle::new(tokio::spawn(walking))
+    };
+    let mut walks = stream::iter(partitions).map(begin).buffered(AT_ONCE);
+    let (mut bundles, mut lost, mut is_all_read) =
+        (Bundles::default(), 0, options.sample.is_none());
+    while let Some(walk) = walks.next().await {
+        let mut walk = walk??;
+        report.add(&mut walk);
+        bundles.join(std::mem::take(&mut walk.bundles));
+        lost += walk.lost;
+        is_all_read &= walk.unread == 0;
+        if options.plans && !(walk.holes.is_empty() && walk.gaps.is_empty()) {
+            report.plans.push(plan(&source, walk).await?);
+        }
+    }
+    match bundles.unfinished(&heads) {
+        _ if !is_all_read => {}
+        (missing, lines) if missing <= lost => report.notes.extend(lines),
+        (_, lines) => report.faults.extend(lines),
+    }
+    Ok(report)
+}
+
+/// Of all partitions. [`Store::heads`] needs tables that earlier formats lack.
+async fn heads(store: &dyn Store) -> Result<HashMap<Partition, u64>, StoreError> {
+    let mut heads = HashMap::new();
+    for entity_type in store.tables().await? {
+        for shard in (0..store.shards().get()).map(ShardId) {
+            let partition = Partition { entity_type: entity_type.clone(), shard };
+            heads.insert(partition.clone(), store.head(&partition).await?);
+        }
+    }
+    Ok(heads)
+}
+
+pub(super) async fn open(options: &Options) -> Result<Source, VerifyError> {
+    crate::tls::install_provider();
+    let store = store::open_as_it_is(&options.store).await?;
+    let mut archive = None;
+    if format::oldest_allowed(&*store).await? >= SCHEMA_WITH_ARCHIVE {
+        let found = archive.insert(Archive::new(store.clone(), None));
+        let folder = options.archive.as_deref().map(Folder::as_it_is).transpose();
+        found.folder = folder.map_err(VerifyError::Archive)?;
+        if found.refresh_all().await?.all().next().is_some() && found.folder.is_none() {
+            return Err(VerifyError::Archive(
+                "it is not set, and this database has archived events".into(),
+            ));
+        }
+    }
+    Ok(Source { store, archive, progress: options.progress.clone() })
+}
+
+/// Those that have events, or had some.
+async fn partitions(
+    source: &Source,
+    earlier: &Saved,
+    report: &mut Report,
+) -> Result<Vec<(Partition, Table)>, StoreError> {
+    let (store, files) = (&*source.store, source.files().await?);
+    let (types, mut found) = (store.tables().await?, Vec::new());
+    let known: BTreeSet<&Partition> =
+        files.all().map(|file| &file.partition).chain(earlier.blocks.keys()).collect();
+    let known_types: BTreeSet<&EntityType> = known.iter().map(|known| &known.entity_type).collect();
+    for gone in known_types.into_iter().filter(|known| !types.contains(known)) {
+        let was_saved = earlier.blocks.keys().any(|saved| saved.entity_type == *gone);
+        let lines = if was_saved { &mut report.differences } else { &mut report.faults };
+        lines.push(format!("{gone}: the table is missing"));
+    }
+    for entity_type in types {
+        let table = Table::of(store, &entity_type).await?;
+        for stray in table.strays(store, store.shards()).await? {
+            let place = stray.into_iter().flatten().collect::<Vec<_>>().join(" event ");
+            report.faults.push(format!("{entity_type}/{place}: there is no such shard"));
+        }
+        for shard in (0..store.shards().get()).map(ShardId) {
+            let partition = Partition { entity_type: entity_type.clone(), shard };
+            if known.contains(&partition) || store.head(&partition).await? > 0 {
+                found.push((partition, table.clone()));
+            }
+        }
+    }
+    Ok(found)
+}
+
+pub(super) async fn plan(source: &Source, walk: Walk) -> Result<Plan, StoreError> {
+    if walk.is_confused {
+        return Ok(Plan::none(
+            walk.partition,
+            "it has other damage, beside which holes are not sure",
+        ));
+    }
+    for file in source.files_in_folder(&walk.partition).await? {
+        if walk.holes.iter().any(|hole| hole.ids.start <= file.last && file.first < hole.ids.end) {
+            let reason =
+                format!("{} may hold what it lacks, and is not in quokka_archive_files", file.name);
+            return Ok(Plan::none(walk.partition, &reason));
+        }
+    }
+    Ok(Plan::new(walk.partition, source.store.shards(), &walk.holes, walk.gaps))
+}
+
+impl Report {
+    fn add(&mut self, walk: &mut Walk) {
+        self.events += walk.events;
+        self.partitions += 1;
+        walk.faults.sort();
+        self.faults.extend(walk.faults.drain(..).map(|(_, line)| line));
+        let Some(mut blocks) = walk.blocks.take() else { return };
+        blocks.finish();
+        let partition = &walk.partition;
+        for (earlier, now) in &blocks.changed {
+            let place = format!("{partition} {}", numbered("event", &earlier.ids()));
+            if earlier.places == now.places && earlier.erased < now.erased {
+                let count = now.erased - earlier.erased;
+                self.not_comparable.push(format!(
+                    "{place}: not comparable, {count} erased since; all are in their places"
+                ));
+            } else {
+                self.differences.push(format!("{place}: not as saved"));
+            }
+        }
+        if let Some(Block { last, .. }) = blocks.earlier.back() {
+            let end = blocks.made.last().map_or(0, |block| block.last);
+            self.differences
+                .push(format!("{partition}: ends at event {end}, and was saved up to {last}"));
+        }
+        self.saved.blocks.insert(partition.clone(), blocks.made);
+    }
+}

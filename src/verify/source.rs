@@ -1,0 +1,171 @@
+//! Brings the events of a partition, from files and table, while servers may move them.
+
+use super::blocks::Blocks;
+use super::walk::{Found, Walk};
+use crate::archive::folder_of;
+use crate::core::{EntityId, Partition};
+use crate::log::archive::list::File;
+use crate::log::archive::{Archive, FileList};
+use crate::store::scan::Table;
+use crate::store::{Store, StoreError};
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+/// How many rows are asked for while nobody knows how large they are, and at most.
+const ROWS_FIRST: usize = 32;
+const ROWS_MAX: usize = 4096;
+/// How long an erasure that is under way is given.
+const SETTLED_WITHIN: Duration = Duration::from_secs(3);
+
+pub struct Source {
+    pub store: Arc<dyn Store>,
+    /// None in formats that have no archive.
+    pub archive: Option<Archive>,
+    /// How many events were read.
+    pub progress: Arc<AtomicU64>,
+}
+
+/// How many rows to ask for, after so many came.
+fn next_limit(limit: usize, came: usize) -> usize {
+    if came < limit { came.max(ROWS_FIRST) } else { ROWS_MAX.min(limit * 4) }
+}
+
+impl Source {
+    pub async fn files(&self) -> Result<Arc<FileList>, StoreError> {
+        match &self.archive {
+            Some(archive) => archive.refresh().await,
+            None => Ok(Arc::default()),
+        }
+    }
+
+    /// Goes through a partition; twice where the first time leaves doubts.
+    pub async fn walk(
+        &self,
+        table: &Table,
+        partition: &Partition,
+        blocks: Option<Blocks>,
+    ) -> Result<Walk, StoreError> {
+        let begin = || Walk::new(partition.clone(), self.store.shards(), blocks.clone());
+        let mut walk = begin();
+        self.read(table, &mut walk).await?;
+        if !walk.doubts.is_empty() {
+            let before = std::mem::replace(&mut walk, begin()).doubts;
+            tokio::time::sleep(SETTLED_WITHIN).await;
+            self.read(table, &mut walk).await?;
+            let doubts = std::mem::take(&mut walk.doubts).into_iter();
+            for ((id, what), (event_id, version)) in
+                doubts.filter(|(doubt, _)| before.contains_key(doubt))
+            {
+                walk.fault_of((event_id, &id, version), what);
+            }
+        }
+        Ok(walk)
+    }
+
+    /// Has the walk pass all events that its partition has now.
+    async fn read(&self, table: &Table, walk: &mut Walk) -> Result<(), StoreError> {
+        let partition = walk.partition.clone();
+        let (head, mut limit) = (self.store.head(&partition).await?, ROWS_FIRST);
+        let mut files = self.files().await?;
+        let end = head.max(files.end(&partition));
+        while walk.at < end {
+            let before = walk.events;
+            let file = files.files(&partition).iter().find(|file| file.last > walk.at);
+            if let Some((archive, file)) = self.archive.as_ref().zip(file) {
+                self.read_file(archive, file, table, walk).await?;
+            } else {
+                let rows =
+                    table.rows(&*self.store, partition.shard, walk.at + 1..=end, limit).await?;
+                limit = next_limit(limit, rows.len());
+                if rows.last().is_none_or(|(last, _)| *last != walk.at + rows.len() as u64) {
+                    // What is missing may have been archived a moment ago.
+                    files = self.files().await?;
+                    if files.end(&partition) > walk.at {
+                        continue;
+                    }
+                }
+                if rows.is_empty() {
+                    walk.skip(walk.at + 1..end + 1, "gone while the log was read");
+                }
+                for (event_id, row) in rows {
+                    match row {
+                        Ok(stored) => walk.pass(&stored, Found::InTable),
+                        Err(error) => walk.skip(event_id..event_id + 1, reason(error)),
+                    }
+                }
+            }
+            self.progress.fetch_add(walk.events - before, Ordering::Relaxed);
+        }
+        self.finish(walk).await
+    }
+
+    async fn read_file(
+        &self,
+        archive: &Archive,
+        file: &File,
+        table: &Table,
+        walk: &mut Walk,
+    ) -> Result<(), StoreError> {
+        let events = match archive.whole(file).await {
+            Ok(events) => events,
+            Err(error) => {
+                walk.skip(walk.at + 1..file.last + 1, reason(error));
+                return Ok(());
+            }
+        };
+        let (mut kept, mut next, mut limit) = (HashMap::new(), walk.at + 1, ROWS_FIRST);
+        loop {
+            let rows =
+                table.rows(&*self.store, file.partition.shard, next..=file.last, limit).await?;
+            let Some((last, _)) = rows.last() else { break };
+            (next, limit) = (last + 1, next_limit(limit, rows.len()));
+            for (event_id, row) in rows {
+                match row {
+                    Ok(stored) => drop(kept.insert(event_id, stored)),
+                    Err(error) => walk.fault(event_id..event_id + 1, reason(error)),
+                }
+            }
+        }
+        let passed = walk.at;
+        for (event_id, stored) in (file.first..).zip(&events).filter(|(id, _)| *id > passed) {
+            match stored.event.event_id == event_id {
+                true => walk.pass(stored, Found::InFile(kept.get(&event_id))),
+                false => walk.skip(event_id..event_id + 1, format!("wrong order in {}", file.name)),
+            }
+        }
+        Ok(())
+    }
+
+    /// The newest row of each entity has to stay in the table, or commands take it for another one.
+    async fn finish(&self, walk: &mut Walk) -> Result<(), StoreError> {
+        let filed = walk.finish();
+        let ids: Vec<EntityId> = filed.iter().map(|(_, id, _)| id.clone()).collect();
+        let newest = self.store.newest_places(&walk.partition.entity_type, &ids).await?;
+        for ((event_id, id, version), newest) in filed.iter().zip(newest) {
+            if newest.is_none_or(|newest| newest.version < *version) {
+                let what = "its newest row is missing; `quokka archive restore` brings it back";
+                walk.fault_of((*event_id, id, *version), what);
+            }
+        }
+        Ok(())
+    }
+
+    /// Files of a partition that are in the archive's folder, named by the list or not.
+    pub async fn files_in_folder(&self, partition: &Partition) -> Result<Vec<File>, StoreError> {
+        let Some(folder) = self.archive.as_ref().and_then(|archive| archive.folder.as_ref()) else {
+            return Ok(Vec::new());
+        };
+        let names = folder.list(&folder_of(partition)).await;
+        let names = names.map_err(|error| StoreError::Unavailable(error.to_string()))?;
+        Ok(names.iter().filter_map(|name| File::unlisted(partition, name)).collect())
+    }
+}
+
+fn reason(error: StoreError) -> String {
+    match error {
+        StoreError::Corrupt(reason) | StoreError::Unavailable(reason) => reason,
+        StoreError::TooLarge => error.to_string(),
+    }
+}

@@ -1,0 +1,68 @@
+//! The state of an entity, as far as its rows were followed.
+
+use crate::core::Json;
+use crate::core::patch::{Draft, PatchError};
+use serde_json::value::RawValue;
+
+#[derive(Default)]
+pub enum State {
+    /// The entity does not exist.
+    #[default]
+    None,
+    Whole(Json),
+    Changed(Box<Draft>),
+    /// Up to the next whole one, for a reason that was told.
+    Unknown,
+}
+
+impl State {
+    pub fn of(whole: Option<Json>) -> State {
+        whole.map_or(State::None, State::Whole)
+    }
+
+    pub fn text(&self) -> Option<Json> {
+        match self {
+            State::None | State::Unknown => None,
+            State::Whole(text) => Some(text.clone()),
+            State::Changed(draft) => Some(draft.text()),
+        }
+    }
+
+    /// Where the patch does not fit, it says why, and the state is unknown.
+    pub fn apply(&mut self, patch: &Json) -> Result<(), String> {
+        let told = |error: PatchError| error.to_string();
+        let mut draft = match std::mem::replace(self, State::Unknown) {
+            State::Unknown => return Ok(()),
+            State::None => return Err("no row before it holds a whole state".into()),
+            State::Whole(text) => Box::new(Draft::new(&text).map_err(told)?),
+            State::Changed(draft) => draft,
+        };
+        draft.apply(patch).map_err(told)?;
+        *self = State::Changed(draft);
+        Ok(())
+    }
+
+    /// Applies what fits of a patch that was made for another state. Where readers could not apply
+    /// it, returns the operations that were left out.
+    pub fn apply_what_fits(&mut self, patch: &Json) -> Option<Vec<String>> {
+        let mut text = self.text().unwrap_or_else(Json::empty_object);
+        self.apply(patch).err()?;
+        let mut left_out = Vec::new();
+        let operations: Vec<&RawValue> = serde_json::from_str(patch.as_str()).unwrap_or_default();
+        for operation in operations {
+            match patched(Some(text.clone()), &Json::trusted(format!("[{operation}]"))) {
+                Some(changed) => text = changed,
+                None => left_out.push(operation.to_string()),
+            }
+        }
+        *self = State::Whole(text);
+        Some(left_out)
+    }
+}
+
+/// A state after a patch; none where that does not fit.
+pub fn patched(before: Option<Json>, patch: &Json) -> Option<Json> {
+    let mut state = State::of(before);
+    state.apply(patch).ok()?;
+    state.text()
+}

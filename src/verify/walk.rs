@@ -1,0 +1,368 @@
+//! Goes through the events of one partition in their order, and holds each to the rules of the log.
+//!
+//! What only follows from a fault that was named is not named again.
+
+use super::blocks::Blocks;
+use super::bundles::Bundles;
+use super::state::{State, patched};
+use crate::core::{EntityId, Event, Json, Partition, ShardCount, StoredEvent, Version};
+use serde::de::IgnoredAny;
+use std::collections::HashMap;
+use std::fmt::Display;
+use std::hash::{BuildHasher, RandomState};
+use std::ops::Range;
+
+/// The command of events that stand for lost ones. No command can have this name.
+pub const LOST: &str = "LOST";
+
+const HALF_ERASED: &str = "erased only in part: erase it again";
+const ROW_MISSING: &str =
+    "its row is missing between others; `quokka archive restore` brings it back";
+
+/// Where an event was read.
+#[derive(Clone, Copy)]
+pub enum Found<'e> {
+    InTable,
+    /// With its row, where the table still has one.
+    InFile(Option<&'e StoredEvent>),
+}
+
+/// Event ids that are missing.
+pub struct Hole {
+    pub ids: Range<u64>,
+    /// Of the event behind it.
+    pub committed_at: i64,
+}
+
+/// Versions of an entity that are missing; none, behind an event that stands for a lost one.
+pub struct Gap {
+    pub entity_id: EntityId,
+    pub versions: Range<Version>,
+    /// The event ids between the entity's events on both sides.
+    pub room: Range<u64>,
+    pub state_before: Option<Json>,
+    pub is_erased: bool,
+    /// The versions behind it whose rows hold changes to a state that is lost.
+    pub guessed: Range<Version>,
+    /// Whether the newest version is among them.
+    pub is_newest_guessed: bool,
+    /// Those of them whose changes do not fit the state before: event ids, with what does fit.
+    pub unfit: Vec<(u64, Json)>,
+    /// The operations that do not.
+    pub left_out: Vec<String>,
+}
+
+/// An entity after the last of its events that was passed.
+#[derive(Default)]
+struct Seen {
+    version: Version,
+    event_id: u64,
+    state: State,
+    is_in_table: bool,
+    /// Event id and version of the first one without a row behind one with a row.
+    left_table: Option<(u64, Version)>,
+    is_erased: bool,
+    /// The gap on which its state rests.
+    gap: Option<usize>,
+}
+
+pub struct Walk {
+    pub partition: Partition,
+    shards: ShardCount,
+    /// The last event id that was passed.
+    pub at: u64,
+    /// How many events were read.
+    pub events: u64,
+    /// By event id.
+    pub faults: Vec<(u64, String)>,
+    /// What is a fault only where it lasts: archiving and erasing look so while they are under way.
+    pub doubts: HashMap<(EntityId, &'static str), (u64, Version)>,
+    pub bundles: Bundles,
+    /// How many events stand for lost ones.
+    pub lost: u64,
+    pub holes: Vec<Hole>,
+    pub gaps: Vec<Gap>,
+    /// Whether there are faults beside which it is not sure what the holes have held.
+    pub is_confused: bool,
+    pub blocks: Option<Blocks>,
+    /// The last event that could not be read: it may be of any entity.
+    pub unread: u64,
+    entities: HashMap<EntityId, Seen>,
+    /// By two hashes of entity and command id, which take less memory than those.
+    commands: HashMap<[u64; 2], Version>,
+    hashers: [RandomState; 2],
+}
+
+/// `event 3`, or `events 3 to 5`.
+pub fn numbered(what: &str, numbers: &Range<u64>) -> String {
+    match (numbers.start, numbers.end - 1) {
+        (first, last) if first == last => format!("{what} {first}"),
+        (first, last) => format!("{what}s {first} to {last}"),
+    }
+}
+
+impl Walk {
+    pub fn new(partition: Partition, shards: ShardCount, blocks: Option<Blocks>) -> Walk {
+        let (faults, doubts, bundles, holes, gaps, entities, commands, hashers) =
+            Default::default();
+        Walk {
+            partition,
+            shards,
+            at: 0,
+            events: 0,
+            faults,
+            doubts,
+            bundles,
+            lost: 0,
+            holes,
+            gaps,
+            is_confused: false,
+            blocks,
+            unread: 0,
+            entities,
+            commands,
+            hashers,
+        }
+    }
+
+    /// Notes a fault of some events.
+    pub fn fault(&mut self, ids: Range<u64>, what: impl Display) {
+        let line = format!("{} {}: {what}", self.partition, numbered("event", &ids));
+        self.faults.push((ids.start, line));
+    }
+
+    /// Notes a fault of a version of an entity.
+    pub fn fault_of(
+        &mut self,
+        (event_id, entity_id, version): (u64, &EntityId, Version),
+        what: impl Display,
+    ) {
+        let what = format!("{}/{entity_id} version {version}: {what}", self.partition.entity_type);
+        self.fault(event_id..event_id + 1, what);
+    }
+
+    fn damage(&mut self, event: &Event, what: impl Display) {
+        self.is_confused = true;
+        self.fault_of((event.event_id, &event.entity_id, event.version), what);
+    }
+
+    fn doubt(&mut self, event: &Event, what: &'static str) {
+        self.doubts
+            .entry((event.entity_id.clone(), what))
+            .or_insert((event.event_id, event.version));
+    }
+
+    fn go_to(&mut self, event_id: u64, committed_at: i64) {
+        let ids = self.at + 1..event_id;
+        if !ids.is_empty() {
+            self.fault(ids.clone(), "missing");
+            self.holes.push(Hole { ids, committed_at });
+        }
+        self.at = event_id;
+    }
+
+    /// Passes events that cannot be read.
+    pub fn skip(&mut self, ids: Range<u64>, why: impl Display) {
+        self.go_to(ids.start, 0);
+        (self.at, self.unread, self.is_confused) = (ids.end - 1, ids.end - 1, true);
+        self.fault(ids, why);
+    }
+
+    /// Passes the next event that there is.
+    pub fn pass(&mut self, stored: &StoredEvent, found: Found<'_>) {
+        let event = &stored.event;
+        self.go_to(event.event_id, stored.committed_at);
+        self.events += 1;
+        self.lost += u64::from(event.command.as_str() == LOST);
+        self.bundles.meet(&self.partition, event);
+        self.check_alone(event);
+        let mut seen = self.entities.remove(&event.entity_id).unwrap_or_default();
+        if self.check_version(event, &mut seen) {
+            let row = if let Found::InFile(row) = found { row } else { None };
+            let before =
+                row.and_then(|row| row.event.patch.as_ref()).and_then(|_| seen.state.text());
+            self.follow_state(event, &mut seen);
+            if let Some(row) = row {
+                self.check_row(stored, row, before, &seen.state);
+            }
+            if seen.version > 0 && seen.is_erased != event.is_erased() {
+                self.doubt(event, HALF_ERASED);
+            }
+            seen.is_erased = event.is_erased();
+            match (found, seen.left_table) {
+                (Found::InFile(None), None) if seen.is_in_table => {
+                    seen.left_table = Some((event.event_id, event.version))
+                }
+                (Found::InFile(None), _) | (_, None) => {}
+                (_, Some(place)) => {
+                    drop(self.doubts.insert((event.entity_id.clone(), ROW_MISSING), place))
+                }
+            }
+            (seen.version, seen.event_id) = (event.version, event.event_id);
+            seen.is_in_table = !matches!(found, Found::InFile(None));
+        }
+        if let Some(blocks) = &mut self.blocks {
+            blocks.add(stored, event.state.clone().or_else(|| seen.state.text()));
+        }
+        self.entities.insert(event.entity_id.clone(), seen);
+    }
+
+    fn check_alone(&mut self, event: &Event) {
+        let place = (event.event_id, &event.entity_id, event.version);
+        let shard = self.shards.shard_of(&event.entity_id);
+        if shard != self.partition.shard {
+            self.damage(event, format!("it belongs in shard {shard}"));
+        }
+        if event.is_erased() && (event.state_column().is_some() || bare(event) != event.erased()) {
+            self.fault_of(place, "marked as erased, and not empty");
+        }
+        for (name, document) in [
+            ("request", Some(&event.request)),
+            ("response", Some(&event.response)),
+            ("caller", event.caller.as_ref()),
+            ("tasks", event.tasks.as_ref()),
+        ] {
+            if !document.is_none_or(is_json) {
+                self.fault_of(place, format!("the {name} is no JSON"));
+            }
+        }
+        let key =
+            self.hashers.each_ref().map(|by| by.hash_one((&event.entity_id, &event.command_id)));
+        if let Some(first) = self.commands.insert(key, event.version) {
+            let id = event.command_id.as_str();
+            self.fault_of(
+                place,
+                format!("the command id {id:?} was handled twice, also as version {first}"),
+            );
+        }
+    }
+
+    /// Whether the event is above those of its entity before it.
+    fn check_version(&mut self, event: &Event, seen: &mut Seen) -> bool {
+        if event.version <= seen.version {
+            self.damage(event, format!("wrong order, it follows version {}", seen.version));
+            let is_own = |gap: &&mut Gap| gap.entity_id == event.entity_id;
+            for Gap { versions, .. } in self.gaps.iter_mut().filter(is_own) {
+                if versions.start == event.version {
+                    versions.start += 1;
+                } else if versions.end == event.version + 1 {
+                    versions.end -= 1;
+                }
+            }
+            return false;
+        }
+        let missing = seen.version + 1..event.version;
+        if !missing.is_empty() && seen.event_id < self.unread {
+            (seen.state, seen.gap) = (State::Unknown, None);
+        } else if !missing.is_empty() {
+            self.begin_gap(event, missing, seen);
+        }
+        true
+    }
+
+    fn begin_gap(&mut self, event: &Event, versions: Range<Version>, seen: &mut Seen) {
+        seen.gap = Some(self.gaps.len());
+        self.gaps.push(Gap {
+            entity_id: event.entity_id.clone(),
+            guessed: versions.end..versions.end,
+            versions,
+            room: seen.event_id + 1..event.event_id,
+            state_before: seen.state.text(),
+            is_erased: event.is_erased(),
+            is_newest_guessed: false,
+            unfit: Vec::new(),
+            left_out: Vec::new(),
+        });
+    }
+
+    fn follow_state(&mut self, event: &Event, seen: &mut Seen) {
+        let followed = match (&event.patch, seen.gap) {
+            _ if !event.state_column().is_none_or(is_json) => Err("it is no JSON".into()),
+            (Some(change), _) if !(1..event.version).contains(&change.base) => {
+                Err(format!("it is said to be a change since version {}", change.base))
+            }
+            (Some(change), None) => seen.state.apply(&change.patch),
+            (Some(change), Some(gap)) => {
+                let gap = &mut self.gaps[gap];
+                gap.guessed.end = event.version + 1;
+                if let Some(left_out) = seen.state.apply_what_fits(&change.patch) {
+                    gap.unfit.extend(seen.state.text().map(|state| (event.event_id, state)));
+                    gap.left_out.extend(left_out);
+                }
+                Ok(())
+            }
+            (None, _) => {
+                (seen.state, seen.gap) = (State::of(event.state.clone()), None);
+                if event.command.as_str() == LOST {
+                    // Mending may have been cut off before it came to the rows behind.
+                    self.begin_gap(event, event.version + 1..event.version + 1, seen);
+                }
+                Ok(())
+            }
+        };
+        if let Err(reason) = followed {
+            (seen.state, seen.gap) = (State::Unknown, None);
+            self.damage(event, format!("the state cannot be read: {reason}"));
+        }
+    }
+
+    /// Commands go by the row of an archived event, and the feed by its file.
+    fn check_row(
+        &mut self,
+        filed: &StoredEvent,
+        row: &StoredEvent,
+        before: Option<Json>,
+        after: &State,
+    ) {
+        if row.event.is_erased() != filed.event.is_erased() {
+            return self.doubt(&filed.event, HALF_ERASED);
+        }
+        let rest = |stored: &StoredEvent| (stored.committed_at, bare(&stored.event));
+        let has_same_state = match &row.event.patch {
+            Some(change) => before.is_none() || patched(before, &change.patch) == after.text(),
+            None => row.event.state == after.text(),
+        };
+        if rest(filed) != rest(row) || !(has_same_state || matches!(after, State::Unknown)) {
+            self.damage(&filed.event, "its row and its archived file differ");
+        }
+    }
+
+    /// Names the versions that are still missing at the end. Returns the last events of entities that
+    /// were in files alone.
+    pub fn finish(&mut self) -> Vec<(u64, EntityId, Version)> {
+        let mut filed = Vec::new();
+        for (id, seen) in std::mem::take(&mut self.entities) {
+            if let Some(gap) = seen.gap {
+                self.gaps[gap].is_newest_guessed = true;
+            }
+            filed.extend((!seen.is_in_table).then_some((seen.event_id, id, seen.version)));
+        }
+        let mut gaps = std::mem::take(&mut self.gaps);
+        gaps.retain(|gap| !gap.versions.is_empty() || !gap.unfit.is_empty());
+        for Gap { entity_id, versions, room, guessed, .. } in &gaps {
+            let mut what = Vec::new();
+            what.extend(
+                (!versions.is_empty())
+                    .then(|| format!("{} missing before it", numbered("version", versions))),
+            );
+            what.extend(
+                (!guessed.is_empty()).then(|| {
+                    format!("the state cannot be read at {}", numbered("version", guessed))
+                }),
+            );
+            let what = format!("{}/{entity_id}: {}", self.partition.entity_type, what.join("; "));
+            self.fault(room.end..room.end + 1, what);
+        }
+        self.gaps = gaps;
+        filed
+    }
+}
+
+/// Without its state, and without what programs of schema 5 neither copy nor erase.
+fn bare(event: &Event) -> Event {
+    Event { state: None, patch: None, caller: None, shape: 0, tasks: None, ..event.clone() }
+}
+
+fn is_json(document: &Json) -> bool {
+    document.parse::<IgnoredAny>().is_ok()
+}

@@ -1,0 +1,149 @@
+//! Database servers as people run them.
+
+use super::{deposit, read, says};
+use crate::archive::{archive, with_archive};
+use crate::store::on_both_servers;
+use crate::support::certificates::Authority;
+use crate::support::quokka::{Server, Setup, client, get, send};
+use crate::support::server::{Database, Engine, Settings};
+use futures_util::future::join_all;
+use mysql_async::prelude::Queryable;
+use rustix::process::Signal;
+
+on_both_servers! { database:
+    a_changed_password_comes_into_force_by_sighup
+    reads_wait_for_the_few_connections_that_a_user_may_have
+    all_privileges_that_are_missing_are_named_and_those_named_are_enough
+}
+
+async fn alter_user(database: &Database, how: &str) {
+    let statement = format!("ALTER USER {}@'%' {how}", database.name());
+    database.admin().await.query_drop(statement).await.unwrap();
+}
+
+fn url_with(database: &Database, password: &str) -> String {
+    format!("mysql://{0}:{password}@127.0.0.1:{1}/{0}", database.name(), database.server().port())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_ssl_mode_checks_what_it_says() {
+    let stranger = Authority::new();
+    for engine in [Engine::MariaDb, Engine::MySql] {
+        let Some(database) = engine.database_with(Settings::Defaults).await else { continue };
+        let folder = database.server().folder().display();
+        let (ca, other) = (format!("{folder}/ca.pem"), stranger.ca().display().to_string());
+        let at = |host: &str, query: &str| {
+            Setup::on(&format!("{}?{query}", database.url().replace("127.0.0.1", host)))
+        };
+        alter_user(&database, "REQUIRE SSL").await;
+        for (host, query, refusal) in [
+            ("localhost", String::new(), "needs ?ssl-mode=REQUIRED"),
+            ("127.0.0.1", "ssl-mode=PREFERRED".into(), ""),
+            ("127.0.0.1", "sslMode=required".into(), ""),
+            ("127.0.0.1", "require_ssl=true&verify_ca=false".into(), ""),
+            ("127.0.0.1", format!("ssl-mode=VERIFY_CA&ssl-ca={ca}"), ""),
+            ("127.0.0.1", format!("ssl-mode=VERIFY_CA&ssl-ca={other}"), "invalid peer certificate"),
+            ("127.0.0.1", format!("ssl-ca={ca}"), "not valid for name"),
+            ("localhost", format!("ssl-ca={ca}"), ""),
+            ("localhost", "ssl-mode=VERIFY_IDENTITY".into(), "?ssl-ca=FILE"),
+        ] {
+            says(at(host, &query).run(&["check"]), refusal.is_empty(), &[refusal]);
+        }
+        let trusting = at("localhost", "ssl-mode=VERIFY_IDENTITY").env("SSL_CERT_FILE", &ca);
+        says(trusting.run(&["check"]), true, &[]);
+        alter_user(&database, "REQUIRE X509").await;
+        says(trusting.run(&["check"]), false, &["1045"]);
+        let shown =
+            format!("ssl-ca={ca}&ssl-cert={folder}/client.pem&ssl-key={folder}/client-key.pem");
+        deposit(&at("localhost", &shown).start(), "1").await;
+
+        // Without a certificate, or with one that the server has made itself.
+        let plain = engine.database().await.unwrap();
+        let preferring = Setup::on(&format!("{}?ssl-mode=PREFERRED", plain.url()));
+        says(preferring.run(&["check"]), true, &["max_allowed_packet of the database is 4194304"]);
+    }
+}
+
+#[tokio::test]
+async fn users_of_mariadb_log_in_by_ed25519() {
+    let Some(database) = Engine::MariaDb.database().await else { return };
+    if let Err(error) = database.admin().await.query_drop("INSTALL SONAME 'auth_ed25519'").await {
+        return eprintln!(
+            "left out: ed25519, whose plugin is in the package mariadb-server: {error}"
+        );
+    }
+    alter_user(&database, "IDENTIFIED VIA ed25519 USING PASSWORD('right')").await;
+    deposit(&Setup::on(&url_with(&database, "right")).start(), "1").await;
+    says(Setup::on(&url_with(&database, "wrong")).run(&["check"]), false, &["1045"]);
+}
+
+async fn a_changed_password_comes_into_force_by_sighup(database: Database) {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, database.url()).unwrap();
+    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_quokka"));
+    command.args(["serve", "--listen", "127.0.0.1:0"]).env("QUOKKA_STORAGE__URL_FILE", file.path());
+    let server = Server::run(command).unwrap();
+    let tell = async |url: String, expected: &str| {
+        std::fs::write(&file, url).unwrap();
+        server.signal(Signal::HUP);
+        server.has_logged(expected).await;
+        deposit(&server, "").await;
+    };
+    tell(url_with(&database, "changed"), "server error 1045").await;
+    tell(format!("{}_other", database.url()), "takes a new start").await;
+    alter_user(&database, "IDENTIFIED BY 'changed'").await;
+    tell(url_with(&database, "changed"), "logged in to the database again").await;
+    assert!(!server.log().contains("changed"), "{}", server.log());
+}
+
+async fn reads_wait_for_the_few_connections_that_a_user_may_have(database: Database) {
+    alter_user(&database, "WITH MAX_USER_CONNECTIONS 2").await;
+    let (server, client) = (Setup::on(database.url()).start(), client());
+    server.has_logged("allows its user 2 connections").await;
+    deposit(&server, "1").await;
+    for _ in 0..3 {
+        let reads = (0..32).map(|_| get(&client, &server.base, "/v1/entities/account/a/events"));
+        for reply in join_all(reads).await {
+            assert_eq!(reply.unwrap().status, 200, "{}", server.log());
+        }
+    }
+}
+
+async fn all_privileges_that_are_missing_are_named_and_those_named_are_enough(database: Database) {
+    let (mut admin, name) = (database.admin().await, database.name());
+    let to = if database.server().engine() == Engine::MySql { "TO" } else { "FOR" };
+    let by_role = format!(
+        "REVOKE ALL ON {name}.* FROM {name}; CREATE ROLE {name}_role; GRANT {name}_role TO {name}; \
+         SET DEFAULT ROLE {name}_role {to} {name}"
+    );
+    admin.query_drop(by_role).await.unwrap();
+    let mut grant = async |privileges: &str| {
+        admin.query_drop(format!("GRANT {privileges} ON {name}.* TO {name}_role")).await.unwrap();
+    };
+    let (plain, folder) = (Setup::on(database.url()), tempfile::tempdir().unwrap());
+    let full = with_archive(plain.clone(), folder.path()).set("views.path", "examples/views");
+    grant("SELECT").await;
+    says(
+        plain.run(&["check"]),
+        false,
+        &["INSERT (for everything), UPDATE", "CREATE VIEW (for views)"],
+    );
+    let log = plain.try_start().err().unwrap();
+    assert!(log.contains("it lacks INSERT, UPDATE, CREATE, ALTER, DELETE, DROP"), "{log}");
+
+    grant("INSERT, UPDATE, CREATE").await;
+    says(plain.run(&["check"]), true, &["warning: the database's user lacks the privileges ALTER"]);
+    says(full.run(&["check"]), false, &["DELETE (for the archive"]);
+
+    grant("DELETE, DROP, CREATE VIEW, EXECUTE, CREATE ROUTINE").await;
+    let server = full.start();
+    server.has_logged("lacks the privileges ALTER (for upgrades)\n").await;
+    deposit(&server, "1").await;
+    says(plain.run(&["view", "rebuild", "account_by_owner", "--url", &server.base]), true, &[]);
+    assert_eq!(read(&server, "/v1/views/account_by_owner").await.status, 200);
+    assert_eq!(archive(&server, "run").await.status, 200);
+    let erased =
+        send(client().delete(format!("{}/v1/entities/account/a", server.base))).await.unwrap();
+    assert_eq!(erased.status, 200, "{}", server.log());
+    server.has_logged("without the privilege ALTER, servers of table format 2").await;
+}

@@ -1,0 +1,36 @@
+//! What operators meet: settings, databases as people run them, upgrades, `quokka verify`, figures.
+
+mod databases;
+mod settings;
+mod upgrades;
+mod verify;
+mod watched;
+
+use crate::support::place::Place;
+use crate::support::quokka::{Reply, Server, Setup, client, get, post};
+use std::path::Path;
+
+/// Holds what a command printed to how it ended, and to some texts.
+#[track_caller]
+fn says((succeeded, printed): (bool, String), succeeds: bool, texts: &[&str]) -> String {
+    assert_eq!(succeeded, succeeds, "{printed}");
+    for text in texts {
+        assert!(printed.contains(text), "{text:?} is not in\n{printed}");
+    }
+    printed
+}
+
+async fn read(server: &Server, path: &str) -> Reply {
+    get(&client(), &server.base, path).await.unwrap()
+}
+
+async fn deposit(server: &Server, id: &str) {
+    let reply =
+        post(&client(), &server.base, "account/a/deposit", id, r#"{"amount":1}"#).await.unwrap();
+    assert_eq!(reply.status, 200, "{}\n{}", reply.body, server.log());
+}
+
+/// Serves the type of the stored sample, in one partition.
+fn notes(place: &Place) -> Setup {
+    place.setup().entities(Path::new("tests/samples")).set("storage.shards", "1")
+}

@@ -1,0 +1,143 @@
+//! A new program on the tables, and beside the nodes, of others.
+
+use super::{deposit, notes, read, says};
+use crate::archive::execute;
+use crate::store::{on_both_servers, until};
+use crate::support::front::Front;
+use crate::support::place::Place;
+use crate::support::port;
+use crate::support::quokka::{Server, Setup, client, post};
+use crate::support::server::Database;
+use mysql_async::prelude::Queryable;
+use quokka::program::Program;
+use serde_json::json;
+
+on_both_servers! { database:
+    an_upgrade_gives_way_until_a_dump_has_ended
+}
+
+#[tokio::test]
+async fn what_the_format_before_has_stored_opens_whole_and_keeps_its_hashes() {
+    let place = Place::sqlite().unwrap();
+    let file = rusqlite::Connection::open(&place.url()["sqlite:".len()..]).unwrap();
+    file.execute_batch(include_str!("../samples/schema-5.sql")).unwrap();
+    let (setup, against) = (notes(&place), ["verify", "--against", "tests/samples/schema-5.txt"]);
+    says(setup.run(&against), true, &["read 6 events", "is the beginning"]);
+    says(setup.run(&["check"]), true, &["to schema 6: note", "the way back stays open"]);
+
+    let server = setup.start();
+    server.has_logged("the table was brought up to date").await;
+    let state = read(&server, "/v1/entities/note/a").await.json();
+    assert_eq!(state["state"]["lines"], json!(["one", "zwei ü", "three", "four"]));
+    let again = post(&client(), &server.base, "note/a/add", "c1", "\"one\"").await.unwrap();
+    assert_eq!(again.header("idempotency-replayed"), Some("true"));
+    post(&client(), &server.base, "note/a/add", "new", "5").await.unwrap();
+    says(setup.run(&against), true, &["read 7 events", "is the beginning"]);
+    let noted = "SELECT schema_version || ' ' || format || ' ' || oldest_program FROM quokka_meta, quokka_formats";
+    let noted: String = file.query_row(noted, [], |row| row.get(0)).unwrap();
+    assert_eq!(noted, "5 6 0.1.0 (commit caa1b03, schema 5)");
+
+    // A later format that leaves the way back open, and one that does not.
+    execute(&place, "INSERT INTO quokka_formats VALUES (7, 'later', 'this')").await;
+    for (oldest, opens) in [(6, true), (7, false)] {
+        execute(&place, &format!("UPDATE quokka_meta SET schema_version = {oldest}")).await;
+        assert_eq!(setup.try_start().is_ok(), opens);
+    }
+}
+
+async fn an_upgrade_gives_way_until_a_dump_has_ended(database: Database) {
+    let setup = Setup::on(database.url()).set("storage.retry_for", "0s");
+    deposit(&setup.start(), "1").await;
+    let (mut dump, mut running) = (database.admin().await, database.admin().await);
+    dump.query_drop("ALTER TABLE account DROP COLUMN tasks").await.unwrap();
+    dump.query_drop("START TRANSACTION; SELECT * FROM account").await.unwrap();
+    says(setup.run(&["verify"]), true, &["read 1 events"]);
+    let starting = tokio::task::spawn_blocking(move || setup.start());
+    let waits = "SELECT ID FROM information_schema.PROCESSLIST WHERE DB = DATABASE() AND INFO LIKE 'ALTER%' \
+        AND STATE = 'Waiting for table metadata lock'";
+    for _ in 0..2 {
+        until("it tries", async || !running.query::<u64, _>(waits).await.unwrap().is_empty()).await;
+        running.query_drop("UPDATE account SET handled_at = handled_at + 1").await.unwrap();
+    }
+    assert!(!starting.is_finished());
+    dump.query_drop("COMMIT").await.unwrap();
+    let server = starting.await.unwrap();
+    server.has_logged("a backup or a long transaction holds the table").await;
+    deposit(&server, "2").await;
+}
+
+/// A leader that answers heartbeats in this way, and another node.
+async fn behind_leader(place: &Place, answer: (u16, &'static str)) -> (Front, Server, Server) {
+    let listen = format!("127.0.0.1:{}", port::free());
+    let front = Front::before(format!("http://{listen}"), move |_, body| {
+        body.starts_with(br#"{"heartbeat""#).then(|| (answer.0, answer.1.to_owned()))
+    })
+    .await;
+    let node = |name| {
+        place
+            .setup()
+            .set("cluster.topology", "elected")
+            .set("cluster.node", name)
+            .set("cluster.heartbeat", "2s")
+    };
+    let leader = Setup { listen, ..node("a").set("cluster.advertise", &front.url) }.start();
+    leader.has_logged("this node leads").await;
+    (front, leader, node("b").start())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nodes_speak_the_heartbeats_of_schema_2_and_tell_their_programs() {
+    let place = Place::sqlite().unwrap();
+    let refusal = r#"{"detail":"this is no heartbeat: missing field `node` at line 1"}"#;
+    let (_front, leader, other) = behind_leader(&place, (400, refusal)).await;
+    let shares = async || read(&other, "/v1/cluster").await.json()["nodes"][1]["shards"] == 32;
+    until("both own shards", shares).await;
+    let program = Program::this();
+    let table = says(place.setup().run(&["cluster", "--url", &leader.base]), true, &[]);
+    assert_eq!(table.matches(&program.to_string()).count(), 2, "{table}");
+    says(place.setup().run(&["--version"]), true, &[&program.to_string()]);
+    assert_eq!(serde_json::from_value(read(&other, "/").await.json()).ok(), Some(program));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_a_later_leader_does_not_take_says_so() {
+    let place = Place::sqlite().unwrap();
+    let (_front, _leader, other) = behind_leader(&place, (200, r#"{"Err":"TooOld"}"#)).await;
+    other.has_logged("TooOld").await;
+    until("it warns", async || {
+        read(&other, "/health/ready").await.json()["warnings"][0]["code"] == "no-shards"
+    })
+    .await;
+    until("its map ages", async || {
+        !read(&other, "/metrics").await.body.contains("quokka_map_age_seconds 0\n")
+    })
+    .await;
+    deposit(&other, "1").await;
+}
+
+#[test]
+fn check_names_what_cannot_work_and_takes_what_only_describes() {
+    let (place, folder) = (Place::sqlite().unwrap(), tempfile::tempdir().unwrap());
+    std::fs::create_dir(folder.path().join("lib")).unwrap();
+    std::fs::write(
+        folder.path().join("lib/add.js"),
+        "\nexport function add(s, r) { return r.a + 1 }",
+    )
+    .unwrap();
+    let module = r#"import { add } from "./lib/add.js";
+const a = { format: "int64", example: 5, examples: { five: 5 }, deprecated: "use b" };
+const request = { properties: { a, title: a }, externalDocs: { url: "x" } };
+export const commands = {
+  five: { request, handle(state, request) { return request.title === 5 } },
+  add: { request, handle: add },
+  wait: { async handle() {} },
+};"#;
+    std::fs::write(folder.path().join("thing.js"), module).unwrap();
+    let expected = [
+        "thing.js:5:52: five: `request.title === 5`",
+        "lib/add.js:2:36: add: `r.a + 1`",
+        "thing.js:7:11: wait: `async`",
+    ];
+    says(place.setup().entities(folder.path()).run(&["check"]), true, &expected);
+    assert!(!says(place.setup().run(&["check"]), true, &[]).contains("warning"));
+}

@@ -1,0 +1,240 @@
+//! `quokka verify` on logs that are whole, damaged, archived, erased and mended.
+
+use super::{notes, read, says};
+use crate::archive::{archive, execute, feed, with_archive};
+use crate::store::until;
+use crate::support::place::{Place, on_each_engine};
+use crate::support::quokka::{Server, client, post, send};
+use serde_json::json;
+use std::ops::RangeInclusive;
+
+on_each_engine!(each_kind_of_damage_is_named_with_its_place, damage);
+on_each_engine!(an_earlier_log_is_known_again_wherever_its_events_are, earlier_log);
+on_each_engine!(holes_are_closed_after_showing_what_is_lost, holes);
+
+/// These versions of `a` and `b`, in turns: version 3 of them are the events 5 and 6.
+async fn write(server: &Server, versions: RangeInclusive<u32>) {
+    let client = client();
+    for version in versions {
+        for id in ["a", "b"] {
+            let (path, key) = (format!("note/{id}/add"), format!("c{version}"));
+            let reply =
+                post(&client, &server.base, &path, &key, &version.to_string()).await.unwrap();
+            assert_eq!(reply.json()["version"], version, "{}", reply.body);
+        }
+    }
+}
+
+async fn damage(place: Place) {
+    let setup = notes(&place);
+    write(&setup.start(), 1..=5).await;
+    says(setup.run(&["verify"]), true, &["read 10 events", "no faults"]);
+    says(setup.run(&["verify", "--sample", "1%"]), true, &["read 10 events"]);
+    execute(&place, "CREATE TABLE copy AS SELECT * FROM note").await;
+    execute(&place, "ALTER TABLE copy RENAME COLUMN shard TO no_log").await;
+    let unfit = r#"state = '[{"op":"remove","path":"/nothing"}]'"#;
+    for (change, event, expected) in [
+        ("state = '{'", 1, "event 1: note/a version 1: the state cannot be read"),
+        (unfit, 4, "event 4: note/b version 2: the state cannot be read"),
+        ("state_base = 7", 3, "event 3: note/a version 2: the state cannot be read"),
+        ("response = ''", 3, "event 3: note/a version 2: the response is no JSON"),
+        ("bundle_size = 2", 3, "event 3: column bundle_id"),
+        (
+            "bundle_id = 'x', bundle_size = 2, bundle_index = 0",
+            3,
+            "event 3: note/a: its bundle x has only 1 of 2",
+        ),
+        (
+            "command_name = 'ERASED', entity_id = 'c', version = 1, state_base = NULL",
+            10,
+            "marked as erased, and not empty",
+        ),
+        ("event_id = 12", 10, "note/0 events 10 to 11: missing"),
+        ("shard = 3", 10, "note/3 event 10: there is no such shard"),
+        ("version = 7", 9, "event 9: note/a: versions 5 to 6 missing"),
+        ("event_id = 11", 7, "event 11: note/a version 4: wrong order"),
+    ] {
+        execute(&place, &format!("UPDATE note SET {change} WHERE event_id = {event}")).await;
+        let printed = says(setup.run(&["verify"]), false, &[expected]);
+        assert!(printed.contains("faults: 1\n") || expected.ends_with("order"), "{printed}");
+        if change.starts_with("version") || expected.ends_with("order") {
+            says(
+                setup.run(&["verify", "--mend", "--yes"]),
+                false,
+                &["left as it is", "nothing was changed"],
+            );
+        }
+        execute(&place, "DELETE FROM note").await;
+        execute(&place, "INSERT INTO note SELECT * FROM copy").await;
+    }
+}
+
+async fn earlier_log(place: Place) {
+    let folder = tempfile::tempdir().unwrap();
+    let monday = folder.path().join("monday.txt").display().to_string();
+    let setup = with_archive(notes(&place), &folder.path().join("archive"));
+    let against = || setup.run(&["verify", "--against", &monday, "--save", &monday]);
+    // One with the archive would begin to fill it by itself.
+    let server = notes(&place).start();
+    write(&server, 1..=4).await;
+    says(setup.run(&["verify", "--save", &monday]), true, &[]);
+    for (request, is_same) in [(9, false), (9, false), (2, true)] {
+        execute(&place, &format!("UPDATE note SET request = '{request}' WHERE event_id = 3")).await;
+        says(
+            against(),
+            is_same,
+            &[if is_same { "is the beginning" } else { "events 1 to 8: not as saved" }],
+        );
+    }
+    for versions in [5..=12, 13..=21] {
+        write(&server, versions).await;
+        says(against(), true, &[]);
+        assert_eq!(archive(&setup.start(), "run").await.status, 200);
+        says(against(), true, &["is the beginning of this one\n"]);
+    }
+    says(notes(&place).run(&["verify"]), false, &["archive.url: it is not set"]);
+    let elsewhere = with_archive(notes(&place), &folder.path().join("other"));
+    says(elsewhere.run(&["verify"]), false, &["events 1 to 24: the archived file", "faults: 2\n"]);
+    assert!(!folder.path().join("other").exists());
+
+    let server = setup.start();
+    let erased =
+        send(client().delete(format!("{}/v1/entities/note/b", server.base))).await.unwrap();
+    assert_eq!(erased.status, 200);
+    server.has_logged("an entity was erased entity=note/b request_id=").await;
+    says(against(), true, &["events 1 to 42: not comparable, 21 erased since"]);
+
+    drop(server);
+    let server = notes(&place).start();
+    post(&client(), &server.base, "note/a/add", "last", "1").await.unwrap();
+    says(against(), true, &[]);
+    drop(server);
+    for (statement, expected) in [
+        (
+            "UPDATE note SET command_id = 'c1' WHERE event_id = 44",
+            "\"c1\" was handled twice, also as version 1",
+        ),
+        ("DELETE FROM note WHERE event_id = 44", "ends at event 43, and was saved up to 44"),
+        (
+            "UPDATE note SET state = '[]' WHERE event_id = 41",
+            "its row and its archived file differ",
+        ),
+        ("DELETE FROM note WHERE event_id = 41", "note/a version 21: its newest row is missing"),
+    ] {
+        execute(&place, statement).await;
+        says(against(), false, &[expected]);
+    }
+    execute(&place, "DELETE FROM quokka_archive_files").await;
+    says(
+        setup.run(&["verify", "--mend", "--yes"]),
+        false,
+        &["may hold what it lacks", "nothing was changed"],
+    );
+    execute(&place, "DROP TABLE note").await;
+    says(against(), false, &["note: the table is missing"]);
+}
+
+async fn holes(place: Place) {
+    let folder = tempfile::tempdir().unwrap();
+    let views = tempfile::tempdir().unwrap();
+    let view = r#"export default { from: ["note"], columns: { count: "integer" },
+        map: ({ entity_id, state }) => ({ key: entity_id, set: { count: state.count } }) }"#;
+    std::fs::write(views.path().join("counts.js"), view).unwrap();
+    let shows = async |server: &Server, count: &str| {
+        until(count, async || read(server, "/v1/views/counts/b").await.body.contains(count)).await;
+    };
+    let setup = notes(&place).set("views.path", views.path().to_str().unwrap());
+    let server = setup.start();
+    write(&server, 1..=5).await;
+    post(&client(), &server.base, "note/c/add", "c1", "1").await.unwrap();
+    shows(&server, "\"count\":5").await;
+    server.stop();
+    // Versions 2 and 3 of a, and the end of b.
+    execute(&place, "DELETE FROM note WHERE event_id IN (3, 5, 8, 10)").await;
+    let server = setup.start();
+    assert_eq!(read(&server, "/v1/entities/note/a/events").await.status, 500);
+    let losses = [
+        "note/a: command id, request, response and state of versions 2 to 3",
+        "note/a: the state at versions 4 to 5 may lack what the lost events changed; its newest",
+        "note/0: of 2 of its lost events nothing tells whose",
+    ];
+    says(setup.run(&["verify", "--mend"]), false, &losses);
+    says(setup.run(&["verify"]), false, &["note/0 event 3: missing"]);
+    says(setup.run(&["verify", "--mend", "--yes"]), true, &["read 11 events", "no faults"]);
+    shows(&server, "\"count\":3").await;
+
+    let history = read(&server, "/v1/entities/note/a/events?include=state").await.json();
+    let of = |event: &serde_json::Value| json!([event["command"], event["state"]["count"]]);
+    let events: Vec<_> = history["events"].as_array().unwrap().iter().map(of).collect();
+    assert_eq!(
+        json!(events),
+        json!([["add", 1], ["LOST", 1], ["LOST", 1], ["add", 4], ["add", 5]])
+    );
+    drop(server);
+    let server = setup.start();
+    assert_eq!(feed(&server, "types=note").await.len(), 7);
+    assert_eq!(
+        read(&server, "/v1/entities/note").await.json()["entities"].as_array().unwrap().len(),
+        3
+    );
+    assert_eq!(
+        post(&client(), &server.base, "note/a/add", "c6", "6").await.unwrap().json()["version"],
+        6
+    );
+    let setup = with_archive(setup, folder.path());
+    assert_eq!(archive(&setup.start(), "run").await.status, 200);
+    says(setup.run(&["verify"]), true, &["read 12 events"]);
+}
+
+#[tokio::test]
+async fn followers_notice_a_restore_of_which_nobody_has_told() {
+    let place = Place::sqlite().unwrap();
+    let server = notes(&place).start();
+    write(&server, 1..=3).await;
+    let mut polls = Vec::new();
+    for (scope, since) in [
+        ("types=note", ""),
+        ("entity=note/a", ""),
+        ("entity=note/b", ""),
+        ("entity=note/a", "&since=now"),
+    ] {
+        let page = read(&server, &format!("/v1/feed?{scope}&timeout=0s{since}")).await.json();
+        let poll =
+            format!("/v1/feed?{scope}&timeout=0s&since={}", page["next_batch"].as_str().unwrap());
+        assert_eq!(read(&server, &poll).await.status, 200);
+        polls.push(poll);
+    }
+    drop(server);
+    execute(&place, "DELETE FROM note WHERE version > 1").await;
+    let server = notes(&place).start();
+    write(&server, 2..=5).await;
+    for poll in polls {
+        assert_eq!(read(&server, &poll).await.told(), "400 invalid-token", "{poll}");
+    }
+}
+
+#[tokio::test]
+async fn the_rows_that_an_archived_entity_keeps_are_held_to_its_files() {
+    let (place, folder) = (Place::sqlite().unwrap(), tempfile::tempdir().unwrap());
+    let setup = with_archive(notes(&place), folder.path());
+    write(&notes(&place).start(), 1..=3).await;
+    assert_eq!(archive(&setup.start(), "run").await.status, 200);
+    execute(&place, "DELETE FROM note WHERE event_id = 3").await;
+    execute(&place, "UPDATE note SET command_name = 'ERASED' WHERE event_id = 6").await;
+    let expected =
+        ["note/a version 2: its row is missing", "note/b version 3: erased only in part"];
+    says(setup.run(&["verify"]), false, &expected);
+}
+
+#[tokio::test]
+async fn a_type_whose_name_sqlite_keeps_to_itself_is_archived_erased_and_verified() {
+    let (place, folder) = (Place::sqlite().unwrap(), tempfile::tempdir().unwrap());
+    std::fs::copy("tests/samples/note.js", folder.path().join("sqlite_note.js")).unwrap();
+    let setup = with_archive(place.setup().entities(folder.path()), &folder.path().join("files"));
+    let server = setup.start();
+    post(&client(), &server.base, "sqlite_note/a/add", "c1", "1").await.unwrap();
+    assert_eq!(archive(&server, "run").await.status, 200);
+    let erase = client().delete(format!("{}/v1/entities/sqlite_note/a", server.base));
+    assert_eq!(send(erase).await.unwrap().status, 200);
+    says(setup.run(&["verify"]), true, &["read 2 events"]);
+}
