@@ -1,0 +1,203 @@
+# For `promtool test rules`. Each case lists all that fires, so it holds the other alerts silent.
+rule_files: [alerts.yaml]
+tests:
+  - name: a healthy single node
+    interval: 1m
+    input_series:
+      - { series: 'up{job="quokka"}', values: 1x30 }
+      - { series: 'quokka_storage_up', values: 1x30 }
+      - { series: 'quokka_oldest_append_seconds', values: 0.01x30 }
+      - { series: 'quokka_commands_total{outcome="accepted"}', values: 0+900x30 }
+      - { series: 'quokka_commands_total{outcome="rejected"}', values: 0+50x30 }
+      - { series: 'quokka_commands_total{outcome="refused"}', values: 0+50x30 }
+      - { series: 'quokka_commands_total{outcome="unknown"}', values: 0x30 }
+      - { series: 'quokka_http_requests_total{route="entity", status="404"}', values: 0+50x30 }
+      - { series: 'quokka_http_requests_total{route="entity", status="500"}', values: 0x30 }
+      - { series: 'quokka_feed_faults_total', values: 0x30 }
+      - { series: 'quokka_command_seconds_bucket{le="1"}', values: 0+995x30 }
+      - { series: 'quokka_command_seconds_bucket{le="2"}', values: 0+1000x30 }
+      - { series: 'quokka_command_seconds_bucket{le="+Inf"}', values: 0+1000x30 }
+      - { series: 'quokka_queue_depth_longest', values: 500x30 }
+      - { series: 'quokka_queue_max', values: 10000x30 }
+      - { series: 'quokka_http_connections', values: 100x30 }
+      - { series: 'quokka_http_connections_max', values: 20000x30 }
+      - { series: 'quokka_feed_followers', values: 10x30 }
+      - { series: 'quokka_feed_followers_max', values: 10000x30 }
+      - { series: 'process_open_fds{job="quokka"}', values: 130x30 }
+      - { series: 'process_max_fds{job="quokka"}', values: 65536x30 }
+      - { series: 'quokka_log_went_back_total', values: 0x30 }
+      - { series: 'quokka_map_age_seconds', values: 0x30 }
+      - { series: 'quokka_shards_owned', values: 64x30 }
+      - { series: 'quokka_archive_failures_total', values: 0x30 }
+      - { series: 'quokka_view_lag_seconds', values: 0.1x30 }
+      - { series: 'quokka_view_dead_letters', values: 0x30 }
+      - { series: 'up{job="other"}', values: 0x30 }
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertstate="firing"}[1h])
+        eval_time: 30m
+        exp_samples: []
+
+  - name: a healthy cluster, in which b is restarted
+    interval: 1m
+    input_series:
+      - { series: 'up{job="quokka", instance="a"}', values: 1x30 }
+      - { series: 'up{job="quokka", instance="b"}', values: 1x9 0 1x19 }
+      - { series: 'quokka_storage_up{instance="a"}', values: 1x30 }
+      - { series: 'quokka_storage_up{instance="b"}', values: 1x9 stale 1x19 }
+      - { series: 'quokka_shards_owned{instance="a"}', values: 32x9 64 64 32x18 }
+      - { series: 'quokka_shards_owned{instance="b"}', values: 32x9 stale 0 32x18 }
+      - { series: 'quokka_map_age_seconds{instance="a"}', values: 0.4x9 3 0.4x19 }
+      - { series: 'quokka_map_age_seconds{instance="b"}', values: 0.4x9 stale 0.4x19 }
+      - { series: 'quokka_commands_total{instance="a", outcome="unknown"}', values: 0x9 3x20 }
+      - series: 'quokka_http_requests_total{instance="b", route="ready", status="503"}'
+        values: 0x3 0+30x5 stale 0x19
+      - { series: 'quokka_log_went_back_total{instance="b"}', values: 1x9 stale 0x19 }
+      - { series: 'quokka_view_lag_seconds{instance="a"}', values: 0x9 70 0x19 }
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertstate="firing"}[1h])
+        eval_time: 30m
+        exp_samples: []
+
+  - name: a node is down
+    interval: 1m
+    input_series:
+      - { series: 'up{job="quokka", instance="a"}', values: 1x30 }
+      - { series: 'up{job="quokka", instance="b"}', values: 0x30 }
+    promql_expr_test:
+      - expr: &firing count without (alertstate, severity, job) (ALERTS{alertstate="firing"})
+        eval_time: 2m
+        exp_samples:
+          - { labels: '{alertname="QuokkaDown", instance="b"}', value: 1 }
+
+  - name: no node is scraped
+    interval: 1m
+    input_series:
+      - { series: 'up{job="other"}', values: 1x30 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 2m
+        exp_samples:
+          - { labels: '{alertname="QuokkaDown"}', value: 1 }
+
+  - name: the database is away or locked
+    interval: 1m
+    input_series:
+      - { series: 'up{job="quokka"}', values: 1x30 }
+      - { series: 'quokka_storage_up{instance="a"}', values: 0x30 }
+      - { series: 'quokka_oldest_append_seconds{instance="b"}', values: 7x30 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 1m
+        exp_samples:
+          - { labels: '{alertname="QuokkaStorageUnavailable", instance="a"}', value: 1 }
+          - { labels: '{alertname="QuokkaStorageUnavailable", instance="b"}', value: 1 }
+
+  - name: commands fail
+    interval: 1m
+    input_series:
+      - { series: 'up{job="quokka"}', values: 1x30 }
+      - { series: 'quokka_commands_total{outcome="unavailable"}', values: 0+1x30 }
+      - { series: 'quokka_commands_total{outcome="unknown"}', values: 0+1x30 }
+      - { series: 'quokka_commands_total{outcome="handler_failed"}', values: 0+1x30 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{alertname="QuokkaCommandsFail", outcome="unavailable"}', value: 1 }
+          - { labels: '{alertname="QuokkaCommandsFail", outcome="unknown"}', value: 1 }
+          - { labels: '{alertname="QuokkaCommandsFail", outcome="handler_failed"}', value: 1 }
+
+  - name: reads fail
+    interval: 1m
+    input_series:
+      - { series: 'up{job="quokka"}', values: 1x30 }
+      - { series: 'quokka_http_requests_total{route="history", status="500"}', values: 0+1x30 }
+      - { series: 'quokka_feed_faults_total', values: 0+1x30 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{alertname="QuokkaRequestsFail", route="history"}', value: 1 }
+          - { labels: '{alertname="QuokkaRequestsFail"}', value: 1 }
+
+  - name: commands are slow
+    interval: 1m
+    input_series:
+      - { series: 'up{job="quokka"}', values: 1x30 }
+      - { series: 'quokka_command_seconds_bucket{le="1"}', values: 0+98x30 }
+      - { series: 'quokka_command_seconds_bucket{le="2"}', values: 0+100x30 }
+      - { series: 'quokka_command_seconds_bucket{le="+Inf"}', values: 0+100x30 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 12m
+        exp_samples:
+          - { labels: '{alertname="QuokkaCommandsSlow"}', value: 1 }
+
+  - name: limits are near
+    interval: 1m
+    input_series:
+      - { series: 'up{job="quokka"}', values: 1x30 }
+      - { series: 'quokka_queue_depth_longest', values: 81x30 }
+      - { series: 'quokka_queue_max', values: 100x30 }
+      - { series: 'quokka_http_connections', values: 81x30 }
+      - { series: 'quokka_http_connections_max', values: 100x30 }
+      - { series: 'quokka_feed_followers', values: 81x30 }
+      - { series: 'quokka_feed_followers_max', values: 100x30 }
+      - { series: 'process_open_fds{job="quokka"}', values: 81x30 }
+      - { series: 'process_max_fds{job="quokka"}', values: 100x30 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{alertname="QuokkaNearLimit", limit="commands.queue_max"}', value: 1 }
+          - { labels: '{alertname="QuokkaNearLimit", limit="limits.connections_max"}', value: 1 }
+          - { labels: '{alertname="QuokkaNearLimit", limit="feed.followers_max"}', value: 1 }
+          - { labels: '{alertname="QuokkaNearLimit", limit="open files"}', value: 1 }
+
+  - name: the log went back once
+    interval: 1m
+    input_series:
+      - { series: 'up{job="quokka"}', values: 1x30 }
+      - { series: 'quokka_log_went_back_total', values: 0 1x29 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{alertname="QuokkaLogWentBack"}', value: 1 }
+
+  - name: nodes are without a leader or shards
+    interval: 1m
+    input_series:
+      - { series: 'up{job="quokka"}', values: 1x30 }
+      - { series: 'quokka_map_age_seconds{instance="a"}', values: 0+60x30 }
+      - { series: 'quokka_shards_owned{instance="b"}', values: 0x30 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 3m
+        exp_samples:
+          - { labels: '{alertname="QuokkaNodeOutOfCluster", instance="a"}', value: 1 }
+          - { labels: '{alertname="QuokkaNodeOutOfCluster", instance="b"}', value: 1 }
+
+  - name: runs of the archive fail
+    interval: 1m
+    input_series:
+      - { series: 'up{job="quokka"}', values: 1x30 }
+      - { series: 'quokka_archive_failures_total', values: 0 1x9 2x9 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="QuokkaArchiveFails"}', value: 1 }
+
+  - name: views lag or have dead letters
+    interval: 1m
+    input_series:
+      - { series: 'up{job="quokka"}', values: 1x30 }
+      - { series: 'quokka_view_lag_seconds{view="a"}', values: 90x30 }
+      - { series: 'quokka_view_dead_letters{view="b"}', values: 1x30 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="QuokkaViewBehind", view="a"}', value: 1 }
+          - { labels: '{alertname="QuokkaViewBehind", view="b"}', value: 1 }
