@@ -7,10 +7,15 @@
 name: quokka-database
 
 x-node: &node
-  build: { context: ../.., dockerfile: deploy/Dockerfile }
+  build: { context: ../.., dockerfile: deploy/Dockerfile, args: [SOURCE_COMMIT] }
   restart: unless-stopped
   # Longer than shutdown.grace, so that a node hands its shards over and finishes what it has.
   stop_grace_period: 15s
+  read_only: true
+  # Answers to streams of commands wait there for slow clients.
+  tmpfs: [/tmp]
+  cap_drop: [ALL]
+  security_opt: ["no-new-privileges:true"]
   depends_on:
     mariadb: { condition: service_healthy }
 
