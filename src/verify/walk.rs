@@ -195,7 +195,7 @@ impl Walk {
                 }
                 (Found::InFile(None), _) | (_, None) => {}
                 (_, Some(place)) => {
-                    drop(self.doubts.insert((event.entity_id.clone(), ROW_MISSING), place))
+                    self.doubts.insert((event.entity_id.clone(), ROW_MISSING), place);
                 }
             }
             (seen.version, seen.event_id) = (event.version, event.event_id);
