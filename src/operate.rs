@@ -25,7 +25,9 @@ fn failed(url: &Server, error: PeerError) -> anyhow::Error {
         && let Ok(problem) = serde_json::from_str::<serde_json::Value>(body)
         && let (Some(code), Some(detail)) = (problem["code"].as_str(), problem["detail"].as_str())
     {
-        return anyhow::anyhow!("{url} answered {} {code}: {detail}", status.as_u16());
+        let request = problem["request_id"].as_str().map(|id| format!(" (request {id})"));
+        let (status, request) = (status.as_u16(), request.unwrap_or_default());
+        return anyhow::anyhow!("{url} answered {status} {code}: {detail}{request}");
     }
     anyhow::anyhow!("cannot ask {url}: {error}")
 }

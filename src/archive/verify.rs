@@ -31,7 +31,7 @@ impl Archiver {
         Ok(())
     }
 
-    /// An entity that was erased in the table or in a file, and not in the other one.
+    /// The entities that were erased in the table or in a file, and not in the other one.
     async fn half_erased(
         &self,
         file: &File,
@@ -45,15 +45,18 @@ impl Archiver {
                 .collect()
         };
         let entity_type = &file.partition.entity_type;
-        if let Some(id) = self.erased_of(entity_type, ids(false)).await?.into_iter().next() {
-            return Ok(Some(format!(
+        let mut lines = Vec::new();
+        for id in self.erased_of(entity_type, ids(false)).await? {
+            lines.push(format!(
                 "{} holds events of {id}, which was erased: erase it again",
                 file.name
-            )));
+            ));
         }
         let emptied: HashSet<EntityId> = ids(true);
-        let erased = self.erased_of(entity_type, emptied.clone()).await?;
-        let back = emptied.difference(&erased).next();
-        Ok(back.map(|id| format!("{id} was erased in {}, and has come back with a backup of the database: erase it again", file.name)))
+        for id in emptied.difference(&self.erased_of(entity_type, emptied.clone()).await?) {
+            lines.push(format!("{id} was erased in {}, and has come back with a backup of the database: erase it again", file.name));
+        }
+        lines.sort();
+        Ok((!lines.is_empty()).then(|| lines.join("\n")))
     }
 }

@@ -40,10 +40,19 @@ pub(super) async fn send(
     }
 }
 
+/// Whether a node runs a program of schema 2. Its links have the media type of later ones, and other
+/// numbers for refusals, so none may be opened with it.
+pub(super) async fn is_of_schema_2(peer: &Peer, url: &str) -> Result<bool, PeerError> {
+    match peer.post::<_, serde::de::IgnoredAny>(url, PATH, &Question::Identity).await {
+        Err(error) if takes_only_bare(&error) => Ok(true),
+        answered => answered.map(|_| false),
+    }
+}
+
 /// Whether this is how a node of this cluster with a program of schema 2 answers a question.
 pub(super) fn takes_only_bare(error: &PeerError) -> bool {
     matches!(error, PeerError::Refused { status: StatusCode::BAD_REQUEST, body }
-        if body.contains("this is no heartbeat: missing field `node`"))
+        if body.contains("this is no heartbeat"))
 }
 
 /// A heartbeat: a node reports to the leader that it is alive.

@@ -4,12 +4,12 @@
 //! without it. Then the others send new commands elsewhere, while it finishes what it has.
 
 use super::election::Leadership;
-use super::heartbeat::{Heartbeat, NodeStatus, PATH, Question, Refusal, Reply};
+use super::heartbeat::{Heartbeat, NodeStatus, PATH, Question, Refusal, Reply, is_of_schema_2};
 use super::leader;
 use super::link::{self, LinkContext};
 use super::member::{ClusterState, Joining, Membership};
 use super::options::{FAREWELL, Options, Topology};
-use super::peer::Peer;
+use super::peer::{FORWARDED, Peer, SCHEMA};
 use super::reach::{Identity, JoinError};
 use super::router::Router;
 use super::status::{NodeEntry, Status};
@@ -177,6 +177,20 @@ impl Cluster {
     /// Whether this node can take links now; one that cannot reach its database cannot.
     pub fn takes_links(&self) -> bool {
         *self.0.membership.is_storage_ready.borrow() && !self.0.closing.is_cancelled()
+    }
+
+    /// Whether the node that asks for a link is known to read its frames as this one does.
+    pub async fn is_understood_by(&self, request: &Parts) -> bool {
+        if request.headers.contains_key(SCHEMA) {
+            return true;
+        }
+        let is_asker = |node: &NodeEntry| {
+            request.headers.get(FORWARDED).is_some_and(|name| name == node.id.as_str())
+        };
+        let Some(node) = self.status().nodes.into_iter().find(is_asker) else { return false };
+        let membership = &self.0.membership;
+        let asked = is_of_schema_2(&membership.peer, &node.url);
+        matches!(tokio::time::timeout(membership.router.silence_max(), asked).await, Ok(Ok(false)))
     }
 
     /// Serves a link from another node, until either end closes it.

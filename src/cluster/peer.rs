@@ -30,6 +30,8 @@ use url::Url;
 const PROOF: HeaderName = HeaderName::from_static("quokka-cluster");
 /// The header that says that a request was forwarded, and by which node.
 pub const FORWARDED: HeaderName = HeaderName::from_static("quokka-forwarded");
+/// The header in which a node tells the schema of its program. Those before 0.2.0 do not.
+pub const SCHEMA: HeaderName = HeaderName::from_static("quokka-schema");
 
 /// The most bytes of an answer that is read whole.
 const ANSWER_MAX: usize = 4 << 20;
@@ -149,6 +151,7 @@ impl Peer {
         mut request: Request<Body>,
     ) -> Result<Response<Incoming>, PeerError> {
         request.headers_mut().insert(PROOF, self.proof.clone());
+        request.headers_mut().insert(SCHEMA, crate::program::SCHEMA.into());
         request.headers_mut().insert(FORWARDED, self.node.clone());
         send(&self.connector, url, path, request).await
     }

@@ -153,7 +153,7 @@ pub struct EntityCut {
     pub mark: Option<Mark>,
 }
 
-/// The lowest 24 bits of the time at which an event was committed, six a byte.
+/// The lowest 24 bits of the time that the handler of an event saw, six a byte.
 ///
 /// In a token they stand above the 64th bit of its four numbers. Programs that do not know them drop
 /// them there, and so take the token.
@@ -161,9 +161,9 @@ pub struct EntityCut {
 pub struct Mark([u8; 4]);
 
 impl Mark {
-    /// Of an event that was committed at this time.
-    pub fn of(committed_at: i64) -> Option<Mark> {
-        Mark::known([0, 6, 12, 18].map(|shift| (committed_at >> shift) as u8 & 0x3f))
+    /// Of an event that was handled at this time.
+    pub fn of(handled_at: i64) -> Option<Mark> {
+        Mark::known([0, 6, 12, 18].map(|shift| (handled_at >> shift) as u8 & 0x3f))
     }
 
     fn known(bits: [u8; 4]) -> Option<Mark> {

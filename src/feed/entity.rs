@@ -1,7 +1,7 @@
 //! Reading the events of one entity.
 //!
 //! Found by the entity's versions, so that a quiet entity in a busy partition costs one small read,
-//! and none once its cut has moved past what others wrote.
+//! and none while its cut is among the events in memory.
 
 use super::{Delivered, FeedError, PAGE_BYTES, Page, SCAN_MAX, Selection, Tokens};
 use crate::core::feed_token::{Cut, EntityCut, Mark};
@@ -28,8 +28,13 @@ async fn mark_at(
     if event_id == 0 || event_id > tail.recent().head(partition) {
         return Ok(None);
     }
+    let is_kept = tail.recent().after(partition, event_id - 1, 1).is_some();
+    // That is far less to read than the event, and needs no archived file.
+    if !is_kept && let Some(there) = tail.log().row_seen(partition, event_id).await? {
+        return Ok(Mark::of(there.handled_at));
+    }
     match tail.read(partition, (event_id - 1, event_id), 1, 1).await {
-        Ok(found) => Ok(found.first().and_then(|entry| Mark::of(entry.stored.committed_at))),
+        Ok(found) => Ok(found.first().and_then(|entry| Mark::of(entry.event().handled_at))),
         // It may be of another entity. Whoever reads that is told.
         Err(StoreError::Corrupt(_)) => Ok(None),
         Err(error) => Err(error),
@@ -154,7 +159,7 @@ impl EntityReader {
             )));
         }
         (*version, *event_id) = (event.version, event.event_id);
-        *mark = Mark::of(entry.stored.committed_at);
+        *mark = Mark::of(event.handled_at);
         Ok(())
     }
 

@@ -113,13 +113,14 @@ pub(super) async fn answer_archive_question(
 
 /// `POST /v1/cluster/link`: frames come in the body and go out in the answer, until either end
 /// closes it.
-pub(super) fn link(
+pub(super) async fn link(
     app: &App,
     parts: &Parts,
     body: impl RequestBody,
 ) -> Result<Response<Body>, Problem> {
     check_peer(app, parts)?;
     if parts.headers.get(CONTENT_TYPE).is_none_or(|given| given.as_bytes() != MEDIA_TYPE.as_bytes())
+        || !app.cluster.is_understood_by(parts).await
     {
         return Err(Problem::new(
             Code::UnsupportedMediaType,

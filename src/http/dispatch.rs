@@ -167,7 +167,7 @@ async fn lead(
         (Route::ArchiveQuestion, &Method::POST) => {
             cluster::answer_archive_question(shared, parts, body).await
         }
-        (Route::Link, &Method::POST) => cluster::link(app, parts, body),
+        (Route::Link, &Method::POST) => Box::pin(cluster::link(app, parts, body)).await,
         (Route::Feed, &Method::GET | &Method::HEAD) => {
             Box::pin(feed::run(shared, access, parts, request_id)).await
         }

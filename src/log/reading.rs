@@ -402,6 +402,16 @@ impl Log {
         Ok(partitions)
     }
 
+    /// Which event the table has at a place. It was only seen.
+    pub async fn row_seen(
+        &self,
+        partition: &Partition,
+        event_id: u64,
+    ) -> Result<Option<Head>, StoreError> {
+        let (mut ends, _) = self.store().table().ends(&[(partition.clone(), event_id)]).await?;
+        Ok(ends.pop().and_then(|end| end.known))
+    }
+
     /// The largest event id of a partition; 0 where it is empty. The event was only seen.
     pub async fn head_seen(&self, partition: &Partition) -> Result<u64, StoreError> {
         self.store().table().head(partition).await

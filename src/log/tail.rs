@@ -231,6 +231,8 @@ impl Tail {
             };
             let read_start = self.log.read_start();
             let own = published.take();
+            // Else the database is not asked.
+            let is_proof = is_followed && matches!(wake, Wake::All);
             let outcome = match wake {
                 Wake::All => {
                     is_asked = false;
@@ -251,7 +253,7 @@ impl Tail {
             };
             match outcome {
                 Ok(()) => {
-                    if std::mem::take(&mut is_failing) {
+                    if is_proof && std::mem::take(&mut is_failing) {
                         tracing::info!("the end of the log can be read again");
                     }
                 }

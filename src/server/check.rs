@@ -72,12 +72,11 @@ async fn check_database(
     inspection: &Inspection,
 ) -> Result<String, ServeError> {
     let Inspection { engine, exists, tables, findings } = inspection;
-    if !exists {
-        return Ok("the database does not exist yet; `quokka serve` makes it".into());
-    }
     let mut upgrade = None;
-    if !tables.is_empty() {
-        let store = store::open_as_it_is(&store_options(config)?).await?;
+    // An administrator may have made tables that no server has used yet.
+    if !tables.is_empty()
+        && let Ok(store) = store::open_as_it_is(&store_options(config)?).await
+    {
         let found = coming_upgrade(&*store, tables).await;
         upgrade = found.map_err(|error| OpenError::Unsuitable(error.to_string()))?;
     }
@@ -92,7 +91,10 @@ async fn check_database(
     if findings.lacking.iter().any(is_needed) {
         return Err(OpenError::Unsuitable(lacking_privileges(findings).unwrap_or_default()).into());
     }
-    let mut lines = vec![format!("the database can be used: {engine}")];
+    let mut lines = vec![match exists {
+        true => format!("the database can be used: {engine}"),
+        false => "the database does not exist yet; `quokka serve` makes it".into(),
+    }];
     lines.extend(upgrade);
     for retired in tables.iter().filter(|entity_type| !handlers.contains_key(*entity_type)) {
         lines.push(format!("  {retired} is retired: it has a table and no code, so it can be read and takes no commands"));

@@ -8,7 +8,9 @@ use crate::support::place::Place;
 use crate::support::port;
 use crate::support::quokka::{Server, Setup, client, post};
 use crate::support::server::Database;
+use axum::http::StatusCode;
 use mysql_async::prelude::Queryable;
+use quokka::cluster::link;
 use quokka::program::Program;
 use serde_json::json;
 
@@ -113,6 +115,39 @@ async fn a_node_that_a_later_leader_does_not_take_says_so() {
     })
     .await;
     deposit(&other, "1").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_link_is_opened_with_a_program_of_schema_2() {
+    let place = Place::sqlite().unwrap();
+    let (told, mut proofs) = tokio::sync::mpsc::unbounded_channel();
+    let answer = move |request: axum::extract::Request| async move {
+        let _ = told.send(request.headers()["quokka-cluster"].clone());
+        match request.uri().path() {
+            "/older/v1/cluster/heartbeat" => (StatusCode::BAD_REQUEST, "this is no heartbeat"),
+            _ => (StatusCode::OK, "{}"),
+        }
+    };
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (others, listen) = (listener.local_addr().unwrap(), format!("127.0.0.1:{}", port::free()));
+    tokio::spawn(axum::serve(listener, axum::Router::new().fallback(answer)).into_future());
+    let nodes = format!(
+        r#"[{{ id = "new", url = "http://{listen}" }}, {{ id = "old", url = "http://{others}/old" }},
+            {{ id = "older", url = "http://{others}/older" }}]"#
+    );
+    let setup = Setup { listen, ..place.setup() }
+        .set("cluster.topology", "static")
+        .set("cluster.node", "new");
+    let server = setup.set("cluster.nodes", &nodes).set("cluster.forward_timeout", "10s").start();
+    server.has_logged("it runs a program of schema 2").await;
+    let proof = proofs.recv().await.unwrap();
+    for (name, status) in [("older", 415), ("old", 200)] {
+        let link = client()
+            .post(format!("{}{}", server.base, link::PATH))
+            .header("content-type", link::MEDIA_TYPE);
+        let link = link.header("quokka-cluster", &proof).header("quokka-forwarded", name);
+        assert_eq!(link.send().await.unwrap().status(), status);
+    }
 }
 
 #[test]

@@ -15,6 +15,8 @@ use super::forwarded::Forwarded;
 use super::handle::SessionHandle;
 use super::session::{Ended, LinkSession};
 use super::{LinkContext, MEDIA_TYPE, PATH, TAKES_BUNDLES, TAKES_CALLERS};
+use crate::cluster::heartbeat::is_of_schema_2;
+use crate::cluster::peer::PeerError;
 use crate::core::Member;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
@@ -97,10 +99,7 @@ impl Keeper {
     async fn run(self, first: CancellationToken) {
         let (mut pause, mut was_logged) = (PAUSE_MIN, false);
         while !self.stop.is_cancelled() {
-            let connecting = tokio::time::timeout(
-                self.context.silence_max,
-                self.context.peer.open(&self.owner.url, PATH, MEDIA_TYPE),
-            );
+            let connecting = tokio::time::timeout(self.context.silence_max, self.open());
             let Some(connected) = self.stop.run_until_cancelled(connecting).await else { break };
             let ended = match connected {
                 Ok(Ok((out, answer))) => {
@@ -130,6 +129,15 @@ impl Keeper {
         }
         self.state.store(Arc::new(State::Down));
         first.cancel();
+    }
+
+    async fn open(&self) -> Result<(mpsc::Sender<Bytes>, Response<Incoming>), PeerError> {
+        let (peer, url) = (&self.context.peer, &self.owner.url);
+        let (out, answer) = peer.open(url, PATH, MEDIA_TYPE).await?;
+        if !answer.headers().contains_key(TAKES_BUNDLES) && is_of_schema_2(peer, url).await? {
+            return Err(PeerError::Unreadable("it runs a program of schema 2".into()));
+        }
+        Ok((out, answer))
     }
 
     /// Runs a session on a new connection. Returns once all commands that the owner did not answer

@@ -388,3 +388,24 @@ async fn bundles_that_come_late_are_not_run() {
         assert_eq!((result.is_ok(), is_late), (is_run, !is_run));
     }
 }
+
+/// Frames name a refusal by its place in the enum, so nodes of other versions would answer with the
+/// wrong one where a new one is put anywhere but last.
+#[test]
+fn refusals_keep_their_numbers() {
+    use crate::core::batch::{Failure, HandlerFault, HandlerFaultKind};
+    let all = [
+        Failure::Erased,
+        Failure::UnknownCommand,
+        Failure::EntityExists { version: 1 },
+        Failure::EntityNotFound,
+        Failure::VersionMismatch { version: 1 },
+        Failure::InvalidRequest(Vec::new()),
+        Failure::HandlerFailed(HandlerFault::new(HandlerFaultKind::Exception, "")),
+        Failure::StateInvalid(Vec::new()),
+        Failure::ResponseInvalid(Vec::new()),
+    ];
+    for (number, failure) in (0..).zip(all) {
+        assert_eq!(postcard::to_stdvec(&failure).unwrap()[0], number, "{failure:?}");
+    }
+}

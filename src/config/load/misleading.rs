@@ -28,7 +28,8 @@ pub(super) fn in_setting(key: &str, text: &str) -> Option<String> {
         return unless_there(path);
     }
     match key.rsplit('.').next()? {
-        "level" | "sha256" => None,
+        "level" if super::rules::is_log_level(text) => None,
+        "sha256" => None,
         "etcd_password" => unseen(text),
         "url" if key == "archive.url" => in_url(text).or_else(|| in_archive_url(text.trim())),
         "url" | "advertise" | "etcd" => in_url(text),

@@ -7,9 +7,10 @@ use crate::clock::now_micros;
 use crate::store::Findings;
 
 pub(super) async fn findings(pool: &Pool) -> Findings {
+    let lacking = privileges::lacking(pool).await;
     let Some(server) = pool.server() else { return Findings::default() };
     Findings {
-        lacking: privileges::lacking(pool).await,
+        lacking,
         max_allowed_packet: Some(server.max_allowed_packet()),
         connections_max: server.user_connections_max(),
         clock_offset: clock_offset(pool).await,

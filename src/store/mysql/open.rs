@@ -87,9 +87,7 @@ pub(super) async fn open_existing(options: &Options) -> Result<Option<Pool>, Ope
     let pool = Pool::new(Address::parse(&options.url)?, 1, options.statement_timeout);
     match pool.query(b"DO 0").await {
         Ok(_) => {}
-        Err(Failure::NotSent(NotConnected::UnknownDatabase)) => {
-            return pool.address().of_server().map(|_| None);
-        }
+        Err(Failure::NotSent(NotConnected::UnknownDatabase)) => return Ok(None),
         Err(failure) => return Err(unavailable(failure)),
     }
     check_server(&pool)?;

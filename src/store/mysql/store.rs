@@ -74,7 +74,9 @@ pub struct MysqlStore {
 /// Looks whether a database can be used, and changes nothing.
 pub(in crate::store) async fn inspect(options: &Options) -> Result<Inspection, OpenError> {
     let Some(pool) = open::open_existing(options).await? else {
-        return Ok(Inspection::default());
+        let server = Address::parse(&options.url)?.of_server()?;
+        let findings = findings(&Pool::new(server, 1, options.statement_timeout)).await;
+        return Ok(Inspection { findings, ..Inspection::default() });
     };
     let engine = pool.server().map_or_else(String::new, |server| server.name());
     let rows = pool

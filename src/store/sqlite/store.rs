@@ -23,12 +23,15 @@ use async_trait::async_trait;
 use rusqlite::{Connection, OptionalExtension, params};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// About how many entries of entities that do not exist a listing passes.
 const PASS_MAX: usize = 5000;
 /// The most bytes of events that one append may hold.
 const APPEND_BYTES_MAX: usize = 8 << 20;
+/// How many bytes have to be free on a disk that was full.
+const ROOM_MIN: u64 = 1 << 20;
 /// Reads that run at once; more would only wait for the disk.
 const READERS_MAX: usize = 4;
 
@@ -608,6 +611,14 @@ impl SqlStore for SqliteStore {
 #[async_trait]
 impl Store for SqliteStore {
     async fn ready(&self) -> Result<(), StoreError> {
+        // The small write that is tried may still fit where no command does.
+        if self.writer.was_full.load(Ordering::Relaxed) {
+            let disk = rustix::fs::statvfs(&self.path);
+            if disk.is_ok_and(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) < ROOM_MIN) {
+                return Err(StoreError::Unavailable("the disk is full".into()));
+            }
+            self.writer.was_full.store(false, Ordering::Relaxed);
+        }
         match self.writer.probe(self.statement_timeout).await {
             Ok(()) => Ok(()),
             Err(AppendError::Unavailable(reason) | AppendError::Interrupted(reason)) => {

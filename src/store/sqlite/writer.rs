@@ -14,10 +14,10 @@ use crate::store::error::{
     AppendError, OpenError, StoreError, sqlite_append_error, sqlite_commit_error, sqlite_is_full,
 };
 use crate::store::sql::{Bound, Sql, bound};
-use parking_lot::Mutex;
 use rusqlite::types::Value;
 use rusqlite::{Connection, OptionalExtension, params};
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
@@ -25,13 +25,12 @@ use tokio::time::timeout;
 const QUEUE_MAX: usize = 1024;
 /// How many bytes of events one transaction takes before it is committed.
 const TRANSACTION_BYTES_MAX: usize = 16 << 20;
-/// For how long a disk that had no room is thought to have none: a small write may still fit.
-const FULL_FOR: Duration = Duration::from_secs(1);
 
 /// Hands appends to the thread; the thread ends once it is dropped and all that was queued is done.
 pub(super) struct Writer {
     queue: mpsc::Sender<Append>,
-    full_at: Mutex<Option<Instant>>,
+    /// Set when a write finds no room.
+    pub was_full: AtomicBool,
 }
 
 struct Append {
@@ -61,7 +60,7 @@ impl Writer {
             .spawn(move || run(file, appends));
         thread
             .map_err(|error| OpenError::Unavailable(format!("cannot start the writer: {error}")))?;
-        Ok(Writer { queue, full_at: Mutex::default() })
+        Ok(Writer { queue, was_full: AtomicBool::new(false) })
     }
 
     /// Writes all parts or none.
@@ -88,7 +87,7 @@ impl Writer {
         }
         match timeout(patience, answered).await {
             Ok(Ok(Err(error))) if sqlite_is_full(&error) => {
-                *self.full_at.lock() = Some(Instant::now());
+                self.was_full.store(true, Ordering::Relaxed);
                 Err(error)
             }
             Ok(Ok(outcome)) => outcome,
@@ -100,9 +99,6 @@ impl Writer {
     /// Whether the thread lives and a write gets to the disk. It writes one page, and changes
     /// nothing in it.
     pub(super) async fn probe(&self, patience: Duration) -> Result<(), AppendError> {
-        if self.full_at.lock().is_some_and(|at| at.elapsed() < FULL_FOR) {
-            return Err(AppendError::Unavailable("the disk is full".into()));
-        }
         self.append(Vec::new(), patience).await
     }
 }

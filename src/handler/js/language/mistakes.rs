@@ -27,9 +27,10 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 
 const ASYNC: &str = "an async handler fails at every command: handlers cannot wait";
-const NEVER_EQUAL: &str = "int64 members are BigInts, which are never === a Number: write 5n for 5";
+const NEVER_EQUAL: &str =
+    "int64 members are BigInts, which are never === a Number: use BigInts, as in 5n";
 const MIXED: &str =
-    "int64 members are BigInts, and arithmetic with a Number throws: write 0n for 0";
+    "int64 members are BigInts, and arithmetic with a Number throws: use BigInts, as in 5n";
 const NO_NUMBER: &str = "int64 members are BigInts, and this is for Numbers only";
 const NO_JSON: &str = "int64 members are BigInts, on which JSON.stringify throws";
 
