@@ -107,7 +107,8 @@ Examples:
   quokka cluster --url http://10.0.0.2:9865 --json";
 
 const ARCHIVE_EXAMPLES: &str = "\
-Servers archive by themselves what is older than archive.after, once it is worth a file; `run` takes all of it now.
+Servers archive by themselves what is older than archive.after, once it is worth a file; `run` takes all of it now, and
+counts what was left for it.
 
 Examples:
   quokka archive run

@@ -375,7 +375,8 @@ pub struct Node {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Shutdown {
-    /// How long a node goes on serving after SIGTERM, while it tells balancers that it is not ready.
+    /// How long a node goes on serving after SIGTERM, while it tells balancers that it is not
+    /// ready.
     #[serde(with = "humantime_serde")]
     pub delay: Duration,
     /// How long a stopping node may take to finish the commands that it has accepted.

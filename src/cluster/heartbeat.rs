@@ -40,8 +40,8 @@ pub(super) async fn send(
     }
 }
 
-/// Whether a node runs a program of schema 2. Its links have the media type of later ones, and other
-/// numbers for refusals, so none may be opened with it.
+/// Whether a node runs a program of schema 2. Its links have the media type of later ones, and
+/// other numbers for refusals, so none may be opened with it.
 pub(super) async fn is_of_schema_2(peer: &Peer, url: &str) -> Result<bool, PeerError> {
     match peer.post::<_, serde::de::IgnoredAny>(url, PATH, &Question::Identity).await {
         Err(error) if takes_only_bare(&error) => Ok(true),

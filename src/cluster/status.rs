@@ -3,6 +3,7 @@
 use crate::core::NodeId;
 use crate::program::Program;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::fmt;
 
 /// `GET /v1/cluster`.
@@ -59,21 +60,31 @@ impl fmt::Display for Status {
             (widest(|node| node.id.as_str().len(), 4), widest(|node| node.url.len(), 3));
         writeln!(
             f,
-            "{:id_width$}  {:url_width$}  {:>6}  {:>9}  PROGRAM",
+            "{:id_width$}  {:url_width$}  {:>6}  {:>9}",
             "NODE", "URL", "SHARDS", "HEARTBEAT"
         )?;
         for node in &self.nodes {
-            let program = node.program.as_ref().map_or("-".into(), Program::to_string);
             let heard = node
                 .last_heartbeat_ms
                 .map_or("-".to_owned(), |age| format!("{} ago", seconds(age)));
             writeln!(
                 f,
-                "{:id_width$}  {:url_width$}  {:>6}  {heard:>9}  {program}",
+                "{:id_width$}  {:url_width$}  {:>6}  {heard:>9}",
                 node.id.as_str(),
                 node.url,
                 node.shards
             )?;
+        }
+        // Below the table: scripts read its rows.
+        let mut programs: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+        for node in &self.nodes {
+            let unknown = || "no program told (0.1.0, or no answer)".into();
+            let program = node.program.as_ref().map_or_else(unknown, Program::to_string);
+            programs.entry(program).or_default().push(node.id.as_str());
+        }
+        writeln!(f)?;
+        for (program, nodes) in programs {
+            writeln!(f, "{program}: {}", nodes.join(", "))?;
         }
         for node in self.nodes.iter().filter(|node| node.is_cut_off) {
             writeln!(
@@ -135,10 +146,13 @@ mod tests {
         let expected = "\
 as b sees it: a leads, map 12 (confirmed 1.2 s ago)
 
-NODE       URL                    SHARDS  HEARTBEAT  PROGRAM
-a          http://a:9865               2  0.0 s ago  1.2.3 (commit abc, schema 7)
-c          http://c:9865               0  0.1 s ago  -
-long-name  http://long-name:9865       1          -  -
+NODE       URL                    SHARDS  HEARTBEAT
+a          http://a:9865               2  0.0 s ago
+c          http://c:9865               0  0.1 s ago
+long-name  http://long-name:9865       1          -
+
+1.2.3 (commit abc, schema 7): a
+no program told (0.1.0, or no answer): c, long-name
 
 the leader hears c but cannot reach it at http://c:9865: it owns no shards until that is mended
 

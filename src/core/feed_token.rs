@@ -155,8 +155,8 @@ pub struct EntityCut {
 
 /// The lowest 24 bits of the time that the handler of an event saw, six a byte.
 ///
-/// In a token they stand above the 64th bit of its four numbers. Programs that do not know them drop
-/// them there, and so take the token.
+/// In a token they stand above the 64th bit of its four numbers. Programs that do not know them
+/// drop them there, and so take the token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Mark([u8; 4]);
 

@@ -91,7 +91,8 @@ pub(super) async fn ready(shared: &Shared, access: &Access) -> Result<Response<B
 }
 
 /// A view that does not go on is shown, and is no reason to keep commands away. Nor is a node
-/// without shards: it answers right, and an upgrade that waited for it might never reach the leader.
+/// without shards: it answers right, and an upgrade that waited for it might never reach the
+/// leader.
 fn readiness(
     reasons: Vec<Reason>,
     stopped_views: Vec<StoppedView>,

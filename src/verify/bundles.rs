@@ -1,5 +1,5 @@
-//! Finds bundles of which only a part is there. Where the rest was the end of its partition, nothing
-//! else shows that it is lost.
+//! Finds bundles of which only a part is there. Where the rest was the end of its partition,
+//! nothing else shows that it is lost.
 
 use crate::core::{BundleId, EntityId, Event, Partition};
 use std::collections::HashMap;
@@ -37,8 +37,8 @@ impl Bundles {
         }
     }
 
-    /// How many events are missing, and a line for each bundle. Only those count that were committed
-    /// when the partitions had these heads, before any was read.
+    /// How many events are missing, and a line for each bundle. Only those count that were
+    /// committed when the partitions had these heads, before any was read.
     pub fn unfinished(self, heads: &HashMap<Partition, u64>) -> (u64, Vec<String>) {
         let (mut missing, mut lines) = (0, Vec::new());
         for (BundleId(id), Open { size, met, place: (partition, event_id, entity_id) }) in self.0 {

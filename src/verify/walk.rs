@@ -327,8 +327,8 @@ impl Walk {
         }
     }
 
-    /// Names the versions that are still missing at the end. Returns the last events of entities that
-    /// were in files alone.
+    /// Names the versions that are still missing at the end. Returns the last events of entities
+    /// that were in files alone.
     pub fn finish(&mut self) -> Vec<(u64, EntityId, Version)> {
         let mut filed = Vec::new();
         for (id, seen) in std::mem::take(&mut self.entities) {

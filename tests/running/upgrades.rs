@@ -96,7 +96,7 @@ async fn nodes_speak_the_heartbeats_of_schema_2_and_tell_their_programs() {
     until("both own shards", shares).await;
     let program = Program::this();
     let table = says(place.setup().run(&["cluster", "--url", &leader.base]), true, &[]);
-    assert_eq!(table.matches(&program.to_string()).count(), 2, "{table}");
+    assert!(table.contains(&format!("{program}: a, b")), "{table}");
     says(place.setup().run(&["--version"]), true, &[&program.to_string()]);
     assert_eq!(serde_json::from_value(read(&other, "/").await.json()).ok(), Some(program));
 }

@@ -484,8 +484,8 @@ impl Pool {
         Ok(Borrowed { conn: Some(conn), lock_wait, permit: Some(permit), generation, pool })
     }
 
-    /// Does without one connection for a while, so that callers wait for those that there are. False
-    /// where it is the last one.
+    /// Does without one connection for a while, so that callers wait for those that there are.
+    /// False where it is the last one.
     fn withhold(&self, permit: OwnedSemaphorePermit) -> bool {
         let fewer = |allowed: usize| (allowed > 1).then(|| allowed - 1);
         if self.0.allowed.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fewer).is_err() {
