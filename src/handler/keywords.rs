@@ -105,7 +105,7 @@ pub fn unknown(schema: &Value) -> Option<SchemaError> {
 /// Takes out what only describes, so that nothing is refused for the way in which that is written.
 pub fn drop_descriptions(schema: &mut Value) {
     let Some(keywords) = schema.as_object_mut() else { return };
-    keywords.retain(|keyword, _| !DESCRIBING.contains(&keyword.as_str()));
+    keywords.retain(|keyword, value| !describes(keyword, value));
     for (keyword, value) in keywords {
         match (keyword.as_str(), value) {
             (name, value) if ONE.contains(&name) => drop_descriptions(value),
@@ -120,6 +120,13 @@ pub fn drop_descriptions(schema: &mut Value) {
     }
 }
 
+/// `tags: { type: "array" }` does not: it is a property that has slipped out of `properties`.
+fn describes(keyword: &str, value: &Value) -> bool {
+    let has_type =
+        value["type"].as_str().is_some_and(|name| name.parse::<jsonschema::JsonType>().is_ok());
+    DESCRIBING.contains(&keyword) && (!has_type || keyword.starts_with("example"))
+}
+
 fn find(schema: &Value, pointer: &mut String) -> Option<SchemaError> {
     let keywords = schema.as_object()?;
     keywords.iter().find_map(|(keyword, value)| {
@@ -131,7 +138,7 @@ fn find(schema: &Value, pointer: &mut String) -> Option<SchemaError> {
             name if NAMED.contains(&name) => {
                 value.as_object().and_then(|schemas| find_in_members(schemas, pointer))
             }
-            name if OTHER.contains(&name) || DESCRIBING.contains(&name) => None,
+            name if OTHER.contains(&name) || describes(name, value) => None,
             name if name.starts_with("x-") => None,
             name => Some(SchemaError { pointer: pointer.clone(), message: message(name) }),
         };
@@ -168,6 +175,9 @@ fn push(pointer: &mut String, step: &str) {
 fn message(name: &str) -> String {
     if name == "nullable" {
         return r#"JSON Schema has no keyword "nullable"; write type: ["string", "null"]"#.into();
+    }
+    if DESCRIBING.contains(&name) {
+        return format!(r#"{name:?} holds a schema; does it belong into "properties"?"#);
     }
     let known = ONE.iter().chain(LIST).chain(NAMED).chain(OTHER).chain(DESCRIBING);
     let near = known
@@ -219,6 +229,19 @@ mod tests {
             let error = unknown(&schema).unwrap();
             assert_eq!(error.pointer, pointer);
             assert!(error.message.contains(nearest), "{}", error.message);
+        }
+    }
+
+    #[test]
+    fn a_property_outside_of_properties_is_not_taken_for_a_description() {
+        for (mut schema, refused) in [
+            (json!({ "properties": {}, "tags": { "type": "array" } }), Some("/tags")),
+            (json!({ "items": { "title": { "type": "string" } } }), Some("/items/title")),
+            (json!({ "tags": ["a"], "unit": { "type": "currency" } }), None),
+            (json!({ "example": { "type": "string" } }), None),
+        ] {
+            drop_descriptions(&mut schema);
+            assert_eq!(unknown(&schema).map(|error| error.pointer).as_deref(), refused);
         }
     }
 

@@ -235,20 +235,8 @@ enum Descent<'a> {
 /// Keywords that say something of the members of a container one by one, or of nothing that changes
 /// with them.
 const LOCAL: &[&str] = &["type", "properties", "additionalProperties", "items", "required"];
-/// Keywords that demand nothing.
-const ANNOTATIONS: &[&str] = &[
-    "$schema",
-    "$comment",
-    "$defs",
-    "title",
-    "description",
-    "default",
-    "examples",
-    "format",
-    "deprecated",
-    "readOnly",
-    "writeOnly",
-];
+/// Keywords that demand nothing, and that [`keywords::drop_descriptions`] leaves.
+const ANNOTATIONS: &[&str] = &["$schema", "$defs", "default", "format"];
 
 /// Whether all references in a schema lead into the `$defs` of its top, and nothing changes what
 /// they mean.
