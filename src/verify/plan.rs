@@ -95,7 +95,7 @@ impl Plan {
                 ""
             };
             tell(format!(
-                "the state at {} may lack what the lost events changed{newest}",
+                "the state at {} is a guess, made without the lost events{newest}",
                 numbered("version", &gap.guessed)
             ));
         }

@@ -95,6 +95,7 @@ pub async fn verify(options: &Options) -> Result<Report, VerifyError> {
         return Err(VerifyError::OtherLog);
     }
     let earlier = options.against.clone().unwrap_or_default();
+    // Before partitions are chosen: a bundle that is below these heads is then read whole.
     let heads = heads(&*source.store).await?;
     let mut partitions = partitions(&source, &earlier, &mut report).await?;
     if let Some(share) = options.sample {

@@ -5,6 +5,7 @@ use crate::archive::{archive, execute, feed, with_archive};
 use crate::store::until;
 use crate::support::place::{Place, on_each_engine};
 use crate::support::quokka::{Server, client, post, send};
+use quokka::verify::{Options, VerifyError, mend, verify};
 use serde_json::json;
 use std::ops::RangeInclusive;
 
@@ -155,7 +156,7 @@ async fn holes(place: Place) {
     assert_eq!(read(&server, "/v1/entities/note/a/events").await.status, 500);
     let losses = [
         "note/a: command id, request, response and state of versions 2 to 3",
-        "note/a: the state at versions 4 to 5 may lack what the lost events changed; its newest",
+        "note/a: the state at versions 4 to 5 is a guess, made without the lost events; its newest",
         "note/0: of 2 of its lost events nothing tells whose",
     ];
     says(setup.run(&["verify", "--mend"]), false, &losses);
@@ -170,6 +171,11 @@ async fn holes(place: Place) {
         json!(events),
         json!([["add", 1], ["LOST", 1], ["LOST", 1], ["add", 4], ["add", 5]])
     );
+    let left_out = json!([
+        { "op": "add", "path": "/lines/3", "value": 4 },
+        { "op": "add", "path": "/lines/4", "value": 5 },
+    ]);
+    assert_eq!(history["events"][2]["response"]["details"]["left_out"], left_out, "{history}");
     drop(server);
     let server = setup.start();
     assert_eq!(feed(&server, "types=note").await.len(), 7);
@@ -184,6 +190,54 @@ async fn holes(place: Place) {
     let setup = with_archive(setup, folder.path());
     assert_eq!(archive(&setup.start(), "run").await.status, 200);
     says(setup.run(&["verify"]), true, &["read 12 events"]);
+}
+
+#[tokio::test]
+async fn what_has_changed_since_the_question_is_not_mended() {
+    let place = Place::sqlite().unwrap();
+    write(&notes(&place).start(), 1..=5).await;
+    execute(&place, "CREATE TABLE copy AS SELECT * FROM note WHERE event_id = 3").await;
+    execute(&place, "ALTER TABLE copy RENAME COLUMN shard TO no_log").await;
+    execute(&place, "DELETE FROM note WHERE event_id = 3").await;
+    let mut config = quokka::config::Config::default();
+    config.storage.url = quokka::config::StorageUrl::new(place.url());
+    config.storage.shards = 1;
+    let options = Options {
+        store: quokka::server::store_options(&config).unwrap(),
+        archive: None,
+        saves: false,
+        plans: true,
+        against: None,
+        sample: None,
+        progress: Default::default(),
+    };
+    let plans = verify(&options).await.unwrap().plans;
+    execute(&place, "INSERT INTO note SELECT * FROM copy").await;
+    let mended = mend(&options, &plans).await;
+    assert!(matches!(mended, Err(VerifyError::Changed(_))), "{mended:?}");
+    let entity = read(&notes(&place).start(), "/v1/entities/note/a").await.json();
+    assert_eq!(entity["state"]["lines"], json!([1, 2, 3, 4, 5]));
+}
+
+#[tokio::test]
+async fn what_proves_only_a_part_does_not_pass_for_the_whole() {
+    let (place, folder) = (Place::sqlite().unwrap(), tempfile::tempdir().unwrap());
+    let setup = place.setup().entities("tests/samples".as_ref());
+    let file = folder.path().join("monday.txt").display().to_string();
+    let server = setup.start();
+    for path in ["note/alice/add", "note/bob/add"] {
+        post(&client(), &server.base, path, "c1", "1").await.unwrap();
+    }
+    says(setup.run(&["verify", "--save", &file]), true, &["read 2 events of 2 partitions"]);
+    let half = setup.run(&["verify", "--against", &file, "--sample", "50%"]);
+    says(half, true, &["read 1 events of 1 partitions", "as far as it was compared"]);
+    let other = setup.run(&["verify", "--against", "tests/samples/schema-5.txt"]);
+    says(other, false, &["saved from another database"]);
+    let whole = std::fs::read_to_string(&file).unwrap();
+    for line in whole.lines().skip(1) {
+        std::fs::write(&file, whole.replace(line, "")).unwrap();
+        says(setup.run(&["verify", "--against", &file]), false, &["it is not whole"]);
+    }
 }
 
 #[tokio::test]
