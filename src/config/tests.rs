@@ -414,6 +414,8 @@ fn a_password_is_shown_nowhere() {
         assert!(config.to_toml().unwrap().contains(&format!("url = \"{expected}\"")), "{url}");
         assert!(format!("{config:?}").contains(&format!("\"{expected}\"")), "{url}");
     }
+    let with_slash = StorageUrl::new("mysql://app:hun/te@r2@db/quokka");
+    assert_eq!(with_slash.to_string(), "mysql://app:***@db/quokka");
     let problems =
         from_environment("QUOKKA_STORAGE__URL", "postgres://app:hunter2@db/quokka").unwrap_err();
     assert!(

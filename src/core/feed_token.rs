@@ -396,6 +396,10 @@ mod tests {
             "{}",
             entity.token(&log())
         );
+        // Ten bytes a number, which is the most that programs without marks read.
+        let marked = EntityCut { mark: Mark::of(0o77_03_02_01), ..entity }.token(&log());
+        let expected = "s_A4eAgICAgICAgAJhY2NvdW50goCAgICAgICABGExg4CAgICAgICABqyCgICAgICAgH";
+        assert!(marked.starts_with(expected), "{marked}");
         let position = Position {
             partition: Partition { entity_type: EntityType::trusted("account"), shard: ShardId(3) },
             event_id: 9,

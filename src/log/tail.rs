@@ -231,7 +231,7 @@ impl Tail {
             };
             let read_start = self.log.read_start();
             let own = published.take();
-            // Else the database is not asked.
+            // Other rounds succeed without asking the database, also while it is away.
             let is_proof = is_followed && matches!(wake, Wake::All);
             let outcome = match wake {
                 Wake::All => {
