@@ -38,7 +38,10 @@ pub enum Command {
     Serve(Settings),
     /// Validate the configuration and the entity modules, without serving
     #[command(after_help = CHECK_EXAMPLES)]
-    Check(Settings),
+    Check(CheckArgs),
+    /// Wait until all documents have the shape of their modules, and try again those that did not fit
+    #[command(after_help = RESHAPE_EXAMPLES)]
+    Reshape(ClusterArgs),
     /// Print the whole configuration in force, defaults included, without passwords
     #[command(after_help = CONFIG_EXAMPLES)]
     Config(Settings),
@@ -81,7 +84,16 @@ Exits with 1 and prints file and line where something is wrong.
 
 Examples:
   quokka check --entities ./entities
-  quokka check --config quokka.toml";
+  quokka check --config quokka.toml
+  quokka check --config quokka.toml --documents   before new modules are served";
+
+const RESHAPE_EXAMPLES: &str = "\
+Servers reshape documents by themselves once a module has a longer list `reshape`, and go on where this command is ended.
+Exits with 1 where documents do not fit: `quokka check --documents` names them.
+
+Examples:
+  quokka reshape
+  quokka reshape --url http://10.0.0.2:9865 --json";
 
 const CONFIG_EXAMPLES: &str = "\
 Examples:
@@ -257,6 +269,17 @@ pub struct ClusterArgs {
     /// Print what the node answers as one line of JSON
     #[arg(long)]
     pub json: bool,
+}
+
+/// What to check.
+#[derive(Debug, Clone, Args)]
+pub struct CheckArgs {
+    /// The configuration
+    #[command(flatten)]
+    pub settings: Settings,
+    /// Try reshape, the schemas and unique on all stored documents; writes nothing
+    #[arg(long)]
+    pub documents: bool,
 }
 
 /// Where settings come from.

@@ -14,7 +14,7 @@ use crate::core::{EntityId, EntityKey, Partition, Place, Version};
 use crate::log::archive::Archive;
 use crate::log::{Log, Tail};
 use crate::partition::Partitions;
-use crate::store::{SqlStore, StoreError};
+use crate::store::{SqlStore, StoreError, unique};
 use crate::view::Views;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -152,6 +152,8 @@ impl Eraser {
             )
             .await?;
         }
+        // Indexes that are not in force may have hashes of its values.
+        unique::erase(&*self.store, &entity.entity_type, &entity.entity_id).await?;
         self.erase_files(partition, entity).await?;
         self.archive.list.count_erased().await?;
         sleep(NOTICED_WITHIN).await;

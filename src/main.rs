@@ -6,7 +6,7 @@ mod operate;
 
 use clap::Parser;
 use quokka::access::token;
-use quokka::cli::{BenchArgs, Cli, Command, Settings, TokenAction, TokenArgs};
+use quokka::cli::{BenchArgs, CheckArgs, Cli, Command, Settings, TokenAction, TokenArgs};
 use quokka::config::{self, Config};
 use quokka::handler::js;
 use quokka::{bench, logging, server};
@@ -20,7 +20,8 @@ fn main() -> ExitCode {
     }
     let outcome = match Cli::parse().command {
         Command::Serve(settings) => serve(&settings),
-        Command::Check(settings) => check(&settings),
+        Command::Check(args) => ask(check(&args)),
+        Command::Reshape(args) => ask(operate::reshape(&args)),
         Command::Config(settings) => print_config(&settings),
         Command::Bench(args) => run_bench(&args),
         Command::Cluster(args) => ask(operate::cluster(&args)),
@@ -69,10 +70,15 @@ fn bound_driver_memory() {
     }
 }
 
-fn check(settings: &Settings) -> anyhow::Result<()> {
-    let config = load(settings)?;
-    let found = runtime()?.block_on(server::check(config))?;
-    print(&found)
+async fn check(args: &CheckArgs) -> anyhow::Result<()> {
+    let config = load(&args.settings)?;
+    print(&server::check(config.clone()).await?)?;
+    if args.documents {
+        let (found, misfits) = server::check_documents(&config).await?;
+        print(&found)?;
+        anyhow::ensure!(misfits == 0, "{misfits} documents do not fit");
+    }
+    Ok(())
 }
 
 fn print_config(settings: &Settings) -> anyhow::Result<()> {

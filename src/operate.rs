@@ -1,4 +1,4 @@
-//! What operators ask of a running server: its cluster, its views, its archive.
+//! What operators ask of a running server: its cluster, its views, its archive, its shapes.
 
 use super::print;
 use anyhow::Context;
@@ -6,6 +6,7 @@ use quokka::archive::status::{ArchiveStatus, Files, Job};
 use quokka::cli::{ArchiveAction, ArchiveArgs, ClusterArgs, Trust, ViewAction, ViewArgs};
 use quokka::cluster::Status;
 use quokka::cluster::peer::{PeerError, Server, get, post};
+use quokka::rules::{self, TypeStatus};
 use std::time::Duration;
 
 /// How often progress is asked for.
@@ -176,5 +177,36 @@ pub async fn archive(args: &ArchiveArgs) -> anyhow::Result<()> {
     };
     print(&if args.json { serde_json::to_string(&job)? } else { told })?;
     anyhow::ensure!(job.damaged.is_empty(), "{} files are damaged", job.damaged.len());
+    Ok(())
+}
+
+/// `quokka reshape`.
+pub async fn reshape(args: &ClusterArgs) -> anyhow::Result<()> {
+    let (url, path) = (&server(&args.url, &args.trust)?, "/v1/admin/reshape");
+    let mut status: rules::Status =
+        post(url, path, &()).await.map_err(|error| failed(url, error))?;
+    let bar = indicatif::ProgressBar::no_length();
+    bar.set_style(indicatif::ProgressStyle::with_template(
+        "{elapsed} {spinner} {pos} documents, {per_sec}",
+    )?);
+    while status.entity_types.iter().any(|one| !one.done) {
+        bar.set_position(status.entity_types.iter().map(|one| one.documents).sum());
+        tokio::time::sleep(PROGRESS_EVERY).await;
+        status = get(url, path).await.map_err(|error| failed(url, error))?;
+    }
+    bar.finish_and_clear();
+    let line = |TypeStatus { name, shape, documents, misfits, .. }: &TypeStatus| {
+        format!("{name}: {} of {documents} documents have shape {shape}", documents - misfits)
+    };
+    print(&match status.entity_types.as_slice() {
+        _ if args.json => serde_json::to_string(&status)?,
+        [] => "no module in force exports `reshape`".into(),
+        types => types.iter().map(line).collect::<Vec<_>>().join("\n"),
+    })?;
+    let misfits: u64 = status.entity_types.iter().map(|one| one.misfits).sum();
+    anyhow::ensure!(
+        misfits == 0,
+        "{misfits} documents do not fit: `quokka check --documents` names them"
+    );
     Ok(())
 }

@@ -11,7 +11,7 @@ CREATE TABLE IF NOT EXISTS {table} (
   handler_version TEXT    NOT NULL, -- hash of the code that decided
   request         TEXT    NULL,     -- JSON; NULL where there was none
   response        TEXT    NOT NULL, -- JSON: the answer, or the rejection
-  state           TEXT    NULL,     -- JSON: the state after the event, whole or as a change; NULL where the entity does not exist yet
+  state           TEXT    NULL,     -- JSON: the state after the event, whole or as a change; NULL where the entity does not exist
   handled_at      INTEGER NOT NULL, -- the time that the handler saw: milliseconds since 1970
   committed_at    INTEGER NOT NULL, -- microseconds since 1970, UTC; for people, never for order
   state_base      INTEGER NULL,     -- NULL: state is whole; else state is a JSON Patch from the version before, and this the closest version below with a whole one
@@ -19,7 +19,7 @@ CREATE TABLE IF NOT EXISTS {table} (
   bundle_size     INTEGER NULL,     -- how many events the bundle made; NULL where bundle_id is
   bundle_index    INTEGER NULL,     -- place of the command in the bundle, from 0; NULL where bundle_id is
   caller          TEXT    NULL,     -- JSON: who sent the command; NULL where nobody was asked
-  shape           INTEGER NULL,     -- how many functions of the reshape list of its type the state has seen; NULL: none
+  shape           INTEGER NULL,     -- how many functions of the reshape list of its type the state has seen; NULL: as 0
   tasks           TEXT    NULL,     -- JSON: what the event set and cancelled; NULL where that is nothing
   CONSTRAINT known_outcome CHECK (outcome IN ('accepted', 'rejected')),
   CONSTRAINT unique_command UNIQUE (entity_id, command_id),

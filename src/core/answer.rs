@@ -21,7 +21,7 @@ pub enum Replay {
 /// A recorded outcome, with all that its answer shows.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Answer {
-    /// Where the event stands.
+    /// Where the event stands; at 0 where the command only read.
     pub position: Position,
     /// The entity.
     pub entity_id: EntityId,
@@ -52,6 +52,11 @@ impl Answer {
             outcome: event.outcome,
             response: event.response.clone(),
         }
+    }
+
+    /// Whether an event has it; not so where the command only read.
+    pub fn is_recorded(&self) -> bool {
+        self.position.event_id > 0
     }
 
     /// How this answer relates to a later try with the given command and request.

@@ -5,9 +5,11 @@
 //! server runs it for handlers written in Rust, a handler process runs it for those in JavaScript.
 //! A command that fails changes nothing, so its neighbours never notice it.
 
+use super::chore::Chore;
 use super::event::{EventOutcome, LoadedEntity, ROW_OVERHEAD, State};
 use super::ids::{CommandId, CommandName, EntityId, Version};
 use super::json::Json;
+use super::unique::{UniqueChange, UniqueValue, ValueHash};
 use serde::{Deserialize, Serialize};
 
 /// Which entities a command is for.
@@ -50,6 +52,8 @@ pub struct Task {
     /// Which of the batch's bundles it belongs to, where that matters
     /// ([`AfterRefusal::EndBundle`]). Those of one bundle are neighbours.
     pub bundle: usize,
+    /// Unique values that other entities are known to hold: it is rejected where it wants one.
+    pub taken: Vec<ValueHash>,
 }
 
 /// What happens to the tasks after one that is rejected or fails.
@@ -79,6 +83,8 @@ pub struct Work {
     pub after_refusal: AfterRefusal,
     /// The bundle that was refused last.
     pub ended: Option<usize>,
+    /// The shape of the states that the handlers get and make.
+    pub shape: u32,
 }
 
 /// One part of a document that breaks a JSON Schema.
@@ -165,6 +171,16 @@ pub enum Failure {
     ResponseInvalid(Vec<SchemaError>),
 }
 
+impl Failure {
+    /// Whether it may come from code that newer rules of the type have replaced.
+    pub fn is_of_code(&self) -> bool {
+        matches!(
+            self,
+            Failure::UnknownCommand | Failure::InvalidRequest(_) | Failure::HandlerFailed(_)
+        )
+    }
+}
+
 /// How a new state is told.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
@@ -177,6 +193,8 @@ pub enum Change {
         /// How many bytes the whole text takes afterwards.
         len: usize,
     },
+    /// There is none: the entity does not exist any more.
+    Deleted,
 }
 
 impl From<Json> for Change {
@@ -194,11 +212,22 @@ pub enum Outcome {
         response: Json,
         /// The new state.
         state: Change,
+        /// None where its unique values stay as they are.
+        unique: Option<Box<UniqueChange>>,
     },
     /// The handler refused: `{code, message, details}`. The state stays.
     Rejected {
         /// What it said.
         rejection: Json,
+    },
+    /// It only read, and leaves no event.
+    Read {
+        /// Whether the handler refused.
+        outcome: EventOutcome,
+        /// Its response, or the rejection.
+        response: Json,
+        /// The version that it saw.
+        version: Version,
     },
     /// Nothing happened.
     Failed(Failure),
@@ -213,8 +242,22 @@ impl Outcome {
         match self {
             Outcome::Accepted { .. } => Some(EventOutcome::Accepted),
             Outcome::Rejected { .. } => Some(EventOutcome::Rejected),
-            Outcome::Failed(_) | Outcome::NoRoom => None,
+            Outcome::Read { .. } | Outcome::Failed(_) | Outcome::NoRoom => None,
         }
+    }
+
+    /// The response of a handler that accepted, whether it wrote or only read.
+    pub fn response(&self) -> Option<&Json> {
+        match self {
+            Outcome::Accepted { response, .. }
+            | Outcome::Read { outcome: EventOutcome::Accepted, response, .. } => Some(response),
+            _ => None,
+        }
+    }
+
+    /// What it changes of the unique values of its entity.
+    pub fn unique(&self) -> Option<&UniqueChange> {
+        if let Outcome::Accepted { unique, .. } = self { unique.as_deref() } else { None }
     }
 }
 
@@ -235,6 +278,10 @@ pub struct Call<'a> {
     pub caller: Option<&'a Json>,
     /// The state; `{}` for a new entity.
     pub state: &'a State,
+    /// Whether the entity exists.
+    pub exists: bool,
+    /// Whether the new state has to be told whole, and nothing that is held may change.
+    pub needs_whole: bool,
     /// The command's time: milliseconds since 1970.
     pub now: i64,
 }
@@ -248,7 +295,11 @@ pub enum Decision {
         response: Json,
         /// The new state.
         state: Change,
+        /// None where its unique values stay as they are.
+        unique: Option<Box<UniqueChange>>,
     },
+    /// The handler of a command that only reads gave this response.
+    Read(Json),
     /// The handler refused the command by a business rule: `{code, message, details}`.
     Reject {
         /// The rejection.
@@ -264,6 +315,26 @@ pub trait Execute {
     /// Checks the request, runs the handler, checks what it made. Must leave no trace of the call
     /// behind, whatever the outcome.
     fn execute(&mut self, call: Call<'_>) -> Result<Decision, Failure>;
+
+    /// Whether a command only reads.
+    fn reads(&self, _command: &CommandName) -> bool {
+        false
+    }
+
+    /// Brings a state of this shape into the next one.
+    fn reshape(&mut self, _id: &EntityId, state: &Json, _shape: u32) -> Result<Json, Failure> {
+        Ok(state.clone())
+    }
+
+    /// Checks a state against its schema.
+    fn check(&mut self, _state: &Json) -> Result<(), Failure> {
+        Ok(())
+    }
+
+    /// The unique values of a state.
+    fn unique(&mut self, _state: &Json) -> Result<Vec<UniqueValue>, Failure> {
+        Ok(Vec::new())
+    }
 }
 
 impl Work {
@@ -275,12 +346,15 @@ impl Work {
             return Some(Outcome::NoRoom);
         }
         let entity = &self.entities[task.entity];
-        let outcome = match decide(entity, task, handlers) {
-            Ok(Decision::Accept { response, state }) => Outcome::Accepted { response, state },
-            Ok(Decision::Reject { rejection }) => Outcome::Rejected { rejection },
-            Err(failure) => Outcome::Failed(failure),
+        let outcome = match Chore::of(&task.command_id, &task.command) {
+            // Older code must not say that there is nothing to do.
+            Some(_) if Chore::shape(&task.command_id) > Some(self.shape) => {
+                Err(Failure::UnknownCommand)
+            }
+            Some(chore) => do_chore(entity, chore, self.shape, handlers),
+            None => decide(entity, task, self.shape, handlers),
         };
-        Some(self.record(outcome))
+        Some(self.record(outcome.unwrap_or_else(Outcome::Failed)))
     }
 
     /// Notes the outcome of the next task as [`Work::run_next`] does. Used by the server to follow
@@ -291,9 +365,7 @@ impl Work {
     pub fn record(&mut self, outcome: Outcome) -> Outcome {
         let bundle = self.tasks[self.done].bundle;
         let outcome = self.count(outcome);
-        if self.after_refusal == AfterRefusal::EndBundle
-            && !matches!(outcome, Outcome::Accepted { .. })
-        {
+        if self.after_refusal == AfterRefusal::EndBundle && outcome.response().is_none() {
             self.ended = Some(bundle);
         }
         outcome
@@ -304,10 +376,15 @@ impl Work {
         let entity = &mut self.entities[task.entity];
         self.done += 1;
         let (answer, after) = match &outcome {
-            Outcome::Accepted { response, state: Change::Whole(state) } => {
+            Outcome::Read { response, .. } => {
+                self.bytes_left = self.bytes_left.saturating_sub(response.len());
+                return outcome;
+            }
+            Outcome::Accepted { response, state: Change::Deleted, .. } => (response, None),
+            Outcome::Accepted { response, state: Change::Whole(state), .. } => {
                 (response, Some(State::Whole(state.clone())))
             }
-            Outcome::Accepted { response, state: Change::Patch { len, .. } } => {
+            Outcome::Accepted { response, state: Change::Patch { len, .. }, .. } => {
                 (response, Some(State::Held { len: *len }))
             }
             Outcome::Rejected { .. } if self.after_refusal == AfterRefusal::EndBundle => {
@@ -346,6 +423,9 @@ impl Work {
         self.bytes_left = self.bytes_left.saturating_sub(row_bytes - spared);
         entity.version += 1;
         entity.state = after;
+        if matches!(outcome, Outcome::Accepted { .. }) {
+            entity.shape = self.shape;
+        }
         outcome
     }
 }
@@ -353,8 +433,9 @@ impl Work {
 fn decide(
     entity: &LoadedEntity,
     task: &Task,
+    shape: u32,
     handlers: &mut (impl Execute + ?Sized),
-) -> Result<Decision, Failure> {
+) -> Result<Outcome, Failure> {
     if entity.is_erased {
         return Err(Failure::Erased);
     }
@@ -376,204 +457,83 @@ fn decide(
         return Err(Failure::VersionMismatch { version: entity.version });
     }
     let empty = State::Whole(Json::empty_object());
-    handlers.execute(Call {
+    let reshaped = reshape(entity, shape, handlers)?.map(State::Whole);
+    let decision = handlers.execute(Call {
         entity_id: &entity.id,
         version: entity.version,
         command_id: &task.command_id,
         command: &task.command,
         request: &task.request,
         caller: task.caller.as_ref(),
-        state: entity.state.as_ref().unwrap_or(&empty),
+        state: reshaped.as_ref().or(entity.state.as_ref()).unwrap_or(&empty),
+        exists: entity.state.is_some(),
+        needs_whole: reshaped.is_some() || !task.taken.is_empty(),
         now: task.now,
+    })?;
+    let read = |outcome, response| Outcome::Read { outcome, response, version: entity.version };
+    Ok(match decision {
+        Decision::Read(response) => read(EventOutcome::Accepted, response),
+        Decision::Reject { rejection } if handlers.reads(&task.command) => {
+            read(EventOutcome::Rejected, rejection)
+        }
+        Decision::Reject { rejection } => Outcome::Rejected { rejection },
+        Decision::Accept { response, state, unique } => {
+            let is_taken = |value: &&UniqueValue| task.taken.contains(&value.hash);
+            match unique.as_ref().and_then(|change| change.wanted().find(is_taken)) {
+                Some(value) => Outcome::Rejected { rejection: value.rejection() },
+                None => Outcome::Accepted { response, state, unique },
+            }
+        }
     })
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Adds the request to the state, refuses to fall below zero, breaks on `null`.
-    struct Counter;
-
-    impl Execute for Counter {
-        fn creates(&self, command: &CommandName) -> Option<Creates> {
-            match command.as_str() {
-                "open" => Some(Creates::Always),
-                "add" => Some(Creates::Never),
-                "put" => Some(Creates::IfMissing),
-                _ => None,
-            }
-        }
-
-        fn execute(&mut self, call: Call<'_>) -> Result<Decision, Failure> {
-            let before: i64 = call.state.text().and_then(|state| state.parse().ok()).unwrap_or(0);
-            let Ok(amount) = call.request.parse::<i64>() else {
-                return Err(Failure::HandlerFailed(HandlerFault::new(
-                    HandlerFaultKind::Exception,
-                    "no number",
-                )));
-            };
-            let after = before + amount;
-            if after < 0 {
-                return Ok(Decision::Reject { rejection: Json::trusted("\"too low\"") });
-            }
-            let state = Json::trusted(after.to_string());
-            Ok(Decision::Accept { response: state.clone(), state: state.into() })
-        }
+/// The state of an entity in this shape; none where it has that already, or does not exist. Each function gets what would have been stored before it, so that it does not matter how many run at once.
+fn reshape(
+    entity: &LoadedEntity,
+    shape: u32,
+    handlers: &mut (impl Execute + ?Sized),
+) -> Result<Option<Json>, Failure> {
+    let Some(state) = entity.state.as_ref().filter(|_| entity.shape != shape) else {
+        return Ok(None);
+    };
+    let Some(mut text) = state.text().filter(|_| entity.shape < shape).cloned() else {
+        let message =
+            format!("it has seen {} functions of reshape, the code has {shape}", entity.shape);
+        return Err(Failure::HandlerFailed(HandlerFault::new(
+            HandlerFaultKind::Exception,
+            message,
+        )));
+    };
+    for from in entity.shape..shape {
+        text = handlers.reshape(&entity.id, &text, from)?;
     }
-
-    fn work(lines: &[&str], bytes: usize) -> Work {
-        let entities = vec![
-            LoadedEntity {
-                id: EntityId::trusted("old"),
-                version: 4,
-                state: Some(Json::trusted("10").into()),
-                seen: None,
-                is_erased: false,
-                rows: Default::default(),
-            },
-            LoadedEntity {
-                id: EntityId::trusted("new"),
-                version: 0,
-                state: None,
-                seen: None,
-                is_erased: false,
-                rows: Default::default(),
-            },
-        ];
-        let tasks = lines
-            .iter()
-            .enumerate()
-            .map(|(number, line)| {
-                let words: Vec<&str> = line.split(' ').collect();
-                let precondition = words.get(3).map(|wanted| {
-                    wanted.parse().map_or(Precondition::Exists, Precondition::Version)
-                });
-                Task {
-                    entity: usize::from(words[0] == "new"),
-                    command_id: CommandId::trusted(&number.to_string()),
-                    command: CommandName::trusted(words[1]),
-                    request: Json::trusted(words[2].to_owned()),
-                    caller: None,
-                    precondition,
-                    now: 0,
-                    bundle: 0,
-                }
-            })
-            .collect();
-        Work {
-            entities,
-            tasks,
-            done: 0,
-            bytes_left: bytes,
-            row_bytes_max: 1000,
-            after_refusal: AfterRefusal::GoOn,
-            ended: None,
-        }
-    }
-
-    fn run(mut work: Work) -> (Vec<String>, Work) {
-        let mut outcomes = Vec::new();
-        while let Some(outcome) = work.run_next(&mut Counter) {
-            outcomes.push(match outcome {
-                Outcome::Accepted { response, .. } => format!("ok {response}"),
-                Outcome::Rejected { rejection } => format!("rejected {rejection}"),
-                Outcome::Failed(failure) => {
-                    format!("{failure:?}").split([' ', '(']).next().unwrap_or_default().to_owned()
-                }
-                Outcome::NoRoom => "no room".into(),
-            });
-        }
-        (outcomes, work)
-    }
-
-    #[test]
-    fn each_command_sees_its_predecessors_and_nothing_of_failed_ones() {
-        let cases = [
-            ("old add 5", "ok 15"),
-            ("old add null", "HandlerFailed"),
-            ("old add -20", "rejected \"too low\""),
-            ("old add -15 6", "ok 0"),
-            ("old add 1 6", "VersionMismatch"),
-            ("old open 1", "EntityExists"),
-            ("old nothing 1", "UnknownCommand"),
-            ("new add 1", "EntityNotFound"),
-            ("new open -1", "rejected \"too low\""),
-            ("new add 1", "EntityNotFound"),
-            ("new open 3 *", "VersionMismatch"),
-            ("new open 3 1", "ok 3"),
-            ("new put 4 *", "ok 7"),
-        ];
-        let (outcomes, work) = run(work(&cases.map(|case| case.0), 1 << 20));
-        assert_eq!(outcomes, cases.map(|case| case.1));
-        let left: Vec<_> = work
-            .entities
-            .iter()
-            .map(|entity| {
-                (
-                    entity.version,
-                    entity.state.as_ref().and_then(State::text).map(|state| state.to_string()),
-                )
-            })
-            .collect();
-        assert_eq!(left, [(7, Some("0".into())), (3, Some("7".into()))]);
-    }
-
-    #[test]
-    fn a_full_batch_leaves_the_rest_for_the_next_one() {
-        let (outcomes, work) =
-            run(work(&["old add 1", "old add 1", "old add 1"], ROW_OVERHEAD + 10));
-        assert_eq!(outcomes, ["ok 11", "ok 12", "no room"]);
-        assert_eq!(work.entities[0].version, 6);
-    }
-
-    #[test]
-    fn nothing_runs_after_the_first_refusal_where_all_is_to_happen_or_nothing() {
-        for (refused, told) in [
-            ("old add -99", "rejected \"too low\""),
-            ("old add null", "HandlerFailed"),
-            ("old nothing 1", "UnknownCommand"),
-        ] {
-            let work = Work {
-                after_refusal: AfterRefusal::EndBundle,
-                ..work(&["old add 1", refused, "old add 2", "new open 3"], 1 << 20)
-            };
-            let (outcomes, work) = run(work);
-            assert_eq!(outcomes, ["ok 11", told, "no room", "no room"]);
-            assert_eq!((work.done, work.entities[1].version), (4, 0));
-        }
-        let mut large = Work {
-            after_refusal: AfterRefusal::EndBundle,
-            ..work(&["old add 1", "old add 2"], 1 << 20)
-        };
-        large.record(Outcome::Accepted {
-            response: Json::null(),
-            state: Json::trusted("1".repeat(2000)).into(),
-        });
-        assert_eq!(run(large).0, ["no room"]);
-    }
-
-    #[test]
-    fn bundles_run_as_if_a_refused_one_had_not_been_there() {
-        let mut work = work(
-            &["old add 1", "new open 3", "old add -99", "new add 9", "old add 2 5", "new add 1"],
-            1 << 20,
-        );
-        work.after_refusal = AfterRefusal::EndBundle;
-        work.tasks.iter_mut().enumerate().for_each(|(number, task)| task.bundle = number / 2);
-        let (outcomes, work) = run(work);
-        assert_eq!(outcomes, ["ok 11", "ok 3", "rejected \"too low\"", "no room", "ok 13", "ok 4"]);
-        assert_eq!((work.entities[0].version, work.entities[1].version), (6, 2));
-    }
-
-    #[test]
-    fn an_event_over_the_limit_of_a_row_fails_alone() {
-        let mut work = work(&["old add 1", "old add 1"], 1 << 20);
-        let state = Json::trusted("1".repeat(2000));
-        let outcome =
-            work.record(Outcome::Accepted { response: Json::null(), state: state.into() });
-        assert!(matches!(outcome, Outcome::Failed(Failure::StateInvalid(_))), "{outcome:?}");
-        assert_eq!(work.entities[0].version, 4);
-        assert_eq!(run(work).0, ["ok 11"]);
-    }
+    Ok(Some(text))
 }
+
+fn do_chore(
+    entity: &LoadedEntity,
+    chore: Chore,
+    shape: u32,
+    handlers: &mut (impl Execute + ?Sized),
+) -> Result<Outcome, Failure> {
+    let stored = entity.state.as_ref().and_then(State::text).filter(|_| chore != Chore::Reshape);
+    let response = Json::null();
+    let Some(state) = reshape(entity, shape, handlers)?.or_else(|| stored.cloned()) else {
+        let (outcome, version) = (EventOutcome::Accepted, entity.version);
+        return Ok(Outcome::Read { outcome, response, version });
+    };
+    if matches!(chore, Chore::Reshape | Chore::Check) {
+        handlers.check(&state)?;
+    }
+    let unique = match chore {
+        // The index has the values of the newest shape from the moment that is in force.
+        Chore::Reshape | Chore::Show => None,
+        Chore::Index | Chore::Check => {
+            Some(Box::new(UniqueChange { before: None, after: handlers.unique(&state)? }))
+        }
+    };
+    Ok(Outcome::Accepted { response, state: state.into(), unique })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,8 +1,10 @@
 //! Events: the rows of the log, as they are written and as they are read.
 
-use super::ids::{CommandId, CommandName, EntityId, Version};
+use super::ids::{CommandId, CommandName, EntityId, EntityKey, Version};
 use super::json::Json;
+use super::unique::Claims;
 use std::fmt;
+use std::sync::Arc;
 
 /// Whether the handler accepted or rejected the command. Both are events and take the next version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -15,7 +17,7 @@ pub enum EventOutcome {
 
 /// Names the handler code that made an event: the first 16 hexadecimal digits of a hash over its
 /// source.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 pub struct HandlerVersion(pub compact_str::CompactString);
 
 impl fmt::Display for HandlerVersion {
@@ -33,9 +35,9 @@ pub struct BundleId(pub compact_str::CompactString);
 pub struct BundlePart {
     /// The bundle.
     pub id: BundleId,
-    /// How many events the bundle made: one a command.
+    /// How many events the bundle made: one for each command that does not only read.
     pub size: u32,
-    /// The command's place in the bundle, from 0.
+    /// The event's place among them, from 0.
     pub index: u32,
 }
 
@@ -82,8 +84,7 @@ pub struct Event {
     pub request: Json,
     /// The handler's response, or the rejection.
     pub response: Json,
-    /// The whole state after the event; none where the entity does not exist yet (a rejected
-    /// creation), or where `patch` stands for it.
+    /// The whole state after the event; none where the entity does not exist (deleted, or a rejected creation), or where `patch` stands for it.
     pub state: Option<Json>,
     /// Where given, the row holds this instead of the whole state; what the log gives out has its
     /// whole state.
@@ -96,10 +97,9 @@ pub struct Event {
     pub bundle: Option<BundlePart>,
     /// Who sent the command: a small object whose `subject` names them; none where nobody was asked.
     pub caller: Option<Json>,
-    /// How many functions of the reshape list of its type the state has seen. Here it is 0, and
-    /// what later versions of quokka wrote is kept.
+    /// How many functions of the reshape list of its type the state has seen.
     pub shape: u32,
-    /// What the event set and cancelled. Here it is none, and kept in the same way.
+    /// What the event set and cancelled. Here it is none, and what later versions of quokka wrote is kept.
     pub tasks: Option<Json>,
     /// What has to be there for it to be written; nothing in events that are read.
     pub needs: Needs,
@@ -161,6 +161,40 @@ pub struct Needs {
     /// The list of archived files that has to be in force, for this event and all that are appended
     /// with it: see `log::archive`. Only that of the first event is looked at.
     pub archive: u64,
+    /// What else the append rests on. Only those of its first event are looked at.
+    pub guards: Option<Arc<Guards>>,
+}
+
+/// What has to hold beyond the keys of the log. Where it does not, a key is taken all the same.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Guards {
+    /// The unique values that the events take and give up, by type.
+    pub claims: Vec<Claims>,
+    /// Entities that were only read, and get no event until the commit.
+    pub unchanged: Vec<Unchanged>,
+}
+
+impl Guards {
+    /// As an event carries them; none where there is nothing to guard.
+    pub fn into_needed(self) -> Option<Arc<Guards>> {
+        (!self.claims.is_empty() || !self.unchanged.is_empty()).then(|| Arc::new(self))
+    }
+
+    /// Those of an append.
+    pub fn of(events: &[Event]) -> Option<&Arc<Guards>> {
+        events.first()?.needs.guards.as_ref()
+    }
+}
+
+/// An entity whose newest version has to stay its newest.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Unchanged {
+    /// The entity.
+    pub entity: EntityKey,
+    /// 0 where it has no event.
+    pub version: Version,
+    /// When that version was committed.
+    pub committed_at: Option<i64>,
 }
 
 /// Stands in the place of the command's name in events of an entity that was erased. No command can
@@ -176,6 +210,11 @@ impl Event {
     /// Whether it belongs to an entity that was erased: nothing is left of it but its place.
     pub fn is_erased(&self) -> bool {
         self.command.as_str() == ERASED
+    }
+
+    /// Whether it deleted its entity. Only one that was read with its state tells.
+    pub fn is_deletion(&self) -> bool {
+        self.outcome == EventOutcome::Accepted && self.state_column().is_none()
     }
 
     /// The same place with nothing in it.
@@ -310,6 +349,8 @@ pub struct LoadedEntity {
     pub version: Version,
     /// Its state; none where it does not exist.
     pub state: Option<State>,
+    /// As [`Event::shape`].
+    pub shape: u32,
     /// When its newest event was committed, where that was only read: a crash of the database may
     /// still take it back. None where this node has committed it.
     pub seen: Option<i64>,
@@ -327,6 +368,7 @@ impl LoadedEntity {
             id,
             version: 0,
             state: None,
+            shape: 0,
             seen: None,
             is_erased: false,
             rows: StateRows::default(),
@@ -343,6 +385,7 @@ impl LoadedEntity {
             id,
             version: event.version,
             state: event.state.map(State::Whole),
+            shape: event.shape,
             seen: Some(committed_at),
             is_erased,
             rows,

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use std::fmt::Write;
 
 /// Appends the members of an event that do not depend on where it is shown: `version` to
-/// `committed_at`, `bundle` where it is a part of one, and `caller` where one is known, without
+/// `committed_at`, `bundle` where it is a part of one, `caller` and `shape` where it has them, without
 /// braces and without the state.
 pub fn write_members(out: &mut String, stored: &StoredEvent) {
     let event = &stored.event;
@@ -36,6 +36,9 @@ pub fn write_members(out: &mut String, stored: &StoredEvent) {
     if let Some(caller) = &event.caller {
         out.push_str(",\"caller\":");
         out.push_str(caller.as_str());
+    }
+    if event.shape > 0 {
+        let _ = write!(out, ",\"shape\":{}", event.shape);
     }
 }
 

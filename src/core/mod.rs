@@ -6,6 +6,7 @@
 
 pub mod answer;
 pub mod batch;
+pub mod chore;
 pub mod difference;
 pub mod event;
 pub mod event_json;
@@ -18,14 +19,16 @@ pub mod pointer;
 pub mod shard;
 pub mod shard_map;
 pub mod token;
+pub mod unique;
 
 pub use answer::{Answer, Replay};
 pub use batch::{
     AfterRefusal, Change, Creates, Failure, HandlerFault, Outcome, Precondition, Task, Work,
 };
+pub use chore::Chore;
 pub use event::{
-    BundleId, BundlePart, Event, EventOutcome, HandlerVersion, Head, LoadedEntity, Needs, Place,
-    State, StatePatch, StateRows, StoredEvent, erased_id,
+    BundleId, BundlePart, Event, EventOutcome, Guards, HandlerVersion, Head, LoadedEntity, Needs,
+    Place, State, StatePatch, StateRows, StoredEvent, Unchanged, erased_id,
 };
 pub use ids::{CommandId, CommandName, EntityId, EntityKey, EntityType, IdError, NodeId, Version};
 pub use json::{Json, JsonError};

@@ -5,7 +5,8 @@ use crate::core::{
     CommandName, Creates, EntityId, EntityType, HandlerVersion, Json, Outcome, State, Work,
 };
 use async_trait::async_trait;
-use std::collections::BTreeMap;
+use sha2::{Digest, Sha256};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// An entity type and its commands, at one version of their code.
@@ -19,6 +20,12 @@ pub struct Description {
     pub commands: BTreeMap<CommandName, Creates>,
     /// The longest entity id of this type.
     pub entity_id_max: usize,
+    /// The commands that only read.
+    pub reads: BTreeSet<CommandName>,
+    /// How many functions its list `reshape` has.
+    pub shape: u32,
+    /// Changes with the functions of `unique`; none where it has none.
+    pub unique: Option<String>,
 }
 
 /// The handlers of one entity type, at one version of their code.
@@ -45,6 +52,11 @@ pub trait Handlers: Send + Sync + 'static {
     /// The longest entity id of this type.
     fn entity_id_max(&self) -> usize {
         self.description().entity_id_max
+    }
+
+    /// Its module and all that this imports, by their paths; none where it is part of a program.
+    fn files(&self) -> Option<&BTreeMap<String, String>> {
+        None
     }
 
     /// What in its code cannot work as it is meant, in words. It is served all the same.
@@ -99,3 +111,15 @@ pub struct HandlersUnavailable(pub String);
 
 /// The handlers of all entity types: what a reload replaces as a whole.
 pub type HandlerSet = BTreeMap<EntityType, Arc<dyn Handlers>>;
+
+/// [`Description::unique`] of functions with these names and texts. Indents and ends of lines do not count.
+pub(super) fn name_unique<'f>(
+    functions: impl Iterator<Item = (&'f str, &'f str)>,
+) -> Option<String> {
+    let functions: BTreeMap<&str, &str> = functions.collect();
+    let mut hash = Sha256::new();
+    for (name, text) in &functions {
+        hash.update(format!("{name}\0{}\0", text.split_whitespace().collect::<Vec<_>>().join(" ")));
+    }
+    (!functions.is_empty()).then(|| data_encoding::HEXLOWER.encode(&hash.finalize()[..8]))
+}

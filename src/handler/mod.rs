@@ -1,5 +1,6 @@
 //! Handlers: the code that decides what commands do, in JavaScript or in Rust.
 
+pub mod chores;
 mod contract;
 mod integers;
 pub mod js;

@@ -11,11 +11,13 @@
 
 mod merge;
 
+use super::contract::name_unique;
 use super::random::{Dice, RandomKey};
 use super::schema::Schema;
 use super::{Description, Handlers, HandlersUnavailable, Ran};
 use crate::core::batch::{Call, Decision, Execute, HandlerFaultKind, SchemaError};
 use crate::core::ids::{ENTITY_ID_DEFAULT_MAX, ENTITY_ID_LIMIT};
+use crate::core::unique::{UniqueChange, UniqueValue};
 use crate::core::{
     Change, CommandId, CommandName, Creates, EntityId, EntityType, Failure, HandlerFault,
     HandlerVersion, Json, Version, Work,
@@ -24,7 +26,7 @@ use async_trait::async_trait;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sha2::{Digest, Sha256};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -76,6 +78,7 @@ pub struct Context<'a> {
     call: Call<'a>,
     random: &'a dyn Fn() -> Dice,
     dice: RefCell<Option<Dice>>,
+    is_deleted: Cell<bool>,
 }
 
 impl Context<'_> {
@@ -104,6 +107,11 @@ impl Context<'_> {
     /// other clock.
     pub fn now(&self) -> i64 {
         self.call.now
+    }
+
+    /// Ends the entity, where the command is accepted. Its history and answers stay.
+    pub fn delete(&self) {
+        self.is_deleted.set(true);
     }
 
     /// A random number of at least 0 and below 1; the same ones when the command is run again.
@@ -165,8 +173,12 @@ where
 
 type Run = Box<dyn Fn(&Context<'_>) -> Result<Decision, Failure> + Send + Sync>;
 
+type Reshape = Box<dyn Fn(&mut serde_json::Value) + Send + Sync>;
+type Unique = Box<dyn Fn(&Json) -> Result<Json, Failure> + Send + Sync>;
+
 struct Command {
     creates: Creates,
+    reads: bool,
     run: Run,
     request: Option<Schema>,
 }
@@ -195,6 +207,8 @@ pub struct Entity {
     entity_id_max: usize,
     commands: BTreeMap<CommandName, Command>,
     state: Option<Schema>,
+    reshape: Vec<Reshape>,
+    unique: BTreeMap<String, Unique>,
     errors: Vec<String>,
 }
 
@@ -218,6 +232,8 @@ impl Entity {
             entity_id_max,
             commands: BTreeMap::new(),
             state: None,
+            reshape: Vec::new(),
+            unique: BTreeMap::new(),
             errors: Vec::new(),
         }
     }
@@ -248,6 +264,42 @@ impl Entity {
         H::State: Default,
     {
         self.add(name, Creates::IfMissing, handler, || Some(H::State::default()))
+    }
+
+    /// Adds a command that only reads an entity that exists: it leaves no event, and what it changes is dropped.
+    #[must_use]
+    pub fn reads<Signature, H: Handle<Signature>>(mut self, name: &str, handler: H) -> Entity {
+        self = self.command(name, handler);
+        if let Some(command) = self.commands.get_mut(name) {
+            command.reads = true;
+        }
+        self
+    }
+
+    /// Adds a function that brings stored states into the next shape. Never remove one that was served.
+    #[must_use]
+    pub fn reshape(
+        mut self,
+        change: impl Fn(&mut serde_json::Value) + Send + Sync + 'static,
+    ) -> Entity {
+        self.reshape.push(Box::new(change));
+        self
+    }
+
+    /// Lets only one entity have what this function makes of its state; `None` is for all. Give it another name when you change it, so that stored states are looked at again.
+    #[must_use]
+    pub fn unique<S: DeserializeOwned, V: Serialize>(
+        mut self,
+        name: &str,
+        value: impl Fn(S) -> V + Send + Sync + 'static,
+    ) -> Entity {
+        let of_text = move |state: &Json| {
+            write(&value(read(state, Failure::StateInvalid)?), Failure::StateInvalid)
+        };
+        if self.unique.insert(name.to_owned(), Box::new(of_text)).is_some() {
+            self.errors.push(format!("the unique value {name} is there twice"));
+        }
+        self
     }
 
     /// Names the code, to be stored with each event: up to 16 characters. Without it, the name is
@@ -319,8 +371,9 @@ impl Entity {
         match CommandName::new(name) {
             Err(error) => self.errors.push(format!("{name:?}: {error}")),
             Ok(name) => {
-                if let Some(twice) =
-                    self.commands.insert(name.clone(), Command { creates, run, request: None })
+                if let Some(twice) = self
+                    .commands
+                    .insert(name.clone(), Command { creates, reads: false, run, request: None })
                 {
                     drop(twice);
                     self.errors.push(format!("the command {name} is there twice"));
@@ -332,7 +385,8 @@ impl Entity {
 
     /// The handlers, ready to serve.
     pub fn build(self, random: RandomKey) -> Result<Arc<dyn Handlers>, EntityError> {
-        let Entity { name, version, entity_id_max, commands, state, mut errors } = self;
+        let Entity { name, version, entity_id_max, commands, state, reshape, unique, mut errors } =
+            self;
         if commands.is_empty() && errors.is_empty() {
             errors.push("there is no command".into());
         }
@@ -340,28 +394,33 @@ impl Entity {
         let (Ok(entity_type), true) = (entity_type, errors.is_empty()) else {
             return Err(EntityError { entity_type: name, errors });
         };
-        let version = HandlerVersion(
-            version.unwrap_or_else(|| default_version(&entity_type, &commands)).into(),
-        );
+        let shape = reshape.len() as u32;
+        let unique_by = name_unique(unique.keys().map(|name| (name.as_str(), "")));
+        let version = version.unwrap_or_else(|| {
+            let (shape, unique) = (shape.to_string(), unique_by.as_deref().unwrap_or_default());
+            let names = commands.keys().map(CommandName::as_str);
+            default_version([entity_type.as_str(), &shape, unique].into_iter().chain(names))
+        });
+        let reading = commands.iter().filter(|(_, command)| command.reads);
         let creates =
             commands.iter().map(|(name, command)| (name.clone(), command.creates)).collect();
         let description = Description {
             entity_type: entity_type.clone(),
-            version,
+            version: HandlerVersion(version.into()),
             commands: creates,
             entity_id_max,
+            reads: reading.map(|(name, _)| name.clone()).collect(),
+            shape,
+            unique: unique_by,
         };
-        let code = Arc::new(Code { entity_type, commands, state, random });
+        let code = Arc::new(Code { entity_type, commands, state, reshape, unique, random });
         Ok(Arc::new(NativeHandlers { description, code }))
     }
 }
 
-fn default_version(entity_type: &EntityType, commands: &BTreeMap<CommandName, Command>) -> String {
+fn default_version<'p>(parts: impl Iterator<Item = &'p str>) -> String {
     let mut hash = Sha256::new();
-    for part in [env!("CARGO_PKG_VERSION"), entity_type.as_str()]
-        .into_iter()
-        .chain(commands.keys().map(CommandName::as_str))
-    {
+    for part in [env!("CARGO_PKG_VERSION")].into_iter().chain(parts) {
         hash.update(part);
         hash.update([0]);
     }
@@ -391,13 +450,16 @@ fn call<Signature, H: Handle<Signature>>(
         Ok(response) => write(&response, Failure::ResponseInvalid)?,
         Err(rejection) => return Ok(Decision::Reject { rejection: rejection.document()? }),
     };
+    if context.is_deleted.get() {
+        return Ok(Decision::Accept { response, state: Change::Deleted, unique: None });
+    }
     let mut after = write(&state, Failure::StateInvalid)?;
     if let (Some(stored), Some(known)) = (stored, known) {
         after =
             merge::keep_unknown(stored, &known, after, |merged| merged.parse::<H::State>().is_ok())
                 .map_err(|error| invalid(Failure::StateInvalid, "", error))?;
     }
-    Ok(Decision::Accept { response, state: after.into() })
+    Ok(Decision::Accept { response, state: after.into(), unique: None })
 }
 
 fn read<T: DeserializeOwned>(
@@ -448,6 +510,8 @@ struct Code {
     entity_type: EntityType,
     commands: BTreeMap<CommandName, Command>,
     state: Option<Schema>,
+    reshape: Vec<Reshape>,
+    unique: BTreeMap<String, Unique>,
     random: RandomKey,
 }
 
@@ -457,25 +521,57 @@ impl Code {
             schema.check(call.request).map_err(Failure::InvalidRequest)?;
         }
         let random = || self.random.dice(&self.entity_type, call.entity_id, call.command_id);
-        let context = Context { call, random: &random, dice: RefCell::default() };
-        let decision =
-            catch_unwind(AssertUnwindSafe(|| (command.run)(&context))).map_err(|panic| {
-                let text = panic
-                    .downcast_ref::<&str>()
-                    .map(|text| (*text).to_owned())
-                    .or_else(|| panic.downcast_ref::<String>().cloned());
-                exception(format!(
-                    "the handler panicked: {}",
-                    text.unwrap_or_else(|| "no message".into())
-                ))
-            })??;
-        if let (Decision::Accept { state: Change::Whole(state), .. }, Some(schema)) =
-            (&decision, &self.state)
-        {
-            schema.check(state).map_err(Failure::StateInvalid)?;
+        let context = Context {
+            call,
+            random: &random,
+            dice: RefCell::default(),
+            is_deleted: Cell::new(false),
+        };
+        let (response, state) = match without_panic(|| (command.run)(&context))?? {
+            Decision::Accept { state: Change::Deleted, .. } if command.reads => {
+                return Err(exception("delete: the command only reads".into()));
+            }
+            Decision::Accept { response, .. } if command.reads => {
+                return Ok(Decision::Read(response));
+            }
+            Decision::Accept { response, state, .. } => (response, state),
+            decision => return Ok(decision),
+        };
+        let mut after = Vec::new();
+        if let Change::Whole(state) = &state {
+            self.check_state(state)?;
+            after = self.values(state)?;
         }
-        Ok(decision)
+        let before = call.state.text().filter(|_| call.exists).map(|state| self.values(state).ok());
+        let is_same =
+            self.unique.is_empty() || before.as_ref().and_then(Option::as_ref) == Some(&after);
+        let before = before.map(Option::unwrap_or_default);
+        let unique = (!is_same).then(|| Box::new(UniqueChange { before, after }));
+        Ok(Decision::Accept { response, state, unique })
     }
+
+    fn check_state(&self, state: &Json) -> Result<(), Failure> {
+        self.state
+            .as_ref()
+            .map_or(Ok(()), |schema| schema.check(state))
+            .map_err(Failure::StateInvalid)
+    }
+
+    fn values(&self, state: &Json) -> Result<Vec<UniqueValue>, Failure> {
+        let mut values = Vec::new();
+        for (name, value) in &self.unique {
+            values.extend(UniqueValue::new(name, without_panic(|| value(state))??.as_str()));
+        }
+        Ok(values)
+    }
+}
+
+fn without_panic<T>(run: impl FnOnce() -> T) -> Result<T, Failure> {
+    catch_unwind(AssertUnwindSafe(run)).map_err(|panic| {
+        let text =
+            panic.downcast_ref::<&str>().copied().or_else(|| Some(panic.downcast_ref::<String>()?));
+        exception(format!("the handler panicked: {}", text.unwrap_or("no message")))
+    })
 }
 
 impl Execute for &Code {
@@ -486,6 +582,24 @@ impl Execute for &Code {
     fn execute(&mut self, call: Call<'_>) -> Result<Decision, Failure> {
         let command = self.commands.get(call.command).ok_or(Failure::UnknownCommand)?;
         self.call(command, call)
+    }
+
+    fn reads(&self, command: &CommandName) -> bool {
+        self.commands.get(command).is_some_and(|command| command.reads)
+    }
+
+    fn reshape(&mut self, _: &EntityId, state: &Json, shape: u32) -> Result<Json, Failure> {
+        let mut state = read(state, Failure::StateInvalid)?;
+        without_panic(|| self.reshape[shape as usize](&mut state))?;
+        write(&state, Failure::StateInvalid)
+    }
+
+    fn check(&mut self, state: &Json) -> Result<(), Failure> {
+        self.check_state(state)
+    }
+
+    fn unique(&mut self, state: &Json) -> Result<Vec<UniqueValue>, Failure> {
+        self.values(state)
     }
 }
 

@@ -22,6 +22,9 @@ impl Retired {
             version: HandlerVersion("retired".into()),
             commands: BTreeMap::new(),
             entity_id_max: ENTITY_ID_LIMIT,
+            reads: Default::default(),
+            shape: 0,
+            unique: None,
         };
         Retired { description }
     }

@@ -71,6 +71,9 @@ async fn every_route_lets_in_only_those_who_may() {
         ("GET /v1/entities/account/bob/commands/k", "admin service"),
         ("POST /v1/commands", KNOWN),
         ("POST /v1/bundles", KNOWN),
+        ("POST /v1/reads", KNOWN),
+        ("GET /v1/admin/reshape", "admin"),
+        ("POST /v1/admin/reshape", "admin"),
         ("GET /v1/feed", "admin service alice"),
         ("GET /v1/feed?types=account", "admin service alice"),
         ("GET /v1/feed?types=other", "admin service"),
@@ -237,4 +240,20 @@ async fn a_known_command_id_gives_no_answer_of_another_command_away() {
     let never = ask(&server, "alice", "GET", &format!("{path}/commands/never"), "").await;
     assert_eq!((status, body.replace("secret", "never")), never);
     assert_eq!(never.0, 404);
+}
+
+#[tokio::test]
+async fn many_documents_are_read_only_where_each_may_be() {
+    let server = start_for(&auth()).await;
+    for id in ["alice", "bob"] {
+        ask(&server, "admin", "POST", &format!("/v1/entities/account/{id}/add"), "").await;
+    }
+    for (other, status) in [("account/alice", 200), ("account/bob", 403), ("other/alice", 403)] {
+        let request = server.client.post(format!("{}/v1/reads", server.base)).bearer_auth("alice");
+        let body = json!({"entities": ["account/alice", other]}).to_string();
+        let answer = request.header("content-type", "application/json").body(body).send().await;
+        assert_eq!(answer.unwrap().status(), status, "{other}");
+    }
+    let (_, listed) = ask(&server, "alice", "GET", "/v1/entities/account?include=state", "").await;
+    assert!(listed.contains("alice") && !listed.contains("bob"), "{listed}");
 }

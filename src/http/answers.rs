@@ -121,8 +121,10 @@ pub fn write_members(out: &mut String, answer: &Answer, identity: &LogIdentity) 
     write_string(out, answer.command_id.as_str());
     out.push_str(",\"response\":");
     out.push_str(answer.response.as_str());
-    out.push_str(",\"token\":");
-    write_string(out, &answer.position.token(identity));
+    if answer.is_recorded() {
+        out.push_str(",\"token\":");
+        write_string(out, &answer.position.token(identity));
+    }
 }
 
 #[cfg(test)]

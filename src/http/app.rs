@@ -21,6 +21,7 @@ use crate::feed::Feed;
 use crate::log::archive::Archive;
 use crate::metrics::RequestMetrics;
 use crate::partition::Partitions;
+use crate::rules::Reshaper;
 use crate::view::Views;
 use bytes::Bytes;
 use hyper::header::HeaderValue;
@@ -54,6 +55,8 @@ pub struct App {
     pub archiver: Option<Arc<Archiver>>,
     /// Erases entities.
     pub eraser: Arc<Eraser>,
+    /// Reads documents in the newest shape.
+    pub reshaper: Reshaper,
     /// Whether the node should get requests.
     pub health: Health,
     /// Loads handlers again; none where they are part of the program.

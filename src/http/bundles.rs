@@ -8,7 +8,7 @@ use super::rates::Origin;
 use super::read_body::RequestBody;
 use super::request::{self, Media};
 use super::request_id::RequestId;
-use super::{App, Shared, cluster, commands};
+use super::{App, Shared, cluster, commands, reads};
 use crate::access::Access;
 use crate::core::feed_token::TypesCut;
 use crate::core::json::write_string;
@@ -68,8 +68,11 @@ pub(super) async fn run(
     });
     let mut response = match result {
         Ok((answers, replay)) => {
-            let positions: Vec<Position> =
-                answers.iter().map(|answer| answer.position.clone()).collect();
+            let positions: Vec<Position> = answers
+                .iter()
+                .filter(|answer| answer.is_recorded())
+                .map(|answer| answer.position.clone())
+                .collect();
             app.views.wait_for_sync_views(&positions).await;
             let shards = usize::from(app.partitions.log().shards().get());
             let token = TypesCut::through(&positions, shards).token(&log);
@@ -87,15 +90,23 @@ pub(super) async fn run(
 
 fn results_json(answers: &[Arc<Answer>], token: &str, identity: &LogIdentity) -> String {
     let mut out = String::from("{\"results\":[");
+    let is_recorded = answers.iter().any(|answer| answer.is_recorded());
     for (number, answer) in answers.iter().enumerate() {
-        out.push_str(if number > 0 { ",{" } else { "{" });
-        answers::write_members(&mut out, answer, identity);
+        out.push_str(if number > 0 { "," } else { "" });
+        if is_recorded && !answer.is_recorded() {
+            reads::write_name(&mut out, &answer.position.partition.entity_type, &answer.entity_id);
+        } else {
+            out.push('{');
+            answers::write_members(&mut out, answer, identity);
+        }
         out.push('}');
     }
-    out.push_str("],\"token\":");
-    write_string(&mut out, token);
-    out.push('}');
-    out
+    out.push(']');
+    if is_recorded {
+        out.push_str(",\"token\":");
+        write_string(&mut out, token);
+    }
+    out + "}"
 }
 
 /// The commands of a body, each checked as if it came alone, and all of them together.
@@ -119,28 +130,31 @@ fn prepare(
         });
         bundle.push(prepared.map_err(|problem| problem.in_bundle(index, request_id))?);
     }
-    check_command_ids(&bundle)?;
+    let types = app.types(access);
+    let writes =
+        |(_, one): &(usize, &Bundled)| !types.only_reads(&one.entity_type, &one.command.name);
+    check_command_ids(&bundle.iter().enumerate().filter(writes).collect::<Vec<_>>())?;
     Ok(bundle)
 }
 
-/// Refuses a bundle in which only some commands have ids, or one entity has an id twice.
-fn check_command_ids(bundle: &[Bundled]) -> Result<(), Problem> {
+/// Refuses a bundle in which only some of the commands that write have ids, or one entity has an id twice.
+fn check_command_ids(bundle: &[(usize, &Bundled)]) -> Result<(), Problem> {
     // Whoever sends the bundle again is known by the ids. With some of them missing, the bundle
     // could neither be answered as before nor be distinguished from another one.
-    if let Some(index) = bundle.iter().position(|bundled| bundled.command.is_fresh_id)
-        && bundle.iter().any(|bundled| !bundled.command.is_fresh_id)
+    if let Some(&(index, bundled)) = bundle.iter().find(|(_, bundled)| bundled.command.is_fresh_id)
+        && bundle.iter().any(|(_, bundled)| !bundled.command.is_fresh_id)
     {
         let problem = Problem::new(
             Code::InvalidRequest,
             "this command has no command_id and others of the bundle have one: give all of them one, or none",
         );
-        let Bundled { entity_type, command, .. } = &bundle[index];
+        let Bundled { entity_type, command, .. } = bundled;
         return Err(problem
             .with_entity(entity_type, &command.entity_id)
             .with_number("index", index as u64));
     }
     let mut seen = HashSet::with_capacity(bundle.len());
-    for (index, Bundled { entity_type, command, .. }) in bundle.iter().enumerate() {
+    for &(index, Bundled { entity_type, command, .. }) in bundle {
         if !seen.insert((entity_type, &command.entity_id, &command.command_id)) {
             let problem = Problem::new(
                 Code::InvalidRequest,

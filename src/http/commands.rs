@@ -200,10 +200,12 @@ pub async fn look_up(
     let problem =
         match app.partitions.log().entity(entity, When::Now).await.map_err(Problem::store)? {
             Found::Erased => Problem::erased(),
-            Found::Event(_) | Found::Nothing | Found::NotThen(_) => Problem::new(
-                Code::CommandNotFound,
-                "the entity never handled a command with this id",
-            ),
+            Found::Event(_) | Found::Nothing | Found::Absent(_) | Found::NotThen(_) => {
+                Problem::new(
+                    Code::CommandNotFound,
+                    "the entity never handled a command with this id",
+                )
+            }
         };
     Err(problem.with_entity(entity_type, entity_id).with_command(&command_id))
 }

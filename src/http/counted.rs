@@ -16,7 +16,7 @@ pub fn label(route: Option<&Route<'_>>, method: &Method) -> &'static str {
         Route::Entity(..) if method == Method::DELETE => "erase",
         Route::Entity(..) => "entity",
         Route::Command(..) => "history",
-        Route::Entities(_) => "list",
+        Route::Entities(_) | Route::Reads => "list",
         Route::Answer(..) => "answer",
         Route::Commands => "commands",
         Route::Bundles => "bundle",
@@ -24,6 +24,7 @@ pub fn label(route: Option<&Route<'_>>, method: &Method) -> &'static str {
         Route::View(_) | Route::Document(..) => "view",
         Route::Views
         | Route::Reload
+        | Route::Reshape
         | Route::DeadLetters(_)
         | Route::SettleDeadLetters(..)
         | Route::Rebuild(_)

@@ -14,8 +14,8 @@ use super::rights::Needs;
 use super::routes::{RESOURCES, Route};
 use super::unread::Outgoing;
 use super::{
-    App, Shared, answers, archive, bulk, bundles, cluster, counted, feed, listing, operations,
-    reads, views,
+    App, Shared, answers, archive, bulk, bundles, cluster, counted, documents, feed, listing,
+    operations, reads, views,
 };
 use crate::access::{Access, Credentials, Right};
 use crate::cluster::peer::FORWARDED;
@@ -147,6 +147,10 @@ async fn lead(
         (Route::Bundles, &Method::POST) => {
             Box::pin(bundles::run(shared, access, parts, body, request_id)).await
         }
+        (Route::Reads, &Method::POST) => {
+            Box::pin(documents::many(shared, access, parts, body)).await
+        }
+        (Route::Reshape, &Method::POST) => Box::pin(operations::reshape(app, parts)).await,
         (Route::Reload, &Method::POST) => operations::reload(shared, query).await,
         (Route::SettleDeadLetters(view, how), &Method::POST) => {
             views::settle(app, access, view, *how, query).await
@@ -226,6 +230,7 @@ async fn read(
         Route::Live => Ok(operations::live()),
         Route::Ready => operations::ready(shared, access).await,
         Route::Metrics => Ok(operations::metrics(app).await),
+        Route::Reshape => operations::reshape(app, parts).await,
         Route::Cluster => cluster::status(app, query).await,
         Route::Archive => archive::status(app, query).await,
         Route::ArchivedFiles => archive::files(app, query).await,
@@ -234,12 +239,17 @@ async fn read(
         Route::Document(view, key) => views::document(app, access, view, key, query).await,
         Route::DeadLetters(view) => views::dead_letters(app, access, view, query).await,
         Route::Entities(entity_type) => {
-            listing::list(log, access, &app.types(access), entity_type, query).await
+            let (entity_type, listing, shows_states) =
+                listing::find(log, access, &app.types(access), entity_type, query).await?;
+            match shows_states {
+                true => documents::listed(shared, &entity_type, listing, parts).await,
+                false => listing::respond(&listing),
+            }
         }
         Route::Entity(entity_type, entity_id) => {
             let right = Right::Read(entity_type);
             let entity = app.types(access).entity(entity_type, entity_id, right)?;
-            reads::entity(log, &entity, query, &parts.headers).await
+            documents::one(app, &entity, parts).await
         }
         Route::Command(entity_type, entity_id, name) if name == "events" => {
             let right = Right::History(entity_type);
@@ -258,6 +268,7 @@ async fn read(
         | Route::ActOnArchive(_)
         | Route::Reload
         | Route::Commands
+        | Route::Reads
         | Route::Bundles
         | Route::Feed
         | Route::Heartbeat

@@ -3,6 +3,7 @@
 use super::body::Body;
 use super::json;
 use super::problem::Problem;
+use super::reads;
 use super::request;
 use super::types::Types;
 use crate::access::bound::Bound;
@@ -26,17 +27,18 @@ struct Listed<'a> {
     version: &'a Version,
 }
 
-/// A page of the entities that the caller may read.
-pub async fn list(
+/// A page of the entities that the caller may read, and whether their states are asked for.
+pub async fn find(
     log: &Log,
     access: &Access,
     types: &Types<'_>,
     entity_type: &str,
     query: Option<&str>,
-) -> Result<Response<Body>, Problem> {
+) -> Result<(EntityType, Listing, bool), Problem> {
     let right = Right::Read(entity_type);
     let (entity_type, handler) = types.find(entity_type, right)?;
-    let [after, limit] = request::parameters(query, ["after", "limit"])?;
+    let [after, limit, include] = request::parameters(query, ["after", "limit", "include"])?;
+    let shows_states = reads::includes_state(include.as_deref())?;
     let after = after.map(|after| EntityId::new(&after, handler.entity_id_max())).transpose();
     let after = after.map_err(|error| Problem::invalid_query("after", error.to_string()))?;
     let limit = request::limit(limit.as_deref())?;
@@ -44,7 +46,11 @@ pub async fn list(
         Reach::Everything => log.list(entity_type, after.as_ref(), limit).await,
         reach => within(log, entity_type, &reach, after, limit).await,
     };
-    let listing = listing.map_err(Problem::store)?;
+    Ok((entity_type.clone(), listing.map_err(Problem::store)?, shows_states))
+}
+
+/// A page without states.
+pub fn respond(listing: &Listing) -> Result<Response<Body>, Problem> {
     let entities = listing.entities.iter();
     json::respond(&Page {
         entities: entities.map(|(entity_id, version)| Listed { entity_id, version }).collect(),

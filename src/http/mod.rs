@@ -28,6 +28,7 @@ mod connection_tests;
 mod counted;
 mod courtesy;
 mod dispatch;
+mod documents;
 mod door;
 mod event_stream;
 mod feed;

@@ -12,6 +12,7 @@ use crate::metrics;
 use crate::program::Program;
 use hyper::Response;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
+use hyper::http::request::Parts;
 use serde::Serialize;
 
 #[derive(Serialize)]
@@ -121,6 +122,15 @@ pub(super) async fn metrics(app: &App) -> Response<Body> {
         .headers_mut()
         .insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8"));
     response
+}
+
+/// `GET` and `POST /v1/admin/reshape`.
+pub(super) async fn reshape(app: &App, parts: &Parts) -> Result<Response<Body>, Problem> {
+    request::parameters(parts.uri.query(), [])?;
+    if parts.method == hyper::Method::POST {
+        app.reshaper.try_again().await.map_err(Problem::store)?;
+    }
+    json::respond(&app.reshaper.status().await.map_err(Problem::store)?)
 }
 
 /// `POST /v1/admin/handlers/reload`.

@@ -9,7 +9,7 @@ use super::request;
 use super::types::Types;
 use crate::access::Right;
 use crate::core::json::write_string;
-use crate::core::{EntityKey, Json, StoredEvent, Version, event_json};
+use crate::core::{EntityId, EntityKey, EntityType, Json, StoredEvent, Version, event_json};
 use crate::log::{Found, History, Log, Order, When};
 use crate::store::Content;
 use hyper::Response;
@@ -20,7 +20,7 @@ use jiff::fmt::temporal::Pieces;
 use std::fmt::Write;
 
 /// A page of history ends with the event that reaches this many bytes.
-const PAGE_BYTES: usize = 8 * 1024 * 1024;
+pub const PAGE_BYTES: usize = 8 * 1024 * 1024;
 
 /// An entity as a parameter names it, `type/id`, where the caller has the right on it.
 pub fn entity_parameter<'t>(
@@ -34,7 +34,8 @@ pub fn entity_parameter<'t>(
     types.entity(entity_type, entity_id, right(entity_type))
 }
 
-fn when(query: Option<&str>) -> Result<When, Problem> {
+/// Which state a query asks for.
+pub fn when(query: Option<&str>) -> Result<When, Problem> {
     let [version, at] = request::parameters(query, ["version", "at"])?;
     match (version, at) {
         (None, None) => Ok(When::Now),
@@ -66,12 +67,12 @@ fn microseconds(text: &str) -> Option<i64> {
     i64::try_from((since - SignedDuration::from_secs(offset.seconds().into())).as_micros()).ok()
 }
 
-fn entity_not_found(EntityKey { entity_type, entity_id }: &EntityKey) -> Problem {
+pub fn entity_not_found(EntityKey { entity_type, entity_id }: &EntityKey) -> Problem {
     Problem::new(Code::EntityNotFound, "there is no entity of that type and id")
         .with_entity(entity_type, entity_id)
 }
 
-/// `GET /v1/entities/{type}/{id}`.
+/// An entity as it is, or was, stored.
 pub async fn entity(
     log: &Log,
     entity: &EntityKey,
@@ -81,7 +82,7 @@ pub async fn entity(
     let when = when(query)?;
     let stored = match log.entity(entity, when).await.map_err(Problem::store)? {
         Found::Event(stored) => stored,
-        Found::Nothing => return Err(entity_not_found(entity)),
+        Found::Nothing | Found::Absent(_) => return Err(entity_not_found(entity)),
         Found::Erased => {
             return Err(Problem::erased().with_entity(&entity.entity_type, &entity.entity_id));
         }
@@ -95,25 +96,50 @@ pub async fn entity(
             return Err(problem.with_number("version", newest));
         }
     };
+    Ok(respond(&entity.entity_type, &stored, headers))
+}
+
+/// An entity as this event left it.
+pub fn respond(
+    entity_type: &EntityType,
+    stored: &StoredEvent,
+    headers: &HeaderMap,
+) -> Response<Body> {
     let version = stored.event.version;
     let mut response = if request::has_already(headers, version) {
         let mut response = Response::new(Body::empty());
         *response.status_mut() = NOT_MODIFIED;
         response
     } else {
-        let state = stored.event.state.as_ref().map_or("null", Json::as_str);
-        let mut out = String::with_capacity(160 + state.len());
-        out.push_str("{\"entity_type\":");
-        write_string(&mut out, entity.entity_type.as_str());
-        out.push_str(",\"entity_id\":");
-        write_string(&mut out, entity.entity_id.as_str());
-        let _ = write!(out, ",\"version\":{version},\"state\":{state},\"committed_at\":\"");
-        event_json::write_time(&mut out, stored.committed_at);
-        out.push_str("\"}");
+        let mut out = String::new();
+        write_entity(&mut out, entity_type, stored);
         body::response(out.into_bytes())
     };
     response.headers_mut().insert(ETAG, etag(version));
-    Ok(response)
+    response
+}
+
+/// Begins the object of an entity.
+pub fn write_name(out: &mut String, entity_type: &EntityType, entity_id: &EntityId) {
+    out.push_str("{\"entity_type\":");
+    write_string(out, entity_type.as_str());
+    out.push_str(",\"entity_id\":");
+    write_string(out, entity_id.as_str());
+}
+
+/// Appends an entity as this event left it.
+pub fn write_entity(out: &mut String, entity_type: &EntityType, stored: &StoredEvent) {
+    let StoredEvent { event, committed_at } = stored;
+    let state = event.state.as_ref().map_or("null", Json::as_str);
+    out.reserve(160 + state.len());
+    write_name(out, entity_type, &event.entity_id);
+    let _ = write!(out, ",\"version\":{},\"state\":{state},\"committed_at\":\"", event.version);
+    event_json::write_time(out, *committed_at);
+    out.push('"');
+    if event.shape > 0 {
+        let _ = write!(out, ",\"shape\":{}", event.shape);
+    }
+    out.push('}');
 }
 
 /// What a page of history is asked to hold.
@@ -125,6 +151,15 @@ struct Page {
     shows_state: bool,
 }
 
+/// Reads the parameter `include`.
+pub fn includes_state(include: Option<&str>) -> Result<bool, Problem> {
+    match include {
+        None => Ok(false),
+        Some("state") => Ok(true),
+        Some(_) => Err(Problem::invalid_query("include", "include must be state")),
+    }
+}
+
 fn page(query: Option<&str>) -> Result<Page, Problem> {
     let [after, limit, order, include] =
         request::parameters(query, ["after", "limit", "order", "include"])?;
@@ -133,11 +168,7 @@ fn page(query: Option<&str>) -> Result<Page, Problem> {
         Some("desc") => Order::Descending,
         Some(_) => return Err(Problem::invalid_query("order", "order must be asc or desc")),
     };
-    let shows_state = match include.as_deref() {
-        None => false,
-        Some("state") => true,
-        Some(_) => return Err(Problem::invalid_query("include", "include must be state")),
-    };
+    let shows_state = includes_state(include.as_deref())?;
     let after = after.as_deref().map(|after| {
         request::version(after).ok_or_else(|| {
             Problem::invalid_query("after", "after must be a version, a whole number")

@@ -268,7 +268,13 @@ async fn a_page_of_large_events_ends_early_and_goes_on() {
 async fn a_listing_names_existing_entities_in_pages() {
     let access = Access::open();
     let types = Types::new(Arc::new(handlers()), &access);
-    let list = async |query| shown(listing::list(&log(), &access, &types, "account", query).await);
+    let list = async |query| {
+        shown(
+            listing::find(&log(), &access, &types, "account", query)
+                .await
+                .and_then(|found| listing::respond(&found.1)),
+        )
+    };
     assert_eq!(
         list(None).await,
         r#"200 {"entities":[{"entity_id":"a1","version":3},{"entity_id":"b1","version":2}],"next":null}"#
@@ -286,7 +292,11 @@ async fn a_listing_names_existing_entities_in_pages() {
         assert_eq!(list(Some(query)).await, "400 invalid-query", "{query}");
     }
     assert_eq!(
-        shown(listing::list(&log(), &access, &types, "acount", None).await),
+        shown(
+            listing::find(&log(), &access, &types, "acount", None)
+                .await
+                .and_then(|found| listing::respond(&found.1))
+        ),
         "404 unknown-entity-type"
     );
 }
@@ -328,8 +338,11 @@ async fn durable_before_answer_what_a_crash_took_back_is_not_told() {
         let history =
             shown(reads::history(&crashing(crashes), &key("a1"), Some("order=desc&limit=1")).await);
         assert!(history.contains(&format!("{{\"version\":{newest},")), "{history}");
-        let listed =
-            shown(listing::list(&crashing(crashes), &access, &types, "account", None).await);
+        let listed = shown(
+            listing::find(&crashing(crashes), &access, &types, "account", None)
+                .await
+                .and_then(|found| listing::respond(&found.1)),
+        );
         assert!(listed.contains(&format!("\"version\":{newest}}}")), "{listed}");
     }
     let never = shown(reads::entity(&crashing(7), &key("a1"), None, &HeaderMap::new()).await);

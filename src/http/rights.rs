@@ -38,9 +38,9 @@ impl Route<'_> {
             Route::Heartbeat | Route::ViewQuestion | Route::ArchiveQuestion | Route::Link => {
                 Needs::Node
             }
-            Route::Commands | Route::Bundles | Route::Feed => Needs::Caller,
+            Route::Commands | Route::Bundles | Route::Reads | Route::Feed => Needs::Caller,
             Route::Metrics => Needs::Right(Right::Metrics),
-            Route::Reload => Needs::Right(Right::Admin(Area::Handlers)),
+            Route::Reload | Route::Reshape => Needs::Right(Right::Admin(Area::Handlers)),
             Route::Cluster => Needs::Right(Right::Admin(Area::Cluster)),
             Route::Views
             | Route::DeadLetters(_)

@@ -18,6 +18,10 @@ pub enum Route<'p> {
     Ready,
     Metrics,
     Reload,
+    /// How far documents are reshaped.
+    Reshape,
+    /// Many documents.
+    Reads,
     /// Who is in the cluster.
     Cluster,
     /// From another node: that it is there.
@@ -100,6 +104,8 @@ impl<'p> Route<'p> {
             "/v1/admin/archive/restore" => Some(Route::ActOnArchive(Task::Restore)),
             "/v1/commands" => Some(Route::Commands),
             "/v1/bundles" => Some(Route::Bundles),
+            "/v1/reads" => Some(Route::Reads),
+            "/v1/admin/reshape" => Some(Route::Reshape),
             "/v1/feed" => Some(Route::Feed),
             "/v1/views" => Some(Route::Views),
             "/v1/cluster" => Some(Route::Cluster),
@@ -144,11 +150,13 @@ impl<'p> Route<'p> {
             | Route::ArchivedFiles
             | Route::Entities(_)
             | Route::Answer(..) => "GET, HEAD",
+            Route::Reshape => "GET, HEAD, POST",
             Route::Entity(..) => "GET, HEAD, POST, DELETE",
             Route::Command(_, _, name) if name == "events" => "GET, HEAD, POST",
             Route::Command(..)
             | Route::Commands
             | Route::Bundles
+            | Route::Reads
             | Route::SettleDeadLetters(..)
             | Route::Rebuild(_)
             | Route::ActOnArchive(_)
@@ -176,6 +184,7 @@ pub const RESOURCES: &[&str] = &[
     "/v1/entities/{type}/{command}",
     "/v1/commands",
     "/v1/bundles",
+    "/v1/reads",
     "/v1/feed",
     "/v1/views",
     "/v1/views/{view}",
@@ -191,6 +200,7 @@ pub const RESOURCES: &[&str] = &[
     "/v1/admin/archive/verify",
     "/v1/admin/archive/restore",
     "/v1/admin/handlers/reload",
+    "/v1/admin/reshape",
     "/health/live",
     "/health/ready",
     "/metrics",

@@ -110,6 +110,7 @@ pub async fn start_for(auth: &Auth) -> Server {
         store: store.clone(),
         tail: feed.tail().clone(),
         owners: Arc::new(Alone),
+        partitions: partitions.clone(),
         sinks: Default::default(),
         js,
     };
@@ -123,10 +124,12 @@ pub async fn start_for(auth: &Auth) -> Server {
         archiver: None,
         views: views.clone(),
     };
+    let cluster = Cluster::start(cluster, Topology::Single, partitions.clone(), store.clone());
     let app = App {
         callers: Arc::new(Callers::new(auth).unwrap()),
         partitions: partitions.clone(),
-        cluster: Cluster::start(cluster, Topology::Single, partitions.clone(), store.clone()),
+        reshaper: crate::rules::Reshaper { store: store.clone(), cluster: cluster.clone() },
+        cluster,
         feed,
         views,
         archive,

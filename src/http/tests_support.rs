@@ -40,6 +40,7 @@ impl Execute for Run<'_> {
             });
         }
         Ok(Decision::Accept {
+            unique: None,
             response: Json::trusted(format!("{{\"sum\":{sum}}}")),
             state: Json::trusted(sum.to_string()).into(),
         })
@@ -69,6 +70,9 @@ pub fn handlers() -> HandlerSet {
         commands.into_iter().map(|(name, creates)| (CommandName::trusted(name), creates)).collect();
     let handlers = Account {
         description: Description {
+            reads: Default::default(),
+            shape: 0,
+            unique: None,
             entity_type: entity_type.clone(),
             version: HandlerVersion("0".into()),
             commands,

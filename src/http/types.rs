@@ -72,6 +72,13 @@ impl Types<'_> {
         Some(commands.filter(may_send).collect())
     }
 
+    /// Whether a command leaves no event.
+    pub fn only_reads(&self, entity_type: &EntityType, command: &CommandName) -> bool {
+        self.handlers
+            .get(entity_type)
+            .is_some_and(|found| found.description().reads.contains(command))
+    }
+
     /// Whether the type takes no commands any more.
     pub fn is_retired(&self, entity_type: &EntityType) -> bool {
         self.handlers.get(entity_type).is_some_and(|handlers| handlers.is_retired())

@@ -7,11 +7,12 @@ use super::archive::FileList;
 use super::sequence::Sequence;
 use super::states::{Keep, put_newest_together, put_together};
 use super::whole::{Log, ReadStart};
+use crate::core::unique::{Holders, UniqueIndex, ValueHash};
 use crate::core::{
     CommandId, EntityId, EntityKey, EntityType, Event, Head, Partition, Place, StateRows,
     StoredEvent, Version,
 };
-use crate::store::{Content, Heads, Listing, StoreError};
+use crate::store::{Content, Heads, Listing, StoreError, unique};
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -49,8 +50,10 @@ pub enum Found {
     Event(Box<StoredEvent>),
     /// It did not exist then, and has this version now.
     NotThen(Version),
-    /// It does not exist.
+    /// It has no event.
     Nothing,
+    /// It was deleted, or its creation refused; its newest event has this id.
+    Absent(u64),
     /// It was erased.
     Erased,
 }
@@ -120,10 +123,53 @@ impl Log {
         let partition = self.partition_of(entity);
         let is_known = |found: &Found| match found {
             Found::Event(stored) => self.published().is_durable(&partition, stored.event.event_id),
+            Found::Absent(event_id) => self.published().is_durable(&partition, *event_id),
             Found::NotThen(_) | Found::Erased => false,
             Found::Nothing => true,
         };
         self.durably(|| self.find_entity(entity, when), is_known).await
+    }
+
+    /// The newest events of the first of these different entities, as many as fit into `bytes_max` and at least one.
+    pub async fn entities(
+        &self,
+        entity_type: &EntityType,
+        ids: &[EntityId],
+        bytes_max: usize,
+    ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
+        let is_durable = |StoredEvent { event, .. }: &StoredEvent| {
+            let shard = self.shards().shard_of(&event.entity_id);
+            self.published()
+                .is_durable(&Partition { entity_type: entity_type.clone(), shard }, event.event_id)
+        };
+        let read = || self.entities_seen(entity_type, ids, bytes_max);
+        self.durably(read, |found| found.iter().flatten().all(is_durable)).await
+    }
+
+    /// The same. They were only seen.
+    pub async fn entities_seen(
+        &self,
+        entity_type: &EntityType,
+        mut ids: &[EntityId],
+        bytes_max: usize,
+    ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
+        loop {
+            match self.newest_seen(entity_type, ids, bytes_max).await {
+                Err(StoreError::TooLarge) if ids.len() > 1 => ids = &ids[..ids.len().div_ceil(4)],
+                found => return Ok(found?.into_iter().map(|newest| Some(newest?.0)).collect()),
+            }
+        }
+    }
+
+    /// Who holds these unique values.
+    pub async fn holders(
+        &self,
+        index: &UniqueIndex,
+        values: &[ValueHash],
+    ) -> Result<Holders, StoreError> {
+        // Rules are known only where the archive is.
+        let Some(archive) = self.store().archive() else { return Ok(Holders::new()) };
+        self.durably(|| unique::holders(&*archive.store, index, values), Holders::is_empty).await
     }
 
     async fn find_entity(&self, entity: &EntityKey, when: When) -> Result<Found, StoreError> {
@@ -151,7 +197,8 @@ impl Log {
         if newest.as_ref().is_some_and(|(stored, _)| stored.event.is_erased()) {
             return Ok(Found::Erased);
         }
-        Ok(match newest.map(|(stored, _)| stored).filter(|stored| stored.event.state.is_some()) {
+        Ok(match newest.map(|(stored, _)| stored) {
+            Some(stored) if stored.event.state.is_none() => Found::Absent(stored.event.event_id),
             Some(stored) if when == When::Now => Found::Event(Box::new(stored)),
             Some(stored) => Found::NotThen(stored.event.version),
             None => Found::Nothing,

@@ -4,7 +4,8 @@ use super::archive::{Archive, FileList};
 use super::memory::Memory;
 use super::published::Published;
 use super::rows::Rows;
-use crate::core::{CommandId, EntityId, EntityKey, Partition, ShardCount};
+use crate::core::{CommandId, EntityId, EntityKey, EntityType, Partition, ShardCount};
+use crate::store::rules::Rules;
 use crate::store::{EventStore, StoreError};
 use std::sync::Arc;
 
@@ -63,7 +64,12 @@ impl Log {
         self.store().archive().map(|archive| archive.known()).unwrap_or_default()
     }
 
-    /// Looks the archived files up again.
+    /// The rules of a type, as they were looked up with those.
+    pub fn rules(&self, entity_type: &EntityType) -> Rules {
+        self.archived().rules.get(entity_type).cloned().unwrap_or_default()
+    }
+
+    /// Looks the archived files and the rules up again.
     pub async fn look_at_archive(&self) -> Result<(), StoreError> {
         match self.store().archive() {
             Some(archive) => archive.refresh().await.map(|_| ()),

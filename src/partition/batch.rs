@@ -2,6 +2,7 @@
 
 use super::command::CommandError;
 use super::queue::{self, Envelope};
+use super::unique::Taken;
 use crate::core::{Answer, CommandId, EntityId, Replay};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -30,6 +31,9 @@ pub(super) struct Batch {
     /// Retries of a leader's command id, with the leader's index. They get the leader's answer.
     followers: Vec<(usize, Envelope)>,
     by_id: HashMap<(EntityId, CommandId), usize>,
+    pub taken: Taken,
+    /// Whether an append of unknown outcome has lost to a unique value: that may be given up, and the append still come.
+    pub may_still_land: bool,
 }
 
 /// A batch that is to be answered.
@@ -178,7 +182,8 @@ impl Batch {
     /// Whether a retry has to be run itself, because its leader's verdict does not answer it.
     fn runs_itself(&self, leader: usize, follower: &Envelope) -> bool {
         match &self.verdicts[leader] {
-            Some(Verdict::Answer(..) | Verdict::Archived) => false,
+            Some(Verdict::Answer(answer, _)) => !answer.is_recorded(),
+            Some(Verdict::Archived) => false,
             Some(Verdict::Failed(_)) => !self.leaders[leader].is_same_try(follower),
             Some(Verdict::Later | Verdict::Abandoned) | None => true,
         }
@@ -186,7 +191,12 @@ impl Batch {
 
     /// The batch with every verdict in place.
     pub fn decided(self) -> Decided {
-        let verdicts = self.verdicts.into_iter().map(|verdict| verdict.unwrap_or(Verdict::Later));
+        let verdicts = self.verdicts.into_iter().map(|verdict| match verdict {
+            Some(Verdict::Failed(_) | Verdict::Later) | None if self.may_still_land => {
+                Verdict::Failed(CommandError::OutcomeUnknown)
+            }
+            verdict => verdict.unwrap_or(Verdict::Later),
+        });
         Decided {
             leaders: self.leaders.into_iter().zip(verdicts).collect(),
             followers: self.followers,

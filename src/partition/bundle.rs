@@ -14,7 +14,7 @@ use super::metrics;
 use super::queue::RETRY_AFTER;
 use super::reference;
 use super::shared::Shared;
-use crate::core::{Answer, BundleId, EntityType, EventOutcome, Partition, Replay, StoredEvent};
+use crate::core::{Answer, BundleId, EntityType, EventOutcome, Replay, StoredEvent};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -37,6 +37,8 @@ pub(super) struct Bundle {
     pub looks_first: bool,
     /// Whether an append was sent whose outcome is not known, so that the bundle may be committed.
     pub is_unknown: bool,
+    /// As [`super::batch::Batch::may_still_land`].
+    pub may_still_land: bool,
     /// Whether it is known that no earlier try of the same command ids is recorded.
     pub is_first: AtomicBool,
     /// Whether it runs by itself from now on, since it was in the way of others.
@@ -56,19 +58,13 @@ pub(super) enum Recorded {
 }
 
 impl Recorded {
-    /// What was found of each command.
-    pub fn of(found: Vec<Option<StoredEvent>>) -> Recorded {
-        if found.iter().all(Option::is_some) {
-            return Recorded::All(found.into_iter().flatten().collect());
+    /// What was found of each command that leaves an event, with its place in the bundle.
+    pub fn of(found: Vec<(usize, Option<StoredEvent>)>) -> Recorded {
+        if !found.is_empty() && found.iter().all(|(_, event)| event.is_some()) {
+            return Recorded::All(found.into_iter().filter_map(|(_, event)| event).collect());
         }
-        let first = found
-            .into_iter()
-            .enumerate()
-            .find_map(|(index, event)| event.map(|event| (index, event)));
-        first.map_or(Recorded::Nothing, |(index, event)| Recorded::Some {
-            index,
-            event: Box::new(event),
-        })
+        let first = found.into_iter().find_map(|(index, event)| Some((index, Box::new(event?))));
+        first.map_or(Recorded::Nothing, |(index, event)| Recorded::Some { index, event })
     }
 }
 
@@ -87,6 +83,7 @@ impl Bundle {
             was_tried: false,
             looks_first: false,
             is_unknown: false,
+            may_still_land: false,
             is_first: AtomicBool::new(commands.iter().all(|bundled| bundled.command.is_fresh_id)),
             goes_alone: false,
             trouble: None,
@@ -156,20 +153,16 @@ impl Bundle {
         }
     }
 
-    /// The answer where all of its commands are recorded, each in its partition.
-    pub fn replay<'p>(
+    /// The answer where it is recorded, with these events and so these answers to its commands.
+    pub fn replay(
         &self,
         shared: &Shared,
         beginning: u64,
         events: &[StoredEvent],
-        partitions: impl Iterator<Item = &'p Partition>,
+        answers: Vec<Arc<Answer>>,
     ) -> BundleResult {
-        let answers: Vec<Arc<Answer>> = partitions
-            .zip(events)
-            .map(|(partition, stored)| Arc::new(Answer::of(partition, &stored.event)))
-            .collect();
         if let Some(index) =
-            events.iter().position(|stored| stored.event.outcome == EventOutcome::Rejected)
+            answers.iter().position(|answer| answer.outcome == EventOutcome::Rejected)
         {
             return Err(BundleError::Refused {
                 index,
@@ -183,9 +176,23 @@ impl Bundle {
         for (index, (answer, Bundled { command, from, .. })) in
             answers.iter().zip(&self.commands).enumerate()
         {
+            if !answer.is_recorded() {
+                continue;
+            }
             shared.caches.keep_answer(beginning, answer);
-            let request = reference::fill(&command.request, from, |command| {
-                answers.get(command).map(|answer| &answer.response)
+            // What came from a command that only read is recorded nowhere but in the request.
+            let mut from = from.clone();
+            for reference in &mut from {
+                if answers.get(reference.command).is_some_and(|source| !source.is_recorded()) {
+                    (reference.command, reference.at) = (index, reference.to.clone());
+                }
+            }
+            let request = reference::fill(&command.request, &from, |source| {
+                if source == index {
+                    Some(&answer.request)
+                } else {
+                    Some(&answers.get(source)?.response)
+                }
             });
             if request
                 .is_ok_and(|request| answer.replay_for(&command.name, &request) != Replay::Mismatch)

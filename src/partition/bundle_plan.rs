@@ -33,6 +33,8 @@ pub(super) struct Address {
     pub id: EntityId,
     /// Whether several of the bundles touch it.
     pub is_shared: bool,
+    /// Whether a command only reads it: no event of that one confirms what is remembered.
+    pub is_condition: bool,
 }
 
 /// A command: the number of its bundle, its place there, and the number of its entity.
@@ -41,6 +43,8 @@ pub(super) struct Part {
     pub bundle: usize,
     pub index: usize,
     pub entity: usize,
+    /// Whether it only reads, by the handlers of this try.
+    pub reads: bool,
 }
 
 impl Plan {
@@ -63,6 +67,7 @@ impl Plan {
                             partition: partition_of(entity_type, &command.entity_id),
                             id: command.entity_id.clone(),
                             is_shared: false,
+                            is_condition: false,
                         });
                         levels_of_entities.push(0);
                         (entities.len() - 1, bundle)
@@ -76,7 +81,7 @@ impl Plan {
                 levels_of_entities[entity] =
                     after_others.unwrap_or(0).max(levels_of_entities[entity]);
                 levels.push(levels_of_entities[entity]);
-                commands.push(Part { bundle, index, entity });
+                commands.push(Part { bundle, index, entity, reads: false });
             }
         }
         firsts.push(commands.len());
@@ -88,6 +93,19 @@ impl Plan {
     /// The numbers of a bundle's commands.
     pub fn of_bundle(&self, bundle: usize) -> Range<usize> {
         self.firsts[bundle]..self.firsts[bundle + 1]
+    }
+
+    /// The numbers of those that leave events.
+    pub fn writing(&self, bundle: usize) -> impl Iterator<Item = usize> {
+        self.of_bundle(bundle).filter(|number| !self.commands[*number].reads)
+    }
+
+    /// Notes which commands only read.
+    pub fn note_reads(&mut self, bundles: &[Bundle], reads: impl Fn(&Bundled) -> bool) {
+        for part in &mut self.commands {
+            part.reads = reads(&bundles[part.bundle].commands[part.index]);
+            self.entities[part.entity].is_condition |= part.reads;
+        }
     }
 
     /// Some of the entities by their types: their numbers and their ids.

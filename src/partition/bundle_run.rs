@@ -10,18 +10,21 @@
 //! Nothing of a run has happened before its events are appended.
 
 use super::bundle::Bundle;
+use super::bundle_guards;
 use super::bundle_plan::{Part, Plan};
-use super::command::{BundleError, Bundled, Command, Refusal};
+use super::command::{BundleError, BundleResult, Bundled, Command, Refusal};
 use super::handlers::HandlersInForce;
 use super::reference;
 use super::run::{task, weight};
 use super::shared::Shared;
 use super::state_encoder::{EntityChange, StateEncoder};
+use crate::core::unique::Claims;
 use crate::core::{
-    AfterRefusal, BundlePart, EntityType, Event, Failure, Head, Json, LoadedEntity, Needs, Outcome,
-    Partition, State, Task, Work,
+    AfterRefusal, BundlePart, EntityType, Event, EventOutcome, Failure, Guards, Head, Json,
+    LoadedEntity, Needs, Outcome, Partition, Replay, State, Task, Work,
 };
 use crate::handler::Ran;
+use crate::log::archive::FileList;
 use crate::store::StoreError;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -44,8 +47,10 @@ pub(super) struct BundleRun {
     outcomes: Vec<Option<Outcome>>,
     /// The requests that take something from other commands, by their numbers.
     filled: HashMap<usize, Json>,
-    /// Why bundles cannot happen.
-    pub refused: BTreeMap<usize, BundleError>,
+    /// The unique values that the outcomes take and give up.
+    pub claims: Vec<Claims>,
+    /// The answers of bundles that leave no event: they cannot happen, or only read.
+    pub unrecorded: BTreeMap<usize, BundleResult>,
     /// Bundles that are no part of it. Those that have to run alone are told apart.
     pub left_out: BTreeMap<usize, LeftOut>,
     pub handlers: HandlersByType,
@@ -71,6 +76,7 @@ impl BundleRun {
         left_out: BTreeMap<usize, LeftOut>,
         shared: &Shared,
         handlers: HandlersByType,
+        known: &FileList,
     ) -> Result<BundleRun, StoreError> {
         let entities = found
             .into_iter()
@@ -80,14 +86,17 @@ impl BundleRun {
             entities,
             outcomes: Vec::new(),
             filled: HashMap::new(),
-            refused: BTreeMap::new(),
+            claims: Vec::new(),
+            unrecorded: BTreeMap::new(),
             left_out,
             handlers,
         };
         for _ in 0..RUNS_MAX {
             let count = run.left_out.len();
             run.run_once(plan, bundles, shared).await?;
+            run.claim(plan, shared, known).await?;
             if run.left_out.len() == count {
+                run.answer_readers(plan, bundles);
                 run.drop_refused(plan)?;
                 return Ok(run);
             }
@@ -103,12 +112,12 @@ impl BundleRun {
     fn begin(&mut self, plan: &Plan) {
         self.entities.iter_mut().for_each(|touched| touched.after = touched.before.clone());
         self.outcomes = vec![None; plan.commands.len()];
-        self.refused.clear();
+        self.unrecorded.clear();
         self.filled.clear();
     }
 
     fn is_out(&self, bundle: usize) -> bool {
-        self.refused.contains_key(&bundle) || self.left_out.contains_key(&bundle)
+        self.unrecorded.contains_key(&bundle) || self.left_out.contains_key(&bundle)
     }
 
     /// Whether any bundle can happen.
@@ -161,6 +170,47 @@ impl BundleRun {
         Ok(())
     }
 
+    /// Refuses the bundles that want a unique value which another entity holds.
+    async fn claim(
+        &mut self,
+        plan: &Plan,
+        shared: &Shared,
+        known: &FileList,
+    ) -> Result<(), StoreError> {
+        let indexes: Vec<_> =
+            self.handlers.keys().filter_map(|name| known.rules.get(name)?.index.clone()).collect();
+        if indexes.is_empty() {
+            return Ok(());
+        }
+        let bundles: Vec<usize> =
+            (0..plan.firsts.len() - 1).filter(|bundle| !self.is_out(*bundle)).collect();
+        let (claims, rejected) =
+            bundle_guards::claim(&shared.log, plan, &self.outcomes, &bundles, indexes).await?;
+        self.claims = claims;
+        for (number, rejection) in rejected {
+            self.refuse(plan, number, Some(Refusal::Rejected(rejection)));
+        }
+        Ok(())
+    }
+
+    /// Makes the answers of the bundles whose commands all only read.
+    fn answer_readers(&mut self, plan: &Plan, bundles: &[Bundle]) {
+        for (bundle, Bundle { commands, .. }) in bundles.iter().enumerate() {
+            let answers = plan.of_bundle(bundle).zip(commands).map(|(number, bundled)| {
+                let Outcome::Read { outcome, response, version } =
+                    self.outcomes[number].as_ref()?
+                else {
+                    return None;
+                };
+                let partition = &plan.entities[plan.commands[number].entity].partition;
+                Some(bundled.command.unrecorded(partition, *version, *outcome, response.clone()))
+            });
+            if let Some(answers) = answers.collect() {
+                self.unrecorded.insert(bundle, Ok((answers, Replay::First)));
+            }
+        }
+    }
+
     /// Takes what a request has from earlier commands.
     fn fill(&mut self, plan: &Plan, bundles: &[Bundle], number: usize) {
         let Part { bundle, index, .. } = plan.commands[number];
@@ -168,10 +218,8 @@ impl BundleRun {
         if from.is_empty() || self.is_out(bundle) {
             return;
         }
-        let response_of = |index| match &self.outcomes[plan.firsts[bundle] + index] {
-            Some(Outcome::Accepted { response, .. }) => Some(response),
-            _ => None,
-        };
+        let response_of =
+            |index: usize| self.outcomes[plan.firsts[bundle] + index].as_ref()?.response();
         match reference::fill(&command.request, from, response_of) {
             Ok(request) => drop(self.filled.insert(number, request)),
             Err(error) => self.refuse(
@@ -195,7 +243,7 @@ impl BundleRun {
         let mut places: HashMap<usize, usize> = HashMap::new();
         let mut touched: Vec<usize> = Vec::new();
         let tasks = call.iter().map(|number| {
-            let Part { bundle, index, entity } = plan.commands[*number];
+            let Part { bundle, index, entity, .. } = plan.commands[*number];
             let place = *places.entry(entity).or_insert_with(|| {
                 touched.push(entity);
                 touched.len() - 1
@@ -217,17 +265,19 @@ impl BundleRun {
             row_bytes_max: shared.options.row_bytes_max,
             after_refusal: AfterRefusal::EndBundle,
             ended: None,
+            shape: handlers.shape(),
         };
         let Ran { outcomes, states } = handlers.run(work).await?;
         let mut used: usize = outcomes.iter().map(weight).sum();
         for (number, outcome) in call.iter().zip(outcomes) {
             let Part { bundle, entity, .. } = plan.commands[*number];
             match outcome {
-                Outcome::Accepted { .. } => {
-                    self.entities[entity].after.version += 1;
+                Outcome::Accepted { .. }
+                | Outcome::Read { outcome: EventOutcome::Accepted, .. } => {
+                    self.entities[entity].count(&outcome, handlers.shape());
                     self.outcomes[*number] = Some(outcome);
                 }
-                Outcome::Rejected { rejection } => {
+                Outcome::Rejected { rejection } | Outcome::Read { response: rejection, .. } => {
                     self.refuse(plan, *number, Some(Refusal::Rejected(rejection)))
                 }
                 Outcome::Failed(failure) => {
@@ -254,14 +304,15 @@ impl BundleRun {
         }
         let has_company = plan.firsts.len() > 2;
         let was_seen = plan.of_bundle(bundle).any(|number| {
-            self.outcomes[number].is_some() && plan.entities[plan.commands[number].entity].is_shared
+            matches!(self.outcomes[number], Some(Outcome::Accepted { .. }))
+                && plan.entities[plan.commands[number].entity].is_shared
         });
         match reason {
             None if has_company => drop(self.left_out.insert(bundle, LeftOut::Waits)),
-            None => drop(self.refused.insert(bundle, BundleError::TooLarge)),
+            None => drop(self.unrecorded.insert(bundle, Err(BundleError::TooLarge))),
             Some(_) if was_seen => drop(self.left_out.insert(bundle, LeftOut::RunsAlone)),
             Some(reason) => {
-                drop(self.refused.insert(bundle, BundleError::Refused { index, reason }))
+                drop(self.unrecorded.insert(bundle, Err(BundleError::Refused { index, reason })))
             }
         }
     }
@@ -298,17 +349,21 @@ impl BundleRun {
             .zip(heads)
             .map(|(partition, head)| (partition, (head, Vec::new())))
             .collect();
-        let happening = || {
-            plan.commands
-                .iter()
-                .enumerate()
-                .filter_map(|(number, part)| Some((number, part, self.outcomes[number].as_ref()?)))
-        };
+        let happening =
+            || {
+                plan.commands.iter().enumerate().filter(|(_, part)| !part.reads).filter_map(
+                    |(number, part)| Some((number, part, self.outcomes[number].as_ref()?)),
+                )
+            };
         let mut last = vec![0; self.entities.len()];
-        happening().for_each(|(number, part, _)| last[part.entity] = number);
+        let (mut sizes, mut places) = (vec![0; bundles.len()], vec![0; plan.commands.len()]);
+        for (number, part, _) in happening() {
+            (last[part.entity], places[number]) = (number, sizes[part.bundle]);
+            sizes[part.bundle] += 1;
+        }
         let mut rows: Vec<StateEncoder> =
             self.entities.iter().map(|touched| StateEncoder::after(&touched.before)).collect();
-        for (number, Part { bundle, index, entity }, outcome) in happening() {
+        for (number, Part { bundle, index, entity, .. }, outcome) in happening() {
             let Bundle { id, commands, now, .. } = &bundles[*bundle];
             let (Bundled { entity_type, command, .. }, partition) =
                 (&commands[*index], &plan.entities[*entity].partition);
@@ -337,11 +392,8 @@ impl BundleRun {
                 archive,
                 ..event.needs
             };
-            let bundle = Some(BundlePart {
-                id: id.clone(),
-                size: commands.len() as u32,
-                index: *index as u32,
-            });
+            let bundle =
+                Some(BundlePart { id: id.clone(), size: sizes[*bundle], index: places[number] });
             events.push(Event {
                 event_id: Head::id_of(head.as_ref()) + 1 + events.len() as u64,
                 bundle,
@@ -351,6 +403,10 @@ impl BundleRun {
         }
         for (touched, rows) in self.entities.iter_mut().zip(rows) {
             touched.after.rows = rows.kept;
+        }
+        if let Some(first) = appends.values_mut().find_map(|(_, events)| events.first_mut()) {
+            let unchanged = bundle_guards::unchanged(plan, &self.outcomes, &self.entities);
+            first.needs.guards = Guards { claims: self.claims.clone(), unchanged }.into_needed();
         }
         appends
             .into_iter()

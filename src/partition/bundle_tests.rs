@@ -65,6 +65,9 @@ impl Slow {
         let commands = BTreeMap::from([(CommandName::trusted("add"), Creates::IfMissing)]);
         let slow = Slow {
             description: Description {
+                reads: Default::default(),
+                shape: 0,
+                unique: None,
                 entity_type: account(),
                 version: HandlerVersion("slow".into()),
                 commands,
@@ -95,7 +98,7 @@ impl Execute for Counting<'_> {
             });
         }
         let state = Json::trusted(sum.to_string());
-        Ok(Decision::Accept { response: state.clone(), state: state.into() })
+        Ok(Decision::Accept { unique: None, response: state.clone(), state: state.into() })
     }
 }
 

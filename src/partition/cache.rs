@@ -28,6 +28,7 @@ type AnswerKey = (EntityType, EntityId, CommandId);
 pub(super) struct CachedState {
     pub version: Version,
     pub state: Option<Json>,
+    pub shape: u32,
     /// As [`crate::core::LoadedEntity::seen`].
     pub seen: Option<i64>,
     /// How it is kept.
@@ -44,8 +45,8 @@ impl CachedState {
     /// An entity as a commit left it.
     pub fn committed(after: &LoadedEntity, archived: u64, beginning: u64) -> CachedState {
         let state = after.state.as_ref().and_then(State::text).cloned();
-        let LoadedEntity { version, rows, .. } = *after;
-        CachedState { version, state, seen: None, rows, archived, beginning }
+        let LoadedEntity { version, shape, rows, .. } = *after;
+        CachedState { version, state, shape, seen: None, rows, archived, beginning }
     }
 
     /// The entity, where a run that began with this start, with these archived files, can build on
@@ -60,11 +61,12 @@ impl CachedState {
         if self.archived != archive.end(partition) || self.beginning != read_start.beginning {
             return None;
         }
-        let CachedState { version, state, seen, rows, .. } = self;
+        let CachedState { version, state, shape, seen, rows, .. } = self;
         Some(LoadedEntity {
             id: id.clone(),
             version,
             state: state.map(State::Whole),
+            shape,
             seen,
             is_erased: false,
             rows,

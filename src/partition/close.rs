@@ -2,7 +2,8 @@
 //! it.
 
 use super::partitions::Partitions;
-use crate::core::{EntityKey, Event, Head, Needs, Place};
+use crate::core::unique::Claims;
+use crate::core::{EntityKey, Event, Guards, Head, Needs, Place};
 use crate::store::{AppendError, StoreError};
 use std::time::Duration;
 use tokio::time::sleep;
@@ -20,7 +21,17 @@ impl Partitions {
         let partition = log.partition_of(entity);
         for _ in 0..TRIES_MAX {
             log.look_at_archive().await?;
-            let archive = log.archived().edition;
+            let known = log.archived();
+            let (archive, rules) = (known.edition, known.rules.get(&entity.entity_type));
+            if rules.is_some_and(|rules| rules.held_by != 0) {
+                sleep(PAUSE).await;
+                continue;
+            }
+            let index = rules.and_then(|rules| rules.index.as_ref());
+            let claims =
+                index.map(|index| Claims::release(index, std::slice::from_ref(&entity.entity_id)));
+            let guards =
+                Guards { claims: claims.into_iter().collect(), ..Guards::default() }.into_needed();
             let newest = store
                 .newest(&entity.entity_type, std::slice::from_ref(&entity.entity_id), usize::MAX)
                 .await?
@@ -33,8 +44,12 @@ impl Partitions {
             let read_start = log.read_start();
             let head = log.heads_of(std::slice::from_ref(&partition)).await?.pop().flatten();
             let event_id = Head::id_of(head.as_ref()) + 1;
-            let needs =
-                Needs { event_before: head, version_before: Some(newest.committed_at), archive };
+            let needs = Needs {
+                event_before: head,
+                version_before: Some(newest.committed_at),
+                archive,
+                guards,
+            };
             let next =
                 Event { event_id, version: newest.event.version + 1, bundle: None, ..newest.event }
                     .erased();

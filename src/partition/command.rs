@@ -2,7 +2,8 @@
 
 use super::reference::Reference;
 use crate::core::{
-    Answer, CommandId, CommandName, EntityId, EntityType, Failure, Json, Precondition, Replay,
+    Answer, CommandId, CommandName, EntityId, EntityType, EventOutcome, Failure, Json, Partition,
+    Position, Precondition, Replay, Version,
 };
 use crate::store::StoreError;
 use std::sync::Arc;
@@ -31,6 +32,26 @@ pub struct Command {
 }
 
 impl Command {
+    /// Its answer where it only read this version.
+    pub(super) fn unrecorded(
+        &self,
+        partition: &Partition,
+        version: Version,
+        outcome: EventOutcome,
+        response: Json,
+    ) -> Arc<Answer> {
+        Arc::new(Answer {
+            position: Position { partition: partition.clone(), event_id: 0 },
+            entity_id: self.entity_id.clone(),
+            version,
+            command_id: self.command_id.clone(),
+            command: self.name.clone(),
+            request: Json::null(),
+            outcome,
+            response,
+        })
+    }
+
     /// How many bytes its documents take.
     pub fn documents_len(&self) -> usize {
         self.request.len() + self.caller.as_ref().map_or(0, Json::len)

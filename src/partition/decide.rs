@@ -5,7 +5,7 @@
 //! recorded answer. The others run again on the states as they are now; where these are still the
 //! same, their events are appended again at the new end of the partition.
 //!
-//! A failure leaves no event. Before a caller is told of one, the command id is looked up, since an
+//! A failure leaves no event, nor does a command that only reads. Before a caller is told of one, the command id is looked up, since an
 //! earlier try may be recorded, and a state that came from memory is checked.
 
 use super::batch::{Batch, Verdict};
@@ -26,7 +26,7 @@ use tokio::time::timeout_at;
 pub(super) struct Found {
     /// Some commands were recorded already.
     pub any_found: bool,
-    /// Some entities have a newer version than the batch was run on.
+    /// Some entities have a newer version than the batch was run on, or unique values other holders.
     pub any_moved: bool,
 }
 
@@ -84,6 +84,10 @@ impl PartitionContext {
             let cached = CachedState::committed(after, archived, run.read_start.beginning);
             self.shared.caches.keep_state(&self.partition, &before.id, cached);
         }
+        // Commands that run again come after these events.
+        if run.guards.is_some() {
+            batch.taken = Default::default();
+        }
         if let Some(from) = run.rest() {
             batch.put_off_from(from);
         }
@@ -107,25 +111,27 @@ impl PartitionContext {
             self.shared.log.archived().end(&self.partition),
             self.shared.log.read_start().beginning,
         );
+        let are_taken = self.look_up_holders(batch, run).await?;
         let any_found = self.answer_recorded(batch, &run.indices, own).await?;
         let ids: Vec<EntityId> = run.bases.iter().map(|base| base.before.id.clone()).collect();
         let Some(newest) = self.read_newest(&ids).await? else {
             ids.iter().for_each(|id| self.shared.caches.forget_state(&self.partition, id));
             return Ok(Found { any_found, any_moved: true });
         };
-        let mut any_moved = false;
+        let mut any_moved = are_taken;
         for (base, stored) in run.bases.iter().zip(newest) {
             if base.before.is_still(stored.as_ref().map(|(stored, _)| stored.place())) {
                 continue;
             }
             any_moved = true;
-            let LoadedEntity { id, version, state, seen, rows, .. } =
+            let LoadedEntity { id, version, state, shape, seen, rows, .. } =
                 LoadedEntity::read(base.before.id.clone(), stored);
             match state {
                 Some(State::Whole(state)) => {
                     let cached = CachedState {
                         version,
                         state: Some(state),
+                        shape,
                         seen,
                         rows,
                         archived,
@@ -139,6 +145,16 @@ impl PartitionContext {
             }
         }
         Ok(Found { any_found, any_moved })
+    }
+
+    /// Learns who holds the unique values that a run wanted; whether any of that is new.
+    async fn look_up_holders(&self, batch: &mut Batch, run: &Run) -> Result<bool, CommandError> {
+        let Some(claims) = run.guards.as_ref().and_then(|guards| guards.claims.first()) else {
+            return Ok(false);
+        };
+        let wanted = claims.taken.iter().map(|(hash, _)| hash).chain(batch.taken.holders.keys());
+        let holders = self.holders(&claims.index, &wanted.copied().collect::<Vec<_>>()).await?;
+        Ok(std::mem::replace(&mut batch.taken.holders, holders) != batch.taken.holders)
     }
 
     /// Puts aside the commands that may be recorded in archived files, where no key protects them;
@@ -239,18 +255,30 @@ impl PartitionContext {
         batch.fail_rest(error);
     }
 
-    /// Before callers are told of failures: an earlier try of the same command id may have been
+    /// Before callers are told of failures, or of what was only read: an earlier try of the same command id may have been
     /// recorded, and a cached state may be out of date. Both are checked here, so that no failure
     /// is told that rests on them.
-    pub async fn confirm_failures(&self, batch: &mut Batch, run: Run) -> Result<(), CommandError> {
+    pub async fn confirm_unrecorded(
+        &self,
+        batch: &mut Batch,
+        run: Run,
+    ) -> Result<(), CommandError> {
         let failed: Vec<usize> = (0..run.outcomes.len())
-            .filter(|at| matches!(run.outcomes[*at], Outcome::Failed(_)))
+            .filter(|at| matches!(run.outcomes[*at], Outcome::Failed(_) | Outcome::Read { .. }))
             .collect();
         if failed.is_empty() {
             return Ok(());
         }
         self.make_sure().await?;
-        if !self.shared.log.has_gone_on_since(run.read_start) {
+        if run
+            .outcomes
+            .iter()
+            .any(|outcome| matches!(outcome, Outcome::Failed(failure) if failure.is_of_code()))
+        {
+            self.look_at_archive().await?;
+        }
+        let log = &self.shared.log;
+        if !log.has_gone_on_since(run.read_start) || !run.handlers.may_write(&log.archived()) {
             return Ok(());
         }
         let known: Vec<usize> = failed
@@ -302,12 +330,21 @@ impl PartitionContext {
         }
         for (at, outcome) in run.outcomes.into_iter().enumerate() {
             let index = run.indices[at];
-            if let Outcome::Failed(failure) = outcome
-                && !batch.is_decided(index)
-                && is_confirmed[run.entities[at]]
-            {
-                batch.decide(index, Verdict::Failed(CommandError::Failed(failure)));
+            if batch.is_decided(index) || !is_confirmed[run.entities[at]] {
+                continue;
             }
+            let verdict = match outcome {
+                Outcome::Failed(failure) => Verdict::Failed(CommandError::Failed(failure)),
+                Outcome::Read { outcome, response, version } => {
+                    let command = &batch.leaders[index].command;
+                    Verdict::Answer(
+                        command.unrecorded(&self.partition, version, outcome, response),
+                        Replay::First,
+                    )
+                }
+                Outcome::Accepted { .. } | Outcome::Rejected { .. } | Outcome::NoRoom => continue,
+            };
+            batch.decide(index, verdict);
         }
         Ok(())
     }

@@ -26,7 +26,7 @@ use crate::log::ReadStart;
 use crate::log::archive::FileList;
 use crate::store::StoreError;
 use futures_util::future::try_join;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -149,6 +149,13 @@ impl Group {
     /// Tries to run and commit the bundles, and answers those that it can. A time limit ends a try
     /// only before its append is sent; after that, only a definite answer of the database does.
     pub async fn attempt(&mut self) -> Result<Tried, StoreError> {
+        let types: BTreeSet<_> = self.plan.partitions.iter().map(|one| &one.entity_type).collect();
+        for entity_type in types {
+            let in_force = || self.inner.handlers_of(entity_type);
+            if let Err(error) = self.inner.shared.wait_for_rules(in_force, self.limit()).await {
+                return if self.is_alone() { Err(error) } else { Ok(Tried::HeldUp) };
+            }
+        }
         (self.read_start, self.archive) =
             (self.inner.shared.log.read_start(), self.inner.shared.log.archived());
         self.bundles.iter_mut().for_each(|bundle| bundle.was_tried = true);
@@ -169,6 +176,9 @@ impl Group {
     /// could commit.
     async fn prepare(&mut self) -> Result<Prepared, StoreError> {
         let (handlers, mut left_out) = self.handlers();
+        if !handlers.values().all(|handlers| handlers.may_write(&self.archive)) {
+            return Ok(Prepared::Ended(Tried::Lost));
+        }
         // A database that does not answer is told as `storage-unavailable`, not as a time limit of
         // the bundle. What it said before says more.
         let trouble = self.bundles[0].trouble.clone();
@@ -197,7 +207,7 @@ impl Group {
         let began = Instant::now();
         let mut run = self.execute(found, left_out, handlers).await?;
         self.note_left_out(&run);
-        if !run.has_events() && self.ahead.is_none() && self.tell_refused(&mut run).await? {
+        if !run.has_events() && self.ahead.is_none() && self.tell_unrecorded(&mut run).await? {
             return Ok(Prepared::Ended(Tried::Done));
         }
         let is_quick = began.elapsed() < HELD_RUN_MAX;
@@ -240,7 +250,7 @@ impl Group {
             return Ok(Prepared::Ready { run: Box::new(run), heads, turns });
         }
         // Still during the turns, so that no neighbour changes what the refusals rest on.
-        let are_told = self.tell_refused(&mut run).await?;
+        let are_told = self.tell_unrecorded(&mut run).await?;
         drop(turns);
         Ok(Prepared::Ended(if are_told { Tried::Done } else { Tried::Lost }))
     }
@@ -290,8 +300,16 @@ impl Group {
         left_out: BTreeMap<usize, LeftOut>,
         handlers: HandlersByType,
     ) -> Result<BundleRun, StoreError> {
-        BundleRun::new(&self.plan, &self.bundles, found, left_out, &self.inner.shared, handlers)
-            .await
+        BundleRun::new(
+            &self.plan,
+            &self.bundles,
+            found,
+            left_out,
+            &self.inner.shared,
+            handlers,
+            &self.archive,
+        )
+        .await
     }
 
     /// The handlers in force for all types. Bundles with a type that is not there have their
@@ -319,6 +337,11 @@ impl Group {
                 left_out.insert(bundle, LeftOut::Told);
             }
         }
+        self.plan.note_reads(&self.bundles, |Bundled { entity_type, command, .. }| {
+            handlers
+                .get(entity_type)
+                .is_some_and(|found| found.handlers.description().reads.contains(&command.name))
+        });
         (handlers, left_out)
     }
 
@@ -333,11 +356,9 @@ impl Group {
             ahead.or_else(|| shared.remembered(partition, id, self.read_start, &self.archive))
         };
         self.plan
-            .read(
-                &shared.log,
-                &self.archive,
-                |place| if may_remember { known(place) } else { None },
-            )
+            .read(&shared.log, &self.archive, |place| {
+                if may_remember && !place.is_condition { known(place) } else { None }
+            })
             .await
     }
 
@@ -371,16 +392,31 @@ impl Group {
             .for_each(|place| self.inner.shared.caches.forget_state(&place.partition, &place.id));
     }
 
-    /// Tells the refusals of a run that rest on one moment; whether all do.
-    pub(super) async fn tell_refused(&mut self, run: &mut BundleRun) -> Result<bool, StoreError> {
-        if run.refused.is_empty() {
+    /// Tells the refusals of a run, and what was only read, where they rest on one moment; whether all do.
+    pub(super) async fn tell_unrecorded(
+        &mut self,
+        run: &mut BundleRun,
+    ) -> Result<bool, StoreError> {
+        if run.unrecorded.is_empty() {
             return Ok(true);
+        }
+        let is_of_code = |result: &BundleResult| match result {
+            Err(BundleError::Refused { reason: Refusal::Failed(failure), .. }) => {
+                failure.is_of_code()
+            }
+            _ => false,
+        };
+        if run.unrecorded.values().any(is_of_code) {
+            self.inner.shared.log.look_at_archive().await?;
+            if self.inner.shared.log.archived().edition != self.archive.edition {
+                return Ok(false);
+            }
         }
         let saw = |bundle: usize, entity: usize| {
             self.plan.of_bundle(bundle).any(|number| self.plan.commands[number].entity == entity)
         };
         let mut is_seen = vec![false; run.entities.len()];
-        for number in run.refused.keys().flat_map(|bundle| self.plan.of_bundle(*bundle)) {
+        for number in run.unrecorded.keys().flat_map(|bundle| self.plan.of_bundle(*bundle)) {
             let entity = self.plan.commands[number].entity;
             is_seen[entity] = !run.is_written(entity);
         }
@@ -392,7 +428,7 @@ impl Group {
             .collect();
         // An earlier try may have come in between; and what was read is told, so it has to be
         // durable.
-        let recorded = self.look_up(|bundle| run.refused.contains_key(&bundle)).await?;
+        let recorded = self.look_up(|bundle| run.unrecorded.contains_key(&bundle)).await?;
         if !self.inner.shared.log.is_durable_since(self.read_start).await? {
             return Ok(false);
         }
@@ -406,11 +442,14 @@ impl Group {
             self.inner.shared.caches.forget_state(&place.partition, &place.id);
         }
         for bundle in confirmed {
-            if let Some(refused) = run.refused.remove(&bundle) {
-                self.tell(bundle, Err(refused));
+            if let Some(mut result) = run.unrecorded.remove(&bundle) {
+                if self.bundles[bundle].may_still_land {
+                    result = result.or(Err(BundleError::Whole(CommandError::OutcomeUnknown)));
+                }
+                self.tell(bundle, result);
                 run.left_out.insert(bundle, LeftOut::Told);
             }
         }
-        Ok(run.refused.is_empty())
+        Ok(run.unrecorded.is_empty())
     }
 }

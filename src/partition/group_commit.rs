@@ -9,7 +9,7 @@ use super::command::{BundleError, CommandError};
 use super::group::{Group, Tried};
 use super::shared::Backoff;
 use super::turns::Turns;
-use crate::core::{Answer, Event, Head, Partition, Replay};
+use crate::core::{Answer, Event, Guards, Head, Partition, Replay};
 use crate::store::{AppendError, StoreError};
 use futures_util::future::try_join3;
 use std::collections::{BTreeMap, HashMap};
@@ -23,6 +23,8 @@ const APPENDS_MAX: u32 = 3;
 /// A partition that has not grown for so long before a bundle waited for a lock is the one that is
 /// held up.
 const QUIET: Duration = Duration::from_secs(2);
+/// An append that the database gave up sooner has not waited for a lock in vain.
+const DEADLOCK_MAX: Duration = Duration::from_millis(500);
 
 type Appends = Vec<(Partition, Vec<Event>)>;
 
@@ -41,6 +43,7 @@ impl Group {
         if weight > inner.shared.store.append_bytes_max() {
             return Ok(self.blame(BundleError::TooLarge));
         }
+        let has_guards = appends.iter().any(|(_, events)| Guards::of(events).is_some());
         let mut backoff = Backoff::new();
         let mut was_unknown = false;
         let mut tries_left = APPENDS_MAX;
@@ -83,6 +86,9 @@ impl Group {
                     return Ok(Tried::Lost);
                 }
                 AppendError::PositionTaken | AppendError::KeyTaken => {
+                    if was_unknown && !run.claims.is_empty() {
+                        self.bundles.iter_mut().for_each(|bundle| bundle.may_still_land = true);
+                    }
                     if matches!(error, AppendError::KeyTaken) {
                         inner.line.note_taken();
                     }
@@ -105,6 +111,10 @@ impl Group {
                 }
                 AppendError::Interrupted(_) | AppendError::Unavailable(_) if was_unknown => {
                     backoff.wait().await
+                }
+                // Guards lock in no common order, so they may deadlock, which is over at once.
+                AppendError::Interrupted(_) if has_guards && sent.elapsed() < DEADLOCK_MAX => {
+                    return Ok(Tried::Lost);
                 }
                 AppendError::Interrupted(_) => {
                     drop(turns);
@@ -158,8 +168,8 @@ impl Group {
     async fn answer(&mut self, mut run: BundleRun, appends: &Appends) -> Result<Tried, StoreError> {
         self.inner.held.release(&self.plan.partitions);
         self.tell_accepted(appends);
-        if !self.tell_refused(&mut run).await? {
-            run.refused.keys().for_each(|bundle| self.bundles[*bundle].goes_alone = true);
+        if !self.tell_unrecorded(&mut run).await? {
+            run.unrecorded.keys().for_each(|bundle| self.bundles[*bundle].goes_alone = true);
         }
         Ok(Tried::Done)
     }
@@ -187,7 +197,8 @@ impl Group {
             answers.entry(*bundle).or_default().insert(part.index, answer);
         }
         for (bundle, answers) in answers {
-            self.tell(bundle, Ok((answers.into_values().collect(), Replay::First)));
+            let answers = self.with_conditions(bundle, answers.into_values());
+            self.tell(bundle, Ok((answers, Replay::First)));
         }
     }
 

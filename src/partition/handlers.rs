@@ -1,9 +1,11 @@
 //! The handlers in force for an entity type, and what their calls have shown of them.
 
-use crate::core::{Json, Work};
+use crate::core::{Chore, Json, Work};
 use crate::handler::{Handlers, Ran};
+use crate::log::archive::FileList;
 use crate::metrics::CommandCounters;
 use crate::store::StoreError;
+use crate::store::rules::Rules;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -29,13 +31,28 @@ pub(super) struct HandlersInForce {
 
 impl HandlersInForce {
     pub fn new(handlers: &Arc<dyn Handlers>) -> HandlersInForce {
-        let counters = CommandCounters::new(handlers.entity_type(), handlers.commands().keys());
+        let reshaped = (handlers.description().shape > 0).then(|| Chore::Reshape.name());
+        let counters = CommandCounters::new(
+            handlers.entity_type(),
+            handlers.commands().keys().chain(&reshaped),
+        );
         HandlersInForce {
             handlers: handlers.clone(),
             counters,
             largest_state: AtomicUsize::new(0),
             commands_per_call: AtomicUsize::new(CALL_MIN),
         }
+    }
+
+    pub fn shape(&self) -> u32 {
+        self.handlers.description().shape
+    }
+
+    /// Whether what they make may be appended under this edition.
+    pub fn may_write(&self, known: &FileList) -> bool {
+        let none = Rules::default();
+        let rules = known.rules.get(self.handlers.entity_type()).unwrap_or(&none);
+        rules.held_by == 0 && keeps(&*self.handlers, rules)
     }
 
     /// How many commands of bundles the next call may have.
@@ -81,4 +98,10 @@ impl HandlersInForce {
     pub fn expected_bytes(&self, entities: usize) -> usize {
         self.largest_state.load(Ordering::Relaxed).saturating_mul(entities)
     }
+}
+
+/// Whether code has the shape and the unique values of these rules.
+pub fn keeps(handlers: &dyn Handlers, rules: &Rules) -> bool {
+    let description = handlers.description();
+    description.shape == rules.shape && description.unique == rules.unique
 }

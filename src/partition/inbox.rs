@@ -167,7 +167,7 @@ impl Inbox {
         for (leader, follower) in batch.followers {
             let (first, verdict) = &batch.leaders[leader];
             match verdict {
-                Verdict::Answer(answer, _) => {
+                Verdict::Answer(answer, _) if answer.is_recorded() => {
                     let replay =
                         answer.replay_for(&follower.command.name, &follower.command.request);
                     self.context.answer(follower, Verdict::Answer(answer.clone(), replay));
@@ -176,7 +176,9 @@ impl Inbox {
                     self.context.answer(follower, Verdict::Failed(error.clone()))
                 }
                 Verdict::Archived => self.quarantine.look_up(&self.context, follower),
-                Verdict::Failed(_) | Verdict::Later | Verdict::Abandoned => again.push(follower),
+                Verdict::Answer(..) | Verdict::Failed(_) | Verdict::Later | Verdict::Abandoned => {
+                    again.push(follower)
+                }
             }
         }
         let mut later = Vec::new();

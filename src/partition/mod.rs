@@ -18,6 +18,7 @@
 mod ahead;
 mod batch;
 mod bundle;
+mod bundle_guards;
 mod bundle_plan;
 mod bundle_run;
 #[cfg(test)]
@@ -50,12 +51,14 @@ mod simulation;
 mod state_encoder;
 mod turns;
 mod under_way;
+mod unique;
 mod worker;
 
 pub use bundles::BUNDLE_LATE_MAX;
 pub use command::{
     BundleError, BundleResult, Bundled, Command, CommandError, CommandResult, Refusal, WhenFull,
 };
+pub use handlers::keeps;
 pub use partitions::Partitions;
 pub use queue::{HeldUntilAnswered, Pending};
 pub use reference::{Reference, fill};

@@ -13,10 +13,10 @@ use super::turns::Turn;
 use super::under_way::UnderWay;
 use super::worker::Worker;
 use crate::core::{Answer, CommandId, EntityId, EntityKey, EntityType, Partition, ShardId};
-use crate::handler::HandlerSet;
+use crate::handler::{HandlerSet, Handlers};
 use crate::log::Log;
 use crate::metrics::BatchMetrics;
-use crate::store::EventStore;
+use crate::store::{EventStore, StoreError};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -89,6 +89,7 @@ impl Partitions {
             under_way: UnderWay::default(),
             large: Arc::new(Semaphore::new(STATES_BYTES_MAX >> 10)),
             queued: AtomicUsize::new(0),
+            waits_for_rules: Default::default(),
             closing: CancellationToken::new(),
             workers: TaskTracker::new(),
         };
@@ -227,6 +228,21 @@ impl Partitions {
         self.0.handlers.store(Arc::new(handlers));
     }
 
+    /// The handlers of a type, once they keep its rules as this node knows them; none where it has no code.
+    pub async fn handlers_by_rules(
+        &self,
+        entity_type: &EntityType,
+    ) -> Result<Option<Arc<dyn Handlers>>, StoreError> {
+        let in_force = || self.0.handlers_of(entity_type);
+        let found = self.0.shared.wait_for_rules(in_force, Instant::now() + self.timeout()).await?;
+        Ok(found.map(|found| found.handlers.clone()))
+    }
+
+    /// Returns once commands wait for other rules of their type, or for handlers that keep them.
+    pub async fn waits_for_rules(&self) {
+        self.0.shared.waits_for_rules.notified().await;
+    }
+
     /// The log that the workers write.
     pub fn log(&self) -> &Log {
         &self.0.shared.log
@@ -257,6 +273,11 @@ impl Partitions {
     /// Commands waiting in all queues.
     pub fn queue_depth(&self) -> usize {
         self.0.shared.queued.load(Ordering::Relaxed) + self.0.line.commands()
+    }
+
+    /// How many commands work in the background may have under way, so that it fills no queue.
+    pub fn spare_places(&self) -> usize {
+        self.0.shared.options.queue_max.div_ceil(2).max(1)
     }
 
     /// How many wait in the fullest queue.

@@ -193,7 +193,7 @@ impl PartitionContext {
             && let Ok(run) = run
         {
             // What is not decided by this goes back to the worker.
-            let _ = self.confirm_failures(&mut batch, run).await;
+            let _ = self.confirm_unrecorded(&mut batch, run).await;
         }
         let (mut envelope, verdict) = batch.decided().leaders.pop()?;
         match verdict {

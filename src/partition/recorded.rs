@@ -10,10 +10,12 @@ use super::bundle_run::LeftOut;
 use super::command::{BundleError, Bundled, Refusal};
 use super::group::Group;
 use crate::core::{
-    Answer, CommandId, EntityId, EntityType, Failure, LoadedEntity, Partition, StoredEvent,
+    Answer, CommandId, EntityId, EntityType, EventOutcome, Failure, Json, LoadedEntity, Partition,
+    StoredEvent,
 };
 use crate::store::StoreError;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 impl Group {
@@ -69,7 +71,7 @@ impl Group {
         let mut found = self.find(&wanted).await?;
         let is_part = |bundle: usize, found: &[Option<StoredEvent>]| {
             let count = found[self.plan.of_bundle(bundle)].iter().flatten().count();
-            count > 0 && count < self.bundles[bundle].commands.len()
+            count > 0 && count < self.plan.writing(bundle).count()
         };
         let mut parts = BTreeSet::new();
         loop {
@@ -82,9 +84,9 @@ impl Group {
             // seen in the next.
             found = self.find(&wanted).await?;
         }
-        let mut found = found.into_iter();
-        let recorded = self.bundles.iter().enumerate().map(|(number, bundle)| {
-            (number, Recorded::of(found.by_ref().take(bundle.commands.len()).collect()))
+        let recorded = (0..self.bundles.len()).map(|bundle| {
+            let take = |number: usize| (self.plan.commands[number].index, found[number].take());
+            (bundle, Recorded::of(self.plan.writing(bundle).map(take).collect()))
         });
         let recorded =
             recorded.filter(|(number, _)| wanted(*number)).inspect(|(number, recorded)| {
@@ -102,12 +104,13 @@ impl Group {
     ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
         let mut found = vec![None; self.plan.commands.len()];
         let mut by_type: BTreeMap<&EntityType, Vec<usize>> = BTreeMap::new();
-        for (number, Part { bundle, index, .. }) in self.plan.commands.iter().enumerate() {
+        for (number, Part { bundle, index, reads, .. }) in self.plan.commands.iter().enumerate() {
             let of = &self.bundles[*bundle];
             let Bundled { entity_type, command, .. } = &of.commands[*index];
             // An id that the server has just made is not there, unless this bundle brought it
             // there.
-            if wanted(*bundle) && !of.is_told() && (of.is_unknown || !command.is_fresh_id) {
+            if !reads && wanted(*bundle) && !of.is_told() && (of.is_unknown || !command.is_fresh_id)
+            {
                 by_type.entry(entity_type).or_default().push(number);
             }
         }
@@ -120,6 +123,30 @@ impl Group {
             }
         }
         Ok(found)
+    }
+
+    /// The answers to all commands of a bundle that has happened, from those that are recorded. What the others read is not, so they tell nothing: the answer has to be the same for ever.
+    pub(super) fn with_conditions(
+        &self,
+        bundle: usize,
+        mut recorded: impl Iterator<Item = Arc<Answer>>,
+    ) -> Vec<Arc<Answer>> {
+        let mut answers = Vec::new();
+        for (number, Bundled { command, .. }) in
+            self.plan.of_bundle(bundle).zip(&self.bundles[bundle].commands)
+        {
+            if self.plan.commands[number].reads {
+                answers.push(command.unrecorded(
+                    self.partition_of(number),
+                    0,
+                    EventOutcome::Accepted,
+                    Json::null(),
+                ));
+            } else {
+                answers.extend(recorded.next());
+            }
+        }
+        answers
     }
 
     /// Answers a bundle whose command ids are recorded. False where it has to be looked at again.
@@ -137,12 +164,15 @@ impl Group {
         let result = match recorded {
             Recorded::Nothing => return Ok(true),
             Recorded::All(events) => {
-                let partitions = commands.map(|number| self.partition_of(number));
+                let recorded = self.plan.writing(bundle).zip(&events).map(|(number, stored)| {
+                    Arc::new(Answer::of(self.partition_of(number), &stored.event))
+                });
+                let answers = self.with_conditions(bundle, recorded);
                 self.bundles[bundle].replay(
                     &self.inner.shared,
                     self.read_start.beginning,
                     &events,
-                    partitions,
+                    answers,
                 )
             }
             Recorded::Some { index, event } => {

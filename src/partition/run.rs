@@ -19,13 +19,17 @@ use super::shared::{LargeShare, PartitionContext, STATES_BYTES_MAX};
 use super::state_encoder::{EntityChange, StateEncoder};
 use crate::core::event::ROW_OVERHEAD;
 use crate::core::{
-    AfterRefusal, Change, EntityId, Event, Head, LoadedEntity, Needs, Outcome, State, Task, Work,
+    AfterRefusal, Change, EntityId, Event, Guards, Head, LoadedEntity, Needs, Outcome, State, Task,
+    Work,
 };
 use crate::handler::Ran;
 use crate::log::ReadStart;
 use crate::log::archive::FileList;
 use std::collections::HashMap;
 use std::sync::Arc;
+
+/// How often a batch runs for the unique values that its commands want, before it is made smaller.
+const RUNS_MAX: u32 = 4;
 
 /// The outcomes of the handlers for commands of a batch. Nothing of them is committed yet.
 pub(super) struct Run {
@@ -36,6 +40,8 @@ pub(super) struct Run {
     pub entities: Vec<usize>,
     pub bases: Vec<EntityChange>,
     pub outcomes: Vec<Outcome>,
+    /// The unique values that they take and give up, once that is settled.
+    pub guards: Option<Arc<Guards>>,
     /// Before anything was read for it.
     pub read_start: ReadStart,
     /// The archived files as they were known then.
@@ -90,7 +96,10 @@ impl PendingChunk {
                 wanted.len() - 1
             });
             entities.push(entity);
-            tasks.push(task(entity, command, *now));
+            tasks.push(Task {
+                taken: batch.taken.for_command(*index),
+                ..task(entity, command, *now)
+            });
         }
         PendingChunk { indices, entities, wanted, tasks, bytes_left }
     }
@@ -131,22 +140,17 @@ impl PendingChunk {
             row_bytes_max: context.shared.options.row_bytes_max,
             after_refusal: AfterRefusal::GoOn,
             ended: None,
+            shape: handlers.shape(),
         };
         let Ran { outcomes, states } = handlers.run(work).await?;
-        let mut events = vec![0; found.len()];
-        for (entity, outcome) in self.entities.iter().zip(&outcomes) {
-            events[*entity] += u64::from(outcome.event_outcome().is_some());
-        }
         let mut bases = Vec::with_capacity(found.len());
-        for (((before, is_read), state), events) in found.into_iter().zip(states).zip(events) {
+        for ((before, is_read), state) in found.into_iter().zip(states) {
             // How it is kept is known once its rows are made.
-            let after = LoadedEntity {
-                version: before.version + events,
-                state: state.map(State::Whole),
-                seen: before.seen.filter(|_| events == 0),
-                ..before.clone()
-            };
+            let after = LoadedEntity { state: state.map(State::Whole), ..before.clone() };
             bases.push(EntityChange { before, is_read, after });
+        }
+        for (entity, outcome) in self.entities.iter().zip(&outcomes) {
+            bases[*entity].count(outcome, handlers.shape());
         }
         Ok(FinishedChunk {
             is_cut,
@@ -213,6 +217,7 @@ impl Run {
             entities,
             bases,
             outcomes,
+            guards: None,
             read_start,
             archive,
             is_cut: false,
@@ -241,6 +246,8 @@ impl Run {
                 self.bases.push(base);
             } else {
                 self.bases[number].after = base.after;
+                // It was read before these commands came.
+                self.bases[number].is_read = false;
             }
             numbers.push(number);
         }
@@ -269,6 +276,24 @@ impl Run {
             .position(|outcome| matches!(outcome, Outcome::NoRoom))
             .map(|at| self.indices[at]);
         no_room.or_else(|| self.indices.last().filter(|_| self.is_cut).map(|last| last + 1))
+    }
+
+    /// Settles which unique values the outcomes take; false where the batch has to run again.
+    pub fn claim(&mut self, batch: &mut Batch) -> bool {
+        let rules = self.archive.rules.get(self.handlers.handlers.entity_type());
+        let Some(index) = rules.and_then(|rules| rules.index.clone()) else { return true };
+        let outcomes = self.outcomes.iter().enumerate().map(|(at, outcome)| {
+            (self.indices[at], &self.bases[self.entities[at]].before.id, outcome)
+        });
+        let Some(ledger) = batch.taken.follow(outcomes) else {
+            if batch.taken.runs > RUNS_MAX {
+                batch.halve(&self.indices);
+            }
+            return false;
+        };
+        let claims = ledger.claims(index).into_iter().collect();
+        self.guards = Guards { claims, unchanged: Vec::new() }.into_needed();
+        true
     }
 
     /// The events that the outcomes make, placed right after `head`, and their commands' indices in
@@ -302,6 +327,7 @@ impl Run {
             let needs = Needs {
                 event_before: head.filter(|_| events.is_empty()).cloned(),
                 archive: self.archive.edition,
+                guards: self.guards.as_ref().filter(|_| events.is_empty()).cloned(),
                 ..event.needs
             };
             indices.push(*index);
@@ -330,6 +356,7 @@ pub(super) fn task(entity: usize, command: &Command, now: i64) -> Task {
         precondition: *precondition,
         now,
         bundle: 0,
+        taken: Vec::new(),
     }
 }
 
@@ -337,12 +364,14 @@ pub(super) fn task(entity: usize, command: &Command, now: i64) -> Task {
 pub(super) fn weight(outcome: &Outcome) -> usize {
     ROW_OVERHEAD
         + match outcome {
-            Outcome::Accepted { response, state: Change::Whole(state) } => {
+            Outcome::Accepted { response, state: Change::Whole(state), .. } => {
                 response.len() + state.len()
             }
-            Outcome::Accepted { response, state: Change::Patch { patch, .. } } => {
+            Outcome::Accepted { response, state: Change::Patch { patch, .. }, .. } => {
                 response.len() + patch.len()
             }
+            Outcome::Accepted { response, state: Change::Deleted, .. }
+            | Outcome::Read { response, .. } => response.len(),
             Outcome::Rejected { rejection } => rejection.len(),
             Outcome::Failed(_) | Outcome::NoRoom => 0,
         }

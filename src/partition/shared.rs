@@ -2,9 +2,10 @@
 
 use super::cache::Caches;
 use super::command::CommandError;
-use super::handlers::HandlersInForce;
+use super::handlers::{HandlersInForce, keeps};
 use super::queue::WaitsForStorage;
 use super::under_way::UnderWay;
+use crate::core::unique::{Holders, UniqueIndex, ValueHash};
 use crate::core::{CommandId, EntityId, Head, LoadedEntity, Partition, Place, StoredEvent};
 use crate::log::archive::FileList;
 use crate::log::{Log, Newest, ReadStart};
@@ -15,7 +16,7 @@ use futures_util::future::{BoxFuture, FutureExt};
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
@@ -36,6 +37,9 @@ pub(super) const LARGE_MIN: usize = 256 << 10;
 /// nobody else for long.
 const SHARE_WAIT_MAX: Duration = Duration::from_secs(3);
 const SHARE_KEPT_MAX: Duration = Duration::from_secs(3);
+
+/// How often writers look whether they may go on under the rules of their type.
+const RULES_PAUSE: Duration = Duration::from_millis(10);
 
 /// Settings of all workers.
 #[derive(Debug, Clone)]
@@ -73,11 +77,38 @@ pub(super) struct Shared {
     /// [`STATES_BYTES_MAX`], in KiB: each state is in memory several times until it is written.
     pub large: Arc<Semaphore>,
     pub queued: AtomicUsize,
+    /// Told by whoever waits for other rules, or for code that keeps them.
+    pub waits_for_rules: Notify,
     pub closing: CancellationToken,
     pub workers: TaskTracker,
 }
 
 impl Shared {
+    /// Waits until the handlers of a type may write; none where it has none.
+    pub async fn wait_for_rules(
+        &self,
+        in_force: impl Fn() -> Option<Arc<HandlersInForce>>,
+        deadline: Instant,
+    ) -> Result<Option<Arc<HandlersInForce>>, StoreError> {
+        loop {
+            let found = match in_force().filter(|found| !found.handlers.is_retired()) {
+                Some(found) if !found.may_write(&self.log.archived()) => found,
+                found => return Ok(found),
+            };
+            self.waits_for_rules.notify_one();
+            let (handlers, entity_type) = (&*found.handlers, found.handlers.entity_type());
+            // A program cannot take the code of another one.
+            let is_in_vain =
+                handlers.files().is_none() && !keeps(handlers, &self.log.rules(entity_type));
+            if is_in_vain || Instant::now() >= deadline {
+                return Err(StoreError::Unavailable(format!(
+                    "{entity_type} has another `reshape` or `unique` than the code of this node"
+                )));
+            }
+            tokio::time::sleep(RULES_PAUSE).await;
+        }
+    }
+
     /// The entity as it is remembered, where a run that began with this start can build on that.
     pub fn remembered(
         &self,
@@ -160,6 +191,15 @@ impl PartitionContext {
     ) -> Result<Vec<usize>, CommandError> {
         self.read(|| self.shared.log.maybe_archived(archive, &self.partition, commands).boxed())
             .await
+    }
+
+    /// Who holds these unique values.
+    pub async fn holders(
+        &self,
+        index: &UniqueIndex,
+        values: &[ValueHash],
+    ) -> Result<Holders, CommandError> {
+        self.read(|| self.shared.log.holders(index, values).boxed()).await
     }
 
     /// The events that commands made, without their states.

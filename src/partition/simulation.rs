@@ -39,6 +39,9 @@ impl Counter {
             .collect();
         let counter = Counter {
             description: Description {
+                reads: Default::default(),
+                shape: 0,
+                unique: None,
                 entity_type: account(),
                 version: HandlerVersion("test".into()),
                 commands,
@@ -78,7 +81,11 @@ impl crate::core::batch::Execute for Run<'_> {
         }
         // Large enough for its changes to be written in its place.
         let state = Json::trusted(format!("{{\"pad\":{:?},\"sum\":{sum}}}", "x".repeat(500)));
-        Ok(Decision::Accept { response: Json::trusted(sum.to_string()), state: state.into() })
+        Ok(Decision::Accept {
+            unique: None,
+            response: Json::trusted(sum.to_string()),
+            state: state.into(),
+        })
     }
 }
 

@@ -16,6 +16,18 @@ pub(super) struct EntityChange {
     pub after: LoadedEntity,
 }
 
+impl EntityChange {
+    /// Counts the version that an outcome of handlers of this shape makes.
+    pub fn count(&mut self, outcome: &Outcome, shape: u32) {
+        let Some(kind) = outcome.event_outcome() else { return };
+        self.after.version += 1;
+        self.after.seen = None;
+        if kind == EventOutcome::Accepted {
+            self.after.shape = shape;
+        }
+    }
+}
+
 /// The states in the rows of one entity, in order: whole, or as the change from the version before
 /// where that is smaller.
 pub(super) struct StateEncoder {
@@ -24,12 +36,19 @@ pub(super) struct StateEncoder {
     /// The state now; none where it does not exist, or is known only as patches.
     text: Option<Json>,
     exists: bool,
+    shape: u32,
 }
 
 impl StateEncoder {
     pub fn after(loaded: &LoadedEntity) -> StateEncoder {
         let text = loaded.state.as_ref().and_then(State::text).cloned();
-        StateEncoder { version: loaded.version, kept: loaded.rows, exists: text.is_some(), text }
+        StateEncoder {
+            version: loaded.version,
+            kept: loaded.rows,
+            exists: text.is_some(),
+            text,
+            shape: loaded.shape,
+        }
     }
 
     /// The event of the entity's next command, `is_last` in this run; none where it failed. Only
@@ -46,8 +65,12 @@ impl StateEncoder {
         let (kind, response) = match outcome {
             Outcome::Accepted { response, .. } => (EventOutcome::Accepted, response),
             Outcome::Rejected { rejection } => (EventOutcome::Rejected, rejection),
-            Outcome::Failed(_) | Outcome::NoRoom => return None,
+            Outcome::Read { .. } | Outcome::Failed(_) | Outcome::NoRoom => return None,
         };
+        // A rejection leaves the state in the shape that it had.
+        if kind == EventOutcome::Accepted {
+            self.shape = handlers.shape();
+        }
         let (state, patch) = self.next(outcome, is_last.then_some(entity.after.state.as_ref()));
         let is_first = self.version == entity.before.version + 1;
         Some(Event {
@@ -65,7 +88,7 @@ impl StateEncoder {
             handled_at: now,
             bundle: None,
             caller: command.caller.clone(),
-            shape: 0,
+            shape: self.shape,
             tasks: None,
             needs: Needs {
                 version_before: entity.before.seen.filter(|_| is_first),
@@ -90,13 +113,16 @@ impl StateEncoder {
                 before.filter(|_| room > 0).and_then(|before| difference(&before, text, room))
             }
             Outcome::Accepted { state: Change::Patch { patch, .. }, .. } => Some(patch.clone()),
+            Outcome::Accepted { state: Change::Deleted, .. } => None,
             // A rejection leaves the state as it is.
             _ => {
                 self.text = before;
                 self.exists.then(|| Json::trusted("[]"))
             }
         };
-        self.exists |= outcome.event_outcome() == Some(EventOutcome::Accepted);
+        if let Outcome::Accepted { state, .. } = outcome {
+            self.exists = *state != Change::Deleted;
+        }
         if let Some(last) = last {
             self.text = last.and_then(State::text).cloned();
         }
@@ -129,6 +155,7 @@ mod tests {
             };
             let rows = StateRows { whole: 1, changes: 0 };
             let mut entity = LoadedEntity {
+                shape: 0,
                 id: EntityId::trusted("e"),
                 version: 1,
                 state: Some(document(0).into()),
@@ -145,6 +172,7 @@ mod tests {
                     let after = document(count);
                     (
                         Outcome::Accepted {
+                            unique: None,
                             response: Json::trusted("{}"),
                             state: Change::Whole(after.clone()),
                         },

@@ -13,7 +13,7 @@
 use super::batch::Batch;
 use super::command::CommandError;
 use super::commit::Commit;
-use super::handlers::HandlersInForce;
+
 use super::inbox::Inbox;
 use super::prepared::Prepared;
 use super::queue::{LookUp, Request};
@@ -117,21 +117,15 @@ impl Worker {
         }
         let is_as_run = batch.claim() & !batch.expire(Instant::now());
         let mut next = Prepared::default();
-        // A type that was retired since its commands were taken runs them no more.
-        match self.context.handlers.load_full().filter(|found| !found.handlers.is_retired()) {
-            _ if !batch.has_undecided() => {}
-            Some(handlers) => {
-                let run = run.filter(|_| is_as_run);
-                if let Err(error) = self.attempt(&mut batch, &handlers, run, Some(&mut next)).await
-                {
-                    self.context.fail_rest(&mut batch, error).await;
-                }
-                if batch.has_undecided() {
-                    self.requeue(&mut next).await;
-                    self.decide(&mut batch, &handlers).await;
-                }
+        if batch.has_undecided() {
+            let run = run.filter(|_| is_as_run);
+            if let Err(error) = self.attempt(&mut batch, run, Some(&mut next)).await {
+                self.context.fail_rest(&mut batch, error).await;
             }
-            None => batch.fail_rest(CommandError::UnknownEntityType),
+        }
+        if batch.has_undecided() {
+            self.requeue(&mut next).await;
+            self.decide(&mut batch).await;
         }
         turn.head = self.head.take();
         drop(turn);
@@ -158,13 +152,13 @@ impl Worker {
     }
 
     /// Tries until every command of the batch has its verdict.
-    async fn decide(&mut self, batch: &mut Batch, handlers: &Arc<HandlersInForce>) {
+    async fn decide(&mut self, batch: &mut Batch) {
         loop {
             batch.expire(Instant::now());
             if !batch.has_undecided() {
                 return;
             }
-            if let Err(error) = self.attempt(batch, handlers, None, None).await {
+            if let Err(error) = self.attempt(batch, None, None).await {
                 self.context.fail_rest(batch, error).await;
             }
         }
@@ -175,7 +169,6 @@ impl Worker {
     async fn attempt(
         &mut self,
         batch: &mut Batch,
-        handlers: &Arc<HandlersInForce>,
         run: Option<Run>,
         mut next: Option<&mut Prepared>,
     ) -> Result<(), CommandError> {
@@ -184,15 +177,24 @@ impl Worker {
         // What was run ahead may build on versions whose successors are archived by now, or that
         // the log has lost.
         let run = run.filter(|run| {
-            run.archive.edition == log.archived().edition && log.has_gone_on_since(run.read_start)
+            run.archive.edition == log.archived().edition
+                && log.has_gone_on_since(run.read_start)
+                && run.handlers.may_write(&run.archive)
         });
         if run.is_none() || self.head.is_none() {
             self.answer_callers();
         }
+        let in_force = || context.handlers.load_full();
+        let handlers = context.shared.wait_for_rules(in_force, batch.deadline()).await?;
+        // A type that was retired since its commands were taken runs them no more.
+        let handlers = handlers.ok_or(CommandError::UnknownEntityType)?;
         let mut run = match run {
             Some(run) => run,
-            None => context.run_all(batch, handlers).await?,
+            None => context.run_all(batch, &handlers).await?,
         };
+        if !run.handlers.may_write(&run.archive) || !run.claim(batch) {
+            return Ok(());
+        }
         let (indices, events) = loop {
             let head = self.head(run.archive.edition).await?;
             // What is remembered of the log may have turned out to be lost, and the run may build
@@ -211,9 +213,11 @@ impl Worker {
                 Commit::Done(took) => {
                     (self.last_commit, self.conflicts) = (took, 0);
                     self.publish(&run, &events);
+                    batch.may_still_land = false;
                     break (indices, events);
                 }
                 Commit::Taken { was_unknown } => {
+                    batch.may_still_land |= was_unknown && run.guards.is_some();
                     let own: &[Event] = if was_unknown { &events } else { &[] };
                     if !self.still_holds(batch, &run, own).await? {
                         return Ok(());
@@ -227,7 +231,7 @@ impl Worker {
             }
         };
         context.accept(batch, &run, &indices, &events);
-        context.confirm_failures(batch, run).await
+        context.confirm_unrecorded(batch, run).await
     }
 
     /// Makes a commit known to this node's readers of the log.

@@ -10,7 +10,10 @@ use crate::config::Config;
 use crate::core::EntityType;
 use crate::handler::js::{LoadError, Problem};
 use crate::handler::{HandlerSet, RandomKey};
+use crate::log::Log;
 use crate::program::SCHEMA;
+use crate::rules::RulesError;
+use crate::rules::trial::{self, Report};
 use crate::store::format::{self, OLDEST_PROGRAM, OLDEST_SCHEMA};
 use crate::store::scan::Table;
 use crate::store::{self, Inspection, OpenError, Store, StoreError};
@@ -66,26 +69,64 @@ pub async fn check(config: Config) -> Result<String, ServeError> {
     Ok(format!("{found}\n{}", check_database(&config, &handlers, &inspection).await?))
 }
 
+/// Tries the code on all stored documents. Gives back what was found, for people, and how many do not fit.
+pub async fn check_documents(config: &Config) -> Result<(String, u64), ServeError> {
+    let options = js_options(config, RandomKey::of(&crate::core::LogIdentity::new([0; 32])));
+    let handlers = load(config, &options).await?;
+    let tables = store::inspect(&store_options(config)?).await?.tables;
+    if tables.is_empty() {
+        return Ok(("there are no documents".into(), 0));
+    }
+    let store = store::open_as_it_is(&store_options(config)?).await?;
+    if coming_upgrade(&*store, &tables).await.map_err(RulesError::from)?.is_some() {
+        let reason = "its documents can be tried once a server has brought the tables up to date";
+        return Err(OpenError::Unsuitable(reason.into()).into());
+    }
+    let (log, mut lines, mut all) = (Log::new(store.clone()), Vec::new(), 0);
+    for (name, handlers) in handlers.iter().filter(|(name, _)| tables.contains(name)) {
+        let Report { documents, behind, misfits, named } =
+            trial::on_all(&*store, &log, &**handlers).await.map_err(RulesError::from)?;
+        let verdict =
+            if misfits == 0 { "all fit".into() } else { format!("{misfits} do not fit:") };
+        lines.push(format!("{name}: {documents} documents, {behind} in an older shape; {verdict}"));
+        lines.extend(named.iter().map(|(id, reason)| format!("  {name}/{id}: {reason}")));
+        all += misfits;
+    }
+    Ok((lines.join("\n"), all))
+}
+
 async fn check_database(
     config: &Config,
     handlers: &HandlerSet,
     inspection: &Inspection,
 ) -> Result<String, ServeError> {
     let Inspection { engine, exists, tables, findings } = inspection;
-    let mut upgrade = None;
+    let (mut upgrade, mut misfits) = (None, Vec::new());
     // An administrator may have made tables that no server has used yet.
     if !tables.is_empty()
         && let Ok(store) = store::open_as_it_is(&store_options(config)?).await
     {
         let found = coming_upgrade(&*store, tables).await;
         upgrade = found.map_err(|error| OpenError::Unsuitable(error.to_string()))?;
+        let log = Log::new(store.clone());
+        for handlers in tables.iter().filter_map(|name| handlers.get(name)) {
+            if let Err(refused @ RulesError::Refused(..)) =
+                trial::on_newest(&*store, &log, &**handlers, None).await
+            {
+                misfits.push(refused.to_string());
+            }
+        }
     }
     let has_views = config.views.path.is_some();
     let is_needed = |privilege: &&str| match *privilege {
         "SELECT" | "INSERT" | "UPDATE" => true,
         "CREATE" => handlers.keys().any(|entity_type| !tables.contains(entity_type)),
         "ALTER" => upgrade.is_some(),
-        "DELETE" => has_views || config.archive.url.is_some(),
+        "DELETE" => {
+            has_views
+                || handlers.values().any(|one| one.description().unique.is_some())
+                || config.archive.url.is_some()
+        }
         _ => false,
     };
     if findings.lacking.iter().any(is_needed) {
@@ -99,7 +140,7 @@ async fn check_database(
     for retired in tables.iter().filter(|entity_type| !handlers.contains_key(*entity_type)) {
         lines.push(format!("  {retired} is retired: it has a table and no code, so it can be read and takes no commands"));
     }
-    let all = [findings.warnings.clone(), warnings(config, findings)].concat();
+    let all = [findings.warnings.clone(), warnings(config, findings), misfits].concat();
     lines.extend(all.iter().map(|warning| format!("warning: {warning}")));
     Ok(lines.join("\n"))
 }

@@ -22,6 +22,9 @@ pub enum ServeError {
     /// The JavaScript handlers cannot be loaded.
     #[error(transparent)]
     Handlers(#[from] LoadError),
+    /// The code does not fit what is stored.
+    #[error(transparent)]
+    Rules(#[from] crate::rules::RulesError),
     /// An entity type written in Rust is not valid.
     #[error(transparent)]
     Entity(#[from] EntityError),

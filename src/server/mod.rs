@@ -20,7 +20,7 @@ mod useless_rules;
 mod warnings;
 
 pub use callers::Reread;
-pub use check::check;
+pub use check::{check, check_documents};
 pub use error::ServeError;
 pub use run::{Builder, serve, serve_again};
 pub use storage::store_options;

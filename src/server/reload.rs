@@ -1,12 +1,13 @@
 //! Loads changed modules and certificates while the server runs.
 
 use super::code::{load, load_views, prepare_types};
+use crate::cluster::Cluster;
 use crate::config::Config;
 use crate::core::{EntityType, HandlerVersion};
 use crate::handler::js::{self, LoadError};
 use crate::handler::{HandlerSet, Handlers};
 use crate::http::{HandlerError, Reload, ReloadError};
-use crate::partition::Partitions;
+use crate::rules::{Keeper, Occasion, RulesError};
 use crate::store::Store;
 use crate::tls::Certificates;
 use crate::view::Views;
@@ -16,7 +17,8 @@ use std::sync::Arc;
 pub(super) struct Loaded {
     pub(super) config: Arc<Config>,
     pub(super) options: js::Options,
-    pub(super) partitions: Partitions,
+    pub(super) keeper: Arc<Keeper>,
+    pub(super) cluster: Cluster,
     pub(super) views: Views,
     pub(super) store: Arc<dyn Store>,
 }
@@ -28,7 +30,7 @@ pub(super) fn reload(loaded: Arc<Loaded>) -> Reload {
         let (loaded, turn) = (loaded.clone(), turn.clone());
         Box::pin(async move {
             let _turn = turn.lock().await;
-            let Loaded { config, options, partitions, views, store } = &*loaded;
+            let Loaded { config, options, keeper, cluster, views, store } = &*loaded;
             let failed = |error| match error {
                 LoadError::Sources(problems) => {
                     ReloadError::Invalid(problems.into_iter().map(handler_error).collect())
@@ -40,8 +42,11 @@ pub(super) fn reload(loaded: Arc<Loaded>) -> Reload {
                 .await
                 .map_err(|error| ReloadError::Unavailable(error.to_string()))?;
             let modules = load_views(config, handlers.keys(), options).await.map_err(failed)?;
-            let loaded = versions(&handlers);
-            partitions.replace_handlers(handlers);
+            let mut nodes = cluster.status_with_programs().await.nodes;
+            nodes.retain(|node| node.program.as_ref().is_some_and(|told| told.version == "0.2.0"));
+            let old_nodes = nodes.into_iter().map(|node| node.id).collect();
+            keeper.serve(&handlers, &Occasion::Reload { old_nodes }).await.map_err(refused)?;
+            let loaded = versions(&cluster.router().partitions().handlers());
             views.replace(modules);
             tracing::info!(entity_types = loaded.len(), "handlers loaded again");
             Ok(loaded)
@@ -58,6 +63,15 @@ pub(super) fn versions(handlers: &HandlerSet) -> Vec<(EntityType, HandlerVersion
             (handlers.entity_type().clone(), handlers.version().clone())
         })
         .collect()
+}
+
+fn refused(error: RulesError) -> ReloadError {
+    let RulesError::Refused(entity_type, reasons) = error else {
+        return ReloadError::Unavailable(error.to_string());
+    };
+    let named =
+        |message| HandlerError { file: Some(format!("{entity_type}.js")), line: None, message };
+    ReloadError::Invalid(reasons.into_iter().map(named).collect())
 }
 
 fn handler_error(problem: js::Problem) -> HandlerError {

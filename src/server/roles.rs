@@ -97,6 +97,7 @@ pub(super) fn start_views(
         view::Parts {
             store: store.clone(),
             tail: feed.tail().clone(),
+            partitions: cluster.router().partitions().clone(),
             owners,
             sinks,
             js: js.clone(),

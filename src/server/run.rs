@@ -12,7 +12,7 @@ use super::systemd::{notify, taking_time};
 use crate::access::Callers;
 use crate::archive::{self, Archiver};
 use crate::cluster::Cluster;
-use crate::config::Config;
+use crate::config::{Config, Topology};
 use crate::erasure::Eraser;
 use crate::feed::Feed;
 use crate::handler::js;
@@ -25,6 +25,7 @@ use crate::log::archive::folder::Folder;
 use crate::metrics;
 use crate::partition::Partitions;
 use crate::program::{self, Program};
+use crate::rules::{Keeper, Occasion, Reshaper, RulesError};
 use crate::store::{self, Store};
 use crate::tls::{Certificates, install_provider};
 use crate::view::{Module, View, Views};
@@ -194,6 +195,7 @@ async fn run(
         store.clone(),
         handlers,
     );
+    let keeper = start_keeper(&config, &store, &partitions, &js).await?;
     let listener = TcpListener::bind(&config.listen)
         .await
         .map_err(|source| ServeError::Listen { address: config.listen.clone(), source })?;
@@ -204,7 +206,9 @@ async fn run(
     let feed = Feed::start(&feed_options(&config), partitions.log().clone());
     let views = start_views(&feed, &cluster, &store, sinks(&config)?, &js, modules);
     views.wait_until_ready(VIEWS_MAX).await;
-    let archiving = CancellationToken::new();
+    let background = CancellationToken::new();
+    let reshaper = Reshaper { store: store.clone(), cluster: cluster.clone() };
+    let _following = follow_rules(keeper.clone(), reshaper.clone(), background.clone());
     let archiver = archive.folder.as_ref().map(|_| {
         let options = archive::Options { after: config.archive.after, every: config.archive.every };
         let policy = Arc::new(ArchivePolicy { cluster: cluster.clone(), views: views.clone() });
@@ -217,14 +221,15 @@ async fn run(
         ))
     });
     if let Some(archiver) = archiver.clone() {
-        let stop = archiving.clone();
+        let stop = background.clone();
         tokio::spawn(async move { archiver.follow(stop).await });
     }
     let eraser = start_eraser(&store, &partitions, &feed, &archive, archiver.as_ref(), &views);
     let loaded = Loaded {
         config: Arc::new(config.clone()),
         options: js,
-        partitions: partitions.clone(),
+        keeper,
+        cluster: cluster.clone(),
         views: views.clone(),
         store: store.clone(),
     };
@@ -239,6 +244,7 @@ async fn run(
         archive,
         archiver,
         eraser,
+        reshaper,
         options: http_options(&config, &certificates),
         health: Health::new(store.clone()),
         reload: reload.clone(),
@@ -263,11 +269,39 @@ async fn run(
         announce(&config, &cluster, &partitions, store.engine(), address)
     );
     served?;
-    archiving.cancel();
+    background.cancel();
     let (since, refused) = stopped.await.unwrap_or_else(|_| (Instant::now(), None));
     finish(&cluster, &partitions, &views, since, config.shutdown.grace).await;
     tracing::info!("stopped");
     refused.map_or(Ok(()), |error| Err(ServeError::Cluster(error)))
+}
+
+/// Puts the handlers of the partitions in force, before any command comes.
+async fn start_keeper(
+    config: &Config,
+    store: &Arc<dyn Store>,
+    partitions: &Partitions,
+    js: &js::Options,
+) -> Result<Arc<Keeper>, RulesError> {
+    let keeper = Keeper::new(store.clone(), partitions.clone(), js.clone());
+    let is_alone = config.cluster.topology == Topology::Single;
+    let occasion = if is_alone { Occasion::StartAlone } else { Occasion::Join };
+    let passes =
+        |error: &RulesError| matches!(error, RulesError::Store(error) if is_passing(error));
+    // Boxed, or programs that await the server would exceed the depth that the compiler allows.
+    let serve = async || Box::pin(keeper.serve(&partitions.handlers(), &occasion)).await;
+    taking_time(try_for(config.storage.retry_for, passes, serve)).await?;
+    Ok(Arc::new(keeper))
+}
+
+/// Commands that are finished during a stop may still need the keeper.
+fn follow_rules(
+    keeper: Arc<Keeper>,
+    reshaper: Reshaper,
+    stop: CancellationToken,
+) -> AbortOnDropHandle<()> {
+    tokio::spawn(async move { stop.run_until_cancelled(reshaper.follow()).await });
+    AbortOnDropHandle::new(tokio::spawn(async move { keeper.follow().await }))
 }
 
 /// Begins to count, with what never changes.

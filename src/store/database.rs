@@ -97,6 +97,11 @@ pub trait SqlStore: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Has the table of a type refuse what programs append that do not know its [`super::rules`], for good. They are those that leave `shape` NULL. Safe to repeat.
+    async fn fence_shapeless_writers(&self, _entity_type: &EntityType) -> Result<(), StoreError> {
+        Ok(())
+    }
+
     /// Drops earlier copies of rows from the engine's journal, where a client can.
     async fn empty_journal(&self) -> Result<(), StoreError> {
         Ok(())

@@ -24,10 +24,13 @@ pub mod mysql;
 mod open;
 pub mod prune;
 pub(crate) mod restore;
+pub mod rules;
 pub(crate) mod scan;
+pub mod sources;
 pub mod sql;
 pub mod sqlite;
 pub mod table;
+pub mod unique;
 
 pub use database::{Findings, Inspection, LeaseStore, Options, SqlStore, Store};
 pub use error::{AppendError, OpenError, StoreError};

@@ -108,7 +108,7 @@ fn row(
         Value::Unsigned(bundle.map(|part| part.size)),
         Value::Unsigned(bundle.map(|part| part.index)),
         optional(event.caller.as_ref().map(Json::as_str)),
-        Value::Unsigned((event.shape > 0).then_some(event.shape)),
+        number(event.shape.into()),
         optional(event.tasks.as_ref().map(Json::as_str)),
     ])
 }

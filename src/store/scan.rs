@@ -4,7 +4,7 @@ use super::table::of_events;
 use super::{ADDED_COLUMNS, Cells, Dialect, EVENT_COLUMNS, KeptState, Sql, SqlStore, StoreError};
 use crate::core::{
     BundlePart, CommandId, CommandName, EntityId, EntityType, Event, EventOutcome, HandlerVersion,
-    Json, Needs, ShardCount, ShardId, StoredEvent,
+    Json, Needs, Partition, ShardCount, ShardId, StoredEvent,
 };
 use std::ops::RangeInclusive;
 use std::str::FromStr;
@@ -76,6 +76,28 @@ impl Table {
     }
 }
 
+/// The entities that have rows of these event ids, each with the time of its last one there.
+pub async fn changed(
+    store: &dyn SqlStore,
+    partition: &Partition,
+    ids: RangeInclusive<u64>,
+) -> Result<Vec<(i64, EntityId)>, StoreError> {
+    let name = of_events(store.dialect(), &partition.entity_type);
+    let (shard, (first, last)) = (partition.shard, ids.into_inner());
+    // The inner LIMIT keeps the engines from walking an index of entity ids.
+    let select = format!(
+        "SELECT MAX(handled_at), entity_id FROM (SELECT handled_at, entity_id FROM `{name}` \
+         WHERE shard = {shard} AND event_id BETWEEN {first} AND {last} LIMIT {last}) AS part \
+         GROUP BY entity_id"
+    );
+    let mut changed = Vec::new();
+    for cells in store.select(Sql::plain(select), usize::MAX).await? {
+        let mut cells = Reader(cells.into_iter());
+        changed.push((cells.number("handled_at")?, EntityId::trusted(&cells.text("entity_id")?)));
+    }
+    Ok(changed)
+}
+
 fn row(cells: Cells) -> Result<Row, StoreError> {
     let mut cells = Reader(cells.into_iter());
     let event_id = cells.number("event_id")?;
@@ -83,10 +105,10 @@ fn row(cells: Cells) -> Result<Row, StoreError> {
 }
 
 /// The cells of a row, taken from left to right.
-struct Reader(std::vec::IntoIter<Option<String>>);
+pub(super) struct Reader(pub std::vec::IntoIter<Option<String>>);
 
 impl Reader {
-    fn text(&mut self, column: &str) -> Result<String, StoreError> {
+    pub fn text(&mut self, column: &str) -> Result<String, StoreError> {
         self.0.next().flatten().ok_or_else(|| StoreError::unreadable(column))
     }
 
@@ -94,12 +116,12 @@ impl Reader {
         self.0.next().flatten().map(Json::trusted)
     }
 
-    fn optional<T: FromStr>(&mut self, column: &str) -> Result<Option<T>, StoreError> {
+    pub fn optional<T: FromStr>(&mut self, column: &str) -> Result<Option<T>, StoreError> {
         let parsed = self.0.next().flatten().map(|text| text.parse()).transpose();
         parsed.map_err(|_| StoreError::unreadable(column))
     }
 
-    fn number<T: FromStr>(&mut self, column: &str) -> Result<T, StoreError> {
+    pub fn number<T: FromStr>(&mut self, column: &str) -> Result<T, StoreError> {
         self.optional(column)?.ok_or_else(|| StoreError::unreadable(column))
     }
 

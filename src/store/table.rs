@@ -69,3 +69,29 @@ pub async fn insert(
     }
     Ok(())
 }
+
+/// Whether there is a table of this name.
+pub async fn exists(store: &dyn SqlStore, table: &str) -> Result<bool, StoreError> {
+    let look = match store.dialect() {
+        Dialect::Sqlite => "SELECT 1 FROM sqlite_schema WHERE name = ?",
+        Dialect::MySql | Dialect::MariaDb => {
+            "SELECT 1 FROM information_schema.TABLES \
+             WHERE TABLE_SCHEMA = DATABASE() AND TABLE_NAME = ?"
+        }
+    };
+    Ok(!store.select(Sql { text: look.into(), values: vec![text(table)] }, 1).await?.is_empty())
+}
+
+/// Makes a table from the files for its engine. Where it is there, that needs no privilege.
+pub async fn create(
+    store: &dyn SqlStore,
+    table: &str,
+    on_servers: &str,
+    on_sqlite: &[&str],
+) -> Result<(), StoreError> {
+    if !exists(store, table).await? {
+        let files = if store.dialect() == Dialect::Sqlite { on_sqlite } else { &[on_servers] };
+        store.execute(files.iter().copied().map(Sql::plain).collect()).await?;
+    }
+    Ok(())
+}

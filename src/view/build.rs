@@ -224,6 +224,7 @@ impl Builder {
             sink: sink.clone(),
             catalog: self.views.0.catalog.clone(),
             tail,
+            partitions: self.views.0.parts.partitions.clone(),
         };
         let mut updater = Updater::new(parts).await?;
         let mut switch = Switch { point: None, next_try: Instant::now() };

@@ -34,7 +34,7 @@ pub struct Sourced {
 /// Where a document comes from. Times are those of [`Sourced`]; 0 is never.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Origin {
-    /// The version up to which each entity was applied, and the time of its last change.
+    /// The version up to which each entity was applied, and the time of its last change: 0 once it is deleted.
     pub sources: BTreeMap<String, (Version, i64)>,
     /// When the document was last set.
     set_at: i64,
@@ -45,6 +45,14 @@ pub struct Origin {
 }
 
 impl Origin {
+    /// Whether anything that was done up to this time may still show in the document.
+    pub fn may_show(&self, time: i64) -> bool {
+        self.times
+            .iter()
+            .chain([&self.set_at, &self.deleted_at])
+            .any(|last| (1..=time).contains(last))
+    }
+
     /// About how many bytes it takes.
     pub fn weight(&self) -> usize {
         self.sources.keys().map(|source| Origin::weight_of(source)).sum()

@@ -5,20 +5,16 @@
 //! documents it has changed.
 
 use super::catalog::{Generation, GenerationStatus};
-use super::document::{Document, Sourced};
+use super::mapper::Mapper;
 use super::module::Module;
 use super::sink::Sink;
-use super::updater::{Stopped, time_of};
+use super::updater::Stopped;
 use super::views::Views;
-use crate::core::{EntityId, EntityKey, EntityType, EventOutcome, Partition, Version};
-use crate::log::{Entry, Sequence};
-use crate::store::{Content, StoreError};
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use crate::core::{EntityId, EntityKey, EntityType, Partition, Version};
 
-/// How many events are mapped at once, and of how many bytes.
-const EVENTS_MAX: usize = 500;
-const BYTES_MAX: usize = 8 << 20;
+use crate::store::StoreError;
+use std::collections::{BTreeMap, BTreeSet};
+
 /// How often a document is rebuilt because somebody else has changed it.
 const TRIES_MAX: usize = 20;
 
@@ -111,9 +107,7 @@ impl Views {
             let (module, sink) =
                 (self.module(&view, &generation).await?, self.sink(&view, &generation)?);
             sink.prepare().await?;
-            let mut keys = BTreeSet::new();
-            self.changes(&module, entity, last, |change| _ = keys.insert(change.change.key))
-                .await?;
+            let keys = self.mapper(&module).keys(entity, last).await?;
             self.rebuild_documents(&module, &*sink, &keys, &source).await?;
             done.insert((view, generation.number), keys);
         }
@@ -207,44 +201,8 @@ impl Views {
         Ok(())
     }
 
-    /// Goes through what the events of an entity make of a view, up to a version. Those that the
-    /// view could not take are left out.
-    async fn changes(
-        &self,
-        module: &Module,
-        entity: &EntityKey,
-        last: Version,
-        mut take: impl FnMut(Sourced) + Send,
-    ) -> Result<(), Stopped> {
-        let mut after = 0;
-        while after < last {
-            let entries = self
-                .0
-                .parts
-                .tail
-                .log()
-                .entries_after(
-                    &Sequence::Entity(entity, Content::Whole),
-                    after,
-                    last,
-                    EVENTS_MAX,
-                    BYTES_MAX,
-                )
-                .await?;
-            after = entries.last().map_or(last, |entry| entry.event().version);
-            let accepted: Vec<Arc<Entry>> = entries
-                .into_iter()
-                .filter(|entry| entry.event().outcome == EventOutcome::Accepted)
-                .collect();
-            for (entry, made) in accepted.iter().zip(module.map.map(&accepted).await?) {
-                let (source, version, time) =
-                    (entity.to_string(), entry.event().version, time_of(entry));
-                made.unwrap_or_default().into_iter().for_each(|change| {
-                    take(Sourced { source: source.clone(), version, time, change })
-                });
-            }
-        }
-        Ok(())
+    fn mapper<'m>(&'m self, module: &'m Module) -> Mapper<'m> {
+        Mapper { module, partitions: &self.0.parts.partitions, skipped: None }
     }
 
     /// Rebuilds a document without one of its sources; false where somebody else has changed it
@@ -265,26 +223,13 @@ impl Views {
         else {
             return Ok(true);
         };
-        let mut rebuilt = Document::new(key, module.definition.columns.len());
-        for (source, (version, _)) in
-            before.origin.sources.iter().filter(|(source, _)| *source != without)
-        {
-            let Some((entity_type, id)) = source.split_once('/') else { continue };
-            let entity = EntityKey {
-                entity_type: EntityType::trusted(entity_type),
-                entity_id: EntityId::trusted(id),
-            };
-            let mut changes = Vec::new();
-            self.changes(module, &entity, *version, |change| {
-                changes.extend(Some(change).filter(|change| change.change.key == key))
-            })
-            .await?;
-            rebuilt.apply(&changes.iter().collect::<Vec<_>>());
-        }
-        if rebuilt.origin.sources.is_empty() {
+        let mut sources = before.origin.sources.clone();
+        sources.remove(without);
+        let rebuilt = self.mapper(module).rebuild(&before, sources).await?;
+        // Its key may tell of the entity, and stays only for somebody who has left something.
+        if rebuilt.origin.sources.values().all(|(_, time)| *time == 0) {
             return Ok(sink.forget(&before).await?);
         }
-        rebuilt.revision = before.revision + 1;
         let written = sink.write(&[rebuilt]).await?;
         match written.refused.into_iter().next() {
             Some((_, reason)) => Err(Stopped::Unavailable(format!(

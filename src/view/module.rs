@@ -314,6 +314,7 @@ async fn run(
         precondition: None,
         now: 0,
         bundle: 0,
+        taken: Vec::new(),
     };
     let work = Work {
         entities: vec![LoadedEntity::new(EntityId::trusted("view"))],
@@ -323,6 +324,7 @@ async fn run(
         row_bytes_max: BYTES_MAX,
         after_refusal: AfterRefusal::GoOn,
         ended: None,
+        shape: 0,
     };
     Ok(match handlers.run(work).await?.outcomes.pop() {
         Some(Outcome::Accepted { response, .. }) => Ok(response),

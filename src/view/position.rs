@@ -235,7 +235,8 @@ impl Views {
     /// for long: the commands have happened.
     pub async fn wait_for_sync_views(&self, positions: &[Position]) {
         let shown = self.0.live.load();
-        if shown.values().all(|view| !view.definition.sync) {
+        let are_only_read = positions.iter().all(|position| position.event_id == 0);
+        if are_only_read || shown.values().all(|view| !view.definition.sync) {
             return;
         }
         let wanted: Vec<(Partition, u64)> = positions

@@ -10,13 +10,16 @@ mod retries;
 
 use super::catalog::{Catalog, DeadLetter};
 use super::definition::Definition;
+use super::deleted;
 use super::document::{CROWDED, Sourced};
+use super::mapper::{Mapper, time_of};
 use super::module::Module;
 use super::sink::{self, Offset, Sink, SinkError};
 use crate::clock::now_micros;
 use crate::core::{EntityKey, EntityType, EventOutcome, Partition, ShardId, StoredEvent, Version};
 use crate::handler::HandlersUnavailable;
 use crate::log::{self, Entry, Tail};
+use crate::partition::Partitions;
 use crate::store::StoreError;
 use retries::RetryScan;
 use sha2::{Digest, Sha256};
@@ -82,6 +85,7 @@ pub struct Parts {
     pub sink: Arc<dyn Sink>,
     pub catalog: Catalog,
     pub tail: Arc<Tail>,
+    pub partitions: Partitions,
 }
 
 /// Updates one generation of a view.
@@ -143,6 +147,8 @@ impl Updater {
     pub async fn new(parts: Parts) -> Result<Updater, Stopped> {
         parts.sink.prepare().await?;
         let offsets = parts.sink.offsets().await?;
+        // Its code may have come together with a new shape.
+        parts.tail.log().look_at_archive().await?;
         parts.tail.refresh().await?;
         let read_start = parts.tail.log().read_start();
         let restored = if parts.sink.can_lose_writes() {
@@ -403,11 +409,37 @@ impl Updater {
     /// Applies events, up to the first one of each entity that the view cannot take; returns what
     /// was wrong with each.
     async fn apply_each(&self, entries: &[Arc<Entry>]) -> Result<Vec<Option<String>>, Stopped> {
+        let mut failures = self.apply_changes(entries).await?;
+        let (mut deletions, mut places, mut failed) = (Vec::new(), Vec::new(), HashSet::new());
+        for (at, entry) in entries.iter().enumerate() {
+            if failures[at].is_some() {
+                failed.insert(entity_of(entry));
+            } else if entry.event().is_deletion() {
+                let deletion = (entity_of(entry), entry.event().version);
+                if !failed.contains(&deletion.0) && !self.skipped.contains(&deletion) {
+                    deletions.push(deletion);
+                    places.push(at);
+                }
+            }
+        }
+        let mut refused = deleted::take_out(self.mapper(), &*self.parts.sink, &deletions).await?;
+        for (deletion, at) in deletions.iter().zip(places) {
+            failures[at] = refused.remove(deletion);
+        }
+        Ok(failures)
+    }
+
+    fn mapper(&self) -> Mapper<'_> {
+        let Parts { module, partitions, .. } = &self.parts;
+        Mapper { module, partitions, skipped: Some(&self.skipped) }
+    }
+
+    /// The same for all but deletions.
+    async fn apply_changes(&self, entries: &[Arc<Entry>]) -> Result<Vec<Option<String>>, Stopped> {
         let mut failures = vec![None; entries.len()];
         let (mut changes, mut causes, mut failed) = (Vec::new(), Vec::new(), HashSet::new());
         let definition = &self.parts.module.definition;
-        for (at, (entry, made)) in
-            entries.iter().zip(self.parts.module.map.map(entries).await?).enumerate()
+        for (at, (entry, made)) in entries.iter().zip(self.mapper().map(entries).await?).enumerate()
         {
             let entity = entity_of(entry);
             match made {
@@ -534,13 +566,6 @@ fn check_length(tail: &Tail, offsets: &HashMap<Partition, Offset>) -> Result<(),
         }
         None => Ok(()),
     }
-}
-
-/// When an event was committed. Those of a bundle were at the same time, and happened in the order
-/// of its commands.
-pub(super) fn time_of(entry: &Entry) -> i64 {
-    let place = entry.event().bundle.as_ref().map_or(0, |part| i64::from(part.index).min(999));
-    entry.stored.committed_at.saturating_mul(1000).saturating_add(place)
 }
 
 fn entity_of(entry: &Entry) -> EntityKey {

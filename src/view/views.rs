@@ -11,6 +11,7 @@ use super::sink::{Sink, SinkError, SinkFactory};
 use crate::core::{EntityType, Partition};
 use crate::handler::js;
 use crate::log::Tail;
+use crate::partition::Partitions;
 use crate::store::Store;
 use arc_swap::ArcSwap;
 use parking_lot::{Mutex, MutexGuard};
@@ -30,6 +31,8 @@ pub struct Parts {
     pub store: Arc<dyn Store>,
     /// Where the newest events come from.
     pub tail: Arc<Tail>,
+    /// Has the code that brings their states into the newest shape.
+    pub partitions: Partitions,
     /// Which node updates which view.
     pub owners: Arc<dyn Owners>,
     /// The places for documents besides the database, by name.

@@ -125,6 +125,7 @@ pub fn whole(work: &Work, mut ran: Ran) -> Ran {
     for outcome in &mut ran.outcomes {
         let Outcome::Accepted { state, .. } = outcome else { continue };
         let whole = match state {
+            Change::Deleted => continue,
             Change::Whole(whole) => whole.clone(),
             Change::Patch { patch, len } => {
                 let mut draft = Draft::new(&text.unwrap_or_else(Json::empty_object)).unwrap();
@@ -149,6 +150,7 @@ pub async fn run_body(body: &str, state: &str, request: &str) -> String {
 pub fn work(state: Option<&str>, commands: &[(&str, &str)]) -> Work {
     let state = state.map(|state| Json::canonical(state.as_bytes()).unwrap());
     let entities = vec![LoadedEntity {
+        shape: 0,
         id: EntityId::new("e-1", 20).unwrap(),
         version: if state.is_some() { 3 } else { 0 },
         state: state.map(State::Whole),
@@ -157,6 +159,7 @@ pub fn work(state: Option<&str>, commands: &[(&str, &str)]) -> Work {
         rows: Default::default(),
     }];
     let tasks = commands.iter().enumerate().map(|(number, (command, request))| Task {
+        taken: Vec::new(),
         entity: 0,
         command_id: CommandId::new(&format!("c-{number}")).unwrap(),
         command: CommandName::new(command).unwrap(),
@@ -167,6 +170,7 @@ pub fn work(state: Option<&str>, commands: &[(&str, &str)]) -> Work {
         bundle: 0,
     });
     Work {
+        shape: 0,
         entities,
         tasks: tasks.collect(),
         done: 0,
@@ -185,10 +189,12 @@ pub fn show(outcome: &Outcome) -> String {
         format!("{name} {}", errors.join("; "))
     };
     match outcome {
-        Outcome::Accepted { response, state: Change::Whole(state) } => {
+        Outcome::Accepted { state: Change::Deleted, .. } => "deleted".into(),
+        Outcome::Read { response, .. } => format!("read {response}"),
+        Outcome::Accepted { response, state: Change::Whole(state), .. } => {
             format!("{response} {state}")
         }
-        Outcome::Accepted { response, state: Change::Patch { patch, .. } } => {
+        Outcome::Accepted { response, state: Change::Patch { patch, .. }, .. } => {
             format!("{response} {patch}")
         }
         Outcome::Rejected { rejection } => format!("rejected {rejection}"),

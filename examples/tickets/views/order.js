@@ -4,7 +4,8 @@ export default {
   columns: { customer: "string", event: "string", category: "string", seats: "json", total: "integer", status: "string", placed_at: "time" },
   indexes: [["customer", "placed_at"], ["event", "status"], ["status", "event"]],
   map({ entity_id, command, committed_at, state }) {
+    const { customer, event, category, seats, total, status } = state;
     // When it was placed is set once, and stays.
-    return { key: entity_id, set: { ...state, placed_at: command === "place" ? committed_at : undefined } };
+    return { key: entity_id, set: { customer, event, category, seats, total, status, placed_at: command === "place" ? committed_at : undefined } };
   },
 };

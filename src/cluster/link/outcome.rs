@@ -24,7 +24,7 @@ pub(super) enum WasSent {
 
 /// What can be said of a command that another node may handle later, too: what is recorded, and
 /// what can never change. An entity that is past the version that the caller demands never returns
-/// to it; one that is not there yet may still come to it before the other node wakes up.
+/// to it; one that is not there yet may still come to it before the other node wakes up. One that exists may be deleted by then.
 pub(super) fn certain_result(
     result: CommandResult,
     precondition: Option<Precondition>,
@@ -32,9 +32,7 @@ pub(super) fn certain_result(
     let is_past = |version| matches!(precondition, Some(Precondition::Version(demanded)) if demanded < version);
     match result {
         Ok(answered) => Ok(answered),
-        Err(
-            error @ (CommandError::Reused(_) | CommandError::Failed(Failure::EntityExists { .. })),
-        ) => Err(error),
+        Err(error @ CommandError::Reused(_)) => Err(error),
         Err(error @ CommandError::Failed(Failure::VersionMismatch { version }))
             if is_past(version) =>
         {

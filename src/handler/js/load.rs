@@ -10,6 +10,7 @@ use super::process::protocol::{self, End, Load, Manifest, Message};
 use crate::core::{CommandName, EntityId, EntityType, HandlerVersion, Work};
 use crate::handler::{Description, HandlerSet, Handlers, HandlersUnavailable, Ran};
 use async_trait::async_trait;
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use tracing::warn;
@@ -99,14 +100,33 @@ pub async fn load_sources(
     let modules = sources.modules.iter().zip(manifests).enumerate().map(
         |(place, (entity_type, manifest))| {
             let version = HandlerVersion(sources.version(entity_type, &manifest.imports).into());
-            let Manifest { commands, entity_id_max, mistakes, .. } = manifest;
+            let Manifest {
+                commands,
+                entity_id_max,
+                reads,
+                shape,
+                unique,
+                mistakes,
+                mut imports,
+                ..
+            } = manifest;
+            imports.insert(format!("{entity_type}.js"));
+            let files = imports.iter().filter_map(|file| sources.files.get_key_value(file));
+            let files = files.map(|(file, text)| (file.clone(), text.clone())).collect();
             let folder = label.trim_end_matches('/');
             let warnings: Vec<String> =
                 mistakes.iter().map(|found| format!("{folder}/{found}")).collect();
             warnings.iter().for_each(|warning| warn!("{warning}"));
-            let description =
-                Description { entity_type: entity_type.clone(), version, commands, entity_id_max };
-            let handlers = JsHandlers { description, warnings, place, pool: pool.clone() };
+            let description = Description {
+                entity_type: entity_type.clone(),
+                version,
+                commands,
+                entity_id_max,
+                reads,
+                shape,
+                unique,
+            };
+            let handlers = JsHandlers { description, files, warnings, place, pool: pool.clone() };
             (entity_type.clone(), Arc::new(handlers) as Arc<dyn Handlers>)
         },
     );
@@ -116,6 +136,7 @@ pub async fn load_sources(
 /// The handlers of one entity type.
 struct JsHandlers {
     description: Description,
+    files: BTreeMap<String, String>,
     warnings: Vec<String>,
     place: usize,
     pool: Arc<Pool>,
@@ -125,6 +146,10 @@ struct JsHandlers {
 impl Handlers for JsHandlers {
     fn description(&self) -> &Description {
         &self.description
+    }
+
+    fn files(&self) -> Option<&BTreeMap<String, String>> {
+        Some(&self.files)
     }
 
     fn warnings(&self) -> &[String] {

@@ -80,6 +80,7 @@ async fn run(entity: Entity, state: Option<&str>, commands: &[(&str, &str)]) -> 
     let handlers = entity.build(RandomKey::of(&LogIdentity::new([7; 32]))).unwrap();
     let json = |text: &str| Json::canonical(text.as_bytes()).unwrap();
     let tasks = commands.iter().enumerate().map(|(number, (command, request))| Task {
+        taken: Vec::new(),
         entity: 0,
         command_id: CommandId::new(&format!("c-{number}")).unwrap(),
         command: CommandName::new(command).unwrap(),
@@ -90,6 +91,7 @@ async fn run(entity: Entity, state: Option<&str>, commands: &[(&str, &str)]) -> 
         bundle: 0,
     });
     let entities = vec![LoadedEntity {
+        shape: 0,
         id: EntityId::new("a", 20).unwrap(),
         version: state.map_or(0, |_| 3),
         state: state.map(json).map(State::Whole),
@@ -98,6 +100,7 @@ async fn run(entity: Entity, state: Option<&str>, commands: &[(&str, &str)]) -> 
         rows: Default::default(),
     }];
     let work = Work {
+        shape: 0,
         entities,
         tasks: tasks.collect(),
         done: 0,
@@ -108,7 +111,7 @@ async fn run(entity: Entity, state: Option<&str>, commands: &[(&str, &str)]) -> 
     };
     let outcomes = handlers.run(work).await.unwrap().outcomes;
     let show = |outcome| match outcome {
-        Outcome::Accepted { response, state: Change::Whole(state) } => {
+        Outcome::Accepted { response, state: Change::Whole(state), .. } => {
             format!("{response} {state}")
         }
         Outcome::Rejected { rejection } => format!("rejected {rejection}"),

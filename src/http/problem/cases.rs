@@ -120,14 +120,18 @@ impl Problem {
         .with_retry_after(RETRY_SOON)
     }
 
-    /// A recorded rejection: the same bytes at every replay.
+    /// A rejection at a version: where it is recorded, the same bytes at every replay.
     pub fn rejected(answer: &Answer, identity: &LogIdentity) -> Problem {
-        Problem::new(Code::Rejected, rejection_message(&answer.response))
+        let problem = Problem::new(Code::Rejected, rejection_message(&answer.response))
             .with_entity(&answer.position.partition.entity_type, &answer.entity_id)
             .with_number("version", answer.version)
             .with_command(&answer.command_id)
-            .with_json("rejection", answer.response.as_str())
-            .with_text("token", &answer.position.token(identity))
+            .with_json("rejection", answer.response.as_str());
+        if answer.is_recorded() {
+            problem.with_text("token", &answer.position.token(identity))
+        } else {
+            problem
+        }
     }
 
     /// A rejection that is not recorded.

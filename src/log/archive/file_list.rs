@@ -1,17 +1,20 @@
 //! The list of archived files, as a node knows it.
 
 use super::list::File;
-use crate::core::Partition;
-use std::collections::HashMap;
+use crate::core::{EntityType, Partition};
+use crate::store::rules::Rules;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-/// What a node knows of the list of files.
+/// What a node knows of the list of files, and of the rules of types, which share its edition.
 #[derive(Default)]
 pub struct FileList {
     /// The edition that was in force before it was read.
     pub edition: u64,
     /// How many entities had been erased.
     pub erased: u64,
+    /// Of the types that ever had any.
+    pub rules: BTreeMap<EntityType, Rules>,
     /// How often the connection had been lost then: what was read before may be gone.
     pub(super) lost: u64,
     pub(super) partitions: HashMap<Partition, Vec<Arc<File>>>,

@@ -7,7 +7,7 @@ use super::folder::Folder;
 use super::list::{File, List};
 use crate::core::{CommandId, EntityId, Partition, Place, StoredEvent, Version};
 use crate::metrics::ArchiveMetrics;
-use crate::store::{Content, EventStore, Store, StoreError};
+use crate::store::{Content, Store, StoreError, rules};
 use arc_swap::ArcSwap;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
@@ -44,7 +44,7 @@ impl Weighter<(String, Option<usize>), Part> for Weigh {
 pub struct Archive {
     /// The list of files.
     pub list: List,
-    store: Arc<dyn EventStore>,
+    pub(in crate::log) store: Arc<dyn Store>,
     /// Where they are; none where the configuration names no place.
     pub folder: Option<Folder>,
     known: ArcSwap<FileList>,
@@ -124,7 +124,9 @@ impl Archive {
             }
             files.push(kept.unwrap_or_else(|| Arc::new(file)));
         }
-        let known = Arc::new(FileList { edition, erased, lost, partitions });
+        let rules =
+            if edition == 0 { Default::default() } else { rules::read(&*self.store).await? };
+        let known = Arc::new(FileList { edition, erased, rules, lost, partitions });
         self.known.store(known.clone());
         Ok(known)
     }

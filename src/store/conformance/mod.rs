@@ -80,6 +80,7 @@ macro_rules! store_conformance {
             opening::the_number_of_shards_is_fixed
             opening::stores_are_ready_and_pass_the_barrier
             together::appends_happen_together_or_not_at_all
+            together::what_was_only_read_has_to_be_unchanged
             together::racing_writers_of_several_tables_leave_dense_logs
             lease::a_lease_changes_hands_only_as_it_was_seen
             lease::of_many_who_take_a_lease_one_gets_it

@@ -1,7 +1,7 @@
 //! Appends of several partitions and entity types: all or none.
 
 use super::{account, event, id, store};
-use crate::core::{EntityType, Event, Json, Partition, ShardId};
+use crate::core::{EntityKey, EntityType, Event, Guards, Json, Partition, ShardId, Unchanged};
 use crate::store::{AppendError, Store};
 use futures_util::future::join_all;
 
@@ -148,4 +148,37 @@ pub async fn racing_writers_of_several_tables_leave_dense_logs(url: &str) {
         ),
         (60, 40)
     );
+}
+
+/// An append fails where an entity that it only rests on has another newest event, and leaves nothing of it.
+pub async fn what_was_only_read_has_to_be_unchanged(url: &str) {
+    let store = store(url).await;
+    store
+        .append(&of(&account(), 3), &[event(1, "a", 1, "k"), event(2, "a", 2, "l")])
+        .await
+        .unwrap();
+    let places = store.places(&account(), &id("a"), &[1, 2]).await.unwrap();
+    let (first, second) = (places[0].committed_at, places[1].committed_at);
+    let mut next = 1;
+    for (name, version, committed_at, holds) in [
+        ("a", 0, None, false),
+        ("a", 1, Some(first), false),
+        ("a", 2, Some(second + 1), false),
+        ("a", 3, Some(second + 1), false),
+        ("a", 2, Some(second), true),
+        ("a", 2, Some(second), true),
+        ("nobody", 0, None, true),
+    ] {
+        let entity = EntityKey { entity_type: account(), entity_id: id(name) };
+        let unchanged = vec![Unchanged { entity, version, committed_at }];
+        let mut guarded = event(next, "b", next, &next.to_string());
+        guarded.needs.guards = Guards { unchanged, claims: Vec::new() }.into_needed();
+        match store.append_all(&[(of(&account(), 9), vec![guarded])]).await {
+            Ok(()) if holds => next += 1,
+            Err(AppendError::KeyTaken) if !holds => {}
+            appended => panic!("{name} at {version}: {appended:?}"),
+        }
+    }
+    let later = [event(3, "a", 3, "m"), event(4, "nobody", 1, "m")];
+    store.append(&of(&account(), 3), &later).await.unwrap();
 }

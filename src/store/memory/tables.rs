@@ -46,7 +46,12 @@ impl Tables {
                 event.version.checked_sub(1).and_then(|before| self.versions.get(&version(before)));
             before.is_some_and(|row| self.rows[*row].1.committed_at == time)
         });
-        if !is_before_there || !is_seen_there {
+        let mut unchanged = event.needs.guards.iter().flat_map(|guards| &guards.unchanged);
+        let are_unchanged = unchanged.all(|seen| {
+            let newest = self.newest(&seen.entity.entity_type, &seen.entity.entity_id);
+            newest.map(|stored| stored.committed_at) == seen.committed_at
+        });
+        if !are_unchanged || !is_before_there || !is_seen_there {
             return Err(AppendError::KeyTaken);
         }
         if self.positions.contains_key(&(partition.clone(), event.event_id)) {

@@ -1,16 +1,16 @@
 //! Appends of several partitions that happen together or not at all.
 //!
-//! Of one entity type they are one INSERT, as always. Several tables need a transaction. Sent
+//! Of one entity type they are one INSERT, as always. Several tables, and guards, need a transaction. Sent
 //! statement by statement, it would hold its locks for as long as a frozen sender sleeps. So it is
 //! sent as one text that begins the transaction and ends it whatever happens. MariaDB
 //! takes such a text as it is. MySQL needs a procedure for it, which is made when it is first
 //! missed.
 
-use super::combine::archive_of;
+use super::guards;
 use super::pool::{Failure, LockWait, Pool};
-use super::statement::{self, Rows};
+use super::statement::{self, Rows, Statement};
 use super::{append_error, read_error};
-use crate::core::{EntityType, Event, Partition};
+use crate::core::{EntityType, Event, Guards, Partition};
 use crate::store::error::{
     AppendError, mysql_call_error, mysql_is_denied, mysql_is_read_only, mysql_is_unknown_procedure,
     mysql_setup_text,
@@ -25,6 +25,8 @@ const PROCEDURE: &str = include_str!("../../../schema/mysql/quokka_append_all.sq
 const UNSAFE: &str = "SELECT ROUTINE_NAME FROM INFORMATION_SCHEMA.ROUTINES WHERE ROUTINE_SCHEMA = DATABASE() AND ROUTINE_NAME = 'quokka_append_all' \
     AND (SQL_MODE LIKE '%NO_BACKSLASH_ESCAPES%' OR SQL_MODE LIKE '%EMPTY_STRING_IS_NULL%' OR SQL_MODE NOT LIKE '%STRICT_%') \
     AND COALESCE(ROUTINE_DEFINITION, '') NOT LIKE '%SET sql_mode%'";
+const DENIED: &str = "unique values, conditions and \
+    bundles of several entity types need the privileges CREATE ROUTINE and EXECUTE";
 const DROP: &str = "DROP PROCEDURE IF EXISTS quokka_append_all";
 
 /// Writes all or nothing. `statement_max` is the most bytes that a statement may take. Waits only
@@ -50,10 +52,28 @@ pub(super) async fn append_all(
         let rows: Vec<&Rows> = rows.iter().collect();
         statement::insert(entity_type, &rows, time, archive.filter(|_| number == 0))
     });
-    let statements: Vec<statement::Statement> =
-        (!is_of_one).then(statement::set_time).into_iter().chain(inserts).collect();
+    let guards = appends.first().and_then(|(_, events)| Guards::of(events));
+    let guards = guards::statements(guards.into_iter().map(|guards| &**guards));
+    let statements: Vec<Statement> =
+        (!is_of_one).then(statement::set_time).into_iter().chain(inserts).chain(guards).collect();
+    send(pool, is_checked, &statements, statement_max, LockWait::Short).await
+}
+
+/// The list of archived files that the writer of these events knows.
+pub(super) fn archive_of(events: &[Event]) -> u64 {
+    events.first().map_or(0, |first| first.needs.archive)
+}
+
+/// Runs all statements or none, in one round trip.
+pub(super) async fn send(
+    pool: &Pool,
+    is_checked: &OnceCell<()>,
+    statements: &[Statement],
+    statement_max: usize,
+    lock_wait: LockWait,
+) -> Result<(), AppendError> {
     let takes_blocks = pool.server().is_some_and(|server| server.is_mariadb());
-    let together = match &statements[..] {
+    let together = match statements {
         [] => return Ok(()),
         [insert] => insert.clone(),
         statements if takes_blocks => statement::transaction(statements),
@@ -63,22 +83,17 @@ pub(super) async fn append_all(
     if together.as_bytes().len() > statement_max {
         return Err(AppendError::TooLarge);
     }
-    if is_of_one {
-        return pool.append(together.as_bytes(), LockWait::Short).await.map_err(append_error);
+    if statements.len() == 1 {
+        return pool.append(together.as_bytes(), lock_wait).await.map_err(append_error);
     }
     if takes_blocks {
-        return pool.append(together.as_bytes(), LockWait::Short).await.map_err(call_error);
+        return pool.append(together.as_bytes(), lock_wait).await.map_err(call_error);
     }
     is_checked.get_or_try_init(|| replace_unsafe(pool)).await?;
-    match pool.append(together.as_bytes(), LockWait::Short).await {
+    match pool.append(together.as_bytes(), lock_wait).await {
         Err(Failure::Sent(error)) if mysql_is_unknown_procedure(&error) => {
-            set_up(
-                pool,
-                PROCEDURE,
-                "bundles of several entity types need the privileges CREATE ROUTINE and EXECUTE",
-            )
-            .await?;
-            pool.append(together.as_bytes(), LockWait::Short).await.map_err(call_error)
+            set_up(pool, PROCEDURE, DENIED).await?;
+            pool.append(together.as_bytes(), lock_wait).await.map_err(call_error)
         }
         outcome => outcome.map_err(call_error),
     }
@@ -97,12 +112,7 @@ async fn replace_unsafe(pool: &Pool) -> Result<(), AppendError> {
     );
     set_up(pool, DROP, "the procedure quokka_append_all was made under an unsafe sql_mode, and bundles of several entity types wait until somebody drops it")
         .await?;
-    set_up(
-        pool,
-        PROCEDURE,
-        "bundles of several entity types need the privileges CREATE ROUTINE and EXECUTE",
-    )
-    .await
+    set_up(pool, PROCEDURE, DENIED).await
 }
 
 /// Changes what appends need; `denied` says what is missing where this user may not.

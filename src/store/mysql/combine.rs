@@ -12,17 +12,19 @@
 //! partition that was locked is written alone for a while, without a turn. No statement is ever
 //! killed: it may be committing.
 
+use super::append_all::{self, archive_of};
 use super::append_error;
+use super::guards;
 use super::pool::{LockWait, Pool};
 use super::statement::{self, Rows};
-use crate::core::{EntityType, Event, Partition};
+use crate::core::{EntityType, Event, Guards, Partition};
 use crate::store::error::AppendError;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore, oneshot};
 
 /// How many statements with appends are under way at once: while one waits for the disk, the next
 /// one is worked on.
@@ -45,6 +47,8 @@ pub(super) struct Combiner(Arc<Inner>);
 
 struct Inner {
     pool: Pool,
+    /// See [`append_all`].
+    is_procedure_checked: OnceCell<()>,
     turns: Arc<Semaphore>,
     state: Mutex<State>,
 }
@@ -62,20 +66,37 @@ struct State {
 
 struct QueuedAppend {
     number: u64,
+    append: Append,
+    reply: oneshot::Sender<Outcome>,
+}
+
+struct Append {
     rows: Rows,
     count: usize,
     /// The list of archived files that its writer knows.
     archive: u64,
-    reply: oneshot::Sender<Outcome>,
+    guards: Option<Arc<Guards>>,
+    statement_max: usize,
 }
 
 impl Combiner {
     pub(super) fn new(pool: Pool) -> Combiner {
         Combiner(Arc::new(Inner {
             pool,
+            is_procedure_checked: OnceCell::new(),
             turns: Arc::new(Semaphore::new(TURNS)),
             state: Mutex::default(),
         }))
+    }
+
+    /// Writes the events of several partitions together, and shares no statement with others.
+    pub(super) async fn append_all(
+        &self,
+        appends: &[(Partition, Vec<Event>)],
+        statement_max: usize,
+    ) -> Outcome {
+        append_all::append_all(&self.0.pool, &self.0.is_procedure_checked, appends, statement_max)
+            .await
     }
 
     /// Writes the events of one append, in a statement of its own or in a shared one.
@@ -90,12 +111,13 @@ impl Combiner {
         if rows.len() > statement_max {
             return Err(AppendError::TooLarge);
         }
-        let archive = archive_of(events);
+        let (archive, guards) = (archive_of(events), Guards::of(events).cloned());
+        let append = Append { rows, count: events.len(), archive, guards, statement_max };
         if self.0.is_isolated(partition) {
-            return self.0.insert(&rows, archive).await;
+            return self.0.insert(&append).await;
         }
         let (reply, mut outcome) = oneshot::channel();
-        let place = self.0.enqueue(&partition.entity_type, rows, (events.len(), archive), reply);
+        let place = self.0.enqueue(&partition.entity_type, append, reply);
         let mut is_taken = false;
         while !is_taken {
             let turn = tokio::select! {
@@ -145,11 +167,6 @@ impl Drop for QueuePlace<'_> {
     }
 }
 
-/// The list of archived files that the writer of these events knows.
-pub(super) fn archive_of(events: &[Event]) -> u64 {
-    events.first().map_or(0, |first| first.needs.archive)
-}
-
 /// The outcome for the caller; unknown where the task that sent the rows panicked.
 fn outcome_of(outcome: Result<Outcome, oneshot::error::RecvError>) -> Outcome {
     outcome.unwrap_or_else(|_| Err(AppendError::Unknown("the statement was dropped".into())))
@@ -159,14 +176,13 @@ impl Inner {
     fn enqueue<'c>(
         &'c self,
         entity_type: &'c EntityType,
-        rows: Rows,
-        (count, archive): (usize, u64),
+        append: Append,
         reply: oneshot::Sender<Outcome>,
     ) -> QueuePlace<'c> {
         let mut state = self.state.lock();
         state.last_number += 1;
         let number = state.last_number;
-        let queued = QueuedAppend { number, rows, count, archive, reply };
+        let queued = QueuedAppend { number, append, reply };
         state.queues.entry(entity_type.clone()).or_default().push_back(queued);
         QueuePlace { combiner: self, entity_type, number }
     }
@@ -186,9 +202,12 @@ impl Inner {
         let mut state = self.state.lock();
         let Some(queue) = state.queues.get_mut(entity_type) else { return Vec::new() };
         let (mut bytes, mut count) = (0, 0);
-        let archive = queue.front().map(|first| first.archive);
-        let fits =
-            queue.iter().take_while(|next| Some(next.archive) == archive).take_while(|next| {
+        let archive = queue.front().map(|first| first.append.archive);
+        let fits = queue
+            .iter()
+            .map(|queued| &queued.append)
+            .take_while(|next| Some(next.archive) == archive)
+            .take_while(|next| {
                 bytes += next.rows.len();
                 count += next.count;
                 bytes <= bytes_max && count <= ROWS_MAX
@@ -204,9 +223,9 @@ impl Inner {
         }
         // In the same order on all nodes, so that two statements that write the same partitions do
         // not deadlock.
-        appends.sort_unstable_by_key(|append| append.rows.partition().shard);
-        let rows: Vec<&Rows> = appends.iter().map(|append| &append.rows).collect();
-        let outcome = self.send(&rows, appends[0].archive, LockWait::Short).await;
+        appends.sort_unstable_by_key(|queued| queued.append.rows.partition().shard);
+        let shared: Vec<&Append> = appends.iter().map(|queued| &queued.append).collect();
+        let outcome = self.send(&shared, LockWait::Short).await;
         drop(turn);
         match outcome {
             Err(
@@ -228,21 +247,21 @@ impl Inner {
 
     /// Writes one append by itself. Where that takes long, its turn is given to others.
     async fn send_single(&self, append: QueuedAppend, turn: Option<OwnedSemaphorePermit>) {
-        let QueuedAppend { rows, archive, reply, .. } = append;
+        let QueuedAppend { append, reply, .. } = append;
         let patience = PATIENCE_MIN.max(self.state.lock().usual * PATIENCE_IN_COMMITS);
         let is_slow = async {
             tokio::time::sleep(patience).await;
-            self.isolate(rows.partition());
+            self.isolate(append.rows.partition());
             drop(turn);
             std::future::pending().await
         };
         let outcome = tokio::select! {
-            outcome = self.insert(&rows, archive) => outcome,
+            outcome = self.insert(&append) => outcome,
             never = is_slow => never,
         };
         if !matches!(outcome, Ok(()) | Err(AppendError::Outdated)) {
             // It would make the next shared statement fail as well.
-            self.isolate(rows.partition());
+            self.isolate(append.rows.partition());
         }
         let _ = reply.send(outcome);
     }
@@ -251,19 +270,30 @@ impl Inner {
         self.state.lock().isolated.insert(partition.clone(), Instant::now() + ISOLATED_FOR);
     }
 
-    async fn insert(&self, rows: &Rows, archive: u64) -> Outcome {
-        self.send(&[rows], archive, LockWait::Long).await
+    async fn insert(&self, append: &Append) -> Outcome {
+        self.send(&[append], LockWait::Long).await
     }
 
-    async fn send(&self, rows: &[&Rows], archive: u64, lock_wait: LockWait) -> Outcome {
-        let statement = statement::insert(
-            &rows[0].partition().entity_type,
-            rows,
-            statement::NOW,
-            Some(archive),
-        );
+    async fn send(&self, appends: &[&Append], lock_wait: LockWait) -> Outcome {
+        let rows: Vec<&Rows> = appends.iter().map(|append| &append.rows).collect();
+        let (entity_type, first) = (&rows[0].partition().entity_type, appends[0]);
+        let insert = statement::insert(entity_type, &rows, statement::NOW, Some(first.archive));
+        let mut statements =
+            guards::statements(appends.iter().filter_map(|append| append.guards.as_deref()));
         let sent = Instant::now();
-        let outcome = self.pool.append(statement.as_bytes(), lock_wait).await.map_err(append_error);
+        let outcome = if statements.is_empty() {
+            self.pool.append(insert.as_bytes(), lock_wait).await.map_err(append_error)
+        } else {
+            statements.insert(0, insert);
+            append_all::send(
+                &self.pool,
+                &self.is_procedure_checked,
+                &statements,
+                first.statement_max,
+                lock_wait,
+            )
+            .await
+        };
         if outcome.is_ok() {
             let mut state = self.state.lock();
             // One that waited for a lock says little of the others.

@@ -17,6 +17,7 @@ mod combine;
 mod failures;
 mod fence;
 mod findings;
+mod guards;
 mod migrate;
 mod open;
 mod pool;

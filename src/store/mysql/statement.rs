@@ -241,10 +241,7 @@ fn row(statement: &mut Statement, partition: &Partition, event: &Event) {
         None => statement.sql("NULL,NULL,NULL,"),
     };
     statement.text_or_null(event.caller.as_ref().map(Json::as_str)).sql(",");
-    match event.shape {
-        0 => statement.sql("NULL,"),
-        shape => statement.number(shape.into()).sql(","),
-    };
+    statement.number(event.shape.into()).sql(",");
     statement.text_or_null(event.tasks.as_ref().map(Json::as_str)).sql(",");
     statement.sql(itoa::Buffer::new().format(event.handled_at)).sql(")");
 }
@@ -469,7 +466,7 @@ pub(super) const ADDED: [(&str, &str); 7] = [
     ),
     (
         "shape",
-        "INT UNSIGNED NULL COMMENT 'how many functions of the reshape list of its type the state has seen; NULL: none'",
+        "INT UNSIGNED NULL COMMENT 'how many functions of the reshape list of its type the state has seen; NULL: as 0'",
     ),
     (
         "tasks",
@@ -539,8 +536,7 @@ pub(super) fn ids_after(
 /// The first id after this one that has a state among that many entries; where none has, the id of
 /// the last of them, and NULL where there is no entry.
 ///
-/// Entities go on existing once they do, so any of their states shows it. What comes out has to be
-/// looked at once more: of the last id, only some entries may have been seen. An id with a great
+/// What comes out has to be looked at once more: it may be deleted, and of the last id, only some entries may have been seen. An id with a great
 /// many entries is passed in one step, since the next statement starts after it.
 pub(super) fn next_existing(entity_type: &EntityType, after: &str, entries: usize) -> Statement {
     let mut statement = Statement::new(

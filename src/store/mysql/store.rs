@@ -1,11 +1,11 @@
 //! The store on a server.
 
 use super::address::Address;
-use super::append_all;
+
 use super::barrier::Barrier;
 use super::combine::Combiner;
 use super::failures::{read_error, setup_error};
-use super::fence::fence;
+use super::fence::{fence, fence_shapeless};
 use super::findings::{clock_offset, findings};
 use super::migrate::migrate;
 use super::open;
@@ -32,7 +32,6 @@ use mysql_async::Row;
 use std::collections::{HashMap, HashSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
-use tokio::sync::OnceCell;
 
 /// How many entities or commands one statement names.
 const CHUNK: usize = 500;
@@ -67,8 +66,6 @@ pub struct MysqlStore {
     identity: LogIdentity,
     barrier: Barrier,
     combiner: Combiner,
-    /// See [`append_all`].
-    is_procedure_checked: OnceCell<()>,
 }
 
 /// Looks whether a database can be used, and changes nothing.
@@ -114,14 +111,7 @@ impl MysqlStore {
 
     fn on((pool, identity): (Pool, LogIdentity), options: &Options) -> MysqlStore {
         let combiner = Combiner::new(pool.clone());
-        MysqlStore {
-            pool,
-            shards: options.shards,
-            identity,
-            barrier: Barrier::new(),
-            combiner,
-            is_procedure_checked: OnceCell::new(),
-        }
+        MysqlStore { pool, shards: options.shards, identity, barrier: Barrier::new(), combiner }
     }
 
     async fn rows(&self, statement: Statement) -> Result<Vec<Row>, StoreError> {
@@ -260,13 +250,7 @@ impl EventStore for MysqlStore {
     }
 
     async fn append_all(&self, appends: &[(Partition, Vec<Event>)]) -> Result<(), AppendError> {
-        append_all::append_all(
-            &self.pool,
-            &self.is_procedure_checked,
-            appends,
-            self.statement_max(),
-        )
-        .await
+        self.combiner.append_all(appends, self.statement_max()).await
     }
 
     async fn newest(
@@ -613,6 +597,10 @@ impl SqlStore for MysqlStore {
 
     async fn fence_old_writers(&self, entity_type: &EntityType) -> Result<(), StoreError> {
         fence(&self.pool, entity_type).await
+    }
+
+    async fn fence_shapeless_writers(&self, entity_type: &EntityType) -> Result<(), StoreError> {
+        fence_shapeless(&self.pool, entity_type).await
     }
 }
 

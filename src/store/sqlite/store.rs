@@ -375,8 +375,7 @@ impl EventStore for SqliteStore {
         limit: usize,
     ) -> Result<Listing, StoreError> {
         let table = table(entity_type);
-        // Entities go on existing once they do, so any of their states shows it; the entries of
-        // those that do not exist, as after refused creations, are passed here without looking at
+        // Only an entity with a state in any row may exist; the entries of others, as after refused creations, are passed here without looking at
         // each id by itself. An id with a great many entries is passed in one step, since the next
         // one starts after it.
         let next = format!(
@@ -407,7 +406,7 @@ impl EventStore for SqliteStore {
                 if exists {
                     entities.push((EntityId::trusted(&id), integer(version, "version")?));
                 }
-                passed += entries;
+                passed += entries + usize::from(!exists);
                 after = id;
             }
             Ok(Listing { entities, next: None })
@@ -599,6 +598,15 @@ impl SqlStore for SqliteStore {
             fence(connection, &table).map_err(|error| sqlite_read_error(&error))
         })
         .await
+    }
+
+    async fn fence_shapeless_writers(&self, entity_type: &EntityType) -> Result<(), StoreError> {
+        let trigger = format!(
+            "CREATE TRIGGER IF NOT EXISTS quokka_needs_shape_{entity_type} BEFORE INSERT ON {} \
+             WHEN NEW.shape IS NULL BEGIN SELECT RAISE(ABORT, 'needs quokka 0.3.0'); END",
+            table(entity_type)
+        );
+        self.execute(vec![Sql::plain(trigger)]).await.map(drop)
     }
 
     async fn empty_journal(&self) -> Result<(), StoreError> {

@@ -7,13 +7,15 @@
 //! away, so a caller that stops waiting must count the outcome as unknown.
 
 use super::connection::OpenFile;
+use super::queries::table;
 use super::rows::{SELECT_HEAD, head};
 use crate::clock::now_micros;
-use crate::core::{Event, EventOutcome, Head, Json, ShardId};
+use crate::core::{Event, EventOutcome, Guards, Head, Json, ShardId, Unchanged};
 use crate::store::error::{
     AppendError, OpenError, StoreError, sqlite_append_error, sqlite_commit_error, sqlite_is_full,
 };
-use crate::store::sql::{Bound, Sql, bound};
+use crate::store::sql::{Bound, Dialect, Sql, bound};
+use crate::store::unique;
 use rusqlite::types::Value;
 use rusqlite::{Connection, OptionalExtension, params};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -69,7 +71,11 @@ impl Writer {
         parts: Vec<Part>,
         patience: Duration,
     ) -> Result<(), AppendError> {
-        self.write(parts, Vec::new(), patience).await.map(|_| ())
+        let guards = parts.first().and_then(|part| Guards::of(&part.events));
+        let claims = guards.into_iter().flat_map(|guards| &guards.claims);
+        let statements = claims.flat_map(|claims| unique::statements(Dialect::Sqlite, &[claims]));
+        let statements = statements.map(Sql::plain).collect();
+        self.write(parts, statements, patience).await.map(|_| ())
     }
 
     /// Runs all statements or none.
@@ -201,6 +207,11 @@ fn append_one(connection: &Connection, append: &Append) -> Written {
 
 /// Whether what an event needs is there.
 fn has_needs(connection: &Connection, part: &Part, event: &Event) -> Result<bool, rusqlite::Error> {
+    for unchanged in event.needs.guards.iter().flat_map(|guards| &guards.unchanged) {
+        if !is_unchanged(connection, unchanged)? {
+            return Ok(false);
+        }
+    }
     if let Some(before) = &event.needs.event_before {
         let mut statement = connection.prepare_cached(&format!(
             "{SELECT_HEAD} FROM {} WHERE shard = ?1 AND event_id = ?2",
@@ -223,6 +234,17 @@ fn has_needs(connection: &Connection, part: &Part, event: &Event) -> Result<bool
         .query_row(params![event.entity_id.as_str(), integer(event.version - 1)?], |row| row.get(0))
         .optional()?;
     Ok(found == Some(committed_at))
+}
+
+fn is_unchanged(connection: &Connection, unchanged: &Unchanged) -> Result<bool, rusqlite::Error> {
+    let Unchanged { entity, version, committed_at } = unchanged;
+    let mut statement = connection.prepare_cached(&format!(
+        "SELECT version, committed_at FROM {} WHERE entity_id = ?1 ORDER BY version DESC LIMIT 1",
+        table(&entity.entity_type)
+    ))?;
+    let newest =
+        statement.query_row([entity.entity_id.as_str()], |row| Ok((row.get(0)?, row.get(1)?)));
+    Ok(newest.optional()?.unwrap_or((0, None)) == (integer(*version)?, *committed_at))
 }
 
 /// The list of archived files that is in force.
@@ -294,7 +316,7 @@ fn insert(connection: &Connection, part: &Part, committed_at: i64) -> Result<(),
             event.bundle.as_ref().map(|part| part.size),
             event.bundle.as_ref().map(|part| part.index),
             event.caller.as_ref().map(Json::as_str),
-            (event.shape > 0).then_some(event.shape),
+            event.shape,
             event.tasks.as_ref().map(Json::as_str),
         ])?;
     }

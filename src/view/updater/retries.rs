@@ -89,7 +89,7 @@ impl Updater {
     }
 
     async fn retry(&mut self, letter: &DeadLetter) -> Result<(), Stopped> {
-        let Parts { module, generation, catalog, tail, sink } = &self.parts;
+        let Parts { module, generation, catalog, tail, sink, .. } = &self.parts;
         if letter.reason.is_some() {
             self.retries.block(&letter.entity);
         }

@@ -117,14 +117,11 @@ fn run_tasks(
     work: &mut Work,
 ) -> Result<Stop, String> {
     module.context().with(|ctx| {
-        let globals = module.realm(&ctx).map_err(|error| error.to_string())?;
+        let prelude = module.prelude(&ctx).map_err(|error| error.to_string())?;
         let mut session = Session {
             module,
             ctx: &ctx,
-            renew: globals.renew,
-            invoke: globals.invoke,
-            unbox: globals.unbox,
-            plain: globals.plain,
+            prelude,
             shared,
             bytes_max: work.row_bytes_max,
             limits,

@@ -9,6 +9,7 @@
 use super::session::{Answer, Document, Limits, Session, Stop, check};
 use crate::core::batch::{Call, Decision, HandlerFaultKind};
 use crate::core::event::ROW_OVERHEAD;
+use crate::core::unique::UniqueChange;
 use crate::core::{Change, EntityId, Failure, HandlerFault, Json, Outcome, State, Work};
 use crate::handler::integers::Integers;
 use crate::handler::js::language::exports::Command;
@@ -73,9 +74,13 @@ pub fn end_batch(module: &Module, keep: &Keep, limits: Limits, work: &Work) {
 
 /// A command that was recorded, before anything of it counts.
 enum Decided<'js> {
-    Reject(Json),
-    Whole { response: Json, state: Json },
-    Changes { response: Json, changes: Changes<'js> },
+    /// It changes nothing in the state that stays.
+    AsItIs(Decision),
+    Changes {
+        response: Json,
+        changes: Changes<'js>,
+        unique: Option<Box<UniqueChange>>,
+    },
 }
 
 /// Why a recorded command runs again on a freshly read state.
@@ -173,14 +178,10 @@ impl<'js> Session<'_, 'js> {
                 }
                 return Ok(None);
             }
-            Ok(Decided::Reject(rejection)) => Decision::Reject { rejection },
-            Ok(Decided::Whole { response, state }) => {
-                command.plain_next.set(self.limits.plain_next);
-                Decision::Accept { response, state: state.into() }
-            }
-            Ok(Decided::Changes { response, changes }) => {
-                match self.commit(call, &recorder, changes, response, len)? {
-                    Some(decision) => decision,
+            Ok(Decided::AsItIs(decision)) => decision,
+            Ok(Decided::Changes { response, changes, unique }) => {
+                match self.commit(call, &recorder, changes, &response, len)? {
+                    Some(state) => Decision::Accept { response, state, unique },
                     None => return Ok(None),
                 }
             }
@@ -204,25 +205,21 @@ impl<'js> Session<'_, 'js> {
             self.ctx.catch();
             return Err(Again::NotWorthRecording);
         }
-        let (is_accepted, first, second, third): Answer<'js> =
-            answer.map_err(|error| self.engine_failure(error))?;
-        if !is_accepted {
-            let Decision::Reject { rejection } = self.rejection(first, second, third)? else {
-                return Err(Again::Failed);
-            };
-            return Ok(Decided::Reject(rejection));
-        }
-        self.check_rejections(call, &third)?;
-        if first.is_promise() {
-            return Err(Again::Failed);
-        }
-        let response = if first.is_undefined() {
-            Json::null()
-        } else {
-            self.write(first, Document::Response)?
+        let accepted = match answer.map_err(|error| self.engine_failure(error))? {
+            Answer::Accepted(accepted) => accepted,
+            Answer::Rejected(parts) => return Ok(Decided::AsItIs(self.rejection(parts)?)),
         };
+        let response = self.response(call, &accepted)?;
+        check(command.response.as_ref(), &response, Failure::ResponseInvalid)?;
+        if command.reads {
+            let is_exotic = recording.is_exotic().map_err(|error| self.engine_failure(error))?;
+            let read = Decided::AsItIs(Decision::Read(response));
+            return if is_exotic { Err(Again::NotWorthRecording) } else { Ok(read) };
+        }
+        let unique = self.unique_change(call, &accepted)?;
+        let left = accepted.state.ok_or(Again::NotWorthRecording)?;
         let made = recording.changes_made().map_err(|error| self.engine_failure(error))?;
-        let is_same = second == recording.state;
+        let is_same = left == recording.state;
         let changes = if is_same {
             let mut write = self.member_writer();
             let changes = recording.changes(&mut write);
@@ -235,20 +232,18 @@ impl<'js> Session<'_, 'js> {
             None
         };
         // Without changes told, this is where the state is written.
-        let whole =
-            if changes.is_none() { Some(self.write(second, Document::State)?) } else { None };
+        let whole = if changes.is_none() { Some(self.write(left, Document::State)?) } else { None };
         // Script that ran while the state was written may have changed what was written already.
         let is_final =
             recording.changes_made().map_err(|error| self.engine_failure(error))? == made;
         if !is_final || recording.is_exotic().map_err(|error| self.engine_failure(error))? {
             return Err(Again::NotWorthRecording);
         }
-        check(command.response.as_ref(), &response, Failure::ResponseInvalid)?;
         let (changes, state) = match changes {
             Some(changes) => {
                 let is_small = changes.patch_bytes() <= len / 2;
                 if is_small && self.stays_valid(call.entity_id, &changes) {
-                    return Ok(Decided::Changes { response, changes });
+                    return Ok(Decided::Changes { response, changes, unique });
                 }
                 // Validates the text that will be stored, not the live objects.
                 recording
@@ -263,8 +258,11 @@ impl<'js> Session<'_, 'js> {
             check(self.module.state_schema(), state, Failure::StateInvalid)?;
         }
         match (changes, state) {
-            (Some(changes), _) => Ok(Decided::Changes { response, changes }),
-            (None, Some(state)) => Ok(Decided::Whole { response, state }),
+            (Some(changes), _) => Ok(Decided::Changes { response, changes, unique }),
+            (None, Some(state)) => {
+                command.plain_next.set(self.limits.plain_next);
+                Ok(Decided::AsItIs(Decision::Accept { response, state: state.into(), unique }))
+            }
             (None, None) => Err(Again::Failed),
         }
     }
@@ -276,9 +274,9 @@ impl<'js> Session<'_, 'js> {
         call: Call<'_>,
         recorder: &Recorder<'js>,
         changes: Changes<'js>,
-        response: Json,
+        response: &Json,
         len: usize,
-    ) -> Result<Option<Decision>, Failure> {
+    ) -> Result<Option<Change>, Failure> {
         let mut write = self.member_writer();
         let prepared = changes.prepare(self.ctx, recorder, len, self.module.integers(), &mut write);
         drop(write);
@@ -300,7 +298,7 @@ impl<'js> Session<'_, 'js> {
                 (resident.len, resident.is_valid, resident.is_only_copy) = (len, true, true);
             }
         }
-        Ok(Some(Decision::Accept { response, state: Change::Patch { patch, len } }))
+        Ok(Some(Change::Patch { patch, len }))
     }
 
     /// Whether a state surely keeps its schema after the changes.
@@ -319,8 +317,8 @@ impl<'js> Session<'_, 'js> {
         move |out, value, key, depth| {
             let unwrap = self.unwrap.as_ref();
             Writer {
-                unbox: &self.unbox,
-                plain: &self.plain,
+                unbox: &self.prelude.unbox,
+                plain: &self.prelude.plain,
                 unwrap,
                 out,
                 bytes_max: self.bytes_max,
@@ -344,7 +342,7 @@ impl<'js> Session<'_, 'js> {
                     .into(),
             );
         }
-        if matches!(outcome, Outcome::Accepted { state: Change::Whole(_), .. }) {
+        if matches!(outcome, Outcome::Accepted { state: Change::Whole(_) | Change::Deleted, .. }) {
             self.module.residents().forget(entity);
         }
         Ok(())

@@ -3,11 +3,13 @@
 
 use crate::core::batch::{Call, Decision, Execute, HandlerFaultKind, SchemaError};
 use crate::core::json::write_string;
-use crate::core::{CommandName, Creates, Failure, HandlerFault, Json};
+use crate::core::unique::{UniqueChange, UniqueValue};
+use crate::core::{Change, CommandName, Creates, EntityId, Failure, HandlerFault, Json};
 use crate::handler::integers::Integers;
 use crate::handler::js::language::context::LoadContext;
 use crate::handler::js::language::exports::Command;
 use crate::handler::js::language::module::Module;
+use crate::handler::js::language::prelude::Prelude;
 use crate::handler::js::large::residents;
 use crate::handler::js::process::protocol::Keep;
 use crate::handler::js::process::watch::Shared;
@@ -15,6 +17,8 @@ use crate::handler::js::values::{WriteError, Writer, to_js};
 use crate::handler::schema::Schema;
 use rquickjs::function::Args;
 use rquickjs::{Array, Ctx, Error, Function, Object, Type, Value};
+use serde_json::value::RawValue;
+use std::collections::BTreeMap;
 
 /// Why the tasks of a batch stopped running.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,10 +61,7 @@ impl Limits {
 pub struct Session<'a, 'js> {
     pub(super) module: &'a Module,
     pub(super) ctx: &'a Ctx<'js>,
-    pub(super) renew: Function<'js>,
-    pub(super) invoke: Function<'js>,
-    pub(super) unbox: Function<'js>,
-    pub(super) plain: Object<'js>,
+    pub(super) prelude: Prelude<'js>,
     pub(super) shared: &'a Shared,
     pub(super) bytes_max: usize,
     pub(super) limits: Limits,
@@ -72,8 +73,24 @@ pub struct Session<'a, 'js> {
     pub(super) stop: Stop,
 }
 
-/// What the prelude's `invoke` gives.
-pub type Answer<'js> = (bool, Value<'js>, Value<'js>, Value<'js>);
+/// What a handler did.
+pub enum Answer<'js> {
+    Accepted(Accepted<'js>),
+    /// Code, message and details.
+    Rejected([Value<'js>; 3]),
+}
+
+/// What a handler left that accepted its command.
+pub struct Accepted<'js> {
+    pub response: Value<'js>,
+    /// None where it deleted the entity.
+    pub state: Option<Value<'js>>,
+    /// A rejection that it made and did not throw.
+    pub forgotten: Value<'js>,
+    exports: Object<'js>,
+    /// What `unique` made of the state before, where it could.
+    unique_before: Option<Json>,
+}
 
 /// Which document of a command something is said about.
 #[derive(Clone, Copy)]
@@ -89,9 +106,56 @@ impl Execute for Session<'_, '_> {
     }
 
     fn execute(&mut self, call: Call<'_>) -> Result<Decision, Failure> {
+        self.within_limits(|session| session.decide(call))
+    }
+
+    fn reads(&self, command: &CommandName) -> bool {
+        self.module.command(command).is_some_and(|command| command.reads)
+    }
+
+    fn reshape(&mut self, id: &EntityId, state: &Json, shape: u32) -> Result<Json, Failure> {
+        self.within_limits(|session| {
+            let (exports, before) = session.without_command(state)?;
+            let made = session.prelude.reshape.call((exports, shape, before, id.as_str()));
+            let made = made.and_then(|made: Array<'_>| Ok((made.get(0)?, made.get(1)?)));
+            let (after, has_returned) = made.map_err(|error| session.engine_failure(error))?;
+            let after = session.write(after, Document::State)?;
+            if has_returned && after == *state {
+                return Err(session.exception(
+                    "a function of reshape returned an object and changed nothing: \
+                     change the members of the state, or call context.replaceState",
+                ));
+            }
+            Ok(after)
+        })
+    }
+
+    fn check(&mut self, state: &Json) -> Result<(), Failure> {
+        self.within_limits(|session| {
+            check(session.module.state_schema(), state, Failure::StateInvalid)
+        })
+    }
+
+    fn unique(&mut self, state: &Json) -> Result<Vec<UniqueValue>, Failure> {
+        if !self.module.has_unique() {
+            return Ok(Vec::new());
+        }
+        self.within_limits(|session| {
+            let (exports, state) = session.without_command(state)?;
+            let values = session.unique_of(&exports, state)?;
+            session.hashed(Some(values))
+        })
+    }
+}
+
+impl<'js> Session<'_, 'js> {
+    fn within_limits<T>(
+        &mut self,
+        run: impl FnOnce(&mut Self) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
         self.shared.begin();
         self.module.memory().forget();
-        let decided = self.decide(call);
+        let decided = run(self);
         // A handler that came to its end after its time was used up is treated as one that was
         // stopped.
         let decided = if self.shared.is_overrun() && !self.has_changed_resident {
@@ -104,9 +168,20 @@ impl Execute for Session<'_, '_> {
         }
         decided
     }
-}
 
-impl<'js> Session<'_, 'js> {
+    /// The exports of the module and a state, for functions that are no handlers.
+    fn without_command(&mut self, state: &Json) -> Result<(Object<'js>, Value<'js>), Failure> {
+        self.module.host().rest();
+        let exports = self.module.exports(self.ctx, &self.prelude.renew);
+        let exports = exports.map_err(|error| self.engine_failure(error))?;
+        Ok((exports, self.read_state(state)?))
+    }
+
+    fn read_state(&mut self, text: &Json) -> Result<Value<'js>, Failure> {
+        to_js(self.ctx, text, self.module.integers().map(Integers::root))
+            .map_err(|error| self.engine_failure(error))
+    }
+
     fn decide(&mut self, call: Call<'_>) -> Result<Decision, Failure> {
         let Some(command) = self.module.command(call.command) else {
             return Err(Failure::UnknownCommand);
@@ -116,7 +191,7 @@ impl<'js> Session<'_, 'js> {
         }
         let plain_next = command.plain_next.get();
         command.plain_next.set(plain_next.saturating_sub(1));
-        let may_record = plain_next == 0;
+        let may_record = plain_next == 0 && !call.needs_whole;
         match self.resident(call, may_record)? {
             None => self.plain(call, command, None),
             Some((root, len)) => {
@@ -145,36 +220,90 @@ impl<'js> Session<'_, 'js> {
             (None, Some(root)) => self.text(root)?,
             (None, None) => return Err(self.retry()),
         };
-        let state = to_js(self.ctx, &text, self.module.integers().map(Integers::root))
-            .map_err(|error| self.engine_failure(error))?;
-        let (is_accepted, first, second, third) =
-            self.invoke(call, state).map_err(|error| self.engine_failure(error))?;
-        if !is_accepted {
-            return self.rejection(first, second, third);
-        }
-        self.check_rejections(call, &third)?;
-        if first.is_promise() {
-            let message = "the handler gave a promise (is it async?); handlers run to their end without waiting";
-            return Err(Failure::HandlerFailed(HandlerFault::new(
-                HandlerFaultKind::Exception,
-                self.at_module(message),
-            )));
-        }
-        let response = if first.is_undefined() {
-            Json::null()
-        } else {
-            self.write(first, Document::Response)?
+        let state = self.read_state(&text)?;
+        let accepted = match self.invoke(call, state).map_err(|error| self.engine_failure(error))? {
+            Answer::Accepted(accepted) => accepted,
+            Answer::Rejected(parts) => return self.rejection(parts),
         };
-        let state = self.write(second, Document::State)?;
+        let response = self.response(call, &accepted)?;
+        if command.reads {
+            check(command.response.as_ref(), &response, Failure::ResponseInvalid)?;
+            return Ok(Decision::Read(response));
+        }
+        // A state that breaks its schema says more than a function that stumbles over it.
+        let unique = self.unique_change(call, &accepted);
+        let state = accepted.state.map(|state| self.write(state, Document::State)).transpose()?;
         check(command.response.as_ref(), &response, Failure::ResponseInvalid)?;
-        check(self.module.state_schema(), &state, Failure::StateInvalid)?;
-        Ok(Decision::Accept { response, state: state.into() })
+        if let Some(state) = &state {
+            check(self.module.state_schema(), state, Failure::StateInvalid)?;
+        }
+        let state = state.map_or(Change::Deleted, Change::Whole);
+        Ok(Decision::Accept { response, state, unique: unique? })
     }
 
-    /// Runs the handler: whether it accepted, and response and state, or code, message and details.
-    pub(super) fn invoke(&self, call: Call<'_>, state: Value<'js>) -> Result<Answer<'js>, Error> {
+    /// The response of a command that was accepted.
+    pub(super) fn response(
+        &mut self,
+        call: Call<'_>,
+        accepted: &Accepted<'js>,
+    ) -> Result<Json, Failure> {
+        self.check_rejections(call, &accepted.forgotten)?;
+        match accepted.response.clone() {
+            response if response.is_promise() => Err(self.exception(
+                "the handler gave a promise (is it async?); \
+                 handlers run to their end without waiting",
+            )),
+            response if response.is_undefined() => Ok(Json::null()),
+            response => self.write(response, Document::Response),
+        }
+    }
+
+    /// What the functions of `unique` make of a state, by their names.
+    fn unique_of(&mut self, exports: &Object<'js>, state: Value<'js>) -> Result<Json, Failure> {
         self.module.host().rest();
-        let (handle, this) = self.module.handler(self.ctx, &self.renew, call.command)?;
+        let values = self.prelude.unique.call((exports.clone(), state));
+        let values = values.map_err(|error| self.engine_failure(error))?;
+        self.write(values, Document::State)
+    }
+
+    fn hashed(&self, values: Option<Json>) -> Result<Vec<UniqueValue>, Failure> {
+        let Some(values) = values else { return Ok(Vec::new()) };
+        let values: BTreeMap<String, &RawValue> = serde_json::from_str(values.as_str())
+            .map_err(|error| self.exception(&error.to_string()))?;
+        Ok(values.iter().filter_map(|(name, value)| UniqueValue::new(name, value.get())).collect())
+    }
+
+    /// What a command changes of the unique values of its entity.
+    pub(super) fn unique_change(
+        &mut self,
+        call: Call<'_>,
+        accepted: &Accepted<'js>,
+    ) -> Result<Option<Box<UniqueChange>>, Failure> {
+        if !self.module.has_unique() {
+            return Ok(None);
+        }
+        let Accepted { state, exports, unique_before, .. } = accepted;
+        let after = state.clone().map(|state| self.unique_of(exports, state)).transpose()?;
+        if after.is_some() && after == *unique_before {
+            return Ok(None);
+        }
+        let before = Some(self.hashed(unique_before.clone())?).filter(|_| call.exists);
+        Ok(Some(Box::new(UniqueChange { before, after: self.hashed(after)? })))
+    }
+
+    /// Runs the handler.
+    pub(super) fn invoke(
+        &mut self,
+        call: Call<'_>,
+        state: Value<'js>,
+    ) -> Result<Answer<'js>, Error> {
+        self.module.host().rest();
+        let (handle, this, exports) =
+            self.module.handler(self.ctx, &self.prelude.renew, call.command)?;
+        let has_values = self.module.has_unique() && call.exists;
+        // Where a function fails on the stored state, a command may still mend that.
+        let unique_before =
+            has_values.then(|| self.unique_of(&exports, state.clone()).ok()).flatten();
         self.module.host().begin(call.entity_id, call.command_id);
         let schema = self.module.command(call.command).and_then(|command| command.request.as_ref());
         let request =
@@ -190,19 +319,20 @@ impl<'js> Session<'_, 'js> {
         arguments.push_arg(call.command_id.as_str())?;
         arguments.push_arg(call.now as f64)?;
         arguments.push_arg(caller)?;
-        let answer: Array<'js> = arguments.apply(&self.invoke)?;
+        let answer: Array<'js> = arguments.apply(&self.prelude.invoke)?;
         let part = |index| answer.get::<Value<'js>>(index);
-        Ok((part(0)?.as_bool() == Some(true), part(1)?, part(2)?, part(3)?))
+        if part(0)?.as_bool() != Some(true) {
+            return Ok(Answer::Rejected([part(1)?, part(2)?, part(3)?]));
+        }
+        let (response, forgotten) = (part(1)?, part(3)?);
+        let state = if part(4)?.as_bool() == Some(true) { None } else { Some(part(2)?) };
+        Ok(Answer::Accepted(Accepted { response, state, forgotten, exports, unique_before }))
     }
 
     /// Of a command that was accepted: whether it made a rejection that it neither threw nor
     /// returned, as `forgotten` tells. That is nearly always a forgotten `throw`, so it is logged,
     /// and with `handlers.dev` the command fails.
-    pub(super) fn check_rejections(
-        &self,
-        call: Call<'_>,
-        forgotten: &Value<'js>,
-    ) -> Result<(), Failure> {
+    fn check_rejections(&self, call: Call<'_>, forgotten: &Value<'js>) -> Result<(), Failure> {
         let Some(forgotten) = forgotten.as_string().and_then(|text| text.to_string().ok()) else {
             return Ok(());
         };
@@ -224,9 +354,7 @@ impl<'js> Session<'_, 'js> {
 
     pub(super) fn rejection(
         &mut self,
-        code: Value<'js>,
-        message: Value<'js>,
-        details: Value<'js>,
+        [code, message, details]: [Value<'js>; 3],
     ) -> Result<Decision, Failure> {
         let text =
             |value: Value<'js>| value.get::<String>().unwrap_or_else(|_| "\u{fffd}".to_owned());
@@ -248,8 +376,8 @@ impl<'js> Session<'_, 'js> {
         let is_overrun = || self.shared.is_overrun();
         let unwrap = self.unwrap.as_ref();
         let mut writer = Writer {
-            unbox: &self.unbox,
-            plain: &self.plain,
+            unbox: &self.prelude.unbox,
+            plain: &self.prelude.plain,
             unwrap,
             out: &mut text,
             bytes_max: self.bytes_max,
@@ -276,6 +404,13 @@ impl<'js> Session<'_, 'js> {
                 }])
             }
         })
+    }
+
+    fn exception(&self, message: &str) -> Failure {
+        Failure::HandlerFailed(HandlerFault::new(
+            HandlerFaultKind::Exception,
+            self.at_module(message),
+        ))
     }
 
     fn overrun(&self) -> Failure {

@@ -4,21 +4,25 @@ use super::prelude::Prelude;
 use super::sources::locate;
 use crate::core::ids::{ENTITY_ID_DEFAULT_MAX, ENTITY_ID_LIMIT};
 use crate::core::{CommandName, Creates, Json};
+use crate::handler::contract::name_unique;
 use crate::handler::js::process::protocol::Problem;
 use crate::handler::js::values::{WriteError, Writer};
 use crate::handler::schema::Schema;
 use rquickjs::object::Filter;
-use rquickjs::{Atom, Ctx, Function, Object, Persistent, Value};
+use rquickjs::{Atom, Coerced, Ctx, Function, Object, Persistent, Value};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
 /// The longest schema, in bytes of text.
 const SCHEMA_MAX: usize = 1 << 20;
+const NO_FUNCTION: &str = "must be a function of the state, neither async nor a generator";
 
 /// A command of a module.
 pub struct Command {
     /// Which entities it is for.
     pub creates: Creates,
+    /// Whether it only reads.
+    pub reads: bool,
     /// The object that describes it: `this` of the handler.
     pub object: Persistent<Object<'static>>,
     /// The handler.
@@ -36,6 +40,8 @@ pub struct Exports {
     pub commands: BTreeMap<CommandName, Command>,
     pub state_schema: Option<Schema>,
     pub entity_id_max: usize,
+    pub shape: u32,
+    pub unique: Option<String>,
 }
 
 /// Reads the exports of a module; all that is wrong, where anything is.
@@ -51,6 +57,8 @@ pub fn read<'js>(
         commands: BTreeMap::new(),
         state_schema: None,
         entity_id_max: ENTITY_ID_DEFAULT_MAX,
+        shape: 0,
+        unique: None,
     };
     let members = reader.members(namespace, &[]);
     if members.is_empty() {
@@ -64,7 +72,13 @@ pub fn read<'js>(
             "id" => {
                 exports.entity_id_max = reader.entity_id_max(value).unwrap_or(ENTITY_ID_DEFAULT_MAX)
             }
-            other => reader.unknown(&[other], "export", &["commands", "state", "id"]),
+            "reshape" => exports.shape = reader.reshape(value),
+            "unique" => exports.unique = reader.unique(value),
+            other => reader.unknown(
+                &[other],
+                "export",
+                &["commands", "state", "id", "reshape", "unique"],
+            ),
         }
     }
     if !has_commands && !members.is_empty() {
@@ -158,17 +172,26 @@ impl<'js> Reader<'_, 'js> {
         let before = self.problems.len();
         let (mut creates, mut handle, mut request, mut response) =
             (Creates::Never, None, None, None);
+        let mut reads = false;
         for (key, value) in self.members(object, &path) {
             let path = ["commands", name, key.as_str()];
             match key.as_str() {
                 "creates" => creates = self.creates(&value, &path).unwrap_or(creates),
+                "reads" if value.is_bool() || value.is_undefined() => {
+                    reads = value.as_bool() == Some(true)
+                }
+                "reads" => self.problem(&path, "must be true or false"),
                 "request" => request = self.schema(&value, &path),
                 "response" => response = self.schema(&value, &path),
                 "handle" => match value.as_function() {
                     Some(function) => handle = Some(function.clone()),
                     None => self.problem(&path, "must be a function"),
                 },
-                _ => self.unknown(&path, "key", &["handle", "creates", "request", "response"]),
+                _ => self.unknown(
+                    &path,
+                    "key",
+                    &["handle", "creates", "reads", "request", "response"],
+                ),
             }
         }
         if self.problems.len() > before {
@@ -180,7 +203,15 @@ impl<'js> Reader<'_, 'js> {
         };
         let object = Persistent::save(self.ctx, object.clone());
         let handle = Persistent::save(self.ctx, handle);
-        Some(Command { creates, object, handle, request, response, plain_next: Cell::new(0) })
+        Some(Command {
+            creates,
+            reads,
+            object,
+            handle,
+            request,
+            response,
+            plain_next: Cell::new(0),
+        })
     }
 
     fn creates(&mut self, value: &Value<'js>, path: &[&str]) -> Option<Creates> {
@@ -251,6 +282,37 @@ impl<'js> Reader<'_, 'js> {
         }
     }
 
+    /// How many functions the list has.
+    fn reshape(&mut self, value: &Value<'js>) -> u32 {
+        let Some(list) = value.as_array() else {
+            self.problem(&["reshape"], "must be a list of functions: [(state) => { … }]");
+            return 0;
+        };
+        for (place, function) in list.iter::<Value<'js>>().enumerate() {
+            if function.ok().as_ref().and_then(text_of).is_none() {
+                self.problem(&["reshape"], format!("number {} {NO_FUNCTION}", place + 1));
+                break;
+            }
+        }
+        list.len() as u32
+    }
+
+    fn unique(&mut self, value: &Value<'js>) -> Option<String> {
+        let Some(object) = value.as_object().filter(|_| !value.is_array() && !value.is_function())
+        else {
+            self.problem(&["unique"], "must be an object: { email: (state) => state.email }");
+            return None;
+        };
+        let mut functions = Vec::new();
+        for (name, function) in self.members(object, &["unique"]) {
+            match text_of(&function) {
+                Some(text) => functions.push((name, text)),
+                None => self.problem(&["unique", &name], NO_FUNCTION),
+            }
+        }
+        name_unique(functions.iter().map(|(name, text)| (name.as_str(), text.as_str())))
+    }
+
     fn entity_id_max(&mut self, value: &Value<'js>) -> Option<usize> {
         let Some(object) = value.as_object() else {
             self.problem(&["id"], "must be an object such as { maxLength: 64 }");
@@ -274,4 +336,11 @@ impl<'js> Reader<'_, 'js> {
         }
         found
     }
+}
+
+/// The text of a plain function; none of anything else.
+fn text_of(value: &Value<'_>) -> Option<String> {
+    let is_plain =
+        value.as_function()?.get_prototype()? == Function::prototype(value.ctx().clone());
+    value.get::<Coerced<String>>().ok().filter(|_| is_plain).map(|text| text.0)
 }

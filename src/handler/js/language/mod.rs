@@ -11,5 +11,5 @@ mod imports;
 mod memory;
 pub mod mistakes;
 pub mod module;
-mod prelude;
+pub mod prelude;
 pub mod sources;

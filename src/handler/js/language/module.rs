@@ -7,7 +7,7 @@ use super::fault::{self, Explained};
 use super::host::Host;
 use super::imports::Imports;
 use super::memory::Memory;
-use super::prelude::Prelude;
+use super::prelude::{Prelude, SavedPrelude};
 use crate::core::batch::{HandlerFaultKind, Trace};
 use crate::core::{CommandName, EntityType, HandlerFault};
 use crate::handler::integers::Integers;
@@ -36,31 +36,14 @@ type Intrinsics = (
     intrinsic::Promise,
 );
 
-/// What all commands of a realm need.
-pub struct Realm<'js> {
-    /// The prelude's function that evaluates a module anew.
-    pub renew: Function<'js>,
-    /// The prelude's function that runs a handler.
-    pub invoke: Function<'js>,
-    /// The prelude's function that takes the primitive out of a wrapper.
-    pub unbox: Function<'js>,
-    /// `Object.prototype`.
-    pub plain: Object<'js>,
-}
-
-struct SavedRealm {
-    renew: Persistent<Function<'static>>,
-    invoke: Persistent<Function<'static>>,
-    unbox: Persistent<Function<'static>>,
-    plain: Persistent<Object<'static>>,
-}
-
 /// A loaded module. The order of the fields is the order in which they must go: values before their
 /// engine.
 pub struct Module {
     commands: BTreeMap<CommandName, Command>,
     state_schema: Option<Schema>,
-    realm: SavedRealm,
+    has_unique: bool,
+    prelude: SavedPrelude,
+    namespace: Persistent<Object<'static>>,
     residents: RefCell<Residents>,
     recorder: RefCell<Option<SavedRecorder>>,
     /// The functions that evaluate it anew; none where it keeps nothing, or where each command
@@ -108,15 +91,12 @@ impl Module {
             let exports = exports::read(&evaluated.namespace, &file, &from.files, &prelude)?;
             let (functions, forms) =
                 prepare(&evaluated, entity_type, from, &prelude, &exports.commands, &is_stained);
-            let realm = SavedRealm {
-                renew: Persistent::save(&ctx, prelude.renew),
-                invoke: Persistent::save(&ctx, prelude.invoke),
-                unbox: Persistent::save(&ctx, prelude.unbox),
-                plain: Persistent::save(&ctx, prelude.plain),
-            };
-            Ok((exports, realm, functions, forms))
+            let namespace = Persistent::save(&ctx, evaluated.namespace);
+            Ok((exports, SavedPrelude::new(&ctx, prelude), namespace, functions, forms))
         });
-        let (Exports { commands, state_schema, entity_id_max }, realm, functions, forms) = loaded?;
+        let (exports, prelude, namespace, functions, forms) = loaded?;
+        let Exports { commands, state_schema, entity_id_max, shape, unique } = exports;
+        let reading = commands.iter().filter(|(_, command)| command.reads);
         is_stained.set(false);
         let manifest = Manifest {
             commands: commands
@@ -124,6 +104,9 @@ impl Module {
                 .map(|(name, command)| (name.clone(), command.creates))
                 .collect(),
             entity_id_max,
+            reads: reading.map(|(name, _)| name.clone()).collect(),
+            shape,
+            unique,
             imports: imports.found.borrow().clone(),
             slow: forms.as_ref().as_ref().err().cloned(),
             mistakes: Vec::new(),
@@ -134,7 +117,9 @@ impl Module {
             Module {
                 commands,
                 state_schema,
-                realm,
+                has_unique: manifest.unique.is_some(),
+                prelude,
+                namespace,
                 residents,
                 recorder,
                 functions,
@@ -182,27 +167,45 @@ impl Module {
         self.commands.get(name)
     }
 
-    /// A command's handler and the object that describes it, of a module in which nothing is left
+    /// A command's handler, the object that describes it, and the exports of a module in which nothing is left
     /// of other commands.
     pub fn handler<'js>(
         &self,
         ctx: &Ctx<'js>,
         renew: &Function<'js>,
         name: &CommandName,
-    ) -> Result<(Value<'js>, Value<'js>), Error> {
+    ) -> Result<(Value<'js>, Value<'js>, Object<'js>), Error> {
         if let Some(functions) = &self.functions {
             let made: Array<'js> = renew.call((functions.clone().restore(ctx)?, name.as_str()))?;
-            return Ok((made.get(0)?, made.get(1)?));
-        }
-        if !self.is_lasting() {
-            // This is the first command of the realm, and the last.
-            self.is_stained.set(true);
+            return Ok((made.get(0)?, made.get(1)?, made.get(2)?));
         }
         let command = self.command(name).ok_or(Error::Unknown)?;
         Ok((
             command.handle.clone().restore(ctx)?.into_value(),
             command.object.clone().restore(ctx)?.into_value(),
+            self.exports(ctx, renew)?,
         ))
+    }
+
+    /// Those exports alone.
+    pub fn exports<'js>(
+        &self,
+        ctx: &Ctx<'js>,
+        renew: &Function<'js>,
+    ) -> Result<Object<'js>, Error> {
+        if let Some(functions) = &self.functions {
+            return renew.call::<_, Array<'js>>((functions.clone().restore(ctx)?, ""))?.get(2);
+        }
+        if !self.is_lasting() {
+            // This is the first command of the realm, and the last.
+            self.is_stained.set(true);
+        }
+        self.namespace.clone().restore(ctx)
+    }
+
+    /// Whether it exports functions as `unique`.
+    pub fn has_unique(&self) -> bool {
+        self.has_unique
     }
 
     /// Whether commands can follow one another in this realm.
@@ -240,14 +243,8 @@ impl Module {
     }
 
     /// What all commands of the realm need.
-    pub fn realm<'js>(&self, ctx: &Ctx<'js>) -> Result<Realm<'js>, Error> {
-        let SavedRealm { renew, invoke, unbox, plain } = &self.realm;
-        Ok(Realm {
-            renew: renew.clone().restore(ctx)?,
-            invoke: invoke.clone().restore(ctx)?,
-            unbox: unbox.clone().restore(ctx)?,
-            plain: plain.clone().restore(ctx)?,
-        })
+    pub fn prelude<'js>(&self, ctx: &Ctx<'js>) -> Result<Prelude<'js>, Error> {
+        self.prelude.restore(ctx)
     }
 
     /// What an error of the engine means, with file and line.

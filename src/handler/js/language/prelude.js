@@ -192,7 +192,7 @@
   hidden.forEach(harden);
   areEngines = false;
 
-  // Evaluates a module anew, from the functions of its files, the last of which is its own. Gives one of its commands.
+  // Evaluates a module anew, from the functions of its files, the last of which is its own. Gives one of its commands, and its exports.
   const renew = (files, name) => {
     now = undefined;
     const made = [];
@@ -204,8 +204,9 @@
       return made[place];
     };
     const file = files[files.length - 1];
-    const command = file(importFile).commands[name];
-    return [command.handle, command];
+    const exports = file(importFile);
+    const command = exports.commands[name];
+    return [command?.handle, command, exports];
   };
 
   // Freezes a document, and all that is in it.
@@ -217,11 +218,12 @@
     return value;
   };
 
-  // Runs one command: [true, response, state, a rejection that was not thrown], or [false, code, message, details]; whatever else is thrown is a failure.
+  // Runs one command: [true, response, state, a rejection that was not thrown, whether it deletes], or [false, code, message, details]; whatever else is thrown is a failure.
   const invoke = (handle, command, state, request, entityId, version, commandId, commandTime, caller) => {
     now = commandTime;
     made = undefined;
     let isRunning = true;
+    let isDeleted = false;
     const context = freeze({
       entityId,
       version,
@@ -235,6 +237,12 @@
         }
         state = value;
       },
+      delete() {
+        if (!isRunning || command.reads) {
+          throw new TypeError(isRunning ? "delete: the command only reads" : "delete: the command is over");
+        }
+        isDeleted = true;
+      },
     });
     try {
       const response = apply(handle, command, [state, request, context]);
@@ -243,7 +251,7 @@
         // Taken for a response it would commit what the handler meant to refuse.
         throw new TypeError("the handler returned reject(...) instead of throwing it");
       }
-      return [true, response, state, made];
+      return [true, response, state, made, isDeleted];
     } catch (thrown) {
       isRunning = false;
       if (Rejection.isOne(thrown)) {
@@ -251,6 +259,31 @@
       }
       throw thrown;
     }
+  };
+
+  const holds = (value, part) => value === part || (isObject(value) && ownKeys(value).some((key) => holds(value[key], part)));
+
+  // Runs one function of `reshape`: [the state, whether it returned an object that is no part of that].
+  const reshape = (exports, shape, state, entityId) => {
+    now = undefined;
+    const context = freeze({ entityId, replaceState: (value) => void (state = value) });
+    const returned = apply(exports.reshape[shape], undefined, [state, context]);
+    return [state, isObject(returned) && !holds(state, returned)];
+  };
+
+  // What the functions of `unique` make of a state, by their names.
+  const unique = (exports, state) => {
+    now = undefined;
+    const values = {};
+    for (const name in exports.unique) {
+      const valueOf = exports.unique[name];
+      const value = valueOf(state);
+      if (typeof value === "function" || typeof value === "symbol" || value instanceof Promise) {
+        throw new TypeError(`unique.${name} returned what is no JSON`);
+      }
+      values[name] = value;
+    }
+    return values;
   };
 
   // What JSON shows of an object that is no plain one: the primitive in a wrapper, nothing of a collection (undefined), or itself.
@@ -271,5 +304,5 @@
     return value;
   };
 
-  return { renew, invoke, unbox };
+  return { renew, invoke, reshape, unique, unbox };
 });

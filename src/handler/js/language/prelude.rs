@@ -2,7 +2,7 @@
 //! functions that run handlers.
 
 use super::host::Host;
-use rquickjs::{Ctx, Error, Exception, Function, Object};
+use rquickjs::{Ctx, Error, Exception, Function, Object, Persistent};
 use std::rc::Rc;
 
 const PRELUDE: &str = include_str!("prelude.js");
@@ -13,6 +13,10 @@ pub struct Prelude<'js> {
     pub renew: Function<'js>,
     /// Runs a handler.
     pub invoke: Function<'js>,
+    /// Runs a function of `reshape`.
+    pub reshape: Function<'js>,
+    /// Runs those of `unique`.
+    pub unique: Function<'js>,
     /// Takes the primitive out of a wrapper.
     pub unbox: Function<'js>,
     /// `Object.prototype`.
@@ -44,8 +48,44 @@ impl<'js> Prelude<'js> {
         Ok(Prelude {
             renew: made.get("renew")?,
             invoke: made.get("invoke")?,
+            reshape: made.get("reshape")?,
+            unique: made.get("unique")?,
             unbox: made.get("unbox")?,
             plain,
+        })
+    }
+}
+
+/// The same between two batches.
+pub struct SavedPrelude {
+    renew: Persistent<Function<'static>>,
+    invoke: Persistent<Function<'static>>,
+    reshape: Persistent<Function<'static>>,
+    unique: Persistent<Function<'static>>,
+    unbox: Persistent<Function<'static>>,
+    plain: Persistent<Object<'static>>,
+}
+
+impl SavedPrelude {
+    pub fn new<'js>(ctx: &Ctx<'js>, prelude: Prelude<'js>) -> SavedPrelude {
+        SavedPrelude {
+            renew: Persistent::save(ctx, prelude.renew),
+            invoke: Persistent::save(ctx, prelude.invoke),
+            reshape: Persistent::save(ctx, prelude.reshape),
+            unique: Persistent::save(ctx, prelude.unique),
+            unbox: Persistent::save(ctx, prelude.unbox),
+            plain: Persistent::save(ctx, prelude.plain),
+        }
+    }
+
+    pub fn restore<'js>(&self, ctx: &Ctx<'js>) -> Result<Prelude<'js>, Error> {
+        Ok(Prelude {
+            renew: self.renew.clone().restore(ctx)?,
+            invoke: self.invoke.clone().restore(ctx)?,
+            reshape: self.reshape.clone().restore(ctx)?,
+            unique: self.unique.clone().restore(ctx)?,
+            unbox: self.unbox.clone().restore(ctx)?,
+            plain: self.plain.clone().restore(ctx)?,
         })
     }
 }

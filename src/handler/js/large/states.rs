@@ -34,6 +34,7 @@ impl States {
         let Outcome::Accepted { state, .. } = outcome else { return Ok(()) };
         let followed = &mut self.0[entity];
         match state {
+            Change::Deleted => *followed = Followed::default(),
             Change::Whole(text) => {
                 *followed = Followed { text: Some(text.clone()), ..Followed::default() }
             }
@@ -74,13 +75,14 @@ mod tests {
     use crate::core::EntityId;
 
     fn accepted(state: Change) -> Outcome {
-        Outcome::Accepted { response: Json::null(), state }
+        Outcome::Accepted { unique: None, response: Json::null(), state }
     }
 
     #[test]
     fn changes_are_followed() {
         let start = Json::trusted(r#"{"a":1}"#);
         let mut states = States::new(&[LoadedEntity {
+            shape: 0,
             id: EntityId::trusted("e"),
             version: 1,
             state: Some(start.into()),
@@ -105,6 +107,7 @@ mod tests {
     #[test]
     fn a_wrong_length_is_found_out() {
         let mut states = States::new(&[LoadedEntity {
+            shape: 0,
             id: EntityId::trusted("e"),
             version: 1,
             state: Some(Json::trusted("{}").into()),

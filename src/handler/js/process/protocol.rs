@@ -104,6 +104,12 @@ pub struct Manifest {
     pub commands: BTreeMap<CommandName, Creates>,
     /// The longest entity id.
     pub entity_id_max: usize,
+    /// The commands that only read.
+    pub reads: BTreeSet<CommandName>,
+    /// As [`crate::handler::Description::shape`].
+    pub shape: u32,
+    /// As [`crate::handler::Description::unique`].
+    pub unique: Option<String>,
     /// The files it imports, directly or not.
     pub imports: BTreeSet<String>,
     /// Why it cannot be evaluated anew in the same realm, so that each command needs one of its

@@ -161,7 +161,8 @@ impl Call {
 
     /// The batches as they were.
     pub fn into_batches(self) -> Vec<(Work, Reply)> {
-        let Work { entities, tasks, done, row_bytes_max, after_refusal, ended, .. } = self.work;
+        let Work { entities, tasks, done, row_bytes_max, after_refusal, ended, shape, .. } =
+            self.work;
         let (mut entities, mut tasks, mut first) = (entities.into_iter(), tasks.into_iter(), 0);
         let mut batches = Vec::with_capacity(self.parts.len());
         for part in self.parts {
@@ -174,6 +175,7 @@ impl Call {
                 row_bytes_max,
                 after_refusal,
                 ended,
+                shape,
             };
             first += part.entities;
             batches.push((work, part.reply));
@@ -191,6 +193,7 @@ pub mod tests {
     pub fn batch(command: &str, entities: &[&str]) -> Work {
         let loaded = |id: &&str| LoadedEntity::read(EntityId::trusted(id), None);
         let task = |entity: usize| Task {
+            taken: Vec::new(),
             entity,
             command_id: CommandId::trusted("c"),
             command: CommandName::trusted(command),
@@ -201,6 +204,7 @@ pub mod tests {
             bundle: 0,
         };
         Work {
+            shape: 0,
             entities: entities.iter().map(loaded).collect(),
             tasks: (0..entities.len()).map(task).collect(),
             done: 0,

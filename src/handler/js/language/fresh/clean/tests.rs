@@ -338,7 +338,7 @@ fn load_source(source: &str) -> (Module, Option<String>) {
 fn answers(module: &Module, is_as_loaded: bool) -> [String; 2] {
     let name = CommandName::new("hit").unwrap();
     module.context().with(|ctx: Ctx<'_>| {
-        let realm = module.realm(&ctx).unwrap();
+        let realm = module.prelude(&ctx).unwrap();
         [1, 2].map(|_| {
             module.host().rest();
             let (handle, this) = if is_as_loaded {
@@ -346,7 +346,8 @@ fn answers(module: &Module, is_as_loaded: bool) -> [String; 2] {
                 let handle = command.handle.clone().restore(&ctx).unwrap().into_value();
                 (handle, command.object.clone().restore(&ctx).unwrap().into_value())
             } else {
-                module.handler(&ctx, &realm.renew, &name).unwrap()
+                let (handle, this, _) = module.handler(&ctx, &realm.renew, &name).unwrap();
+                (handle, this)
             };
             module.host().begin(&EntityId::new("e-1", 20).unwrap(), &CommandId::new("c").unwrap());
             let state: Value<'_> = ctx.json_parse("{}").unwrap();

@@ -1,0 +1,80 @@
+//! Runs chores on stored states, and records nothing.
+
+use super::contract::{Handlers, HandlersUnavailable};
+use crate::core::batch::SchemaError;
+use crate::core::unique::UniqueValue;
+use crate::core::{
+    AfterRefusal, Change, Chore, Event, Failure, Json, LoadedEntity, Outcome, State, Task, Work,
+};
+
+/// How many states one call has: commands may wait for its process meanwhile.
+const STATES_MAX: usize = 250;
+/// The most bytes of one state: more than a row may take.
+const STATE_BYTES_MAX: usize = 16 << 20;
+
+/// What a chore made of a state.
+#[derive(Debug, Clone)]
+pub struct Made {
+    /// In the newest shape.
+    pub state: Json,
+    /// Its unique values, where the chore tells them.
+    pub values: Vec<UniqueValue>,
+}
+
+/// What a chore makes of the state of each event, or why that does not fit, in words.
+pub async fn run(
+    handlers: &dyn Handlers,
+    chore: Chore,
+    events: &[&Event],
+) -> Result<Vec<Result<Made, String>>, HandlersUnavailable> {
+    let shape = handlers.description().shape;
+    let entity = |event: &&Event| LoadedEntity {
+        state: event.state.clone().map(State::Whole),
+        shape: event.shape,
+        ..LoadedEntity::new(event.entity_id.clone())
+    };
+    let task = |entity| Task {
+        entity,
+        command_id: Chore::command_id(shape),
+        command: chore.name(),
+        request: Json::null(),
+        caller: None,
+        precondition: None,
+        now: 0,
+        bundle: entity,
+        taken: Vec::new(),
+    };
+    let mut made = Vec::with_capacity(events.len());
+    for events in events.chunks(STATES_MAX) {
+        let work = Work {
+            entities: events.iter().map(entity).collect(),
+            tasks: (0..events.len()).map(task).collect(),
+            done: 0,
+            bytes_left: usize::MAX,
+            row_bytes_max: STATE_BYTES_MAX,
+            // So they share no call with commands, which have other limits.
+            after_refusal: AfterRefusal::EndBundle,
+            ended: None,
+            shape,
+        };
+        made.extend(handlers.run(work).await?.outcomes.into_iter().map(read));
+    }
+    Ok(made)
+}
+
+fn read(outcome: Outcome) -> Result<Made, String> {
+    match outcome {
+        Outcome::Accepted { state: Change::Whole(state), unique, .. } => {
+            Ok(Made { state, values: unique.map(|change| change.after).unwrap_or_default() })
+        }
+        Outcome::Failed(Failure::HandlerFailed(fault)) => Err(fault.message),
+        Outcome::Failed(Failure::StateInvalid(errors)) => {
+            Err(errors.iter().take(3).map(in_words).collect::<Vec<_>>().join("; "))
+        }
+        _ => Err("it has no state".into()),
+    }
+}
+
+fn in_words(SchemaError { pointer, message }: &SchemaError) -> String {
+    if pointer.is_empty() { message.clone() } else { format!("{message} at {pointer}") }
+}

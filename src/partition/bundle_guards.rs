@@ -1,0 +1,83 @@
+//! What bundles that go together rest on besides their events: unique values, and entities that they
+//! only read. Holders are looked up before the append, which is one look for a whole group.
+
+use super::bundle_plan::Plan;
+use super::state_encoder::EntityChange;
+use crate::core::unique::{Claims, Ledger, UniqueIndex};
+use crate::core::{EntityKey, Json, Outcome, Unchanged};
+use crate::log::Log;
+use crate::store::StoreError;
+
+/// Gives unique values out to these bundles in their order. Returns what they claim, and the
+/// commands that are rejected, by their numbers.
+pub(super) async fn claim(
+    log: &Log,
+    plan: &Plan,
+    outcomes: &[Option<Outcome>],
+    bundles: &[usize],
+    indexes: Vec<UniqueIndex>,
+) -> Result<(Vec<Claims>, Vec<(usize, Json)>), StoreError> {
+    let changes = |bundle: usize, index: &UniqueIndex| {
+        let mut changes = Vec::new();
+        for number in plan.of_bundle(bundle) {
+            let entity = &plan.entities[plan.commands[number].entity];
+            if entity.partition.entity_type == index.entity_type
+                && let Some(change) = outcomes[number].as_ref().and_then(Outcome::unique)
+            {
+                changes.push((number, (&entity.id, change)));
+            }
+        }
+        changes
+    };
+    let mut ledgers = Vec::new();
+    for index in indexes {
+        let all = bundles.iter().flat_map(|bundle| changes(*bundle, &index));
+        let wanted: Vec<_> =
+            all.flat_map(|(_, (_, change))| change.wanted()).map(|value| value.hash).collect();
+        ledgers.push((Ledger::new(&log.holders(&index, &wanted).await?), index));
+    }
+    let mut rejected = Vec::new();
+    for bundle in bundles {
+        let conflicts = ledgers.iter().filter_map(|(ledger, index)| {
+            let changes = changes(*bundle, index);
+            let (at, value) = ledger.first_conflict(changes.iter().map(|(_, change)| *change))?;
+            Some((changes[at].0, value.rejection()))
+        });
+        if let Some(first) = conflicts.min_by_key(|(number, _)| *number) {
+            rejected.push(first);
+            continue;
+        }
+        for (ledger, index) in &mut ledgers {
+            for (_, (entity, change)) in changes(*bundle, index) {
+                ledger.enter(entity, change);
+            }
+        }
+    }
+    let claims = ledgers.into_iter().filter_map(|(ledger, index)| ledger.claims(index));
+    Ok((claims.collect(), rejected))
+}
+
+/// The entities that these outcomes have seen, and that none of them changes.
+pub(super) fn unchanged(
+    plan: &Plan,
+    outcomes: &[Option<Outcome>],
+    entities: &[EntityChange],
+) -> Vec<Unchanged> {
+    let mut is_seen = vec![false; entities.len()];
+    for (part, outcome) in plan.commands.iter().zip(outcomes) {
+        is_seen[part.entity] |= outcome.is_some();
+    }
+    let mut unchanged = Vec::new();
+    for (number, EntityChange { before, after, .. }) in entities.iter().enumerate() {
+        if is_seen[number] && after.version == before.version {
+            let entity_type = plan.entities[number].partition.entity_type.clone();
+            let entity = EntityKey { entity_type, entity_id: before.id.clone() };
+            unchanged.push(Unchanged {
+                entity,
+                version: before.version,
+                committed_at: before.seen,
+            });
+        }
+    }
+    unchanged
+}

@@ -1,0 +1,138 @@
+//! Builds the index of a type's unique values, while commands go on under other rules.
+//!
+//! All documents are entered, and then again those that were changed meanwhile. Two that seem to have
+//! the same value may have been read at different times, so they are looked at again in each round.
+//! The last round is made while nobody writes, and is exact.
+
+use super::error::{RulesError, refuse_misfits};
+use super::stored::{PAGE, Stored, run};
+use super::trial::give;
+use crate::core::unique::{Claims, UniqueIndex};
+use crate::core::{Chore, EntityId, Partition};
+use crate::handler::Handlers;
+use crate::log::ReadStart;
+use crate::store::unique;
+use std::collections::{BTreeMap, HashMap};
+
+/// How many documents may seem not to fit before that is believed.
+const DOUBTFUL_MAX: usize = 10_000;
+/// Rounds end once they have so few documents, or are so many.
+const FEW: usize = 200;
+const ROUNDS_MAX: usize = 12;
+
+/// An index that is not in force yet.
+pub(super) struct Building<'b> {
+    pub index: UniqueIndex,
+    stored: Stored<'b>,
+    handlers: &'b dyn Handlers,
+    /// That of the rules which it is to replace.
+    revision: u64,
+    read_start: ReadStart,
+    /// All events up to these are entered.
+    heads: HashMap<Partition, u64>,
+    /// Documents that are not entered, with the reasons.
+    doubtful: BTreeMap<EntityId, String>,
+}
+
+impl<'b> Building<'b> {
+    pub async fn begin(
+        stored: Stored<'b>,
+        handlers: &'b dyn Handlers,
+        revision: u64,
+    ) -> Result<Building<'b>, RulesError> {
+        let index = unique::begin(stored.store, stored.entity_type, revision).await?;
+        let (read_start, heads) = (stored.log.read_start(), stored.heads().await?);
+        Ok(Building {
+            index,
+            stored,
+            handlers,
+            revision,
+            read_start,
+            heads,
+            doubtful: BTreeMap::new(),
+        })
+    }
+
+    /// Enters all documents.
+    pub async fn fill(&mut self) -> Result<(), RulesError> {
+        tracing::info!(entity_type = %self.index.entity_type, "looking at the unique values of all documents");
+        let mut next = Stored::beginning();
+        while let Some(after) = next {
+            let ids;
+            (ids, next) = self.stored.ids_after(&after).await?;
+            self.enter(&ids).await?;
+        }
+        Ok(())
+    }
+
+    /// Comes as close to the writers as it can.
+    pub async fn catch_up(&mut self) -> Result<(), RulesError> {
+        for _ in 0..ROUNDS_MAX {
+            let before = self.doubtful.clone();
+            let count = self.round().await?;
+            let lasting =
+                self.doubtful.iter().filter(|(id, reason)| before.get(*id) == Some(reason));
+            refuse_misfits(&self.index.entity_type, lasting)?;
+            if count <= FEW && self.doubtful.is_empty() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// The last round.
+    pub async fn finish(&mut self) -> Result<(), RulesError> {
+        self.round().await?;
+        refuse_misfits(&self.index.entity_type, &self.doubtful)?;
+        let is_whole = self.stored.log.is_durable_since(self.read_start).await?;
+        if is_whole { Ok(()) } else { Err(RulesError::Overtaken) }
+    }
+
+    /// Enters anew what was changed, or is in doubt; how many documents that is.
+    async fn round(&mut self) -> Result<usize, RulesError> {
+        let mut ids = self.stored.changed_since(&mut self.heads).await?;
+        ids.extend(std::mem::take(&mut self.doubtful).into_keys());
+        let ids: Vec<EntityId> = ids.into_iter().collect();
+        for ids in ids.chunks(PAGE) {
+            unique::change(self.stored.store, &Claims::release(&self.index, ids)).await?;
+        }
+        self.enter(&ids).await?;
+        Ok(ids.len())
+    }
+
+    async fn enter(&mut self, mut ids: &[EntityId]) -> Result<(), RulesError> {
+        let Stored { store, log, entity_type } = self.stored;
+        while !ids.is_empty() {
+            log.look_at_archive().await?;
+            if log.rules(entity_type).revision != self.revision {
+                return Err(RulesError::Overtaken);
+            }
+            let events = self.stored.read(&mut ids).await?;
+            let made = run(self.handlers, Chore::Index, &events).await?;
+            let wanted: Vec<_> = made
+                .iter()
+                .flatten()
+                .flat_map(|made| &made.values)
+                .map(|value| value.hash)
+                .collect();
+            let mut holders = unique::holders(store, &self.index, &wanted).await?;
+            let mut claims = Claims::release(&self.index, &[]);
+            for (event, made) in events.into_iter().zip(made) {
+                let id = event.entity_id;
+                match made
+                    .and_then(|made| give(&mut holders, &id, &made.values).map(|()| made.values))
+                {
+                    Ok(values) => {
+                        claims.taken.extend(values.iter().map(|value| (value.hash, id.clone())))
+                    }
+                    Err(reason) => drop(self.doubtful.insert(id, reason)),
+                }
+            }
+            if self.doubtful.len() > DOUBTFUL_MAX {
+                return refuse_misfits(entity_type, &self.doubtful);
+            }
+            unique::change(store, &claims).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,106 @@
+//! Tries code on stored documents, and writes nothing.
+
+use super::error::{RulesError, refuse_misfits};
+use super::stored::{Stored, run};
+use crate::core::unique::{Holders, UniqueValue};
+use crate::core::{Chore, EntityId};
+use crate::handler::Handlers;
+use crate::log::Log;
+use crate::store::{Store, StoreError};
+use std::collections::BTreeMap;
+
+/// How many documents of a type are named that do not fit.
+const NAMED_MAX: usize = 100;
+
+/// What was found among the documents of a type.
+#[derive(Debug, Default)]
+pub struct Report {
+    /// How many there are.
+    pub documents: u64,
+    /// How many have an older shape.
+    pub behind: u64,
+    /// How many do not fit.
+    pub misfits: u64,
+    /// The first of those, with the reasons.
+    pub named: Vec<(EntityId, String)>,
+}
+
+/// Tries `reshape`, the schema and `unique` on all documents. The hashes of unique values are kept in memory.
+pub async fn on_all(
+    store: &dyn Store,
+    log: &Log,
+    handlers: &dyn Handlers,
+) -> Result<Report, StoreError> {
+    let stored = Stored { store, log, entity_type: handlers.entity_type() };
+    let (mut report, mut holders, mut next) =
+        (Report::default(), Holders::new(), Stored::beginning());
+    while let Some(after) = next {
+        let ids;
+        (ids, next) = stored.ids_after(&after).await?;
+        let mut ids = ids.as_slice();
+        while !ids.is_empty() {
+            let events = stored.read(&mut ids).await?;
+            for (event, made) in events.iter().zip(run(handlers, Chore::Check, &events).await?) {
+                report.documents += 1;
+                report.behind += u64::from(event.shape < handlers.description().shape);
+                let id = &event.entity_id;
+                if let Err(reason) = made.and_then(|made| give(&mut holders, id, &made.values)) {
+                    report.misfits += 1;
+                    report.named.push((id.clone(), reason));
+                    report.named.truncate(NAMED_MAX);
+                }
+            }
+        }
+    }
+    Ok(report)
+}
+
+/// Gives an entity its values, or says who holds one of them.
+pub(super) fn give(
+    holders: &mut Holders,
+    id: &EntityId,
+    values: &[UniqueValue],
+) -> Result<(), String> {
+    for UniqueValue { name, hash } in values {
+        if let Some(other) = holders.get(hash) {
+            return Err(format!("it has the same {name} as {other}"));
+        }
+    }
+    holders.extend(values.iter().map(|value| (value.hash, id.clone())));
+    Ok(())
+}
+
+/// Refuses code that the documents changed last do not fit. `before` is code of the same shape that it
+/// replaces: what did not fit that either is not its fault.
+pub async fn on_newest(
+    store: &dyn Store,
+    log: &Log,
+    handlers: &dyn Handlers,
+    before: Option<&dyn Handlers>,
+) -> Result<(), RulesError> {
+    let stored = Stored { store, log, entity_type: handlers.entity_type() };
+    let keeps_index =
+        before.is_some_and(|before| before.description().unique == handlers.description().unique);
+    let (ids, mut misfits) = (stored.changed_last().await?, BTreeMap::new());
+    let mut ids = ids.as_slice();
+    while !ids.is_empty() {
+        let events = stored.read(&mut ids).await?;
+        let earlier = match before {
+            Some(before) => run(before, Chore::Check, &events).await?,
+            None => Vec::new(),
+        };
+        for (at, made) in run(handlers, Chore::Check, &events).await?.into_iter().enumerate() {
+            let reason = match (made, earlier.get(at)) {
+                (Err(reason), None | Some(Ok(_))) => reason,
+                (Ok(made), Some(Ok(earlier))) if keeps_index && made.values != earlier.values => {
+                    "a function of unique has the same text and makes another value than before: \
+                     give it a new name, so that all documents are looked at again"
+                        .into()
+                }
+                _ => continue,
+            };
+            misfits.insert(events[at].entity_id.clone(), reason);
+        }
+    }
+    refuse_misfits(stored.entity_type, &misfits)
+}

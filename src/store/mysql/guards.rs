@@ -1,0 +1,84 @@
+//! The statements that make the guards of an append hold, in its transaction.
+//!
+//! An entity stays unchanged where its next version is taken: by a row that is deleted again at
+//! once. The key refuses it where that version is there, and has other writers wait for the commit.
+//! No reader ever sees the row.
+
+use super::statement::{self, Rows, Statement};
+use crate::core::{
+    CommandId, CommandName, EntityId, EntityType, Event, EventOutcome, Guards, HandlerVersion,
+    Json, Needs, Partition, ShardId, Unchanged,
+};
+use crate::store::{Dialect, unique};
+use sha2::{Digest, Sha256};
+use std::collections::BTreeMap;
+
+/// Beyond all partitions.
+const NO_SHARD: ShardId = ShardId(u16::MAX);
+
+/// For the guards of appends that share a transaction, and so know the same rules.
+pub(super) fn statements<'g>(all: impl Iterator<Item = &'g Guards>) -> Vec<Statement> {
+    let mut claims: BTreeMap<&EntityType, Vec<_>> = BTreeMap::new();
+    let mut placeholders: BTreeMap<&EntityType, Vec<Event>> = BTreeMap::new();
+    for guards in all {
+        for of_type in &guards.claims {
+            claims.entry(&of_type.index.entity_type).or_default().push(of_type);
+        }
+        for unchanged in &guards.unchanged {
+            placeholders
+                .entry(&unchanged.entity.entity_type)
+                .or_default()
+                .push(placeholder(unchanged));
+        }
+    }
+    let mut statements = Vec::new();
+    for (entity_type, mut events) in placeholders {
+        events.sort_unstable_by_key(|event| event.event_id);
+        let partition = Partition { entity_type: entity_type.clone(), shard: NO_SHARD };
+        let rows = Rows::new(&partition, &events, statement::NOW);
+        statements.push(statement::insert(entity_type, &[&rows], statement::NOW, None));
+        let table = statement::table(entity_type);
+        let mut delete = Statement::new(&format!(
+            "DELETE {table} FROM {table} FORCE INDEX (PRIMARY) WHERE (shard, event_id) IN ("
+        ));
+        delete
+            .list(&events, |delete, event| {
+                _ = delete.sql(&format!("({NO_SHARD},{})", event.event_id))
+            })
+            .sql(")");
+        statements.push(delete);
+    }
+    for claims in claims.values() {
+        statements.extend(
+            unique::statements(Dialect::MySql, claims).iter().map(|text| Statement::new(text)),
+        );
+    }
+    statements
+}
+
+fn placeholder(Unchanged { entity, version, committed_at }: &Unchanged) -> Event {
+    Event {
+        event_id: place_of(&entity.entity_id),
+        entity_id: entity.entity_id.clone(),
+        version: version + 1,
+        command_id: CommandId::trusted(" unchanged"),
+        command: CommandName::trusted("UNCHANGED"),
+        outcome: EventOutcome::Rejected,
+        handler_version: HandlerVersion::default(),
+        request: Json::null(),
+        response: Json::null(),
+        state: None,
+        patch: None,
+        handled_at: 0,
+        bundle: None,
+        caller: None,
+        shape: 0,
+        tasks: None,
+        needs: Needs { version_before: *committed_at, ..Needs::default() },
+    }
+}
+
+/// Always the same, so that deleted rows of an entity do not pile up in the indexes until a purge.
+fn place_of(id: &EntityId) -> u64 {
+    Sha256::digest(id.as_str()).first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes) >> 1)
+}

@@ -1,0 +1,151 @@
+//! The rules of entity types, which all their writers have to keep: `quokka_rules`.
+//!
+//! They change in one transaction with the edition that every INSERT of events names. So nobody
+//! appends who does not know them, and no INSERT pays for that.
+
+use super::scan::Reader;
+use super::table::{self, IfExists, number, text};
+use super::{Dialect, Sql, SqlStore, StoreError};
+use crate::core::unique::UniqueIndex;
+use crate::core::{EntityType, HandlerVersion};
+use sea_query::Value;
+use std::collections::BTreeMap;
+
+const TABLE: &str = "quokka_rules";
+const ON_SERVERS: &str = include_str!("../../schema/mysql/quokka_rules.sql");
+const ON_SQLITE: &str = include_str!("../../schema/sqlite/quokka_rules.sql");
+
+/// The shape and the unique values of a type. The default is that of a type without a row.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Rules {
+    /// How often they have changed.
+    pub revision: u64,
+    /// Code that keeps them.
+    pub handler_version: HandlerVersion,
+    /// How many functions the list `reshape` has.
+    pub shape: u32,
+    /// Names the functions of `unique`.
+    pub unique: Option<String>,
+    /// Where their values are.
+    pub index: Option<UniqueIndex>,
+    /// Not 0 while nobody may write, since others are about to be put in force.
+    pub held_by: u64,
+    /// How far stored documents were brought into the shape. It moves on within one edition.
+    pub progress: Progress,
+}
+
+/// How far the documents of a type were reshaped, in the order of their ids.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Progress {
+    /// Up to which id; none once all were looked at.
+    pub reshaped_to: Option<String>,
+    /// How many documents those are.
+    pub looked_at: u64,
+    /// How many of them do not fit.
+    pub misfits: u64,
+}
+
+impl Progress {
+    /// Before the first document.
+    pub fn beginning() -> Progress {
+        Progress { reshaped_to: Some(String::new()), looked_at: 0, misfits: 0 }
+    }
+
+    fn values(&self) -> [Value; 3] {
+        [Value::String(self.reshaped_to.clone()), number(self.looked_at), number(self.misfits)]
+    }
+}
+
+/// The rules of all types that ever had any.
+pub async fn read(store: &dyn SqlStore) -> Result<BTreeMap<EntityType, Rules>, StoreError> {
+    let mut all = BTreeMap::new();
+    if !table::exists(store, TABLE).await? {
+        return Ok(all);
+    }
+    let select = "SELECT entity_type, revision, handler_version, shape, unique_by, \
+        NULLIF(generation, 0), held_by, reshaped_to, looked_at, misfits FROM quokka_rules";
+    for cells in store.select(Sql::plain(select), usize::MAX).await? {
+        let mut cells = Reader(cells.into_iter());
+        let entity_type = EntityType::trusted(&cells.text("entity_type")?);
+        let index = |generation| UniqueIndex { entity_type: entity_type.clone(), generation };
+        let rules = Rules {
+            revision: cells.number("revision")?,
+            handler_version: HandlerVersion(cells.text("handler_version")?.into()),
+            shape: cells.number("shape")?,
+            unique: cells.optional("unique_by")?,
+            index: cells.optional("generation")?.map(index),
+            held_by: cells.number("held_by")?,
+            progress: Progress {
+                reshaped_to: cells.optional("reshaped_to")?,
+                looked_at: cells.number("looked_at")?,
+                misfits: cells.number("misfits")?,
+            },
+        };
+        all.insert(entity_type, rules);
+    }
+    Ok(all)
+}
+
+/// Gives a type its row, unless it has one.
+pub async fn prepare(store: &dyn SqlStore, entity_type: &EntityType) -> Result<(), StoreError> {
+    table::create(store, TABLE, ON_SERVERS, &[ON_SQLITE]).await?;
+    let row = vec![text(entity_type.as_str())];
+    table::insert(store, TABLE, &["entity_type"], &[], vec![row], IfExists::Keep).await
+}
+
+/// Puts `next` in the place of rules that still are as they were `seen`; whether it did. It returns
+/// once all appends under those have ended.
+pub async fn swap(
+    store: &dyn SqlStore,
+    entity_type: &EntityType,
+    seen: &Rules,
+    next: &Rules,
+) -> Result<bool, StoreError> {
+    let mut set =
+        "revision = ?, handler_version = ?, shape = ?, unique_by = ?, generation = ?, held_by = ?"
+            .to_owned();
+    let mut values = vec![
+        number(next.revision),
+        text(&next.handler_version.0),
+        number(next.shape.into()),
+        Value::String(next.unique.clone()),
+        number(next.index.as_ref().map_or(0, |index| index.generation)),
+        number(next.held_by),
+    ];
+    if next.shape != seen.shape {
+        set.push_str(", reshaped_to = ?, looked_at = ?, misfits = ?");
+        values.extend(Progress::beginning().values());
+    }
+    let Rules { revision, held_by, .. } = seen;
+    let is_still =
+        format!("entity_type = '{entity_type}' AND revision = {revision} AND held_by = {held_by}");
+    let edition = format!("edition = {}", rand::random_range(1..=i64::MAX));
+    let statements = match store.dialect() {
+        Dialect::Sqlite => vec![
+            Sql { text: format!("UPDATE {TABLE} SET {set} WHERE {is_still}"), values },
+            Sql::plain(format!("UPDATE quokka_log SET {edition} WHERE changes() > 0")),
+        ],
+        Dialect::MySql | Dialect::MariaDb => {
+            let text = format!(
+                "UPDATE quokka_log, {TABLE} SET {edition}, {set} WHERE id = 1 AND {is_still}"
+            );
+            vec![Sql { text, values }]
+        }
+    };
+    Ok(store.execute(statements).await? > 0)
+}
+
+/// Notes how far documents were reshaped, unless somebody else has since it was `seen`.
+pub async fn note(
+    store: &dyn SqlStore,
+    entity_type: &EntityType,
+    seen: &Rules,
+    progress: &Progress,
+) -> Result<(), StoreError> {
+    let (shape, looked_at) = (seen.shape, seen.progress.looked_at);
+    let text = format!(
+        "UPDATE {TABLE} SET reshaped_to = ?, looked_at = ?, misfits = ? \
+         WHERE entity_type = '{entity_type}' AND shape = {shape} AND looked_at = {looked_at}"
+    );
+    store.execute(vec![Sql { text, values: progress.values().into() }]).await.map(drop)
+}

@@ -1,0 +1,71 @@
+//! The code of entity types, kept by its version: `quokka_handlers`.
+
+use super::table::{self, IfExists, number, text};
+use super::{Sql, SqlStore, StoreError};
+use crate::core::{EntityType, HandlerVersion};
+use sea_query::Value;
+use serde::de::DeserializeOwned;
+use std::collections::BTreeMap;
+
+const TABLE: &str = "quokka_handlers";
+const ON_SERVERS: &str = include_str!("../../schema/mysql/quokka_handlers.sql");
+const ON_SQLITE: &str = include_str!("../../schema/sqlite/quokka_handlers.sql");
+
+/// Texts by their paths.
+pub type Files = BTreeMap<String, String>;
+
+/// Notes that a version is served under this revision of its type's rules.
+pub async fn keep(
+    store: &dyn SqlStore,
+    entity_type: &EntityType,
+    version: &HandlerVersion,
+    revision: u64,
+    files: Option<&Files>,
+) -> Result<(), StoreError> {
+    table::create(store, TABLE, ON_SERVERS, &[ON_SQLITE]).await?;
+    let files = Value::String(files.map(|files| serde_json::json!(files).to_string()));
+    let row = vec![text(entity_type.as_str()), text(&version.0), number(revision), files];
+    let (keys, others) = (["entity_type", "handler_version"], ["revision", "files"]);
+    table::insert(store, TABLE, &keys, &others, vec![row], IfExists::Update).await
+}
+
+/// Under which revision a version was served last; none where it never was.
+pub async fn revision(
+    store: &dyn SqlStore,
+    entity_type: &EntityType,
+    version: &HandlerVersion,
+) -> Result<Option<u64>, StoreError> {
+    cell(store, "revision", entity_type, version).await
+}
+
+/// The files of a version; none where they were not kept.
+pub async fn files(
+    store: &dyn SqlStore,
+    entity_type: &EntityType,
+    version: &HandlerVersion,
+) -> Result<Option<Files>, StoreError> {
+    cell(store, "files", entity_type, version).await
+}
+
+async fn cell<T: DeserializeOwned>(
+    store: &dyn SqlStore,
+    column: &str,
+    entity_type: &EntityType,
+    version: &HandlerVersion,
+) -> Result<Option<T>, StoreError> {
+    if !table::exists(store, TABLE).await? {
+        return Ok(None);
+    }
+    let values = vec![text(entity_type.as_str()), text(&version.0)];
+    let text =
+        format!("SELECT {column} FROM {TABLE} WHERE entity_type = ? AND handler_version = ?");
+    let cell = store
+        .select(Sql { text, values }, usize::MAX)
+        .await?
+        .into_iter()
+        .flatten()
+        .flatten()
+        .next();
+    cell.map(|cell| serde_json::from_str(&cell).map_err(|_| StoreError::unreadable(column)))
+        .transpose()
+}

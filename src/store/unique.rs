@@ -1,0 +1,184 @@
+//! Who holds which unique value: `quokka_unique`.
+//!
+//! Its statements hold only numbers and checked identifiers, which stand in their texts: there may
+//! be more of them than an engine takes parameters.
+
+use super::scan::Reader;
+use super::{Dialect, Sql, SqlStore, StoreError, table};
+use crate::core::unique::{Claims, Holders, UniqueIndex, ValueHash};
+use crate::core::{EntityId, EntityType};
+
+const TABLE: &str = "quokka_unique";
+const ON_SERVERS: &str = include_str!("../../schema/mysql/quokka_unique.sql");
+const ON_SQLITE: [&str; 2] = [
+    include_str!("../../schema/sqlite/quokka_unique.sql"),
+    include_str!("../../schema/sqlite/quokka_unique_holder.sql"),
+];
+/// How many values are looked up, or cleared away, at once.
+const ROWS_MAX: usize = 900;
+
+/// Makes an empty index. Its generation tells after which revision of the rules it can be put in
+/// force, so that one which was left half built is known for that later.
+pub async fn begin(
+    store: &dyn SqlStore,
+    entity_type: &EntityType,
+    revision: u64,
+) -> Result<UniqueIndex, StoreError> {
+    table::create(store, TABLE, ON_SERVERS, &ON_SQLITE).await?;
+    let generation = first_generation(revision) + rand::random_range(1..first_generation(1));
+    Ok(UniqueIndex { entity_type: entity_type.clone(), generation })
+}
+
+/// Generations below this one were begun before that revision.
+pub fn first_generation(revision: u64) -> u64 {
+    revision << 40
+}
+
+/// The statements for claims in one index. Where a value is held, one of them meets a taken key.
+pub(super) fn statements(dialect: Dialect, claims: &[&Claims]) -> Vec<String> {
+    let Some(Claims { index, .. }) = claims.first() else { return Vec::new() };
+    let (delete, pair) = match dialect {
+        Dialect::Sqlite => {
+            ("DELETE FROM quokka_unique INDEXED BY quokka_unique_holder", "value || entity_id")
+        }
+        // By any other way it would wait for the rows of others.
+        Dialect::MySql | Dialect::MariaDb => (
+            "DELETE quokka_unique FROM quokka_unique FORCE INDEX (quokka_unique_holder)",
+            "CONCAT(value, entity_id)",
+        ),
+    };
+    let of_entities =
+        |ids: String| format!("{delete} WHERE {} AND entity_id IN ({ids})", is_of(index));
+    let quoted = |id: &EntityId| format!("'{}'", checked(id));
+    let paired = |hash: &ValueHash, id: &EntityId| format!("'{hash:032x}{}'", checked(id));
+    let mut statements = Vec::new();
+    let handed_on = || claims.iter().flat_map(|claims| &claims.handed_on);
+    if handed_on().next().is_some() {
+        let delete = of_entities(list(handed_on().map(|(_, id)| quoted(id))));
+        let pairs = list(handed_on().map(|(hash, id)| paired(hash, id)));
+        statements.push(format!("{delete} AND {pair} IN ({pairs})"));
+    }
+    statements.extend(insert(index, claims.iter().flat_map(|claims| &claims.taken).collect()));
+    let kept = || claims.iter().flat_map(|claims| &claims.kept);
+    if kept().next().is_some() {
+        let delete = of_entities(list(kept().map(|(id, _)| quoted(id))));
+        let pairs = kept().flat_map(|(id, hashes)| hashes.iter().map(|hash| paired(hash, id)));
+        statements
+            .push(format!("{delete} AND {pair} NOT IN ({})", list(pairs.chain(["''".into()]))));
+    }
+    statements
+}
+
+fn insert(index: &UniqueIndex, mut taken: Vec<&(ValueHash, EntityId)>) -> Option<String> {
+    // In the same order everywhere, so that two who want the same values do not deadlock.
+    taken.sort_unstable();
+    let UniqueIndex { entity_type, generation } = index;
+    let rows = list(taken.iter().map(|(hash, id)| {
+        format!("('{entity_type}',{generation},'{hash:032x}','{}')", checked(id))
+    }));
+    (!taken.is_empty()).then(|| {
+        format!("INSERT INTO {TABLE} (entity_type, generation, value, entity_id) VALUES {rows}")
+    })
+}
+
+fn is_of(UniqueIndex { entity_type, generation }: &UniqueIndex) -> String {
+    format!("entity_type = '{entity_type}' AND generation = {generation}")
+}
+
+/// Ids that are read from tables were checked by whoever wrote them, who may have been anybody.
+fn checked(id: &EntityId) -> &str {
+    if id.as_str().contains(['\'', '\\', '?']) { "" } else { id.as_str() }
+}
+
+fn list(items: impl Iterator<Item = String>) -> String {
+    items.collect::<Vec<_>>().join(",")
+}
+
+/// Who holds these values. It was only seen.
+pub async fn holders(
+    store: &dyn SqlStore,
+    index: &UniqueIndex,
+    values: &[ValueHash],
+) -> Result<Holders, StoreError> {
+    let mut holders = Holders::new();
+    let by = if store.dialect() == Dialect::Sqlite { "" } else { "FORCE INDEX (PRIMARY)" };
+    for values in values.chunks(ROWS_MAX) {
+        let (is_of, values) =
+            (is_of(index), list(values.iter().map(|hash| format!("'{hash:032x}'"))));
+        let select = format!(
+            "SELECT value, entity_id FROM {TABLE} {by} WHERE {is_of} AND value IN ({values})"
+        );
+        for cells in store.select(Sql::plain(select), usize::MAX).await? {
+            let mut cells = Reader(cells.into_iter());
+            let hash = ValueHash::from_str_radix(&cells.text("value")?, 16);
+            let hash = hash.map_err(|_| StoreError::unreadable("value"))?;
+            holders.insert(hash, EntityId::trusted(&cells.text("entity_id")?));
+        }
+    }
+    Ok(holders)
+}
+
+/// Changes an index that is not in force, and that nobody else writes.
+pub async fn change(store: &dyn SqlStore, claims: &Claims) -> Result<(), StoreError> {
+    for statement in statements(store.dialect(), &[claims]) {
+        store.execute(vec![Sql::plain(statement)]).await?;
+    }
+    Ok(())
+}
+
+/// Removes an entity from all indexes of its type.
+pub async fn erase(
+    store: &dyn SqlStore,
+    entity_type: &EntityType,
+    id: &EntityId,
+) -> Result<(), StoreError> {
+    for index in indexes(store, entity_type).await? {
+        change(store, &Claims::release(&index, std::slice::from_ref(id))).await?;
+    }
+    Ok(())
+}
+
+/// The indexes of a type that have rows.
+pub async fn indexes(
+    store: &dyn SqlStore,
+    entity_type: &EntityType,
+) -> Result<Vec<UniqueIndex>, StoreError> {
+    let mut indexes: Vec<UniqueIndex> = Vec::new();
+    if !table::exists(store, TABLE).await? {
+        return Ok(indexes);
+    }
+    loop {
+        let last = indexes.last().map_or(0, |index| index.generation);
+        let select = format!(
+            "SELECT generation FROM {TABLE} WHERE entity_type = '{entity_type}' \
+             AND generation > {last} ORDER BY generation LIMIT 1"
+        );
+        let Some(cells) = store.select(Sql::plain(select), 1).await?.pop() else {
+            return Ok(indexes);
+        };
+        let generation = Reader(cells.into_iter()).number("generation")?;
+        indexes.push(UniqueIndex { entity_type: entity_type.clone(), generation });
+    }
+}
+
+/// Removes an index that will never be put in force, unless it is in force.
+pub async fn remove(store: &dyn SqlStore, index: &UniqueIndex) -> Result<(), StoreError> {
+    let (is_of, mut after) = (is_of(index), 0);
+    loop {
+        let is_next = format!("{is_of} AND value >= '{after:032x}'");
+        let select =
+            format!("SELECT value FROM {TABLE} WHERE {is_next} ORDER BY value LIMIT {ROWS_MAX}");
+        let Some(last) = store.select(Sql::plain(select), usize::MAX).await?.pop() else {
+            return Ok(());
+        };
+        let last = ValueHash::from_str_radix(&Reader(last.into_iter()).text("value")?, 16);
+        after = last.map_err(|_| StoreError::unreadable("value"))?;
+        let delete = format!(
+            "DELETE FROM {TABLE} WHERE {is_next} AND value <= '{after:032x}' \
+             AND NOT EXISTS (SELECT 1 FROM quokka_rules WHERE {is_of})"
+        );
+        if store.execute(vec![Sql::plain(delete)]).await? == 0 {
+            return Ok(());
+        }
+    }
+}

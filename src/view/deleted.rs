@@ -1,0 +1,87 @@
+//! Takes out of a view what came from entities that were deleted.
+//!
+//! Each document that such an entity has changed is made anew from its other sources, and from what
+//! the entity did after it was begun anew. That may be repeated, and come after later events.
+
+use super::document::Document;
+use super::mapper::Mapper;
+use super::sink::{Read, Sink};
+use crate::core::{EntityKey, Version};
+use crate::store::StoreError;
+use futures_util::future::try_join_all;
+use std::collections::{BTreeMap, HashMap};
+
+/// How many histories are read at once, and how many documents.
+const HISTORIES_MAX: usize = 8;
+const DOCUMENTS_MAX: usize = 500;
+/// How often documents are read again because somebody else changed them.
+const TRIES_MAX: usize = 100;
+
+/// An entity, and the version that deleted it.
+pub(super) type Deletion = (EntityKey, Version);
+
+/// Returns the deletions for which the sink refuses a document, with the reasons.
+pub(super) async fn take_out(
+    mapper: Mapper<'_>,
+    sink: &dyn Sink,
+    deletions: &[Deletion],
+) -> Result<HashMap<Deletion, String>, StoreError> {
+    let failed = |error: &dyn std::fmt::Display| StoreError::Unavailable(error.to_string());
+    let mut by_key: BTreeMap<String, Vec<&Deletion>> = BTreeMap::new();
+    for deletions in deletions.chunks(HISTORIES_MAX) {
+        let keys = deletions.iter().map(|(entity, version)| mapper.keys(entity, *version));
+        for (deletion, keys) in deletions.iter().zip(try_join_all(keys).await?) {
+            keys.into_iter().for_each(|key| by_key.entry(key).or_default().push(deletion));
+        }
+    }
+    let keys: Vec<&str> = by_key.keys().map(String::as_str).collect();
+    let (mut keys, mut refused, mut tries) = (keys.as_slice(), HashMap::new(), 0);
+    while !keys.is_empty() {
+        let page = &keys[..keys.len().min(DOCUMENTS_MAX)];
+        let Read { documents, asked } = sink.read(page).await.map_err(|error| failed(&error))?;
+        let mut changed = Vec::new();
+        for document in &documents {
+            let deletions = by_key.get(&document.key).map_or(&[][..], Vec::as_slice);
+            changed.push(without(mapper, document, deletions).await?);
+        }
+        changed.sort_unstable_by(|one, other| one.key.cmp(&other.key));
+        if !changed.is_empty() {
+            let written = sink.write(&changed).await.map_err(|error| failed(&error))?;
+            for (key, reason) in written.refused {
+                let deletions = by_key.get(&key).into_iter().flatten();
+                refused.extend(deletions.map(|deletion| ((*deletion).clone(), reason.clone())));
+            }
+            tries = if written.has_conflicts { tries + 1 } else { 0 };
+            match tries {
+                0 => {}
+                TRIES_MAX => {
+                    return Err(failed(
+                        &"documents of a view are changed by others again and again",
+                    ));
+                }
+                _ => continue,
+            }
+        }
+        keys = &keys[asked.clamp(1, page.len())..];
+    }
+    Ok(refused)
+}
+
+async fn without(
+    mapper: Mapper<'_>,
+    before: &Document,
+    deletions: &[&Deletion],
+) -> Result<Document, StoreError> {
+    let (mut after, mut has_traces) = (before.clone(), false);
+    for (entity, deleted) in deletions {
+        let Some((version, time)) = after.origin.sources.get_mut(&entity.to_string()) else {
+            continue;
+        };
+        has_traces |= before.origin.may_show(*time);
+        if *version <= *deleted {
+            (*version, *time) = (*deleted, 0);
+        }
+    }
+    after.revision += 1;
+    if has_traces { mapper.rebuild(before, after.origin.sources).await } else { Ok(after) }
+}

@@ -1,0 +1,59 @@
+//! `context.delete()`.
+
+use super::*;
+use crate::support::place::on_each_engine;
+
+/// A document for each name that a user ever had, and one that all share.
+const VIEW: &str = "export default { from: ['user'], columns: { name: 'string', town: 'string' }, \
+    map: ({ state: { name, town } }) => [name, 'last'].map((key) => ({ key, set: { name, town } })) };";
+
+on_each_engine!(a_deleted_document_is_gone_and_may_begin_anew, life);
+async fn life(place: Place) {
+    let code = Code::new("export const state = { required: ['name'] };");
+    code.write("views/names.js", VIEW);
+    let server = code.on(&place).start();
+    let node = Asking::at(&server.base);
+    let view = async |expected: &str| {
+        let shown = |one: &Value| {
+            format!("{} {} {}", one["key"], one["name"], one["town"]).replace('"', "")
+        };
+        node.until("views/names", |page| {
+            page["documents"]
+                .as_array()
+                .is_some_and(|all| all.iter().map(shown).collect::<Vec<_>>().join(", ") == expected)
+        })
+        .await
+    };
+    node.ok("user/b/make", json!({"name": "bob"})).await;
+    let ann = json!({"name": "ann", "town": "Ulm", "large": "x".repeat(100_000)});
+    let made = node.command("user/a/make", "first", ann.clone()).await;
+    node.ok("user/a/set", json!({"name": "anna"})).await;
+    has(&node.command("user/a/refuse", "", json!(null)).await, 422, "");
+    view("ann ann Ulm, anna anna Ulm, bob bob null, last anna Ulm").await;
+    node.ok("user/a/remove", json!(null)).await;
+    view("bob bob null, last bob null").await;
+    assert_eq!(node.command("user/a/make", "first", ann).await.body, made.body);
+    has(&node.get("entities/user/a").await, 404, "entity-not-found");
+    has(&node.command("user/a/remove", "", json!(null)).await, 404, "entity-not-found");
+    has(&node.get("entities/user").await, 200, r#"[{"entity_id":"b","version":1}]"#);
+    has(&node.get("entities/user/a?version=2").await, 200, "anna");
+    has(&node.get("entities/user/a/events?after=3&include=state").await, 200, r#""state":null"#);
+
+    let lives = [
+        line("user/a/make", "", json!({"name": "ann", "town": "Rom"})),
+        line("user/a/remove", "", json!(null)),
+        line("user/a/make", "", json!({"name": "ann"})),
+    ];
+    has(&node.bundle(&lives).await, 200, "");
+    has(&node.get("entities/user/a").await, 200, r#""version":7,"state":{"name":"ann"}"#);
+    view("ann ann null, bob bob null, last ann null").await;
+    node.ok("user/b/remove", json!(null)).await;
+    view("ann ann null, last ann null").await;
+    for arguments in [&["view", "rebuild", "names", "--url", &server.base][..], &["verify"]] {
+        let (succeeded, printed) = code.on(&place).run(arguments);
+        assert!(succeeded, "{printed}");
+    }
+    view("ann ann null, last ann null").await;
+    node.erase("user/a").await;
+    view("").await;
+}

@@ -1,0 +1,87 @@
+//! The same for handlers in Rust.
+
+use super::*;
+use quokka::core::{CommandId, CommandName, EntityId, EntityType, Json};
+use quokka::handler::{HandlerSet, RandomKey, js};
+use quokka::log::Log;
+use quokka::log::archive::Archive;
+use quokka::partition::{self, Command, Partitions, WhenFull};
+use quokka::rules::{Keeper, Occasion};
+use quokka::{Context, Entity, Rejection};
+use std::sync::Arc;
+
+fn user() -> Entity {
+    fn set(request: Value, state: &mut Value) -> Result<(), Rejection> {
+        *state = request;
+        Ok(())
+    }
+    fn look((): (), state: &mut Value) -> Result<Value, Rejection> {
+        Ok(state.take())
+    }
+    fn remove((): (), _: &mut Value, context: &Context<'_>) -> Result<(), Rejection> {
+        context.delete();
+        Ok(())
+    }
+    Entity::new("user").creates_if_missing("set", set).reads("look", look).command("remove", remove)
+}
+
+async fn serve(place: &Place, entity: Entity) -> Partitions {
+    let store = open(place).await;
+    let random = RandomKey::of(store.identity());
+    let code = HandlerSet::from([(EntityType::trusted("user"), entity.build(random).unwrap())]);
+    let (timeout, size) = (Duration::from_secs(30), 1 << 20);
+    let options = partition::Options {
+        timeout,
+        bundle_timeout: timeout,
+        queue_max: 10,
+        batch_rows_max: 10,
+        batch_bytes_max: size,
+        row_bytes_max: size,
+        refuse_reuse: false,
+        cache_bytes_max: 1 << 20,
+        retry_for: timeout,
+    };
+    let log = Log::with_archive(store.clone(), Arc::new(Archive::new(store.clone(), None)));
+    let partitions = Partitions::on(log, options, store.clone(), code.clone());
+    let keeper = Keeper::new(store, partitions.clone(), js::Options::new(random));
+    Box::pin(keeper.serve(&code, &Occasion::Join)).await.unwrap();
+    partitions
+}
+
+async fn run(node: &Partitions, id: &str, name: &str, request: Value) -> String {
+    let command = Command {
+        entity_id: EntityId::trusted(id),
+        command_id: CommandId::trusted(&rand::random::<u64>().to_string()),
+        is_fresh_id: true,
+        name: CommandName::trusted(name),
+        request: Json::trusted(request.to_string()),
+        precondition: None,
+        caller: None,
+    };
+    let pending = node.submit(&EntityType::trusted("user"), command, WhenFull::Wait).await.unwrap();
+    pending.answer().await.map_or_else(
+        |error| error.to_string(),
+        |(answer, _)| format!("{} {}", answer.version, answer.response),
+    )
+}
+
+#[tokio::test]
+async fn a_newer_program_reshapes_and_an_older_one_writes_no_more() {
+    let place = Place::sqlite().unwrap();
+    Code::new("").on(&place).start().kill();
+    let old = serve(&place, user()).await;
+    assert_eq!(run(&old, "a", "set", json!("ann")).await, "1 null");
+    let new = user()
+        .reshape(|state| *state = json!({"name": state}))
+        .unique("name", |state: Value| state["name"].clone());
+    let new = serve(&place, new).await;
+    for old in [old, serve(&place, user()).await] {
+        assert!(
+            run(&old, "b", "set", json!("ann")).await.contains("another `reshape` or `unique`")
+        );
+    }
+    assert_eq!(run(&new, "a", "look", json!(null)).await, r#"1 {"name":"ann"}"#);
+    assert!(run(&new, "b", "set", json!({"name": "ann"})).await.contains("not-unique"));
+    assert_eq!(run(&new, "a", "remove", json!(null)).await, "2 null");
+    assert_eq!(run(&new, "b", "set", json!({"name": "ann"})).await, "2 null");
+}

@@ -1,0 +1,133 @@
+//! `reshape`.
+
+use super::*;
+use crate::support::place::on_each_engine;
+
+on_each_engine!(old_and_new_nodes_reshape_each_document_once, side_by_side);
+async fn side_by_side(place: Place) {
+    let (old_code, new_code) = (Code::new(""), Code::new(""));
+    let (old_server, new_server) = (old_code.on(&place).start(), new_code.on(&place).start());
+    let (old, new) = (Asking::at(&old_server.base), Asking::at(&new_server.base));
+    old.make_users(2100).await;
+    old.ok("user/u990/set", json!({"large": "x".repeat(100_000)})).await;
+    old.ok("user/u991/remove", json!(null)).await;
+    new_code.export(&in_cents());
+    has(&new.reload().await, 200, "");
+    // The old node remembers these states, and has not been told anything.
+    has(&old.command("user/u990/refuse", "", json!(null)).await, 422, "");
+    for cents in [200, 300, 400] {
+        assert_eq!(old.ok("user/u990/add", json!(null)).await["response"], cents);
+    }
+    has(
+        &old.bundle(&vec![line("user/u992/add", "", json!(null)); 2]).await,
+        200,
+        r#""response":300"#,
+    );
+    has(&old.command("user/u993/RESHAPED", "", json!(null)).await, 404, "unknown-command");
+    has(&new.get("entities/user/u993").await, 200, r#""state":{"cents":100,"name":993}"#);
+    has(&new.get("entities/user/u993?version=1").await, 200, r#"{"euros":1,"name":993}"#);
+
+    new.until("admin/reshape", |status| status["entity_types"][0]["documents"] != 0).await;
+    old_server.kill();
+    new_server.kill();
+    let server = old_code.on(&place).start();
+    let (is_done, printed) = place.setup().run(&["reshape", "--url", &server.base]);
+    assert!(is_done && printed.contains("2099 of 2099 documents have shape 1"), "{printed}");
+    let reshaped = "SELECT COUNT(*), MAX(version) FROM user WHERE command_name = 'RESHAPED' AND entity_id NOT IN ('u990', 'u992')";
+    assert_eq!(select(&place, reshaped).await, "2097 2");
+    let all = Asking::at(&server.base).all("user").await;
+    assert_eq!(all.iter().map(|one| one["state"]["cents"].as_u64().unwrap()).sum::<u64>(), 210_400);
+    let (is_whole, printed) = old_code.on(&place).run(&["verify"]);
+    assert!(is_whole, "{printed}");
+
+    let insert = |shape| {
+        format!(
+            "INSERT INTO user (shard, event_id, entity_id, version, command_id, command_name, \
+             outcome, handler_version, response, handled_at, committed_at, shape) \
+             VALUES (9, 1, 'x', 1, 'c', 'set', 'rejected', '', 'null', 0, 20200101, {shape})"
+        )
+    };
+    assert!(!execute(&place, &insert("NULL")).await, "a program before 0.3.0 may write");
+    assert!(execute(&place, &insert("0")).await);
+}
+
+#[tokio::test]
+async fn code_that_documents_do_not_fit_is_refused_with_their_names() {
+    let (place, code) = (Place::sqlite().unwrap(), Code::new(""));
+    let server = code.on(&place).start();
+    let node = Asking::at(&server.base);
+    node.make_users(2).await;
+    for (exports, told) in [
+        ("state = { required: ['cents'] }", "user/u1: "),
+        ("reshape = [(state) => { state.a.b = 1; }]", "user/u0: user.js:1:"),
+        ("reshape = [(state) => ({ ...state, a: 1 })]", "replaceState"),
+        ("reshape = [(state) => { state.a = Date.now(); }]", "only while a command runs"),
+        ("reshape = [async (state) => {}]", "neither async"),
+        ("reshape = (state) => {}", "must be a list"),
+        ("unique = { a: () => Math.random() }", "only while a command runs"),
+        ("unique = { a: (state) => state.name.toString }", "no JSON"),
+        ("unique = ['name']", "must be an object"),
+        ("unique = { money: (state) => state.euros }", "user/u1: it has the same money as u0"),
+    ] {
+        code.export(&format!("export const {exports};"));
+        has(&node.reload().await, 422, told);
+        let (fits, printed) = code.on(&place).run(&["check", "--documents"]);
+        assert!(!fits && printed.contains(told), "{printed}");
+    }
+    assert_eq!(
+        select(&place, "SELECT COUNT(*) FROM user UNION ALL SELECT COUNT(*) FROM quokka_unique")
+            .await,
+        "2 0"
+    );
+    // Each function gets what would have been stored, and a module that remembers nothing.
+    code.export(
+        "let calls = 0; export const reshape = [(state) => state.at = new Date(++calls), \
+         (state, context) => context.replaceState([state.at.length, ++calls, context.entityId])];",
+    );
+    has(&node.reload().await, 200, "");
+    has(&node.get("entities/user/u1").await, 200, r#"[24,1,"u1"]"#);
+    code.export("");
+    has(&node.reload().await, 422, "shorter than the list in force");
+    code.export("// Never served.");
+    assert!(code.on(&place).try_start().err().unwrap().contains("shorter than the list in force"));
+    assert_eq!(
+        select(
+            &place,
+            "SELECT revision FROM quokka_handlers WHERE files LIKE '%blocked%' ORDER BY 1"
+        )
+        .await,
+        "0 1"
+    );
+}
+
+#[tokio::test]
+async fn views_get_the_newest_shape_and_a_misfit_waits_for_a_mended_function() {
+    let (place, code) = (Place::sqlite().unwrap(), Code::new(""));
+    let server = code.on(&place).start();
+    let node = Asking::at(&server.base);
+    node.ok("user/odd/make", json!({"euros": 1, "odd": true})).await;
+    assert!(execute(&place, "UPDATE user SET handled_at = 0").await);
+    server.kill();
+    let server = code.on(&place).start();
+    Asking::at(&server.base).make_users(1000).await;
+    server.kill();
+    code.export(&in_cents().replace("delete state", "if (state.odd) throw 1; delete state"));
+    code.write(
+        "views/first.js",
+        "export default { from: ['user'], columns: { cents: 'integer' }, \
+         map: (e) => e.version > 1 ? null : { key: e.entity_id, set: { cents: e.state.cents } } };",
+    );
+    let server = code.on(&place).start();
+    let node = Asking::at(&server.base);
+    let reshape = || place.setup().run(&["reshape", "--url", &server.base]);
+    assert!(matches!(reshape(), (false, printed) if printed.contains("1000 of 1001")));
+    node.until("views/first/u7", |found| found.to_string().contains(r#""cents":100"#)).await;
+    node.until("admin/views/first/dead-letters", |found| found.to_string().contains("odd")).await;
+    has(&node.get("entities/user/odd").await, 200, r#""euros":1"#);
+    has(&node.command("user/odd/add", "", json!(null)).await, 500, "handler-failed");
+    code.export(&in_cents());
+    has(&node.reload().await, 200, "");
+    assert!(matches!(reshape(), (true, printed) if printed.contains("1001 of 1001")));
+    has(&node.post("admin/views/first/dead-letters/retry", json!(null)).await, 200, "");
+    node.until("views/first/odd", |found| found.to_string().contains(r#""cents":100"#)).await;
+}

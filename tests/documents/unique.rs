@@ -1,0 +1,169 @@
+//! `unique`.
+
+use super::*;
+use crate::support::cluster::Nodes;
+use crate::support::place::on_each_engine;
+use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
+use quokka::core::unique::UniqueValue;
+use rand::{RngExt, SeedableRng};
+use std::cell::Cell;
+use std::collections::BTreeMap;
+
+const REFUSED: &str = r#""code":"not-unique","details":{"name":"name"}"#;
+
+fn name(user: &str, name: impl Into<Value>) -> Value {
+    line(&format!("user/{user}/set"), "", json!({"name": name.into()}))
+}
+
+/// No two documents have one name, and the index has exactly their names.
+async fn check_index(place: &Place, node: &Asking) {
+    let mut expected = BTreeMap::new();
+    for one in node.all("user").await {
+        if let Some(value) = UniqueValue::new("name", &one["state"]["name"].to_string()) {
+            let row = format!("{:032x} {}", value.hash, one["entity_id"].as_str().unwrap());
+            assert_eq!(expected.insert(value.hash, row), None, "{one}");
+        }
+    }
+    let rows = "SELECT value, entity_id FROM quokka_unique JOIN quokka_rules USING (generation) ORDER BY value";
+    assert_eq!(select(place, rows).await, expected.into_values().collect::<Vec<_>>().join(" "));
+}
+
+on_each_engine!(one_holder_of_a_thousand_callers_on_three_nodes, rush);
+async fn rush(place: Place) {
+    let code = Code::new(UNIQUE);
+    let cluster = Nodes::start(vec![code.on(&place).set("cluster.topology", "elected"); 3]).await;
+    cluster.agree(&cluster.all()).await;
+    let nodes: Vec<Asking> = cluster.bases().iter().map(|base| Asking::at(base)).collect();
+    let want = async |number: usize| loop {
+        let (node, path, request) =
+            (&nodes[number % 3], format!("user/u{number}/make"), json!({"name": "ann"}));
+        let reply = match number % 4 {
+            0 => node.bundle(&[line(&path, "c", request)]).await,
+            _ => node.command(&path, "c", request).await,
+        };
+        // An owner may be taken for gone on a slow machine.
+        if !reply.body.contains("outcome-unknown") {
+            break reply;
+        }
+    };
+    // As many connections as a process may open anywhere.
+    let replies: Vec<Reply> = stream::iter(0..1000).map(want).buffered(300).collect().await;
+    assert_eq!(replies.iter().filter(|reply| reply.status == 200).count(), 1);
+    replies.iter().filter(|reply| reply.status != 200).for_each(|reply| has(reply, 422, REFUSED));
+    check_index(&place, &nodes[0]).await;
+}
+
+on_each_engine!(one_holder_in_batches_and_bundles, in_order);
+async fn in_order(place: Place) {
+    let code = Code::new(UNIQUE);
+    let server = code.on(&place).start();
+    let node = Asking::at(&server.base);
+    node.ok("user/a/make", json!({"name": 1})).await;
+    node.ok("user/b/make", json!({"name": 2, "large": "x".repeat(100_000)})).await;
+    let first = node.command("user/b/set", "once", json!({"name": 1})).await;
+    has(&first, 422, REFUSED);
+    // Not for a moment either, though the batch leaves another name.
+    let wanted = || [3, 1, 4, 3, 1, 1, 2].into_iter().cycle().take(28);
+    for (answer, wanted) in
+        node.stream(wanted().map(|wanted| name("b", wanted))).await.iter().zip(wanted())
+    {
+        assert_eq!(answer["status"], if wanted == 1 { 422 } else { 200 }, "{answer}");
+    }
+    has(&node.bundle(&[name("c", 5), name("d", 5)]).await, 422, r#""index":1"#);
+    has(&node.bundle(&[name("a", 2), name("b", 1)]).await, 422, REFUSED);
+    has(
+        &node
+            .bundle(&[name("a", ()), name("c", ()), name("b", 1), name("a", 2), name("d", "1")])
+            .await,
+        200,
+        "",
+    );
+    let again = node.command("user/b/set", "once", json!({"name": 1})).await;
+    assert_eq!((again.status, &again.json()["version"]), (422, &first.json()["version"]));
+    node.ok("user/b/remove", json!(null)).await;
+    node.erase("user/a").await;
+    has(&node.bundle(&[name("e", 1), name("b", 2)]).await, 200, "");
+    check_index(&place, &node).await;
+}
+
+on_each_engine!(one_holder_from_the_moment_it_is_in_force, under_load);
+async fn under_load(place: Place) {
+    let codes = [Code::new(""), Code::new("")];
+    let servers = codes.each_ref().map(|code| code.on(&place).start());
+    let nodes = servers.each_ref().map(|server| Asking::at(&server.base));
+    nodes[0].make_users(1100).await;
+    codes[0].export(UNIQUE);
+    let is_in_force = Cell::new(false);
+    let caller = async |seed: usize| {
+        let (node, mut dice) = (&nodes[seed % 2], rand::rngs::StdRng::seed_from_u64(seed as u64));
+        for turn in (0..).take_while(|_| !is_in_force.get()) {
+            node.ok(
+                &format!("user/u{}/set", dice.random_range(0..2000)),
+                json!({"name": [seed, turn]}),
+            )
+            .await;
+        }
+        for turn in 0..20 {
+            let mut any =
+                || name(&format!("u{}", dice.random_range(0..8)), dice.random_range(0..12));
+            let answers = match turn % 2 {
+                0 => vec![node.bundle(&[any(), any()]).await.json()],
+                _ => node.stream([any(), any(), any()].into_iter()).await,
+            };
+            for answer in answers {
+                assert!(
+                    answer["code"].is_null() || answer.to_string().contains(REFUSED),
+                    "{answer}"
+                );
+            }
+        }
+    };
+    tokio::join!(join_all((0..4).map(caller)), async {
+        has(&nodes[0].reload().await, 200, "");
+        is_in_force.set(true);
+    });
+    check_index(&place, &nodes[1]).await;
+}
+
+#[tokio::test]
+async fn rules_change_only_where_that_is_meant() {
+    let (place, old, new) = (Place::sqlite().unwrap(), Code::new(""), Code::new(UNIQUE));
+    old.on(&place).start().kill();
+    let server = new.on(&place).start();
+    let node = Asking::at(&server.base);
+    node.ok("user/a/make", json!({"name": "Ann"})).await;
+    // Neither the start of a node with old files drops them, nor its reload.
+    let behind = old.on(&place).set("cluster.topology", "elected").start();
+    let other = Asking::at(&behind.base);
+    has(&other.reload().await, 200, "");
+    has(&other.bundle(&[name("b", "Ann")]).await, 422, REFUSED);
+    let with_helper = |body| {
+        format!(
+            "const plain = (name) => {body}; export const unique = {{ name: (state) => plain(state.name) }};"
+        )
+    };
+    new.export(&with_helper("name.toLowerCase()"));
+    has(&node.reload().await, 200, "");
+    has(&other.bundle(&[name("b", "ANN")]).await, 422, REFUSED);
+    new.export(&with_helper("name.toUpperCase()"));
+    has(&node.reload().await, 422, "give it a new name");
+    // A node has died while it held the type.
+    assert!(execute(&place, "UPDATE quokka_rules SET held_by = 7").await);
+    assert!(execute(&place, "UPDATE quokka_log SET edition = 7").await);
+    node.ok("user/b/make", json!({"name": "bob"})).await;
+    assert_eq!(select(&place, "SELECT held_by FROM quokka_rules").await, "0");
+    // The database has gone back to a time without rules.
+    behind.kill();
+    assert!(execute(&place, "DELETE FROM quokka_rules").await);
+    assert!(execute(&place, "UPDATE quokka_log SET edition = 0").await);
+    has(&node.command("user/c/make", "", json!({"name": "BOB"})).await, 422, REFUSED);
+    new.export("");
+    has(&node.reload().await, 200, "");
+    node.ok("user/c/make", json!({"name": "bob"})).await;
+    let since = Instant::now();
+    while select(&place, "SELECT COUNT(*) FROM quokka_unique").await != "0" {
+        assert!(since.elapsed() < Duration::from_secs(90), "old indexes stay");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
