@@ -519,8 +519,9 @@ fn do_chore(
     let stored = entity.state.as_ref().and_then(State::text).filter(|_| chore != Chore::Reshape);
     let response = Json::null();
     let Some(state) = reshape(entity, shape, handlers)?.or_else(|| stored.cloned()) else {
-        let (outcome, version) = (EventOutcome::Accepted, entity.version);
-        return Ok(Outcome::Read { outcome, response, version });
+        let outcome =
+            if entity.state.is_some() { EventOutcome::Accepted } else { EventOutcome::Rejected };
+        return Ok(Outcome::Read { outcome, response, version: entity.version });
     };
     if matches!(chore, Chore::Reshape | Chore::Check) {
         handlers.check(&state)?;

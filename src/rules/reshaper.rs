@@ -6,7 +6,7 @@
 
 use super::stored::{Stored, run};
 use crate::cluster::{Asker, Cluster};
-use crate::core::{Chore, EntityId, EntityType, Failure, Json, StoredEvent};
+use crate::core::{Chore, EntityId, EntityType, EventOutcome, Failure, Json, StoredEvent};
 use crate::partition::{Command, CommandError, Partitions, WhenFull};
 use crate::store::rules::{self, Progress, Rules};
 use crate::store::{Store, StoreError, unique};
@@ -99,13 +99,13 @@ impl Reshaper {
         Ok(found)
     }
 
-    /// Has documents reshaped; how many of them do not fit.
+    /// Has documents reshaped; how many there are, and how many of them do not fit.
     async fn reshape(
         &self,
         entity_type: &EntityType,
         shape: u32,
         ids: &[EntityId],
-    ) -> Result<u64, CommandError> {
+    ) -> Result<(u64, u64), CommandError> {
         let mut sent = Vec::with_capacity(ids.len());
         for id in ids {
             let command = Command {
@@ -123,17 +123,17 @@ impl Reshaper {
                 self.cluster.router().submit(entity_type, command, WhenFull::Wait, asker).await?,
             );
         }
-        let mut misfits = 0;
+        let (mut fitting, mut misfits) = (0, 0);
         for pending in sent {
             match pending.answer().await.result {
-                Ok(_) => {}
+                Ok((answer, _)) => fitting += u64::from(answer.outcome == EventOutcome::Accepted),
                 Err(CommandError::Failed(Failure::HandlerFailed(_) | Failure::StateInvalid(_))) => {
                     misfits += 1
                 }
                 Err(error) => return Err(error),
             }
         }
-        Ok(misfits)
+        Ok((fitting + misfits, misfits))
     }
 
     /// The rules of the types that this node has code for.
@@ -227,14 +227,15 @@ impl Reshaper {
         let (Stored { store, log, entity_type }, shape) = (stored, rules.shape);
         let read_start = log.read_start();
         let (ids, next) = stored.ids_after(after).await?;
-        let mut misfits = rules.progress.misfits;
+        let Progress { looked_at: mut documents, mut misfits, .. } = rules.progress;
         for ids in ids.chunks(self.partitions().spare_places()) {
-            misfits += self.reshape(entity_type, shape, ids).await?;
+            let (all, unfit) = self.reshape(entity_type, shape, ids).await?;
+            (documents, misfits) = (documents + all, misfits + unfit);
         }
         if log.read_start() != read_start {
             return Ok(());
         }
-        let documents = rules.progress.looked_at + ids.len() as u64;
+
         let progress =
             Progress { reshaped_to: next.map(|id| id.to_string()), looked_at: documents, misfits };
         rules::note(store, entity_type, rules, &progress).await?;

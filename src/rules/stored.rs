@@ -5,7 +5,7 @@ use crate::core::{Chore, EntityId, EntityType, Event, Partition};
 use crate::handler::Handlers;
 use crate::handler::chores::{self, Made};
 use crate::log::Log;
-use crate::store::{Listing, Store, StoreError, scan};
+use crate::store::{Store, StoreError, scan};
 use std::collections::{BTreeSet, HashMap};
 
 /// How many documents are worked on at once, and of how many bytes.
@@ -28,15 +28,13 @@ impl Stored<'_> {
         Some(EntityId::trusted(""))
     }
 
-    /// The next ids, of which there may be none, and where to go on unless they are the last.
+    /// The next ids, also of entities that do not exist, and where to go on unless there are none.
     pub async fn ids_after(
         &self,
         after: &EntityId,
     ) -> Result<(Vec<EntityId>, Option<EntityId>), StoreError> {
-        let Listing { entities, next } =
-            self.store.list(self.entity_type, Some(after), PAGE).await?;
-        let ids: Vec<EntityId> = entities.into_iter().map(|(id, _)| id).collect();
-        let next = next.or_else(|| ids.get(PAGE - 1).cloned());
+        let ids = scan::ids_after(self.store, self.entity_type, after, PAGE).await?;
+        let next = ids.last().cloned();
         Ok((ids, next))
     }
 

@@ -11,6 +11,8 @@ use std::str::FromStr;
 
 /// The most bytes that are read at once.
 const BYTES_MAX: usize = 8 << 20;
+/// How many entries of an index are looked at for each id that is wanted.
+const ROWS_PER_ID: usize = 8;
 
 /// The event id of a row, and its event or why that cannot be read.
 pub type Row = (u64, Result<StoredEvent, StoreError>);
@@ -74,6 +76,23 @@ impl Table {
         );
         store.select(Sql::plain(select), BYTES_MAX).await
     }
+}
+
+/// Some of the next entity ids, existing or not, in their order: at least one where there is one. An id with a great many rows is passed in one step, since the next one starts after it.
+pub async fn ids_after(
+    store: &dyn SqlStore,
+    entity_type: &EntityType,
+    after: &EntityId,
+    limit: usize,
+) -> Result<Vec<EntityId>, StoreError> {
+    let (name, rows) = (of_events(store.dialect(), entity_type), limit * ROWS_PER_ID);
+    let by = if store.dialect() == Dialect::Sqlite { "" } else { "FORCE INDEX (unique_version)" };
+    let text = format!(
+        "SELECT DISTINCT entity_id FROM (SELECT entity_id FROM `{name}` {by} WHERE entity_id > ? \
+         ORDER BY entity_id LIMIT {rows}) AS part ORDER BY entity_id LIMIT {limit}"
+    );
+    let rows = store.select(Sql { text, values: vec![after.as_str().into()] }, usize::MAX).await?;
+    Ok(rows.iter().flatten().flatten().map(|id| EntityId::trusted(id)).collect())
 }
 
 /// The entities that have rows of these event ids, each with the time of its last one there.

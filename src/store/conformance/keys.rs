@@ -241,3 +241,36 @@ pub async fn ids_that_nearly_agree_are_different(url: &str) {
         "listings go by bytes"
     );
 }
+
+/// Of many entities in one append, each has to be as it was read.
+pub async fn every_version_that_was_read_must_be_there(url: &str) {
+    let store = store(url).await;
+    let events = |version: u64| -> Vec<Event> {
+        (1..=900)
+            .map(|number| {
+                event(
+                    (version - 1) * 900 + number,
+                    &format!("e{number}"),
+                    version,
+                    &version.to_string(),
+                )
+            })
+            .collect()
+    };
+    store.append(&partition(0), &events(1)).await.unwrap();
+    let mut next = events(2);
+    for (event, stored) in
+        next.iter_mut().zip(store.read(&partition(0), 0, 900, usize::MAX).await.unwrap())
+    {
+        event.needs.version_before = Some(stored.committed_at);
+    }
+    for wrong in [0, 450, 899] {
+        let mut stale = next.clone();
+        stale[wrong].needs.version_before = Some(1);
+        assert!(
+            matches!(store.append(&partition(0), &stale).await, Err(AppendError::KeyTaken)),
+            "{wrong}"
+        );
+    }
+    store.append(&partition(0), &next).await.unwrap();
+}

@@ -59,6 +59,7 @@ macro_rules! store_conformance {
             keys::taken_keys_are_told_apart
             keys::appends_are_atomic
             keys::what_an_event_is_built_on_must_be_there
+            keys::every_version_that_was_read_must_be_there
             keys::racing_writers_make_a_dense_log
             keys::one_of_two_equal_appends_wins
             keys::a_command_id_belongs_to_one_entity

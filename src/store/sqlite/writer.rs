@@ -10,12 +10,12 @@ use super::connection::OpenFile;
 use super::queries::table;
 use super::rows::{SELECT_HEAD, head};
 use crate::clock::now_micros;
+use crate::core::unique::Claims;
 use crate::core::{Event, EventOutcome, Guards, Head, Json, ShardId, Unchanged};
 use crate::store::error::{
     AppendError, OpenError, StoreError, sqlite_append_error, sqlite_commit_error, sqlite_is_full,
 };
-use crate::store::sql::{Bound, Dialect, Sql, bound};
-use crate::store::unique;
+use crate::store::sql::{Bound, Sql, bound};
 use rusqlite::types::Value;
 use rusqlite::{Connection, OptionalExtension, params};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -71,11 +71,7 @@ impl Writer {
         parts: Vec<Part>,
         patience: Duration,
     ) -> Result<(), AppendError> {
-        let guards = parts.first().and_then(|part| Guards::of(&part.events));
-        let claims = guards.into_iter().flat_map(|guards| &guards.claims);
-        let statements = claims.flat_map(|claims| unique::statements(Dialect::Sqlite, &[claims]));
-        let statements = statements.map(Sql::plain).collect();
-        self.write(parts, statements, patience).await.map(|_| ())
+        self.write(parts, Vec::new(), patience).await.map(|_| ())
     }
 
     /// Runs all statements or none.
@@ -319,6 +315,31 @@ fn insert(connection: &Connection, part: &Part, committed_at: i64) -> Result<(),
             event.shape,
             event.tasks.as_ref().map(Json::as_str),
         ])?;
+    }
+    let mut claims = Guards::of(&part.events).into_iter().flat_map(|guards| &guards.claims);
+    claims.try_for_each(|claims| claim(connection, claims))
+}
+
+/// As [`crate::store::unique`] does it, by statements that are prepared once.
+fn claim(connection: &Connection, claims: &Claims) -> Result<(), rusqlite::Error> {
+    const HAND_ON: &str = "DELETE FROM quokka_unique \
+        WHERE entity_type = ?1 AND generation = ?2 AND value = ?3 AND entity_id = ?4";
+    const TAKE: &str = "INSERT INTO quokka_unique (entity_type, generation, value, entity_id) \
+        VALUES (?1, ?2, ?3, ?4)";
+    const KEEP: &str = "DELETE FROM quokka_unique INDEXED BY quokka_unique_holder \
+        WHERE entity_type = ?1 AND generation = ?2 AND NOT instr(?3, value) AND entity_id = ?4";
+    let (entity_type, generation) =
+        (claims.index.entity_type.as_str(), integer(claims.index.generation)?);
+    let run = |sql, values: String, id: &str| {
+        connection.prepare_cached(sql)?.execute(params![entity_type, generation, values, id])
+    };
+    for (sql, values) in [(HAND_ON, &claims.handed_on), (TAKE, &claims.taken)] {
+        for (hash, id) in values {
+            run(sql, format!("{hash:032x}"), id.as_str())?;
+        }
+    }
+    for (id, kept) in &claims.kept {
+        run(KEEP, kept.iter().map(|hash| format!("{hash:032x} ")).collect(), id.as_str())?;
     }
     Ok(())
 }

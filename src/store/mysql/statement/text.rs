@@ -4,9 +4,6 @@ use crate::core::EntityType;
 use crate::store::sql::{Bound, bound};
 use crate::store::{Sql, StoreError};
 
-/// The last microsecond that a DATETIME holds.
-pub(in crate::store::mysql) const TIME_MAX: i64 = 253_402_300_799_999_999;
-
 /// A statement being written.
 #[derive(Clone)]
 pub(in crate::store::mysql) struct Statement(pub(in crate::store::mysql) Vec<u8>);
@@ -56,13 +53,6 @@ impl Statement {
         self.0.extend_from_slice(&bytes[from..]);
         self.0.push(b'\'');
         self
-    }
-
-    /// Microseconds since 1970.
-    pub(in crate::store::mysql) fn time(&mut self, time: i64) -> &mut Statement {
-        self.sql("TIMESTAMP'1970-01-01 00:00:00' + INTERVAL ")
-            .sql(itoa::Buffer::new().format(time.clamp(0, TIME_MAX)))
-            .sql(" MICROSECOND")
     }
 
     pub(in crate::store::mysql) fn text_or_null(&mut self, text: Option<&str>) -> &mut Statement {

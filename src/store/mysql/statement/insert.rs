@@ -1,0 +1,267 @@
+//! The statements that append events.
+
+use super::text::{Statement, table};
+use crate::core::{
+    EntityId, EntityType, Event, EventOutcome, Head, Json, Partition, Version, erased_id,
+};
+
+/// What comes before the time of the first row of an INSERT. Where another list of archived files
+/// is in force than its writer knows, the time is NULL, and the statement fails, since that column
+/// takes none. The lock keeps the list as it is until the rows are committed; whoever changes it
+/// waits for them.
+const IF_ARCHIVE_IS: &str =
+    "IF((SELECT edition FROM quokka_log WHERE id = 1 LOCK IN SHARE MODE) = ";
+/// About what the look at an event before an append takes, besides names that callers choose.
+const LOOK_LEN: usize = 400;
+/// The most that the look at a version takes.
+const VERSION_LEN: usize = 180;
+/// How many versions one look has: the servers plan longer lists in other ways.
+const VERSIONS_MAX: usize = 400;
+
+/// Columns of a row as it is written.
+const WRITTEN: &str = " (committed_at, shard, event_id, entity_id, version, command_id, command_name, outcome, handler_version, request, response, state, state_base, \
+    bundle_id, bundle_size, bundle_index, caller, shape, tasks, handled_at) VALUES ";
+
+/// When events are committed, by the clock of the server: when their statement begins.
+pub(in crate::store::mysql) const NOW: &str = "UTC_TIMESTAMP(6)";
+/// The same for several statements that happen together, after [`set_time`].
+pub(in crate::store::mysql) const SET_TIME: &str = "@quokka_time";
+
+/// Has all later statements of the session use one time.
+pub(in crate::store::mysql) fn set_time() -> Statement {
+    Statement::new(&format!("SET {SET_TIME} = {NOW}"))
+}
+
+/// The rows of an append, as one part of an INSERT.
+pub(in crate::store::mysql) struct Rows {
+    partition: Partition,
+    /// The id of the first event.
+    first: u64,
+    event_before: Option<Head>,
+    /// Versions that were only read, and when they were committed.
+    versions_before: Vec<(EntityId, Version, i64)>,
+    /// All of them, but for the time, the shard and the id of the first one.
+    text: Vec<u8>,
+}
+
+impl Rows {
+    /// `time` says when they are committed.
+    pub(in crate::store::mysql) fn new(
+        partition: &Partition,
+        events: &[Event],
+        time: &str,
+    ) -> Rows {
+        let mut rows = Statement(Vec::with_capacity(
+            events.iter().map(|event| event.weight() + event.weight() / 8).sum(),
+        ));
+        for (number, event) in events.iter().enumerate() {
+            if number > 0 {
+                rows.sql(",(")
+                    .sql(time)
+                    .sql(",")
+                    .number(partition.shard.0.into())
+                    .sql(",")
+                    .number(event.event_id);
+            }
+            row(&mut rows, event);
+        }
+        let version_before = |event: &Event| {
+            event
+                .needs
+                .version_before
+                .map(|time| (event.entity_id.clone(), event.version.saturating_sub(1), time))
+        };
+        let first = events.first();
+        let event_before = first.and_then(|event| event.needs.event_before.clone());
+        Rows {
+            partition: partition.clone(),
+            first: first.map_or(0, |event| event.event_id),
+            event_before,
+            versions_before: events.iter().filter_map(version_before).collect(),
+            text: rows.0,
+        }
+    }
+
+    pub(in crate::store::mysql) fn partition(&self) -> &Partition {
+        &self.partition
+    }
+
+    /// About how many bytes an INSERT of them takes.
+    pub(in crate::store::mysql) fn len(&self) -> usize {
+        let named = self
+            .event_before
+            .as_ref()
+            .map_or(0, |before| before.entity_id.as_str().len() + before.command_id.as_str().len());
+        let versions = self.versions_before.len();
+        let looks = versions.div_ceil(VERSIONS_MAX) * LOOK_LEN + versions * VERSION_LEN;
+        WRITTEN.len() + LOOK_LEN + named + looks + self.text.len()
+    }
+}
+
+/// All appends in one INSERT, in autocommit, so that it holds no lock across a round trip.
+/// `archive` is the list of archived files that the writer knows; none where an INSERT before it in
+/// the same transaction has looked.
+pub(in crate::store::mysql) fn insert(
+    entity_type: &EntityType,
+    appends: &[&Rows],
+    time: &str,
+    archive: Option<u64>,
+) -> Statement {
+    let mut statement = Statement(Vec::with_capacity(appends.iter().map(|rows| rows.len()).sum()));
+    statement.sql("INSERT INTO ").sql(&table(entity_type)).sql(WRITTEN);
+    for (number, rows) in appends.iter().enumerate() {
+        statement.sql(if number > 0 { ",(" } else { "(" });
+        match archive.filter(|_| number == 0) {
+            Some(archive) => {
+                statement.sql(IF_ARCHIVE_IS).number(archive).sql(", ").sql(time).sql(", NULL)")
+            }
+            None => statement.sql(time),
+        };
+        statement.sql(",").number(rows.partition.shard.0.into()).sql(",");
+        if number == 0 {
+            if_events_before_are_there(&mut statement, rows.first, appends);
+            if_versions_before_are_there(&mut statement, entity_type, appends)
+        } else {
+            statement.number(rows.first)
+        };
+        statement.0.extend_from_slice(&rows.text);
+    }
+    statement
+}
+
+/// The id of the first event; NULL where an event that one of the appends goes on from is not there
+/// any more, or another one. No column here may be NULL, so the statement fails as a whole then.
+///
+/// One look at all of them, since its beginning costs more than ten rows of it. An entity is in one
+/// partition, so what names one event fits no other. Not in the place of the shard: an engine that
+/// spreads rows by it wants to see the value. The inner LIMIT keeps the servers from reading the
+/// table that they write in any other way than before the statement.
+fn if_events_before_are_there<'s>(
+    statement: &'s mut Statement,
+    first: u64,
+    appends: &[&Rows],
+) -> &'s mut Statement {
+    let before: Vec<(&Partition, &Head)> = appends
+        .iter()
+        .filter_map(|rows| Some((&rows.partition, rows.event_before.as_ref()?)))
+        .collect();
+    let Some((partition, _)) = before.first() else { return statement.number(first) };
+    statement.sql("IF((SELECT COUNT(*) FROM (SELECT 1 FROM ").sql(&table(&partition.entity_type));
+    statement.sql(" FORCE INDEX (PRIMARY) WHERE (shard, event_id) IN (").list(
+        &before,
+        |statement, (partition, head)| {
+            statement
+                .sql("(")
+                .number(partition.shard.0.into())
+                .sql(",")
+                .number(head.event_id)
+                .sql(")");
+        },
+    );
+    statement.sql(") AND (entity_id, version, handled_at) IN (").list(
+        &before,
+        |statement, (_, head)| {
+            statement.sql("(").text(head.entity_id.as_str()).sql(",").number(head.version).sql(",");
+            statement.sql(itoa::Buffer::new().format(head.handled_at)).sql(")");
+        },
+    );
+    statement.sql(") AND command_id IN (").list(&before, |statement, (_, head)| {
+        statement.text(head.command_id.as_str()).sql(",").text(erased_id(head.version).as_str());
+    });
+    let count = before.len() as u64;
+    statement
+        .sql(") LIMIT ")
+        .number(count)
+        .sql(") AS events_before) = ")
+        .number(count)
+        .sql(",")
+        .number(first)
+        .sql(",NULL)")
+}
+
+/// Adds 0 to that id; NULL where a version that an event is built on is not there any more, or another one.
+fn if_versions_before_are_there<'s>(
+    statement: &'s mut Statement,
+    entity_type: &EntityType,
+    appends: &[&Rows],
+) -> &'s mut Statement {
+    let versions: Vec<_> = appends.iter().flat_map(|rows| &rows.versions_before).collect();
+    for versions in versions.chunks(VERSIONS_MAX) {
+        statement.sql(" + IF((SELECT COUNT(*) FROM (SELECT 1 FROM ").sql(&table(entity_type));
+        statement.sql(" FORCE INDEX (unique_version) WHERE (entity_id, version) IN (");
+        statement.list(versions, |statement, (id, version, _)| {
+            statement.sql("(").text(id.as_str()).sql(",").number(*version).sql(")");
+        });
+        statement.sql(") AND CONCAT(entity_id, ' ', ");
+        statement.sql("TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', committed_at)) IN (");
+        statement.list(versions, |statement, (id, _, time)| {
+            statement.text(&format!("{id} {time}"));
+        });
+        let count = versions.len();
+        statement.sql(&format!(") LIMIT {count}) AS versions_before) = {count},0,NULL)"));
+    }
+    statement
+}
+
+/// Several statements in one transaction that ends with its text, whatever happens, as MariaDB
+/// takes it.
+pub(in crate::store::mysql) fn transaction(statements: &[Statement]) -> Statement {
+    let mut block = Statement::new(
+        "BEGIN NOT ATOMIC DECLARE EXIT HANDLER FOR SQLEXCEPTION BEGIN ROLLBACK; RESIGNAL; END; START TRANSACTION; ",
+    );
+    for statement in statements {
+        block.0.extend_from_slice(statement.as_bytes());
+        block.sql("; ");
+    }
+    block.sql("COMMIT; END");
+    block
+}
+
+/// The same for MySQL, by its procedure; none where a statement is no text.
+pub(in crate::store::mysql) fn call_append_all(statements: &[Statement]) -> Option<Statement> {
+    let mut texts = Vec::with_capacity(statements.len());
+    for statement in statements {
+        texts.push(std::str::from_utf8(statement.as_bytes()).ok()?);
+    }
+    let lengths: Vec<String> = texts.iter().map(|text| text.chars().count().to_string()).collect();
+    let mut call = Statement::new("CALL quokka_append_all(");
+    call.text(&texts.concat()).sql(", ").text(&lengths.join(",")).sql(")");
+    Some(call)
+}
+
+/// What a row holds behind the id of its event.
+fn row(statement: &mut Statement, event: &Event) {
+    let request = Some(event.request.as_str()).filter(|request| *request != "null");
+    statement.sql(",").text(event.entity_id.as_str()).sql(",");
+    statement.number(event.version).sql(",");
+    statement.text(event.command_id.as_str()).sql(",").text(event.command.as_str()).sql(",");
+    statement.text(outcome(event.outcome)).sql(",").text(&event.handler_version.0).sql(",");
+    statement.text_or_null(request).sql(",").text(event.response.as_str()).sql(",");
+    statement.text_or_null(event.state_column().map(Json::as_str)).sql(",");
+    match &event.patch {
+        Some(patch) => statement.number(patch.base).sql(","),
+        None => statement.sql("NULL,"),
+    };
+    match &event.bundle {
+        Some(part) => statement
+            .text(&part.id.0)
+            .sql(",")
+            .number(part.size.into())
+            .sql(",")
+            .number(part.index.into())
+            .sql(","),
+        None => statement.sql("NULL,NULL,NULL,"),
+    };
+    statement.text_or_null(event.caller.as_ref().map(Json::as_str)).sql(",");
+    statement.number(event.shape.into()).sql(",");
+    statement.text_or_null(event.tasks.as_ref().map(Json::as_str)).sql(",");
+    statement.sql(itoa::Buffer::new().format(event.handled_at)).sql(")");
+}
+
+/// How an outcome is stored.
+fn outcome(outcome: EventOutcome) -> &'static str {
+    match outcome {
+        EventOutcome::Accepted => "accepted",
+        EventOutcome::Rejected => "rejected",
+    }
+}
