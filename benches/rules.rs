@@ -1,5 +1,5 @@
-//! What `unique` costs a command; and how long it takes to reshape many documents beside other load,
-//! with a kill in between, and to put `unique` in force on them.
+//! What `unique` costs a command; and how long it takes to reshape many documents beside other
+//! load, with a kill in between, and to put `unique` in force on them.
 //!
 //! ```text
 //! cargo bench --bench rules -- [--documents 1000000] [--rounds 5] STORAGE_URL ...

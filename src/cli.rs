@@ -39,7 +39,8 @@ pub enum Command {
     /// Validate the configuration and the entity modules, without serving
     #[command(after_help = CHECK_EXAMPLES)]
     Check(CheckArgs),
-    /// Wait until all documents have the shape of their modules, and try again those that did not fit
+    /// Wait until all documents have the shape of their modules, and try again those that did not
+    /// fit
     #[command(after_help = RESHAPE_EXAMPLES)]
     Reshape(ClusterArgs),
     /// Print the whole configuration in force, defaults included, without passwords

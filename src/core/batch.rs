@@ -487,7 +487,9 @@ fn decide(
     })
 }
 
-/// The state of an entity in this shape; none where it has that already, or does not exist. Each function gets what would have been stored before it, so that it does not matter how many run at once.
+/// The state of an entity in this shape; none where it has that already, or does not exist. Each
+/// function gets what would have been stored before it, so that it does not matter how many run at
+/// once.
 fn reshape(
     entity: &LoadedEntity,
     shape: u32,

@@ -3,7 +3,8 @@
 
 use super::ids::{CommandId, CommandName};
 
-/// Each of them brings a state into the newest shape first. Where there is none, it is rejected without an event.
+/// Each of them brings a state into the newest shape first. Where there is none, it is rejected
+/// without an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Chore {
     /// Checks it against the schema, unless it had that shape. The only one that is recorded.

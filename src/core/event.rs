@@ -84,7 +84,8 @@ pub struct Event {
     pub request: Json,
     /// The handler's response, or the rejection.
     pub response: Json,
-    /// The whole state after the event; none where the entity does not exist (deleted, or a rejected creation), or where `patch` stands for it.
+    /// The whole state after the event; none where the entity does not exist (deleted, or a
+    /// rejected creation), or where `patch` stands for it.
     pub state: Option<Json>,
     /// Where given, the row holds this instead of the whole state; what the log gives out has its
     /// whole state.
@@ -99,7 +100,8 @@ pub struct Event {
     pub caller: Option<Json>,
     /// How many functions of the reshape list of its type the state has seen.
     pub shape: u32,
-    /// What the event set and cancelled. Here it is none, and what later versions of quokka wrote is kept.
+    /// What the event set and cancelled. Here it is none, and what later versions of quokka wrote
+    /// is kept.
     pub tasks: Option<Json>,
     /// What has to be there for it to be written; nothing in events that are read.
     pub needs: Needs,

@@ -1,8 +1,8 @@
 //! Values that only one entity of a type may hold.
 //!
-//! A key of the database decides who gets one. [`Ledger`] follows the commands of an append in their
-//! order, and makes the [`Claims`] that go through that key. What it knows of holders may be little,
-//! or old: then the append fails, and they are looked up.
+//! A key of the database decides who gets one. [`Ledger`] follows the commands of an append in
+//! their order, and makes the [`Claims`] that go through that key. What it knows of holders may be
+//! little, or old: then the append fails, and they are looked up.
 
 use super::ids::{EntityId, EntityType};
 use super::json::{Json, write_string};
@@ -132,7 +132,8 @@ impl Ledger {
         self.holder(hash).is_some_and(|holder| holder != entity)
     }
 
-    /// Which of these changes, made one after another, is the first to want what another entity holds.
+    /// Which of these changes, made one after another, is the first to want what another entity
+    /// holds.
     pub fn first_conflict<'c>(
         &self,
         changes: impl Iterator<Item = (&'c EntityId, &'c UniqueChange)>,

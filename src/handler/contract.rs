@@ -112,7 +112,8 @@ pub struct HandlersUnavailable(pub String);
 /// The handlers of all entity types: what a reload replaces as a whole.
 pub type HandlerSet = BTreeMap<EntityType, Arc<dyn Handlers>>;
 
-/// [`Description::unique`] of functions with these names and texts. Indents and ends of lines do not count.
+/// [`Description::unique`] of functions with these names and texts. Indents and ends of lines do
+/// not count.
 pub(super) fn name_unique<'f>(
     functions: impl Iterator<Item = (&'f str, &'f str)>,
 ) -> Option<String> {

@@ -266,7 +266,8 @@ impl Entity {
         self.add(name, Creates::IfMissing, handler, || Some(H::State::default()))
     }
 
-    /// Adds a command that only reads an entity that exists: it leaves no event, and what it changes is dropped.
+    /// Adds a command that only reads an entity that exists: it leaves no event, and what it
+    /// changes is dropped.
     #[must_use]
     pub fn reads<Signature, H: Handle<Signature>>(mut self, name: &str, handler: H) -> Entity {
         self = self.command(name, handler);
@@ -276,7 +277,8 @@ impl Entity {
         self
     }
 
-    /// Adds a function that brings stored states into the next shape. Never remove one that was served.
+    /// Adds a function that brings stored states into the next shape. Never remove one that was
+    /// served.
     #[must_use]
     pub fn reshape(
         mut self,
@@ -286,7 +288,8 @@ impl Entity {
         self
     }
 
-    /// Lets only one entity have what this function makes of its state; `None` is for all. Give it another name when you change it, so that stored states are looked at again.
+    /// Lets only one entity have what this function makes of its state; `None` is for all. Give it
+    /// another name when you change it, so that stored states are looked at again.
     #[must_use]
     pub fn unique<S: DeserializeOwned, V: Serialize>(
         mut self,

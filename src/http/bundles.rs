@@ -137,7 +137,8 @@ fn prepare(
     Ok(bundle)
 }
 
-/// Refuses a bundle in which only some of the commands that write have ids, or one entity has an id twice.
+/// Refuses a bundle in which only some of the commands that write have ids, or one entity has an id
+/// twice.
 fn check_command_ids(bundle: &[(usize, &Bundled)]) -> Result<(), Problem> {
     // Whoever sends the bundle again is known by the ids. With some of them missing, the bundle
     // could neither be answered as before nor be distinguished from another one.

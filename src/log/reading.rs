@@ -130,7 +130,8 @@ impl Log {
         self.durably(|| self.find_entity(entity, when), is_known).await
     }
 
-    /// The newest events of the first of these different entities, as many as fit into `bytes_max` and at least one.
+    /// The newest events of the first of these different entities, as many as fit into `bytes_max`
+    /// and at least one.
     pub async fn entities(
         &self,
         entity_type: &EntityType,

@@ -32,7 +32,8 @@ pub(super) struct Batch {
     followers: Vec<(usize, Envelope)>,
     by_id: HashMap<(EntityId, CommandId), usize>,
     pub taken: Taken,
-    /// Whether an append of unknown outcome has lost to a unique value: that may be given up, and the append still come.
+    /// Whether an append of unknown outcome has lost to a unique value: that may be given up, and
+    /// the append still come.
     pub may_still_land: bool,
 }
 

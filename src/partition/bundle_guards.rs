@@ -1,5 +1,5 @@
-//! What bundles that go together rest on besides their events: unique values, and entities that they
-//! only read. Holders are looked up before the append, which is one look for a whole group.
+//! What bundles that go together rest on besides their events: unique values, and entities that
+//! they only read. Holders are looked up before the append, which is one look for a whole group.
 
 use super::bundle_plan::Plan;
 use super::state_encoder::EntityChange;

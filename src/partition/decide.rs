@@ -5,8 +5,9 @@
 //! recorded answer. The others run again on the states as they are now; where these are still the
 //! same, their events are appended again at the new end of the partition.
 //!
-//! A failure leaves no event, nor does a command that only reads. Before a caller is told of one, the command id is looked up, since an
-//! earlier try may be recorded, and a state that came from memory is checked.
+//! A failure leaves no event, nor does a command that only reads. Before a caller is told of one,
+//! the command id is looked up, since an earlier try may be recorded, and a state that came from
+//! memory is checked.
 
 use super::batch::{Batch, Verdict};
 use super::cache::CachedState;
@@ -26,7 +27,8 @@ use tokio::time::timeout_at;
 pub(super) struct Found {
     /// Some commands were recorded already.
     pub any_found: bool,
-    /// Some entities have a newer version than the batch was run on, or unique values other holders.
+    /// Some entities have a newer version than the batch was run on, or unique values other
+    /// holders.
     pub any_moved: bool,
 }
 
@@ -255,9 +257,9 @@ impl PartitionContext {
         batch.fail_rest(error);
     }
 
-    /// Before callers are told of failures, or of what was only read: an earlier try of the same command id may have been
-    /// recorded, and a cached state may be out of date. Both are checked here, so that no failure
-    /// is told that rests on them.
+    /// Before callers are told of failures, or of what was only read: an earlier try of the same
+    /// command id may have been recorded, and a cached state may be out of date. Both are checked
+    /// here, so that no failure is told that rests on them.
     pub async fn confirm_unrecorded(
         &self,
         batch: &mut Batch,

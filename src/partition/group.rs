@@ -392,7 +392,8 @@ impl Group {
             .for_each(|place| self.inner.shared.caches.forget_state(&place.partition, &place.id));
     }
 
-    /// Tells the refusals of a run, and what was only read, where they rest on one moment; whether all do.
+    /// Tells the refusals of a run, and what was only read, where they rest on one moment; whether
+    /// all do.
     pub(super) async fn tell_unrecorded(
         &mut self,
         run: &mut BundleRun,

@@ -228,7 +228,8 @@ impl Partitions {
         self.0.handlers.store(Arc::new(handlers));
     }
 
-    /// The handlers of a type, once they keep its rules as this node knows them; none where it has no code.
+    /// The handlers of a type, once they keep its rules as this node knows them; none where it has
+    /// no code.
     pub async fn handlers_by_rules(
         &self,
         entity_type: &EntityType,

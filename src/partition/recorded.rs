@@ -125,7 +125,8 @@ impl Group {
         Ok(found)
     }
 
-    /// The answers to all commands of a bundle that has happened, from those that are recorded. What the others read is not, so they tell nothing: the answer has to be the same for ever.
+    /// The answers to all commands of a bundle that has happened, from those that are recorded.
+    /// What the others read is not, so they tell nothing: the answer has to be the same for ever.
     pub(super) fn with_conditions(
         &self,
         bundle: usize,

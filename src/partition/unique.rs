@@ -23,8 +23,8 @@ impl Taken {
         self.for_command.get(&index).cloned().unwrap_or_default()
     }
 
-    /// Follows the outcomes of a run. None where a command was told too little or too much: at least
-    /// the first of them is told the truth in the next run.
+    /// Follows the outcomes of a run. None where a command was told too little or too much: at
+    /// least the first of them is told the truth in the next run.
     pub fn follow<'r>(
         &mut self,
         outcomes: impl Iterator<Item = (usize, &'r EntityId, &'r Outcome)>,

@@ -1,8 +1,8 @@
 //! Builds the index of a type's unique values, while commands go on under other rules.
 //!
-//! All documents are entered, and then again those that were changed meanwhile. Two that seem to have
-//! the same value may have been read at different times, so they are looked at again in each round.
-//! The last round is made while nobody writes, and is exact.
+//! All documents are entered, and then again those that were changed meanwhile. Two that seem to
+//! have the same value may have been read at different times, so they are looked at again in each
+//! round. The last round is made while nobody writes, and is exact.
 
 use super::error::{RulesError, refuse_misfits};
 use super::stored::{PAGE, Stored, run};

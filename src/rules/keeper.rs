@@ -213,7 +213,8 @@ impl Keeper {
         Ok(loaded.map_err(|error| StoreError::Unavailable(error.to_string()))?.remove(entity_type))
     }
 
-    /// What is served in the place of code that is behind. Where there is nothing else it stays, and takes no commands.
+    /// What is served in the place of code that is behind. Where there is nothing else it stays,
+    /// and takes no commands.
     async fn instead_of(
         &self,
         own: &Arc<dyn Handlers>,

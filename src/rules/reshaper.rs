@@ -1,8 +1,8 @@
 //! Brings stored documents into the shape in force: those that are read, and all others by and by.
 //!
-//! Each gets a command, [`Chore::Reshape`], which goes the way of all commands and does nothing where
-//! there is nothing to do. So it does not matter who sends it, or how often. One node goes through a
-//! type by ids and notes how far it is, so that another can go on from there.
+//! Each gets a command, [`Chore::Reshape`], which goes the way of all commands and does nothing
+//! where there is nothing to do. So it does not matter who sends it, or how often. One node goes
+//! through a type by ids and notes how far it is, so that another can go on from there.
 
 use super::stored::{Stored, run};
 use crate::cluster::{Asker, Cluster};
@@ -59,9 +59,9 @@ impl Reshaper {
         self.cluster.router().partitions()
     }
 
-    /// As [`crate::log::Log::entities`], in the newest shape. A document is written in that first, so
-    /// that a version means one state. Where that fails it is only shown so, and where a function
-    /// throws, as it is stored.
+    /// As [`crate::log::Log::entities`], in the newest shape. A document is written in that first,
+    /// so that a version means one state. Where that fails it is only shown so, and where a
+    /// function throws, as it is stored.
     pub async fn read(
         &self,
         entity_type: &EntityType,
@@ -187,7 +187,8 @@ impl Reshaper {
         }
     }
 
-    /// Reshapes a page of each type that has any left, or else clears away the indexes of its earlier rules.
+    /// Reshapes a page of each type that has any left, or else clears away the indexes of its
+    /// earlier rules.
     async fn step(&self, cleared: &mut HashMap<EntityType, Rules>) -> Result<bool, CommandError> {
         let (store, log) = (&*self.store, self.partitions().log());
         let is_own = |name: &EntityType| {

@@ -98,7 +98,8 @@ impl<'s> Switch<'s> {
         let (Stored { store, entity_type, .. }, code) = (self.stored, self.handlers.description());
         let revision = self.rules.revision + 1;
         sources::keep(store, entity_type, &code.version, revision, self.handlers.files()).await?;
-        // From here on it may be in force, whatever the database answers: `give_up` leaves it alone.
+        // From here on it may be in force, whatever the database answers: `give_up` leaves it
+        // alone.
         let index = self.building.take().map(|building| building.index);
         let (handler_version, shape, unique) =
             (code.version.clone(), code.shape, code.unique.clone());

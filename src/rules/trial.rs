@@ -25,7 +25,8 @@ pub struct Report {
     pub named: Vec<(EntityId, String)>,
 }
 
-/// Tries `reshape`, the schema and `unique` on all documents. The hashes of unique values are kept in memory.
+/// Tries `reshape`, the schema and `unique` on all documents. The hashes of unique values are kept
+/// in memory.
 pub async fn on_all(
     store: &dyn Store,
     log: &Log,
@@ -70,8 +71,8 @@ pub(super) fn give(
     Ok(())
 }
 
-/// Refuses code that the documents changed last do not fit. `before` is code of the same shape that it
-/// replaces: what did not fit that either is not its fault.
+/// Refuses code that the documents changed last do not fit. `before` is code of the same shape that
+/// it replaces: what did not fit that either is not its fault.
 pub async fn on_newest(
     store: &dyn Store,
     log: &Log,

@@ -69,7 +69,8 @@ pub async fn check(config: Config) -> Result<String, ServeError> {
     Ok(format!("{found}\n{}", check_database(&config, &handlers, &inspection).await?))
 }
 
-/// Tries the code on all stored documents. Gives back what was found, for people, and how many do not fit.
+/// Tries the code on all stored documents. Gives back what was found, for people, and how many do
+/// not fit.
 pub async fn check_documents(config: &Config) -> Result<(String, u64), ServeError> {
     let options = js_options(config, RandomKey::of(&crate::core::LogIdentity::new([0; 32])));
     let handlers = load(config, &options).await?;

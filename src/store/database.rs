@@ -97,7 +97,8 @@ pub trait SqlStore: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Has the table of a type refuse what programs append that do not know its [`super::rules`], for good. They are those that leave `shape` NULL. Safe to repeat.
+    /// Has the table of a type refuse what programs append that do not know its [`super::rules`],
+    /// for good. They are those that leave `shape` NULL. Safe to repeat.
     async fn fence_shapeless_writers(&self, _entity_type: &EntityType) -> Result<(), StoreError> {
         Ok(())
     }

@@ -53,7 +53,8 @@ pub enum StoreError {
 /// Why an append did not surely succeed.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum AppendError {
-    /// Surely not there: another writer took one of the event ids, or a unique value. Read the head again.
+    /// Surely not there: another writer took one of the event ids, or a unique value. Read the head
+    /// again.
     #[error("an event id is taken")]
     PositionTaken,
     /// Surely not there: a version or a command id of an entity is taken (an event id may be, too),

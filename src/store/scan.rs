@@ -78,7 +78,8 @@ impl Table {
     }
 }
 
-/// Some of the next entity ids, existing or not, in their order: at least one where there is one. An id with a great many rows is passed in one step, since the next one starts after it.
+/// Some of the next entity ids, existing or not, in their order: at least one where there is one.
+/// An id with a great many rows is passed in one step, since the next one starts after it.
 pub async fn ids_after(
     store: &dyn SqlStore,
     entity_type: &EntityType,

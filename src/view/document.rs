@@ -34,7 +34,8 @@ pub struct Sourced {
 /// Where a document comes from. Times are those of [`Sourced`]; 0 is never.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Origin {
-    /// The version up to which each entity was applied, and the time of its last change: 0 once it is deleted.
+    /// The version up to which each entity was applied, and the time of its last change: 0 once it
+    /// is deleted.
     pub sources: BTreeMap<String, (Version, i64)>,
     /// When the document was last set.
     set_at: i64,

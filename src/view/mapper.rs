@@ -75,8 +75,8 @@ impl Mapper<'_> {
         Ok(shaped)
     }
 
-    /// Goes through what the events of an entity change, up to a version; none stands for a deletion.
-    /// Those that the view could not take are left out.
+    /// Goes through what the events of an entity change, up to a version; none stands for a
+    /// deletion. Those that the view could not take are left out.
     async fn history(
         &self,
         entity: &EntityKey,

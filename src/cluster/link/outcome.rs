@@ -24,7 +24,8 @@ pub(super) enum WasSent {
 
 /// What can be said of a command that another node may handle later, too: what is recorded, and
 /// what can never change. An entity that is past the version that the caller demands never returns
-/// to it; one that is not there yet may still come to it before the other node wakes up. One that exists may be deleted by then.
+/// to it; one that is not there yet may still come to it before the other node wakes up. One that
+/// exists may be deleted by then.
 pub(super) fn certain_result(
     result: CommandResult,
     precondition: Option<Precondition>,

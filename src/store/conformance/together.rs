@@ -150,7 +150,8 @@ pub async fn racing_writers_of_several_tables_leave_dense_logs(url: &str) {
     );
 }
 
-/// An append fails where an entity that it only rests on has another newest event, and leaves nothing of it.
+/// An append fails where an entity that it only rests on has another newest event, and leaves
+/// nothing of it.
 pub async fn what_was_only_read_has_to_be_unchanged(url: &str) {
     let store = store(url).await;
     store

@@ -1,10 +1,10 @@
 //! Appends of several partitions that happen together or not at all.
 //!
-//! Of one entity type they are one INSERT, as always. Several tables, and guards, need a transaction. Sent
-//! statement by statement, it would hold its locks for as long as a frozen sender sleeps. So it is
-//! sent as one text that begins the transaction and ends it whatever happens. MariaDB
-//! takes such a text as it is. MySQL needs a procedure for it, which is made when it is first
-//! missed.
+//! Of one entity type they are one INSERT, as always. Several tables, and guards, need a
+//! transaction. Sent statement by statement, it would hold its locks for as long as a frozen sender
+//! sleeps. So it is sent as one text that begins the transaction and ends it whatever happens.
+//! MariaDB takes such a text as it is. MySQL needs a procedure for it, which is made when it is
+//! first missed.
 
 use super::guards;
 use super::pool::{Failure, LockWait, Pool};

@@ -11,7 +11,9 @@ use std::time::Duration;
 /// How long the change waits for a dump that reads the table: commands queue behind it meanwhile.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// Refuses those that leave out `bundle_size`. Programs of table format 2 do not know either engine's error, so they tell their callers that the outcome is unknown. That is true of a command that may be archived.
+/// Refuses those that leave out `bundle_size`. Programs of table format 2 do not know either
+/// engine's error, so they tell their callers that the outcome is unknown. That is true of a
+/// command that may be archived.
 pub(super) async fn fence(pool: &Pool, entity_type: &EntityType) -> Result<(), StoreError> {
     let table = statement::table(entity_type);
     if !has_default(column(pool, &table, "bundle_size").await?) {
@@ -30,7 +32,8 @@ pub(super) async fn fence(pool: &Pool, entity_type: &EntityType) -> Result<(), S
     .await
 }
 
-/// Refuses those that leave `shape` NULL, by a column whose default is out of range then. A CHECK would read all rows, and a trigger needs more privileges.
+/// Refuses those that leave `shape` NULL, by a column whose default is out of range then. A CHECK
+/// would read all rows, and a trigger needs more privileges.
 pub(super) async fn fence_shapeless(
     pool: &Pool,
     entity_type: &EntityType,
@@ -85,7 +88,8 @@ fn has_default(column: Option<String>) -> bool {
     column.is_none_or(|column| column.contains("DEFAULT NULL"))
 }
 
-/// The definition of a column. MySQL's `information_schema` does not tell a default of NULL from none.
+/// The definition of a column. MySQL's `information_schema` does not tell a default of NULL from
+/// none.
 async fn column(pool: &Pool, table: &str, name: &str) -> Result<Option<String>, StoreError> {
     let show = format!("SHOW CREATE TABLE {table}");
     let row = pool.query(show.as_bytes()).await.map_err(setup_error)?.pop();

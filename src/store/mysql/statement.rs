@@ -301,8 +301,9 @@ pub(super) fn ids_after(
 /// The first id after this one that has a state among that many entries; where none has, the id of
 /// the last of them, and NULL where there is no entry.
 ///
-/// What comes out has to be looked at once more: it may be deleted, and of the last id, only some entries may have been seen. An id with a great
-/// many entries is passed in one step, since the next statement starts after it.
+/// What comes out has to be looked at once more: it may be deleted, and of the last id, only some
+/// entries may have been seen. An id with a great many entries is passed in one step, since the
+/// next statement starts after it.
 pub(super) fn next_existing(entity_type: &EntityType, after: &str, entries: usize) -> Statement {
     let mut statement = Statement::new(
         "SELECT COALESCE(MIN(IF(is_there, entity_id, NULL)), MAX(entity_id)) AS entity_id FROM (SELECT entity_id, state IS NOT NULL AS is_there FROM ",

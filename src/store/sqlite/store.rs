@@ -375,9 +375,9 @@ impl EventStore for SqliteStore {
         limit: usize,
     ) -> Result<Listing, StoreError> {
         let table = table(entity_type);
-        // Only an entity with a state in any row may exist; the entries of others, as after refused creations, are passed here without looking at
-        // each id by itself. An id with a great many entries is passed in one step, since the next
-        // one starts after it.
+        // Only an entity with a state in any row may exist; the entries of others, as after refused
+        // creations, are passed here without looking at each id by itself. An id with a great many
+        // entries is passed in one step, since the next one starts after it.
         let next = format!(
             "SELECT entity_id, state IS NOT NULL FROM {table} WHERE entity_id > ?1 ORDER BY entity_id LIMIT {PASS_MAX}"
         );

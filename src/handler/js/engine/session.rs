@@ -17,8 +17,6 @@ use crate::handler::js::values::{WriteError, Writer, to_js};
 use crate::handler::schema::Schema;
 use rquickjs::function::Args;
 use rquickjs::{Array, Ctx, Error, Function, Object, Type, Value};
-use serde_json::value::RawValue;
-use std::collections::BTreeMap;
 
 /// Why the tasks of a batch stopped running.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -87,9 +85,10 @@ pub struct Accepted<'js> {
     pub state: Option<Value<'js>>,
     /// A rejection that it made and did not throw.
     pub forgotten: Value<'js>,
-    exports: Object<'js>,
-    /// What `unique` made of the state before, where it could.
-    unique_before: Option<Json>,
+    /// The functions of `unique`, in the order of their names.
+    unique: Vec<Value<'js>>,
+    /// What they made of the state before, where it could.
+    unique_before: Option<Vec<Json>>,
 }
 
 /// Which document of a command something is said about.
@@ -137,13 +136,16 @@ impl Execute for Session<'_, '_> {
     }
 
     fn unique(&mut self, state: &Json) -> Result<Vec<UniqueValue>, Failure> {
-        if !self.module.has_unique() {
+        if self.module.unique().is_empty() {
             return Ok(Vec::new());
         }
         self.within_limits(|session| {
             let (exports, state) = session.without_command(state)?;
-            let values = session.unique_of(&exports, state)?;
-            session.hashed(Some(values))
+            let functions = session
+                .unique_functions(&exports)
+                .map_err(|error| session.engine_failure(error))?;
+            let values = session.unique_of(&functions, &state)?;
+            Ok(session.hashed(Some(&values)))
         })
     }
 }
@@ -258,19 +260,35 @@ impl<'js> Session<'_, 'js> {
         }
     }
 
-    /// What the functions of `unique` make of a state, by their names.
-    fn unique_of(&mut self, exports: &Object<'js>, state: Value<'js>) -> Result<Json, Failure> {
-        self.module.host().rest();
-        let values = self.prelude.unique.call((exports.clone(), state));
-        let values = values.map_err(|error| self.engine_failure(error))?;
-        self.write(values, Document::State)
+    fn unique_functions(&self, exports: &Object<'js>) -> Result<Vec<Value<'js>>, Error> {
+        let function = |name: &String| exports.get::<_, Object<'js>>("unique")?.get(name.as_str());
+        self.module.unique().iter().map(function).collect()
     }
 
-    fn hashed(&self, values: Option<Json>) -> Result<Vec<UniqueValue>, Failure> {
-        let Some(values) = values else { return Ok(Vec::new()) };
-        let values: BTreeMap<String, &RawValue> = serde_json::from_str(values.as_str())
-            .map_err(|error| self.exception(&error.to_string()))?;
-        Ok(values.iter().filter_map(|(name, value)| UniqueValue::new(name, value.get())).collect())
+    /// What those make of a state.
+    fn unique_of(
+        &mut self,
+        functions: &[Value<'js>],
+        state: &Value<'js>,
+    ) -> Result<Vec<Json>, Failure> {
+        let mut values = Vec::with_capacity(functions.len());
+        for (function, name) in functions.iter().zip(self.module.unique()) {
+            self.module.host().rest();
+            let value = self.prelude.unique.call((function.clone(), state.clone()));
+            let value = value.map_err(|error| self.engine_failure(error))?;
+            values.push(self.write(value, Document::State).map_err(|failure| match failure {
+                Failure::StateInvalid(_) => {
+                    self.exception(&format!("unique.{name} returned what is no JSON"))
+                }
+                failure => failure,
+            })?);
+        }
+        Ok(values)
+    }
+
+    fn hashed(&self, values: Option<&Vec<Json>>) -> Vec<UniqueValue> {
+        let named = self.module.unique().iter().zip(values.into_iter().flatten());
+        named.filter_map(|(name, value)| UniqueValue::new(name, value.as_str())).collect()
     }
 
     /// What a command changes of the unique values of its entity.
@@ -279,16 +297,16 @@ impl<'js> Session<'_, 'js> {
         call: Call<'_>,
         accepted: &Accepted<'js>,
     ) -> Result<Option<Box<UniqueChange>>, Failure> {
-        if !self.module.has_unique() {
+        if self.module.unique().is_empty() {
             return Ok(None);
         }
-        let Accepted { state, exports, unique_before, .. } = accepted;
-        let after = state.clone().map(|state| self.unique_of(exports, state)).transpose()?;
+        let Accepted { state, unique, unique_before, .. } = accepted;
+        let after = state.as_ref().map(|state| self.unique_of(unique, state)).transpose()?;
         if after.is_some() && after == *unique_before {
             return Ok(None);
         }
-        let before = Some(self.hashed(unique_before.clone())?).filter(|_| call.exists);
-        Ok(Some(Box::new(UniqueChange { before, after: self.hashed(after)? })))
+        let before = Some(self.hashed(unique_before.as_ref())).filter(|_| call.exists);
+        Ok(Some(Box::new(UniqueChange { before, after: self.hashed(after.as_ref()) })))
     }
 
     /// Runs the handler.
@@ -300,10 +318,9 @@ impl<'js> Session<'_, 'js> {
         self.module.host().rest();
         let (handle, this, exports) =
             self.module.handler(self.ctx, &self.prelude.renew, call.command)?;
-        let has_values = self.module.has_unique() && call.exists;
+        let unique = self.unique_functions(&exports)?;
         // Where a function fails on the stored state, a command may still mend that.
-        let unique_before =
-            has_values.then(|| self.unique_of(&exports, state.clone()).ok()).flatten();
+        let unique_before = call.exists.then(|| self.unique_of(&unique, &state).ok()).flatten();
         self.module.host().begin(call.entity_id, call.command_id);
         let schema = self.module.command(call.command).and_then(|command| command.request.as_ref());
         let request =
@@ -326,7 +343,7 @@ impl<'js> Session<'_, 'js> {
         }
         let (response, forgotten) = (part(1)?, part(3)?);
         let state = if part(4)?.as_bool() == Some(true) { None } else { Some(part(2)?) };
-        Ok(Answer::Accepted(Accepted { response, state, forgotten, exports, unique_before }))
+        Ok(Answer::Accepted(Accepted { response, state, forgotten, unique, unique_before }))
     }
 
     /// Of a command that was accepted: whether it made a rejection that it neither threw nor

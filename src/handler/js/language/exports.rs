@@ -4,7 +4,7 @@ use super::prelude::Prelude;
 use super::sources::locate;
 use crate::core::ids::{ENTITY_ID_DEFAULT_MAX, ENTITY_ID_LIMIT};
 use crate::core::{CommandName, Creates, Json};
-use crate::handler::contract::name_unique;
+
 use crate::handler::js::process::protocol::Problem;
 use crate::handler::js::values::{WriteError, Writer};
 use crate::handler::schema::Schema;
@@ -41,7 +41,8 @@ pub struct Exports {
     pub state_schema: Option<Schema>,
     pub entity_id_max: usize,
     pub shape: u32,
-    pub unique: Option<String>,
+    /// The texts of its functions, by their names.
+    pub unique: BTreeMap<String, String>,
 }
 
 /// Reads the exports of a module; all that is wrong, where anything is.
@@ -58,7 +59,7 @@ pub fn read<'js>(
         state_schema: None,
         entity_id_max: ENTITY_ID_DEFAULT_MAX,
         shape: 0,
-        unique: None,
+        unique: BTreeMap::new(),
     };
     let members = reader.members(namespace, &[]);
     if members.is_empty() {
@@ -73,7 +74,7 @@ pub fn read<'js>(
                 exports.entity_id_max = reader.entity_id_max(value).unwrap_or(ENTITY_ID_DEFAULT_MAX)
             }
             "reshape" => exports.shape = reader.reshape(value),
-            "unique" => exports.unique = reader.unique(value),
+            "unique" => exports.unique = reader.unique(value).unwrap_or_default(),
             other => reader.unknown(
                 &[other],
                 "export",
@@ -297,7 +298,7 @@ impl<'js> Reader<'_, 'js> {
         list.len() as u32
     }
 
-    fn unique(&mut self, value: &Value<'js>) -> Option<String> {
+    fn unique(&mut self, value: &Value<'js>) -> Option<BTreeMap<String, String>> {
         let Some(object) = value.as_object().filter(|_| !value.is_array() && !value.is_function())
         else {
             self.problem(&["unique"], "must be an object: { email: (state) => state.email }");
@@ -310,7 +311,7 @@ impl<'js> Reader<'_, 'js> {
                 None => self.problem(&["unique", &name], NO_FUNCTION),
             }
         }
-        name_unique(functions.iter().map(|(name, text)| (name.as_str(), text.as_str())))
+        Some(functions.into_iter().collect())
     }
 
     fn entity_id_max(&mut self, value: &Value<'js>) -> Option<usize> {

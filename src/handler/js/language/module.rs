@@ -10,6 +10,7 @@ use super::memory::Memory;
 use super::prelude::{Prelude, SavedPrelude};
 use crate::core::batch::{HandlerFaultKind, Trace};
 use crate::core::{CommandName, EntityType, HandlerFault};
+use crate::handler::contract::name_unique;
 use crate::handler::integers::Integers;
 use crate::handler::js::large::record::{Recorder, SavedRecorder};
 use crate::handler::js::large::residents::Residents;
@@ -41,7 +42,7 @@ type Intrinsics = (
 pub struct Module {
     commands: BTreeMap<CommandName, Command>,
     state_schema: Option<Schema>,
-    has_unique: bool,
+    unique: Vec<String>,
     prelude: SavedPrelude,
     namespace: Persistent<Object<'static>>,
     residents: RefCell<Residents>,
@@ -106,7 +107,7 @@ impl Module {
             entity_id_max,
             reads: reading.map(|(name, _)| name.clone()).collect(),
             shape,
-            unique,
+            unique: name_unique(unique.iter().map(|(name, text)| (name.as_str(), text.as_str()))),
             imports: imports.found.borrow().clone(),
             slow: forms.as_ref().as_ref().err().cloned(),
             mistakes: Vec::new(),
@@ -117,7 +118,7 @@ impl Module {
             Module {
                 commands,
                 state_schema,
-                has_unique: manifest.unique.is_some(),
+                unique: unique.into_keys().collect(),
                 prelude,
                 namespace,
                 residents,
@@ -167,8 +168,8 @@ impl Module {
         self.commands.get(name)
     }
 
-    /// A command's handler, the object that describes it, and the exports of a module in which nothing is left
-    /// of other commands.
+    /// A command's handler, the object that describes it, and the exports of a module in which
+    /// nothing is left of other commands.
     pub fn handler<'js>(
         &self,
         ctx: &Ctx<'js>,
@@ -203,9 +204,9 @@ impl Module {
         self.namespace.clone().restore(ctx)
     }
 
-    /// Whether it exports functions as `unique`.
-    pub fn has_unique(&self) -> bool {
-        self.has_unique
+    /// The names of the functions of `unique`.
+    pub fn unique(&self) -> &[String] {
+        &self.unique
     }
 
     /// Whether commands can follow one another in this realm.

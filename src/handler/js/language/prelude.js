@@ -271,19 +271,10 @@
     return [state, isObject(returned) && !holds(state, returned)];
   };
 
-  // What the functions of `unique` make of a state, by their names.
-  const unique = (exports, state) => {
+  // Runs one function of `unique`.
+  const unique = (valueOf, state) => {
     now = undefined;
-    const values = {};
-    for (const name in exports.unique) {
-      const valueOf = exports.unique[name];
-      const value = valueOf(state);
-      if (typeof value === "function" || typeof value === "symbol" || value instanceof Promise) {
-        throw new TypeError(`unique.${name} returned what is no JSON`);
-      }
-      values[name] = value;
-    }
-    return values;
+    return valueOf(state) ?? null;
   };
 
   // What JSON shows of an object that is no plain one: the primitive in a wrapper, nothing of a collection (undefined), or itself.

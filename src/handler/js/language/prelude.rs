@@ -15,7 +15,7 @@ pub struct Prelude<'js> {
     pub invoke: Function<'js>,
     /// Runs a function of `reshape`.
     pub reshape: Function<'js>,
-    /// Runs those of `unique`.
+    /// Runs one of `unique`.
     pub unique: Function<'js>,
     /// Takes the primitive out of a wrapper.
     pub unbox: Function<'js>,

@@ -179,7 +179,8 @@ fn if_events_before_are_there<'s>(
         .sql(",NULL)")
 }
 
-/// Adds 0 to that id; NULL where a version that an event is built on is not there any more, or another one.
+/// Adds 0 to that id; NULL where a version that an event is built on is not there any more, or
+/// another one.
 fn if_versions_before_are_there<'s>(
     statement: &'s mut Statement,
     entity_type: &EntityType,
