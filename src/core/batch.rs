@@ -525,7 +525,8 @@ fn do_chore(
             if entity.state.is_some() { EventOutcome::Accepted } else { EventOutcome::Rejected };
         return Ok(Outcome::Read { outcome, response, version: entity.version });
     };
-    if matches!(chore, Chore::Reshape | Chore::Check) {
+    // A function that is mended for a misfit later could give it other values than the index has.
+    if chore == Chore::Check || (chore != Chore::Show && entity.shape < shape) {
         handlers.check(&state)?;
     }
     let unique = match chore {

@@ -11,7 +11,7 @@ pub enum Chore {
     Reshape,
     /// Nothing more.
     Show,
-    /// Tells its unique values.
+    /// Checks it as [`Chore::Reshape`] does, and tells its unique values.
     Index,
     /// Checks it against the schema, and tells its unique values.
     Check,

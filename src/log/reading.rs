@@ -50,9 +50,9 @@ pub enum Found {
     Event(Box<StoredEvent>),
     /// It did not exist then, and has this version now.
     NotThen(Version),
-    /// It has no event.
+    /// It has never existed.
     Nothing,
-    /// It was deleted, or its creation refused; its newest event has this id.
+    /// It does not exist, and may have; its newest event has this id.
     Absent(u64),
     /// It was erased.
     Erased,
@@ -199,6 +199,9 @@ impl Log {
             return Ok(Found::Erased);
         }
         Ok(match newest.map(|(stored, _)| stored) {
+            Some(stored) if stored.event.state.is_none() && stored.event.version == 1 => {
+                Found::Nothing
+            }
             Some(stored) if stored.event.state.is_none() => Found::Absent(stored.event.event_id),
             Some(stored) if when == When::Now => Found::Event(Box::new(stored)),
             Some(stored) => Found::NotThen(stored.event.version),

@@ -280,7 +280,10 @@ impl PartitionContext {
             self.look_at_archive().await?;
         }
         let log = &self.shared.log;
-        if !log.has_gone_on_since(run.read_start) || !run.handlers.may_write(&log.archived()) {
+        // A commit shows that its rules were in force, and no command may run again behind it.
+        let is_in_force = run.outcomes.iter().any(|outcome| outcome.event_outcome().is_some())
+            || run.handlers.may_write(&log.archived());
+        if !log.has_gone_on_since(run.read_start) || !is_in_force {
             return Ok(());
         }
         let known: Vec<usize> = failed

@@ -159,8 +159,16 @@ impl Group {
         (self.read_start, self.archive) =
             (self.inner.shared.log.read_start(), self.inner.shared.log.archived());
         self.bundles.iter_mut().for_each(|bundle| bundle.was_tried = true);
+        let has_unique = |partition: &Partition| {
+            self.archive
+                .rules
+                .get(&partition.entity_type)
+                .is_some_and(|rules| rules.index.is_some())
+        };
         self.ahead = self.inner.shown.get().filter(|ahead| {
+            // Holders of unique values are read from the database, which lacks what is ahead.
             self.next.is_some()
+                && !self.plan.partitions.iter().any(has_unique)
                 && self.plan.entities.iter().any(|place| ahead.holds(&place.partition, &place.id))
         });
         let Ok(prepared) = timeout_at(self.limit(), self.prepare()).await else {

@@ -275,6 +275,8 @@ impl Keeper {
                 continue;
             } else if is_right(&own.handlers) {
                 own.handlers.clone()
+            } else if own.is_behind(&rules) && own.handlers.files().is_none() {
+                continue;
             } else if own.is_behind(&rules) {
                 self.instead_of(&own.handlers, &rules).await?
             } else {

@@ -167,3 +167,14 @@ async fn rules_change_only_where_that_is_meant() {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
+
+#[tokio::test]
+async fn values_are_those_of_the_state_as_it_is_stored() {
+    let code = Code::new("export const unique = { name: (state) => Object.keys(state) };");
+    let place = Place::sqlite().unwrap();
+    let server = code.on(&place).start();
+    let node = Asking::at(&server.base);
+    node.ok("user/a/make", json!({"ann": 1, "bob": 1})).await;
+    node.ok("user/b/make", json!({"bob": 1})).await;
+    has(&node.command("user/b/set", "", json!({"ann": 1})).await, 422, REFUSED);
+}

@@ -101,14 +101,14 @@ const BROKEN: &[(&str, &[&str])] = &[
     (
         "export const command = {}; ",
         &[
-            "1:14: command: unknown export; there are `commands`, `state`, `id`",
+            "1:14: command: unknown export; there are `commands`, `state`, `id`, `reshape`, `unique`",
             "exports no `commands`",
         ],
     ),
     (
         "export const commands = {\n  open: { handel() {} },\n  close: { handle: 1 },\n};",
         &[
-            "2:11: commands.open.handel: unknown key; there are `handle`, `creates`, `request`, `response`",
+            "2:11: commands.open.handel: unknown key; there are `handle`, `creates`, `reads`, `request`, `response`",
             "3:12: commands.close.handle: must be a function",
         ],
     ),

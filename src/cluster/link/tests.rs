@@ -222,7 +222,8 @@ async fn unique_truth_an_owner_that_wakes_up_makes_nothing_untrue() {
             "Failed(VersionMismatch { version: 1 })",
             "OutcomeUnknown",
             "OutcomeUnknown",
-            "Failed(EntityExists { version: 1 })",
+            // It may be deleted before the owner wakes up.
+            "OutcomeUnknown",
         ]
     );
     // Meanwhile others go on; then it wakes up.

@@ -382,9 +382,6 @@ fn write_line(out: &mut String, partition: &Partition, stored: &StoredEvent) {
         }
         (None, None) => out.push_str(",\"state\":null"),
     }
-    if event.shape > 0 {
-        let _ = write!(out, ",\"shape\":{}", event.shape);
-    }
     if let Some(tasks) = &event.tasks {
         let _ = write!(out, ",\"tasks\":{tasks}");
     }

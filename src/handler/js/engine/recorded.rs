@@ -9,7 +9,7 @@
 use super::session::{Answer, Document, Limits, Session, Stop, check};
 use crate::core::batch::{Call, Decision, HandlerFaultKind};
 use crate::core::event::ROW_OVERHEAD;
-use crate::core::unique::UniqueChange;
+
 use crate::core::{Change, EntityId, Failure, HandlerFault, Json, Outcome, State, Work};
 use crate::handler::integers::Integers;
 use crate::handler::js::language::exports::Command;
@@ -79,7 +79,6 @@ enum Decided<'js> {
     Changes {
         response: Json,
         changes: Changes<'js>,
-        unique: Option<Box<UniqueChange>>,
     },
 }
 
@@ -179,9 +178,9 @@ impl<'js> Session<'_, 'js> {
                 return Ok(None);
             }
             Ok(Decided::AsItIs(decision)) => decision,
-            Ok(Decided::Changes { response, changes, unique }) => {
+            Ok(Decided::Changes { response, changes }) => {
                 match self.commit(call, &recorder, changes, &response, len)? {
-                    Some(state) => Decision::Accept { response, state, unique },
+                    Some(state) => Decision::Accept { response, state, unique: None },
                     None => return Ok(None),
                 }
             }
@@ -216,7 +215,9 @@ impl<'js> Session<'_, 'js> {
             let read = Decided::AsItIs(Decision::Read(response));
             return if is_exotic { Err(Again::NotWorthRecording) } else { Ok(read) };
         }
-        let unique = self.unique_change(call, &accepted)?;
+        if self.unique_change(call, &accepted)?.is_some() {
+            return Err(Again::NotWorthRecording);
+        }
         let left = accepted.state.ok_or(Again::NotWorthRecording)?;
         let made = recording.changes_made().map_err(|error| self.engine_failure(error))?;
         let is_same = left == recording.state;
@@ -243,7 +244,7 @@ impl<'js> Session<'_, 'js> {
             Some(changes) => {
                 let is_small = changes.patch_bytes() <= len / 2;
                 if is_small && self.stays_valid(call.entity_id, &changes) {
-                    return Ok(Decided::Changes { response, changes, unique });
+                    return Ok(Decided::Changes { response, changes });
                 }
                 // Validates the text that will be stored, not the live objects.
                 recording
@@ -258,10 +259,14 @@ impl<'js> Session<'_, 'js> {
             check(self.module.state_schema(), state, Failure::StateInvalid)?;
         }
         match (changes, state) {
-            (Some(changes), _) => Ok(Decided::Changes { response, changes, unique }),
+            (Some(changes), _) => Ok(Decided::Changes { response, changes }),
             (None, Some(state)) => {
                 command.plain_next.set(self.limits.plain_next);
-                Ok(Decided::AsItIs(Decision::Accept { response, state: state.into(), unique }))
+                Ok(Decided::AsItIs(Decision::Accept {
+                    response,
+                    state: state.into(),
+                    unique: None,
+                }))
             }
             (None, None) => Err(Again::Failed),
         }

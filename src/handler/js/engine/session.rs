@@ -223,21 +223,28 @@ impl<'js> Session<'_, 'js> {
             (None, None) => return Err(self.retry()),
         };
         let state = self.read_state(&text)?;
-        let accepted = match self.invoke(call, state).map_err(|error| self.engine_failure(error))? {
-            Answer::Accepted(accepted) => accepted,
-            Answer::Rejected(parts) => return self.rejection(parts),
-        };
+        let mut accepted =
+            match self.invoke(call, state).map_err(|error| self.engine_failure(error))? {
+                Answer::Accepted(accepted) => accepted,
+                Answer::Rejected(parts) => return self.rejection(parts),
+            };
         let response = self.response(call, &accepted)?;
         if command.reads {
             check(command.response.as_ref(), &response, Failure::ResponseInvalid)?;
             return Ok(Decision::Read(response));
         }
         // A state that breaks its schema says more than a function that stumbles over it.
-        let unique = self.unique_change(call, &accepted);
-        let state = accepted.state.map(|state| self.write(state, Document::State)).transpose()?;
+        let mut unique = self.unique_change(call, &accepted);
+        let state =
+            accepted.state.take().map(|state| self.write(state, Document::State)).transpose()?;
         check(command.response.as_ref(), &response, Failure::ResponseInvalid)?;
         if let Some(state) = &state {
             check(self.module.state_schema(), state, Failure::StateInvalid)?;
+            if !matches!(unique, Ok(None)) {
+                // Values are those of the state as it is stored, whose members are sorted.
+                accepted.state = Some(self.read_state(state)?);
+                unique = self.unique_change(call, &accepted);
+            }
         }
         let state = state.map_or(Change::Deleted, Change::Whole);
         Ok(Decision::Accept { response, state, unique: unique? })

@@ -363,7 +363,7 @@ fn what_a_module_may_keep_is_found() {
     let mut wrong = Vec::new();
     for (source, reason) in KEEPING {
         let (module, found) = load_source(source);
-        let count = |n: u32| format!("[true,{n},{{}},null]");
+        let count = |n: u32| format!("[true,{n},{{}},null,false]");
         if !found.as_ref().is_some_and(|found| found.contains(reason)) {
             wrong.push(format!("{source}\n   expected {reason}, got {found:?}"));
         }
@@ -382,7 +382,8 @@ fn what_a_module_may_keep_is_found() {
 fn a_handler_of_the_engine_may_change_its_command() {
     let (module, found) = load_source("const commands = { hit: { handle: [].push } };");
     assert!(found.is_some_and(|found| found.contains("takes a member")));
-    let lengths = |lengths: [u32; 2]| lengths.map(|length| format!("[true,{length},{{}},null]"));
+    let lengths =
+        |lengths: [u32; 2]| lengths.map(|length| format!("[true,{length},{{}},null,false]"));
     assert_eq!(answers(&module, true), lengths([3, 6]));
     assert_eq!(answers(&module, false), lengths([3, 3]));
 }
