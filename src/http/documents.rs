@@ -35,7 +35,9 @@ pub(super) async fn one(
     parts: &Parts,
 ) -> Result<Response<Body>, Problem> {
     let (EntityKey { entity_type, entity_id }, query) = (entity, parts.uri.query());
-    if reads::when(query)? != When::Now {
+    let shape =
+        app.partitions.handlers().get(entity_type).map_or(0, |code| code.description().shape);
+    if shape == 0 || reads::when(query)? != When::Now {
         return reads::entity(app.partitions.log(), entity, query, &parts.headers).await;
     }
     let found = app.reshaper.read(entity_type, std::slice::from_ref(entity_id), usize::MAX).await;

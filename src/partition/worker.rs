@@ -13,7 +13,6 @@
 use super::batch::Batch;
 use super::command::CommandError;
 use super::commit::Commit;
-
 use super::inbox::Inbox;
 use super::prepared::Prepared;
 use super::queue::{LookUp, Request};
