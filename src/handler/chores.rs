@@ -15,19 +15,19 @@ const STATE_BYTES_MAX: usize = 16 << 20;
 /// What a chore made of a state.
 #[derive(Debug, Clone)]
 pub struct Made {
-    /// In the newest shape.
+    /// In the shape that was asked for.
     pub state: Json,
     /// Its unique values, where the chore tells them.
     pub values: Vec<UniqueValue>,
 }
 
-/// What a chore makes of the state of each event, or why that does not fit, in words.
+/// What a chore makes of the state of each event on its way to a shape, or why that does not fit.
 pub async fn run(
     handlers: &dyn Handlers,
     chore: Chore,
+    shape: u32,
     events: &[&Event],
 ) -> Result<Vec<Result<Made, String>>, HandlersUnavailable> {
-    let shape = handlers.description().shape;
     let entity = |event: &&Event| LoadedEntity {
         state: event.state.clone().map(State::Whole),
         shape: event.shape,

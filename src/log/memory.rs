@@ -21,6 +21,7 @@ pub(super) struct Memory {
     /// When the database last said something of the log as a whole.
     pub heard: Moment,
     pub is_asked: Notify,
+    pub has_other_edition: Notify,
     pub erased: watch::Sender<u64>,
     pub went_back: metrics::Counter,
 }
@@ -35,6 +36,7 @@ impl Memory {
             looked: Moment::now(),
             heard: Moment::now(),
             is_asked: Notify::new(),
+            has_other_edition: Notify::new(),
             erased: watch::channel(0).0,
             went_back: crate::metrics::log_went_back(),
         }

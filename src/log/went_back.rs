@@ -51,6 +51,12 @@ impl Log {
         self.0.memory.erased.subscribe()
     }
 
+    /// Returns once the database has named another edition than [`Log::archived`] has. For one
+    /// listener.
+    pub async fn has_other_edition(&self) {
+        self.0.memory.has_other_edition.notified().await;
+    }
+
     /// Whether it has not gone back since the start of a read, as far as this node knows.
     pub fn has_gone_on_since(&self, read_start: ReadStart) -> bool {
         self.published().beginning() == read_start.beginning
@@ -145,6 +151,9 @@ impl Log {
     pub(super) async fn hear(&self, read_start: ReadStart, now: LogNow) -> Result<(), StoreError> {
         let memory = &self.0.memory;
         memory.heard.set();
+        if now.edition != self.archived().edition {
+            memory.has_other_edition.notify_one();
+        }
         memory
             .erased
             .send_if_modified(|erased| std::mem::replace(erased, now.erased) != now.erased);

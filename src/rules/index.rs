@@ -55,7 +55,10 @@ impl<'b> Building<'b> {
 
     /// Enters all documents.
     pub async fn fill(&mut self) -> Result<(), RulesError> {
-        tracing::info!(entity_type = %self.index.entity_type, "looking at the unique values of all documents");
+        tracing::info!(
+            entity_type = %self.index.entity_type,
+            "looking at the unique values of all documents"
+        );
         let mut next = Stored::beginning();
         while let Some(after) = next {
             let ids;

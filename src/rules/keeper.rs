@@ -17,9 +17,9 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
-/// How often the rules are looked up where no command waits, and where one does.
+/// How often code and rules are compared where no command waits, and where one does.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(10);
 /// How often code is tried to be put in force while other nodes do the same.
@@ -224,20 +224,31 @@ impl Keeper {
         let loaded =
             if own.files().is_some() { self.load(entity_type, rules).await? } else { None };
         let Some(loaded) = loaded else {
-            tracing::warn!(%entity_type, %version, "newer code has another reshape or unique: this node takes no commands of the type");
+            tracing::warn!(
+                %entity_type, %version,
+                "newer code has another reshape or unique: this node takes no commands of the type"
+            );
             return Ok(own.clone());
         };
-        tracing::warn!(%entity_type, %version, "newer code has another reshape or unique: it is served from the database, not this node's file");
+        tracing::warn!(
+            %entity_type, %version,
+            "newer code has another reshape or unique: \
+             it is served from the database, not this node's file"
+        );
         Ok(loaded)
     }
 
     /// Follows the rules in force. Runs for ever.
     pub async fn follow(&self) {
-        let mut holds = HashMap::new();
+        let (log, mut holds) = (self.partitions.log(), HashMap::new());
         loop {
-            let _ = timeout(LOOK_EVERY, self.partitions.waits_for_rules()).await;
+            let are_known = tokio::select! {
+                () = self.partitions.waits_for_rules() => false,
+                () = log.has_other_edition() => false,
+                () = sleep(LOOK_EVERY) => true,
+            };
             // Others tell of a database that is away.
-            if self.partitions.log().look_at_archive().await.is_ok() {
+            if are_known || log.look_at_archive().await.is_ok() {
                 let followed = async {
                     self.end_old_holds(&mut holds).await?;
                     self.keep_rules().await
@@ -258,7 +269,10 @@ impl Keeper {
             if since.entry(rules.held_by).or_insert_with(Instant::now).elapsed() > HOLD_MAX
                 && switch::release(&*self.store, entity_type, rules).await?
             {
-                tracing::warn!(%entity_type, "new rules were not put in force in time: commands go on under those before");
+                tracing::warn!(
+                    %entity_type,
+                    "new rules were not put in force in time: commands go on under those before"
+                );
             }
         }
         Ok(())

@@ -246,7 +246,10 @@ impl Reshaper {
                 tracing::info!(%entity_type, shape, documents, "all documents are reshaped")
             }
             (None, _) => {
-                tracing::warn!(%entity_type, shape, misfits, "documents do not fit the shape: `quokka check --documents` names them")
+                tracing::warn!(
+                    %entity_type, shape, misfits,
+                    "documents do not fit the shape: `quokka check --documents` names them"
+                )
             }
         }
         Ok(())

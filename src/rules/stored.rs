@@ -89,6 +89,12 @@ pub(super) async fn run(
     chore: Chore,
     events: &[Event],
 ) -> Result<Vec<Result<Made, String>>, StoreError> {
-    let made = chores::run(handlers, chore, &events.iter().collect::<Vec<_>>()).await;
+    let made = chores::run(
+        handlers,
+        chore,
+        handlers.description().shape,
+        &events.iter().collect::<Vec<_>>(),
+    )
+    .await;
     made.map_err(|error| StoreError::Unavailable(error.to_string()))
 }

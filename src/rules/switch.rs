@@ -108,7 +108,10 @@ impl<'s> Switch<'s> {
         }
         self.swap(Rules { revision, handler_version, shape, unique, index, ..Rules::default() })
             .await?;
-        tracing::info!(%entity_type, version = %code.version, shape, "new rules are in force on all nodes");
+        tracing::info!(
+            %entity_type, version = %code.version, shape,
+            "new rules are in force on all nodes"
+        );
         Ok(())
     }
 }

@@ -91,6 +91,8 @@ pub struct LogNow {
     pub erased: u64,
     /// Changes whenever the log has lost events: see [`LogIdentity::restored`].
     pub restored: u64,
+    /// Changes with the list of archived files, and with the rules of any type.
+    pub edition: u64,
 }
 
 /// The heads of partitions.

@@ -513,7 +513,7 @@ impl EventStore for MemoryStore {
         );
         Ok(Heads {
             partitions: heads.into_iter().collect(),
-            log: Some(LogNow { erased: 0, restored: tables.restored }),
+            log: Some(LogNow { restored: tables.restored, ..LogNow::default() }),
         })
     }
 
@@ -529,7 +529,10 @@ impl EventStore for MemoryStore {
                 known: tables.at(partition, *known),
             }
         };
-        Ok((wanted.iter().map(end).collect(), LogNow { erased: 0, restored: tables.restored }))
+        Ok((
+            wanted.iter().map(end).collect(),
+            LogNow { restored: tables.restored, ..LogNow::default() },
+        ))
     }
 
     async fn raise_restored(&self, seen: u64, next: u64) -> Result<u64, StoreError> {

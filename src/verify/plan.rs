@@ -104,6 +104,7 @@ impl Plan {
             let left_out = if version + 1 == gap.versions.end { &gap.left_out[..] } else { &[] };
             let mut stored = lost(place, gap.entity_id.clone(), version, left_out);
             stored.event.state.clone_from(&gap.state_before);
+            stored.event.shape = gap.shape_before;
             if gap.is_erased {
                 stored.event = stored.event.erased();
             }
@@ -176,6 +177,7 @@ mod tests {
                 let version = versions[entity];
                 let mut event = event(id, &entity.to_string(), version, &id.to_string());
                 event.state = Some(Json::trusted(format!(r#"{{"v{version}":1}}"#)));
+                event.shape = 2;
                 if version > 1 && dice.random_bool(0.7) {
                     let patch = format!(
                         r#"[{{"op":"remove","path":"/v{}"}},{{"op":"add","path":"/v{version}","value":1}}]"#,
@@ -190,6 +192,9 @@ mod tests {
             log.retain(|id, _| *id == 60 || (*id != 30 && dice.random_bool(0.7)));
             let (faults, first) = walked(&log);
             assert!(faults > 0, "seed {seed}");
+            for StoredEvent { event, .. } in &first.events {
+                assert!(event.state.is_none() || event.shape == 2, "seed {seed}");
+            }
             let written = dice.random_range(0..=first.events.len());
             let by_id = |stored: StoredEvent| (stored.event.event_id, stored);
             log.extend(first.events.into_iter().rev().take(written).map(by_id));

@@ -41,6 +41,7 @@ pub struct Gap {
     /// The event ids between the entity's events on both sides.
     pub room: Range<u64>,
     pub state_before: Option<Json>,
+    pub shape_before: u32,
     pub is_erased: bool,
     /// The versions behind it whose rows hold changes to a state that is lost.
     pub guessed: Range<Version>,
@@ -58,6 +59,7 @@ struct Seen {
     version: Version,
     event_id: u64,
     state: State,
+    shape: u32,
     is_in_table: bool,
     /// Event id and version of the first one without a row behind one with a row.
     left_table: Option<(u64, Version)>,
@@ -199,6 +201,7 @@ impl Walk {
                 }
             }
             (seen.version, seen.event_id) = (event.version, event.event_id);
+            seen.shape = event.shape;
             seen.is_in_table = !matches!(found, Found::InFile(None));
         }
         if let Some(blocks) = &mut self.blocks {
@@ -268,6 +271,7 @@ impl Walk {
             versions,
             room: seen.event_id + 1..event.event_id,
             state_before: seen.state.text(),
+            shape_before: seen.shape,
             is_erased: event.is_erased(),
             is_newest_guessed: false,
             unfit: Vec::new(),

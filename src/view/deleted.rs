@@ -4,7 +4,7 @@
 //! the entity did after it was begun anew. That may be repeated, and come after later events.
 
 use super::document::Document;
-use super::mapper::Mapper;
+use super::mapper::{Mapper, Since};
 use super::sink::{Read, Sink};
 use crate::core::{EntityKey, Version};
 use crate::store::StoreError;
@@ -27,9 +27,15 @@ pub(super) async fn take_out(
     deletions: &[Deletion],
 ) -> Result<HashMap<Deletion, String>, StoreError> {
     let failed = |error: &dyn std::fmt::Display| StoreError::Unavailable(error.to_string());
+    if !deletions.is_empty() {
+        // Another updater may have known a later shape.
+        mapper.partitions.log().look_at_archive().await?;
+    }
     let mut by_key: BTreeMap<String, Vec<&Deletion>> = BTreeMap::new();
     for deletions in deletions.chunks(HISTORIES_MAX) {
-        let keys = deletions.iter().map(|(entity, version)| mapper.keys(entity, *version));
+        let keys = deletions
+            .iter()
+            .map(|(entity, version)| mapper.keys(entity, Since::LastDeletion, version - 1));
         for (deletion, keys) in deletions.iter().zip(try_join_all(keys).await?) {
             keys.into_iter().for_each(|key| by_key.entry(key).or_default().push(deletion));
         }

@@ -5,13 +5,12 @@
 //! documents it has changed.
 
 use super::catalog::{Generation, GenerationStatus};
-use super::mapper::Mapper;
+use super::mapper::{Mapper, Since};
 use super::module::Module;
 use super::sink::Sink;
 use super::updater::Stopped;
 use super::views::Views;
 use crate::core::{EntityId, EntityKey, EntityType, Partition, Version};
-
 use crate::store::StoreError;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -100,6 +99,8 @@ impl Views {
         done: &mut Generations,
     ) -> Result<bool, Stopped> {
         let (source, count) = (entity.to_string(), done.len());
+        // Updaters may have known a later shape.
+        self.0.parts.partitions.log().look_at_archive().await?;
         for (view, generation) in self.generations_of(&entity.entity_type).await? {
             if done.contains_key(&(view.clone(), generation.number)) {
                 continue;
@@ -107,7 +108,7 @@ impl Views {
             let (module, sink) =
                 (self.module(&view, &generation).await?, self.sink(&view, &generation)?);
             sink.prepare().await?;
-            let keys = self.mapper(&module).keys(entity, last).await?;
+            let keys = self.mapper(&module).keys(entity, Since::Ever, last).await?;
             self.rebuild_documents(&module, &*sink, &keys, &source).await?;
             done.insert((view, generation.number), keys);
         }

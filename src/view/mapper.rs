@@ -11,7 +11,8 @@ use crate::store::{Content, StoreError};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
-/// How many events of a history are mapped at once, and of how many bytes.
+/// How many events of a history are mapped at first and at most, and of how many bytes.
+const EVENTS_MIN: usize = 8;
 const EVENTS_MAX: usize = 500;
 const BYTES_MAX: usize = 8 << 20;
 
@@ -24,6 +25,48 @@ pub(super) struct Mapper<'m> {
     pub skipped: Option<&'m HashSet<(EntityKey, Version)>>,
 }
 
+/// How far back the history of an entity is gone through.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Since {
+    Ever,
+    LastDeletion,
+}
+
+/// The accepted events of an entity, page by page from the newest down.
+struct History<'h> {
+    mapper: Mapper<'h>,
+    entity: &'h EntityKey,
+    since: Since,
+    next: Version,
+    limit: usize,
+}
+
+impl History<'_> {
+    async fn page(&mut self) -> Result<Option<Vec<Arc<Entry>>>, StoreError> {
+        if self.next == 0 {
+            return Ok(None);
+        }
+        let (log, sequence) =
+            (self.mapper.partitions.log(), Sequence::Entity(self.entity, Content::Whole));
+        let mut entries =
+            log.entries_down_from(&sequence, self.next, self.limit, BYTES_MAX).await?;
+        self.next = entries.last().map_or(0, |entry| entry.event().version - 1);
+        self.limit = EVENTS_MAX.min(self.limit * 4);
+        entries.retain(|entry| {
+            let place = (self.entity.clone(), entry.event().version);
+            entry.event().outcome == EventOutcome::Accepted
+                && self.mapper.skipped.is_none_or(|skipped| !skipped.contains(&place))
+        });
+        if self.since == Since::LastDeletion
+            && let Some(at) = entries.iter().position(|entry| entry.event().is_deletion())
+        {
+            entries.truncate(at);
+            self.next = 0;
+        }
+        Ok(Some(entries))
+    }
+}
+
 fn unavailable(error: HandlersUnavailable) -> StoreError {
     StoreError::Unavailable(error.to_string())
 }
@@ -31,7 +74,16 @@ fn unavailable(error: HandlersUnavailable) -> StoreError {
 impl Mapper<'_> {
     /// What each of these accepted events changes.
     pub async fn map(&self, entries: &[Arc<Entry>]) -> Result<Mapped, StoreError> {
-        let shaped = self.in_shape(entries).await?;
+        self.map_up_to(entries, u32::MAX).await
+    }
+
+    /// The same as it was while their types had no later shape than this.
+    async fn map_up_to(
+        &self,
+        entries: &[Arc<Entry>],
+        shape_max: u32,
+    ) -> Result<Mapped, StoreError> {
+        let shaped = self.in_shape(entries, shape_max).await?;
         let has_state = |entry: &&Arc<Entry>| !entry.event().is_deletion();
         let given: Vec<Arc<Entry>> = shaped.iter().flatten().filter(has_state).cloned().collect();
         let mut mapped = self.module.map.map(&given).await.map_err(unavailable)?.into_iter();
@@ -44,13 +96,14 @@ impl Mapper<'_> {
     async fn in_shape(
         &self,
         entries: &[Arc<Entry>],
+        shape_max: u32,
     ) -> Result<Vec<Result<Arc<Entry>, String>>, StoreError> {
         let mut shaped: Vec<_> = entries.iter().cloned().map(Ok).collect();
         let known = self.partitions.log().archived();
         for (entity_type, rules) in &known.rules {
             let is_behind = |entry: &Entry| {
                 entry.partition.entity_type == *entity_type
-                    && entry.event().shape < rules.shape
+                    && entry.event().shape < rules.shape.min(shape_max)
                     && !entry.event().is_deletion()
             };
             let behind: Vec<usize> =
@@ -62,12 +115,13 @@ impl Mapper<'_> {
                 continue;
             };
             let events: Vec<&Event> = behind.iter().map(|at| entries[*at].event()).collect();
-            let made = chores::run(&*handlers, Chore::Show, &events).await.map_err(unavailable)?;
+            let shape = handlers.description().shape.min(shape_max);
+            let made =
+                chores::run(&*handlers, Chore::Show, shape, &events).await.map_err(unavailable)?;
             for (at, made) in behind.into_iter().zip(made) {
                 shaped[at] = made.map(|made| {
                     let mut stored = entries[at].stored.clone();
-                    (stored.event.state, stored.event.shape) =
-                        (Some(made.state), handlers.description().shape);
+                    (stored.event.state, stored.event.shape) = (Some(made.state), shape);
                     Arc::new(Entry::new(entries[at].partition.clone(), stored))
                 });
             }
@@ -75,50 +129,28 @@ impl Mapper<'_> {
         Ok(shaped)
     }
 
-    /// Goes through what the events of an entity change, up to a version; none stands for a
-    /// deletion. Those that the view could not take are left out.
-    async fn history(
-        &self,
-        entity: &EntityKey,
-        last: Version,
-        mut take: impl FnMut(Option<Sourced>) + Send,
-    ) -> Result<(), StoreError> {
-        let (sequence, mut after) = (Sequence::Entity(entity, Content::Whole), 0);
-        let is_skipped = |version| {
-            self.skipped.is_some_and(|skipped| skipped.contains(&(entity.clone(), version)))
-        };
-        while after < last {
-            let mut entries = self
-                .partitions
-                .log()
-                .entries_after(&sequence, after, last, EVENTS_MAX, BYTES_MAX)
-                .await?;
-            after = entries.last().map_or(last, |entry| entry.event().version);
-            entries.retain(|entry| {
-                entry.event().outcome == EventOutcome::Accepted
-                    && !is_skipped(entry.event().version)
-            });
-            for (entry, made) in entries.iter().zip(self.map(&entries).await?) {
-                let (version, time) = (entry.event().version, time_of(entry));
-                for change in made.unwrap_or_default() {
-                    take(Some(Sourced { source: entity.to_string(), version, time, change }));
-                }
-                if entry.event().is_deletion() {
-                    take(None);
-                }
-            }
-        }
-        Ok(())
+    fn history<'h>(&'h self, entity: &'h EntityKey, since: Since, last: Version) -> History<'h> {
+        History { mapper: *self, entity, since, next: last, limit: EVENTS_MIN }
     }
 
-    /// The keys of all documents that an entity has changed, up to a version.
+    /// The keys of all documents that an entity may have changed, up to a version. Nothing tells in
+    /// which shape the view has met an event, so it is mapped in each since its own.
     pub async fn keys(
         &self,
         entity: &EntityKey,
+        since: Since,
         last: Version,
     ) -> Result<BTreeSet<String>, StoreError> {
-        let mut keys = BTreeSet::new();
-        self.history(entity, last, |made| keys.extend(made.map(|made| made.change.key))).await?;
+        let newest = self.partitions.log().rules(&entity.entity_type).shape;
+        let (mut history, mut keys) = (self.history(entity, since, last), BTreeSet::new());
+        while let Some(mut entries) = history.page().await? {
+            for shape in (0..=newest).rev() {
+                let changes =
+                    self.map_up_to(&entries, shape).await?.into_iter().flatten().flatten();
+                keys.extend(changes.map(|change| change.key));
+                entries.retain(|entry| entry.event().shape < shape);
+            }
+        }
         Ok(keys)
     }
 
@@ -135,14 +167,19 @@ impl Mapper<'_> {
                 entity_type: EntityType::trusted(entity_type),
                 entity_id: EntityId::trusted(id),
             };
-            let mut changes = Vec::new();
             // One that has no time has left nothing.
-            self.history(&entity, if time == 0 { 0 } else { version }, |made| match made {
-                Some(made) if made.change.key == before.key => changes.push(made),
-                Some(_) => {}
-                None => changes.clear(),
-            })
-            .await?;
+            let mut history =
+                self.history(&entity, Since::LastDeletion, if time == 0 { 0 } else { version });
+            let mut changes = Vec::new();
+            while let Some(entries) = history.page().await? {
+                for (entry, made) in entries.iter().zip(self.map(&entries).await?) {
+                    let (version, time) = (entry.event().version, time_of(entry));
+                    for change in made.into_iter().flatten().filter(|made| made.key == before.key) {
+                        changes.push(Sourced { source: source.clone(), version, time, change });
+                    }
+                }
+            }
+            changes.sort_by_key(|change| change.version);
             rebuilt.apply(&changes.iter().collect::<Vec<_>>());
             // So that its events change nothing when they come again.
             rebuilt.origin.sources.entry(source).or_default().0 = version;

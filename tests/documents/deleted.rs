@@ -57,3 +57,43 @@ async fn life(place: Place) {
     node.erase("user/a").await;
     view("").await;
 }
+
+#[tokio::test]
+async fn views_drop_what_was_made_of_any_shape_in_any_life() {
+    let (place, code) = (Place::sqlite().unwrap(), Code::new(""));
+    code.write("views/names.js", VIEW);
+    let server = code.on(&place).start();
+    let node = Asking::at(&server.base);
+    let count = async |view: &str, count: usize| {
+        let path = format!("views/{view}");
+        node.until(&path, |page| page["documents"].as_array().is_some_and(|all| all.len() == count))
+            .await
+    };
+    for (user, name) in [("a", "ann"), ("a", "anna"), ("b", "bo"), ("b", "bob")] {
+        node.ok(&format!("user/{user}/set"), json!({"name": name})).await;
+    }
+    count("names", 5).await;
+    // This one meets the first events in a shape in which they were never stored.
+    code.write("views/later.js", VIEW);
+    let first = "(state) => { state.name += '1'; }";
+    let second = "(state) => { if (state.name === 'bo1') throw 1; state.name += '2'; }";
+    for (functions, documents) in [(first.to_owned(), 5), (format!("{first}, {second}"), 7)] {
+        code.export(&format!("export const reshape = [{functions}];"));
+        has(&node.reload().await, 200, "");
+        count("later", documents).await;
+        count("names", documents + 2).await;
+    }
+    node.ok("user/a/remove", json!(null)).await;
+    let lives = (1..=300).map(|turn| {
+        let command = if turn % 3 == 0 && turn > 50 { "user/a/remove" } else { "user/a/set" };
+        line(command, "", json!({"name": turn.to_string()}))
+    });
+    assert!(node.stream(lives).await.iter().all(|answer| answer["status"] == 200));
+    node.erase("user/b").await;
+    node.ok("user/a/make", json!({"name": "again"})).await;
+    for view in ["names", "later"] {
+        node.until(&format!("views/{view}/last"), |found| found.to_string().contains("again"))
+            .await;
+        count(view, 2).await;
+    }
+}

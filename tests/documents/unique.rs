@@ -3,6 +3,8 @@
 use super::*;
 use crate::support::cluster::Nodes;
 use crate::support::place::on_each_engine;
+use crate::support::proxy::{Fault, Proxy};
+use crate::support::server::Engine;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use quokka::core::unique::UniqueValue;
@@ -177,4 +179,71 @@ async fn values_are_those_of_the_state_as_it_is_stored() {
     node.ok("user/a/make", json!({"ann": 1, "bob": 1})).await;
     node.ok("user/b/make", json!({"bob": 1})).await;
     has(&node.command("user/b/set", "", json!({"ann": 1})).await, 422, REFUSED);
+}
+
+#[tokio::test]
+async fn no_value_is_entered_of_an_old_document_that_does_not_fit() {
+    let (place, code) = (Place::sqlite().unwrap(), Code::new(""));
+    let server = code.on(&place).start();
+    let node = Asking::at(&server.base);
+    node.ok("user/odd/make", json!({"name": "odd"})).await;
+    node.make_users(1500).await;
+    code.export(&format!("{UNIQUE} export const reshape = [() => {{}}]; export const state = {{ required: ['euros'] }};"));
+    has(&node.reload().await, 422, "user/odd");
+}
+
+/// The database commits, or not, and its answer is lost, while another node gives the same names.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_holder_where_outcomes_are_unknown() {
+    let Some(place) = Place::on(Engine::MariaDb).await else { return };
+    let mut url = reqwest::Url::parse(&place.url()).unwrap();
+    let proxy = Proxy::start(url.port().unwrap()).await;
+    url.set_port(Some(proxy.port())).unwrap();
+    let code = Code::new(UNIQUE);
+    let servers =
+        [Setup { storage: url.into(), ..code.on(&place) }.start(), code.on(&place).start()];
+    let [cut_off, other] = servers.each_ref().map(|server| Asking::at(&server.base));
+    let claim = "INSERT INTO quokka_unique";
+    for turn in 0..4 {
+        let (lands, cuts) = (turn % 2 == 0, proxy.cuts());
+        proxy.set(if lands { Fault::CutReply(claim) } else { Fault::CutBeforeRequest(claim) });
+        let first = async {
+            let wish = [name(&format!("a{turn}"), turn)];
+            if turn < 2 {
+                cut_off.bundle(&wish).await.json()
+            } else {
+                cut_off.stream(wish.into_iter()).await.remove(0)
+            }
+        };
+        let (first, second) = tokio::join!(first, async {
+            let since = Instant::now();
+            while proxy.cuts() == cuts {
+                assert!(since.elapsed() < Duration::from_secs(90), "nothing was cut");
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+            let second = other.bundle(&[name(&format!("b{turn}"), turn)]).await.json();
+            proxy.set(Fault::PassThrough);
+            second
+        });
+        let (winner, loser) = if lands { (first, second) } else { (second, first) };
+        assert!(winner["code"].is_null(), "{turn}: {winner}");
+        // Nothing keeps a bundle from coming late, once the name is free again.
+        let told = if turn == 1 { "outcome-unknown" } else { REFUSED };
+        assert!(loser.to_string().contains(told), "{turn}: {loser}");
+    }
+    check_index(&place, &other).await;
+}
+
+on_each_engine!(a_value_is_free_for_the_next_bundle_on_a_hot_entity, handed_on);
+async fn handed_on(place: Place) {
+    let code = Code::new(UNIQUE);
+    let server = code.on(&place).start();
+    let node = Asking::at(&server.base);
+    // In whichever order they come, each finds the name with one of the two.
+    let hand_on = async |turn: usize| {
+        let (from, to) = if turn.is_multiple_of(2) { ("a", "b") } else { ("b", "a") };
+        has(&node.bundle(&[name(from, Value::Null), name(to, "ann")]).await, 200, "");
+    };
+    stream::iter(0..300).for_each_concurrent(30, hand_on).await;
+    check_index(&place, &node).await;
 }

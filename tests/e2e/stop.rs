@@ -89,7 +89,7 @@ async fn a_stop_waits_for_no_stream_no_long_poll_and_no_half_of_a_body() {
         "GET /v1/feed?since=now HTTP/1.1\r\nhost: x\r\naccept: text/event-stream\r\n\r\n",
     )
     .await;
-    read_until(&mut stream, "connected").await;
+    let mut streamed = read_until(&mut stream, "connected").await;
     let poll = connect(
         &server,
         "GET /v1/feed?types=red_packet&since=now&timeout=5m HTTP/1.1\r\nhost: x\r\n\r\n",
@@ -117,7 +117,9 @@ async fn a_stop_waits_for_no_stream_no_long_poll_and_no_half_of_a_body() {
     assert!(status.success() && time < STOP_MAX, "{status} after {time:?}");
     let poll = read_to_end(poll).await;
     assert!(poll.starts_with("HTTP/1.1 200 ") && poll.contains("\"events\":[]"), "{poll}");
-    assert!(read_to_end(stream).await.ends_with("\r\n0\r\n\r\n"), "a stream ends by the rules");
+    // The stop may come before its first event.
+    streamed.push_str(&read_to_end(stream).await);
+    assert!(streamed.ends_with("\r\n0\r\n\r\n"), "a stream ends by the rules: {streamed}");
     for half in [half, half_chunked, half_bundle, half_head] {
         let answer = read_to_end(half).await;
         let lower = answer.to_lowercase();

@@ -45,14 +45,10 @@ pub(super) fn heads(partitions: &[Partition]) -> Statement {
             .sql(" WHERE shard = ")
             .number(partition.shard.0.into());
     }
-    statement
-        .sql(" UNION ALL SELECT ")
-        .number(partitions.len() as u64)
-        .sql(", erased FROM quokka_log WHERE id = 1");
-    statement
-        .sql(" UNION ALL SELECT ")
-        .number(partitions.len() as u64 + 1)
-        .sql(", restored FROM quokka_log WHERE id = 1");
+    for (place, column) in (partitions.len() as u64..).zip(["erased", "restored", "edition"]) {
+        statement.sql(" UNION ALL SELECT ").number(place).sql(", ").sql(column);
+        statement.sql(" FROM quokka_log WHERE id = 1");
+    }
     statement
 }
 
@@ -79,7 +75,7 @@ pub(super) fn ends(wanted: &[(Partition, u64)]) -> Statement {
             .number(shard)
             .sql(")) UNION ALL ");
     }
-    statement.sql("SELECT NULL, erased, NULL, restored, NULL, NULL FROM quokka_log WHERE id = 1");
+    statement.sql("SELECT NULL, erased, NULL, restored, CAST(edition AS SIGNED), NULL FROM quokka_log WHERE id = 1");
     statement
 }
 

@@ -453,7 +453,8 @@ impl EventStore for MysqlStore {
                     Some(partition) if head > 0 => heads.partitions.push((partition.clone(), head)),
                     Some(_) => {}
                     None if place == partitions.len() => log.erased = head,
-                    None => log.restored = head,
+                    None if place == partitions.len() + 1 => log.restored = head,
+                    None => log.edition = head,
                 }
             }
             heads.log = Some(log);
@@ -473,6 +474,7 @@ impl EventStore for MysqlStore {
                     log.erased = cells.number("erased")?;
                     cells.text_or_null("nothing")?;
                     log.restored = cells.number("restored")?;
+                    log.edition = cells.number::<i64>("edition")?.cast_unsigned();
                     continue;
                 };
                 let place: usize = place.parse().map_err(|_| StoreError::unreadable("place"))?;

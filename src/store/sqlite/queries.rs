@@ -80,11 +80,16 @@ pub(super) fn check_within(
 /// What all nodes have to know of the log.
 pub(super) fn log_now(connection: &Connection) -> Result<LogNow, StoreError> {
     let mut statement = connection
-        .prepare_cached("SELECT erased, restored FROM quokka_log WHERE id = 1")
+        .prepare_cached("SELECT erased, restored, edition FROM quokka_log WHERE id = 1")
         .map_err(|error| sqlite_read_error(&error))?;
-    let numbers = statement.query_row([], |row| Ok((row.get(0)?, row.get(1)?)));
-    let (erased, restored): (i64, i64) = numbers.map_err(|error| sqlite_read_error(&error))?;
-    Ok(LogNow { erased: integer(erased, "erased")?, restored: integer(restored, "restored")? })
+    let numbers = statement.query_row([], |row| Ok((row.get(0)?, row.get(1)?, row.get(2)?)));
+    let (erased, restored, edition): (i64, i64, i64) =
+        numbers.map_err(|error| sqlite_read_error(&error))?;
+    Ok(LogNow {
+        erased: integer(erased, "erased")?,
+        restored: integer(restored, "restored")?,
+        edition: edition.unsigned_abs(),
+    })
 }
 
 pub(super) fn signed(number: u64) -> i64 {

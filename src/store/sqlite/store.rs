@@ -601,9 +601,10 @@ impl SqlStore for SqliteStore {
     }
 
     async fn fence_shapeless_writers(&self, entity_type: &EntityType) -> Result<(), StoreError> {
+        // With ABORT, each INSERT would copy the pages that it changes. Writers undo by savepoints.
         let trigger = format!(
             "CREATE TRIGGER IF NOT EXISTS quokka_needs_shape_{entity_type} BEFORE INSERT ON {} \
-             WHEN NEW.shape IS NULL BEGIN SELECT RAISE(ABORT, 'needs quokka 0.3.0'); END",
+             WHEN NEW.shape IS NULL BEGIN SELECT RAISE(FAIL, 'needs quokka 0.3.0'); END",
             table(entity_type)
         );
         self.execute(vec![Sql::plain(trigger)]).await.map(drop)

@@ -282,7 +282,7 @@ pub(super) fn parameters(sql: &Sql) -> Result<Vec<Value>, StoreError> {
 
 fn insert(connection: &Connection, part: &Part, committed_at: i64) -> Result<(), rusqlite::Error> {
     let sql = format!(
-        "INSERT INTO {} (shard, event_id, entity_id, version, command_id, command_name, outcome, handler_version, request, response, state, handled_at, \
+        "INSERT OR FAIL INTO {} (shard, event_id, entity_id, version, command_id, command_name, outcome, handler_version, request, response, state, handled_at, \
          committed_at, state_base, bundle_id, bundle_size, bundle_index, caller, shape, tasks) \
          VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?16, ?17, ?18, ?19, ?20)",
         part.table
