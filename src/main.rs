@@ -76,7 +76,7 @@ async fn check(args: &CheckArgs) -> anyhow::Result<()> {
     if args.documents {
         let (found, misfits) = server::check_documents(&config).await?;
         print(&found)?;
-        anyhow::ensure!(misfits == 0, "{misfits} documents do not fit");
+        anyhow::ensure!(misfits == 0, "documents that do not fit: {misfits}");
     }
     Ok(())
 }

@@ -206,7 +206,7 @@ pub async fn reshape(args: &ClusterArgs) -> anyhow::Result<()> {
     let misfits: u64 = status.entity_types.iter().map(|one| one.misfits).sum();
     anyhow::ensure!(
         misfits == 0,
-        "{misfits} documents do not fit: `quokka check --documents` names them"
+        "documents that do not fit: {misfits}; `quokka check --documents` names them"
     );
     Ok(())
 }

@@ -13,7 +13,7 @@ use super::peer::{FORWARDED, Peer, SCHEMA};
 use super::reach::{Identity, JoinError};
 use super::router::Router;
 use super::status::{NodeEntry, Status};
-use crate::core::{Member, ShardId, ShardMap};
+use crate::core::{Member, NodeId, ShardId, ShardMap};
 use crate::metrics::ForwardMetrics;
 use crate::partition::Partitions;
 use crate::program::Program;
@@ -225,6 +225,23 @@ impl Cluster {
         });
         let _ = tokio::time::timeout(PROGRAMS_WITHIN, join_all(asking)).await;
         status
+    }
+
+    /// The nodes that are found to run a program before 0.3.0. 0.1.0 answers, and names none.
+    pub async fn nodes_without_rules(&self) -> Vec<NodeId> {
+        let asking = self.status().nodes.into_iter().map(|mut node| async move {
+            if node.program.is_none() {
+                let peer = &self.0.membership.peer;
+                node.program = peer
+                    .post::<_, Identity>(&node.url, PATH, &Question::Identity)
+                    .await
+                    .ok()?
+                    .program;
+            }
+            node.program.is_none_or(|program| program.version == "0.2.0").then_some(node.id)
+        });
+        let asking = asking.map(|asked| tokio::time::timeout(PROGRAMS_WITHIN * 4, asked));
+        join_all(asking).await.into_iter().flatten().flatten().collect()
     }
 
     /// What operators see.

@@ -26,6 +26,17 @@ pub struct Description {
     pub shape: u32,
     /// Changes with the functions of `unique`; none where it has none.
     pub unique: Option<String>,
+    /// What tells those functions apart.
+    pub functions: Functions,
+}
+
+/// The functions of `reshape` and `unique`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct Functions {
+    /// Their texts without white space; none of code that is part of a program.
+    pub reshape: Vec<String>,
+    /// Their names.
+    pub unique: Vec<String>,
 }
 
 /// The handlers of one entity type, at one version of their code.

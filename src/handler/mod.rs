@@ -11,5 +11,5 @@ pub mod random;
 pub mod retired;
 mod schema;
 
-pub use contract::{Description, HandlerSet, Handlers, HandlersUnavailable, Ran};
+pub use contract::{Description, Functions, HandlerSet, Handlers, HandlersUnavailable, Ran};
 pub use random::RandomKey;

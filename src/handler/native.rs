@@ -11,6 +11,7 @@
 
 mod merge;
 
+use super::contract::Functions;
 use super::contract::name_unique;
 use super::random::{Dice, RandomKey};
 use super::schema::Schema;
@@ -415,6 +416,7 @@ impl Entity {
             reads: reading.map(|(name, _)| name.clone()).collect(),
             shape,
             unique: unique_by,
+            functions: Functions { reshape: Vec::new(), unique: unique.keys().cloned().collect() },
         };
         let code = Arc::new(Code { entity_type, commands, state, reshape, unique, random });
         Ok(Arc::new(NativeHandlers { description, code }))

@@ -25,6 +25,7 @@ impl Retired {
             reads: Default::default(),
             shape: 0,
             unique: None,
+            functions: Default::default(),
         };
         Retired { description }
     }

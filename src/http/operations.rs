@@ -41,6 +41,8 @@ struct StoppedView {
 #[derive(Serialize)]
 struct Loaded {
     entity_types: Vec<LoadedType>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -151,10 +153,10 @@ pub(super) async fn reload(
         .await
         .ok_or_else(|| Problem::internal("loading handlers broke down"))?
     {
-        Ok(loaded) => {
+        Ok((loaded, warnings)) => {
             let types = loaded.into_iter();
             let shown = types.map(|(name, handler_version)| LoadedType { name, handler_version });
-            json::respond(&Loaded { entity_types: shown.collect() })
+            json::respond(&Loaded { entity_types: shown.collect(), warnings })
         }
         Err(ReloadError::Unavailable(cause)) => Err(Problem::unavailable(cause)),
         Err(ReloadError::Invalid(errors)) => {
@@ -189,7 +191,10 @@ mod tests {
             name: EntityType::trusted(name),
             handler_version: HandlerVersion(version.into()),
         };
-        let loaded = Loaded { entity_types: vec![loaded("account", "0123"), loaded("room", "ab")] };
+        let loaded = Loaded {
+            entity_types: vec![loaded("account", "0123"), loaded("room", "ab")],
+            warnings: Vec::new(),
+        };
         let expected = r#"{"entity_types":[{"name":"account","handler_version":"0123"},{"name":"room","handler_version":"ab"}]}"#;
         assert_eq!(serde_json::to_string(&loaded).unwrap(), expected);
     }

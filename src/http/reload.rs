@@ -25,8 +25,8 @@ pub enum ReloadError {
     Unavailable(String),
 }
 
-/// What is in force after a reload.
-pub type Reloaded = Result<Vec<(EntityType, HandlerVersion)>, ReloadError>;
+/// What is in force after a reload, and warnings of what may not have been meant.
+pub type Reloaded = Result<(Vec<(EntityType, HandlerVersion)>, Vec<String>), ReloadError>;
 
 /// Loads all handlers again and puts them in force.
 pub type Reload = Arc<dyn Fn() -> BoxFuture<'static, Reloaded> + Send + Sync>;

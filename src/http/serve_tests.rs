@@ -156,7 +156,7 @@ fn reload() -> Reload {
     let is_first = AtomicBool::new(true);
     Arc::new(move || {
         let loaded = if is_first.swap(false, Ordering::Relaxed) {
-            Ok(vec![(EntityType::trusted("account"), HandlerVersion("1".into()))])
+            Ok((vec![(EntityType::trusted("account"), HandlerVersion("1".into()))], Vec::new()))
         } else {
             Err(ReloadError::Invalid(vec![HandlerError {
                 file: Some("account.js".into()),

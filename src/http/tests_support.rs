@@ -73,6 +73,7 @@ pub fn handlers() -> HandlerSet {
             reads: Default::default(),
             shape: 0,
             unique: None,
+            functions: Default::default(),
             entity_type: entity_type.clone(),
             version: HandlerVersion("0".into()),
             commands,

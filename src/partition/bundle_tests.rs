@@ -68,6 +68,7 @@ impl Slow {
                 reads: Default::default(),
                 shape: 0,
                 unique: None,
+                functions: Default::default(),
                 entity_type: account(),
                 version: HandlerVersion("slow".into()),
                 commands,

@@ -42,6 +42,7 @@ impl Counter {
                 reads: Default::default(),
                 shape: 0,
                 unique: None,
+                functions: Default::default(),
                 entity_type: account(),
                 version: HandlerVersion("test".into()),
                 commands,

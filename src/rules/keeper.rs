@@ -6,9 +6,9 @@
 use super::error::RulesError;
 use super::stored::Stored;
 use super::switch::{self, HOLD_MAX, Switch};
-use super::trial;
+use super::{in_force, trial};
 use crate::core::{EntityType, NodeId};
-use crate::handler::js::{self, Sources};
+use crate::handler::js;
 use crate::handler::{HandlerSet, Handlers};
 use crate::partition::{Partitions, keeps};
 use crate::store::rules::Rules;
@@ -71,7 +71,12 @@ impl Keeper {
     }
 
     /// Serves this code, unless it does not fit what is stored. The tables of its types must exist.
-    pub async fn serve(&self, code: &HandlerSet, occasion: &Occasion) -> Result<(), RulesError> {
+    /// Gives back what it has warned of.
+    pub async fn serve(
+        &self,
+        code: &HandlerSet,
+        occasion: &Occasion,
+    ) -> Result<Vec<String>, RulesError> {
         let _turn = self.turn.lock().await;
         for _ in 1..TRIES_MAX {
             match self.try_serve(code, occasion).await {
@@ -82,14 +87,23 @@ impl Keeper {
         self.try_serve(code, occasion).await
     }
 
-    async fn try_serve(&self, code: &HandlerSet, occasion: &Occasion) -> Result<(), RulesError> {
+    async fn try_serve(
+        &self,
+        code: &HandlerSet,
+        occasion: &Occasion,
+    ) -> Result<Vec<String>, RulesError> {
         let (store, log) = (&*self.store, self.partitions.log());
         log.look_at_archive().await?;
         let (mut all, mut served, mut switches) = (BTreeMap::new(), code.clone(), Vec::new());
+        let mut warnings = Vec::new();
         for (entity_type, handlers) in code {
             let rules = log.rules(entity_type);
-            let revision = self.admit(handlers, &rules, occasion).await?;
+            let revision = self.admit(handlers, &rules, occasion, &mut warnings).await?;
             if revision < rules.revision {
+                warnings.push(format!(
+                    "{entity_type}: this node's code is not served, since newer code has another \
+                     reshape or unique; to put it in force all the same, change its file"
+                ));
                 served.insert(entity_type.clone(), self.instead_of(handlers, &rules).await?);
             } else if revision > rules.revision {
                 switches.push(Switch::new(Stored { store, log, entity_type }, &**handlers, rules));
@@ -107,7 +121,8 @@ impl Keeper {
             }
             self.partitions.replace_handlers(served);
             *own = all;
-            Ok(())
+            warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+            Ok(warnings)
         }
         .await;
         switch::give_up(&switches).await;
@@ -120,6 +135,7 @@ impl Keeper {
         handlers: &Arc<dyn Handlers>,
         rules: &Rules,
         occasion: &Occasion,
+        warnings: &mut Vec<String>,
     ) -> Result<u64, RulesError> {
         if handlers.is_retired() {
             return Ok(rules.revision);
@@ -132,7 +148,7 @@ impl Keeper {
         let is_asked_for = matches!(occasion, Occasion::Reload { .. }) && unchanged.is_none();
         if keeps(&**handlers, rules) {
             if is_asked_for || (noted.is_none() && unchanged.is_none()) {
-                self.try_on_documents(&**handlers, rules, occasion).await?;
+                warnings.extend(self.try_on_documents(&**handlers, rules, occasion).await?);
             }
             if noted != Some(rules.revision)
                 && let Err(error) =
@@ -151,22 +167,14 @@ impl Keeper {
         if let Some(known) = known.filter(|known| known.is_behind(rules) && !is_meant) {
             return Ok(known.revision);
         }
-        let refused = |reason| Err(RulesError::Refused(entity_type.clone(), vec![reason]));
-        if shape < rules.shape {
-            return refused(format!(
-                "reshape is shorter than the list in force ({shape}, not {}): \
-                 keep all functions, and undo one by adding another",
-                rules.shape
-            ));
-        }
         if let Occasion::Reload { old_nodes } = occasion
             && let Some(node) = old_nodes.first()
         {
-            return refused(format!(
-                "reshape and unique need quokka 0.3.0 on all nodes: upgrade {node}"
-            ));
+            let reason =
+                format!("reshape and unique need quokka 0.3.0 on all nodes: upgrade {node}");
+            return Err(RulesError::Refused(entity_type.clone(), vec![reason]));
         }
-        self.try_on_documents(&**handlers, rules, occasion).await?;
+        warnings.extend(self.try_on_documents(&**handlers, rules, occasion).await?);
         Ok(rules.revision + 1)
     }
 
@@ -175,13 +183,15 @@ impl Keeper {
         handlers: &dyn Handlers,
         rules: &Rules,
         occasion: &Occasion,
-    ) -> Result<(), RulesError> {
+    ) -> Result<Vec<String>, RulesError> {
         let (entity_type, code) = (handlers.entity_type(), handlers.description());
         let is_reload = matches!(occasion, Occasion::Reload { .. });
-        let before = match is_reload {
-            true => self.partitions.handlers().get(entity_type).cloned(),
-            false => self.load(entity_type, rules).await?,
+        let served = self.partitions.handlers().get(entity_type).cloned();
+        let before = match served.filter(|served| is_reload && keeps(&**served, rules)) {
+            Some(served) => Some(served),
+            None => in_force::code(&*self.store, entity_type, rules, &self.js).await?,
         };
+        let mut warnings = in_force::compare(handlers, rules, before.as_deref())?;
         let before = before.filter(|before| before.description().shape == code.shape);
         match trial::on_newest(&*self.store, self.partitions.log(), handlers, before.as_deref())
             .await
@@ -193,24 +203,9 @@ impl Keeper {
             Err(RulesError::Store(error @ StoreError::Corrupt(_))) => {
                 tracing::warn!(%entity_type, %error, "the code was not tried")
             }
-            tried => tried?,
+            tried => warnings.extend(tried?),
         }
-        Ok(())
-    }
-
-    /// The code that put these rules in force; none where it is part of a program.
-    async fn load(
-        &self,
-        entity_type: &EntityType,
-        rules: &Rules,
-    ) -> Result<Option<Arc<dyn Handlers>>, StoreError> {
-        let Some(files) = sources::files(&*self.store, entity_type, &rules.handler_version).await?
-        else {
-            return Ok(None);
-        };
-        let sources = Sources { files, modules: vec![entity_type.clone()] };
-        let loaded = js::load_sources(&sources, "quokka_handlers", &self.js).await;
-        Ok(loaded.map_err(|error| StoreError::Unavailable(error.to_string()))?.remove(entity_type))
+        Ok(warnings)
     }
 
     /// What is served in the place of code that is behind. Where there is nothing else it stays,
@@ -221,8 +216,11 @@ impl Keeper {
         rules: &Rules,
     ) -> Result<Arc<dyn Handlers>, StoreError> {
         let (entity_type, version) = (own.entity_type(), &rules.handler_version);
-        let loaded =
-            if own.files().is_some() { self.load(entity_type, rules).await? } else { None };
+        let loaded = if own.files().is_some() {
+            in_force::code(&*self.store, entity_type, rules, &self.js).await?
+        } else {
+            None
+        };
         let Some(loaded) = loaded else {
             tracing::warn!(
                 %entity_type, %version,

@@ -23,6 +23,8 @@ pub struct Report {
     pub misfits: u64,
     /// The first of those, with the reasons.
     pub named: Vec<(EntityId, String)>,
+    /// How many have a value, by the names of `unique`.
+    pub values: BTreeMap<String, u64>,
 }
 
 /// Tries `reshape`, the schema and `unique` on all documents. The hashes of unique values are kept
@@ -35,6 +37,8 @@ pub async fn on_all(
     let stored = Stored { store, log, entity_type: handlers.entity_type() };
     let (mut report, mut holders, mut next) =
         (Report::default(), Holders::new(), Stored::beginning());
+    let names = &handlers.description().functions.unique;
+    report.values = names.iter().map(|name| (name.clone(), 0)).collect();
     while let Some(after) = next {
         let ids;
         (ids, next) = stored.ids_after(&after).await?;
@@ -44,6 +48,9 @@ pub async fn on_all(
             for (event, made) in events.iter().zip(run(handlers, Chore::Check, &events).await?) {
                 report.documents += 1;
                 report.behind += u64::from(event.shape < handlers.description().shape);
+                for value in made.iter().flat_map(|made| &made.values) {
+                    *report.values.entry(value.name.to_string()).or_default() += 1;
+                }
                 let id = &event.entity_id;
                 if let Err(reason) = made.and_then(|made| give(&mut holders, id, &made.values)) {
                     report.misfits += 1;
@@ -72,18 +79,19 @@ pub(super) fn give(
 }
 
 /// Refuses code that the documents changed last do not fit. `before` is code of the same shape that
-/// it replaces: what did not fit that either is not its fault.
+/// it replaces: what did not fit that either is not its fault. Gives back warnings.
 pub async fn on_newest(
     store: &dyn Store,
     log: &Log,
     handlers: &dyn Handlers,
     before: Option<&dyn Handlers>,
-) -> Result<(), RulesError> {
+) -> Result<Vec<String>, RulesError> {
     let stored = Stored { store, log, entity_type: handlers.entity_type() };
     let keeps_index =
         before.is_some_and(|before| before.description().unique == handlers.description().unique);
     let (ids, mut misfits) = (stored.changed_last().await?, BTreeMap::new());
     let mut ids = ids.as_slice();
+    let (mut unseen, mut tried) = (handlers.description().functions.unique.clone(), 0);
     while !ids.is_empty() {
         let events = stored.read(&mut ids).await?;
         let earlier = match before {
@@ -91,8 +99,13 @@ pub async fn on_newest(
             None => Vec::new(),
         };
         for (at, made) in run(handlers, Chore::Check, &events).await?.into_iter().enumerate() {
+            tried += 1;
+            for value in made.iter().flat_map(|made| &made.values) {
+                unseen.retain(|name| *name != value.name);
+            }
             let reason = match (made, earlier.get(at)) {
-                (Err(reason), None | Some(Ok(_))) => reason,
+                (Err(reason), None) => reason,
+                (Err(reason), Some(Ok(_))) => format!("{reason} (`reshape` can mend it)"),
                 (Ok(made), Some(Ok(earlier))) if keeps_index && made.values != earlier.values => {
                     "a function of unique has the same text and makes another value than before: \
                      give it a new name, so that all documents are looked at again"
@@ -103,5 +116,9 @@ pub async fn on_newest(
             misfits.insert(events[at].entity_id.clone(), reason);
         }
     }
-    refuse_misfits(stored.entity_type, &misfits)
+    refuse_misfits(stored.entity_type, &misfits)?;
+    let entity_type = stored.entity_type;
+    let warning =
+        |name| format!("{entity_type}: no document changed lately has a value of unique.{name}");
+    Ok(unseen.into_iter().filter(|_| tried > 0 && !keeps_index).map(warning).collect())
 }

@@ -12,8 +12,8 @@ use crate::handler::js::{LoadError, Problem};
 use crate::handler::{HandlerSet, RandomKey};
 use crate::log::Log;
 use crate::program::SCHEMA;
-use crate::rules::RulesError;
 use crate::rules::trial::{self, Report};
+use crate::rules::{RulesError, in_force};
 use crate::store::format::{self, OLDEST_PROGRAM, OLDEST_SCHEMA};
 use crate::store::scan::Table;
 use crate::store::{self, Inspection, OpenError, Store, StoreError};
@@ -80,17 +80,25 @@ pub async fn check_documents(config: &Config) -> Result<(String, u64), ServeErro
     }
     let store = store::open_as_it_is(&store_options(config)?).await?;
     if coming_upgrade(&*store, &tables).await.map_err(RulesError::from)?.is_some() {
-        let reason = "its documents can be tried once a server has brought the tables up to date";
-        return Err(OpenError::Unsuitable(reason.into()).into());
+        return Err(ServeError::NotUpgraded);
     }
     let (log, mut lines, mut all) = (Log::new(store.clone()), Vec::new(), 0);
+    let mut rules = store::rules::read(&*store).await.map_err(RulesError::from)?;
     for (name, handlers) in handlers.iter().filter(|(name, _)| tables.contains(name)) {
-        let Report { documents, behind, misfits, named } =
+        let rules = rules.remove(name).unwrap_or_default();
+        let before =
+            in_force::code(&*store, name, &rules, &options).await.map_err(RulesError::from)?;
+        let warnings = in_force::compare(&**handlers, &rules, before.as_deref())?;
+        let Report { documents, behind, misfits, named, values } =
             trial::on_all(&*store, &log, &**handlers).await.map_err(RulesError::from)?;
         let verdict =
             if misfits == 0 { "all fit".into() } else { format!("{misfits} do not fit:") };
         lines.push(format!("{name}: {documents} documents, {behind} in an older shape; {verdict}"));
         lines.extend(named.iter().map(|(id, reason)| format!("  {name}/{id}: {reason}")));
+        lines.extend(
+            values.iter().map(|(name, count)| format!("  unique.{name}: {count} with a value")),
+        );
+        lines.extend(warnings.iter().map(|warning| format!("warning: {warning}")));
         all += misfits;
     }
     Ok((lines.join("\n"), all))

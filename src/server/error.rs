@@ -25,6 +25,9 @@ pub enum ServeError {
     /// The code does not fit what is stored.
     #[error(transparent)]
     Rules(#[from] crate::rules::RulesError),
+    /// Documents are to be tried in tables of an earlier format.
+    #[error("no document was tried: first start this version with the modules in force")]
+    NotUpgraded,
     /// An entity type written in Rust is not valid.
     #[error(transparent)]
     Entity(#[from] EntityError),

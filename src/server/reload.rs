@@ -42,14 +42,13 @@ pub(super) fn reload(loaded: Arc<Loaded>) -> Reload {
                 .await
                 .map_err(|error| ReloadError::Unavailable(error.to_string()))?;
             let modules = load_views(config, handlers.keys(), options).await.map_err(failed)?;
-            let mut nodes = cluster.status_with_programs().await.nodes;
-            nodes.retain(|node| node.program.as_ref().is_some_and(|told| told.version == "0.2.0"));
-            let old_nodes = nodes.into_iter().map(|node| node.id).collect();
-            keeper.serve(&handlers, &Occasion::Reload { old_nodes }).await.map_err(refused)?;
+            let old_nodes = cluster.nodes_without_rules().await;
+            let warnings =
+                keeper.serve(&handlers, &Occasion::Reload { old_nodes }).await.map_err(refused)?;
             let loaded = versions(&cluster.router().partitions().handlers());
             views.replace(modules);
             tracing::info!(entity_types = loaded.len(), "handlers loaded again");
-            Ok(loaded)
+            Ok((loaded, warnings))
         })
     })
 }

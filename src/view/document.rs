@@ -27,6 +27,9 @@ pub struct Sourced {
     /// When the event was committed, in nanoseconds since 1970: microseconds, and its place in its
     /// bundle.
     pub time: i64,
+    /// Whether the event only gave its entity another shape. Then it counts as made right after the
+    /// entity's last change here, and leaves alone what others have set since.
+    pub is_reshaping: bool,
     /// What the event changes.
     pub change: Change,
 }
@@ -99,14 +102,15 @@ impl Document {
             .map(|change| self.origin.sources.get(&change.source).map_or(0, |source| source.0))
             .collect();
         let mut is_changed = false;
-        for (Sourced { source, version, time, change }, _) in
+        for (Sourced { source, version, time, is_reshaping, change }, _) in
             changes.iter().zip(known).filter(|(change, known)| change.version > *known)
         {
             is_changed = true;
             // The changes of one entity follow one another, whatever the clock of the database
             // says.
             let before = self.origin.sources.get(source).map_or(0, |source| source.1);
-            let time = (*time).max(before + 1);
+            let time =
+                if *is_reshaping && before > 0 { before + 1 } else { (*time).max(before + 1) };
             self.origin.sources.insert(source.clone(), (*version, time));
             match &change.set {
                 Some(set) => set.iter().for_each(|(column, value)| self.set(*column, value, time)),
@@ -156,7 +160,13 @@ mod tests {
         let set = set.map(|set| {
             set.into_iter().map(|(column, value)| (column, Value::Integer(value))).collect()
         });
-        Sourced { source: source.into(), version, time, change: Change { key: "k".into(), set } }
+        Sourced {
+            source: source.into(),
+            version,
+            time,
+            is_reshaping: false,
+            change: Change { key: "k".into(), set },
+        }
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! What events make of a view. Its function meets every state in the newest shape of its type, and
 //! no deletion: that takes back all that its entity had made.
 
+use super::change::Change;
 use super::document::{Document, Sourced};
 use super::module::{Mapped, Module};
 use crate::core::{Chore, EntityId, EntityKey, EntityType, Event, EventOutcome, Version};
@@ -173,9 +174,8 @@ impl Mapper<'_> {
             let mut changes = Vec::new();
             while let Some(entries) = history.page().await? {
                 for (entry, made) in entries.iter().zip(self.map(&entries).await?) {
-                    let (version, time) = (entry.event().version, time_of(entry));
                     for change in made.into_iter().flatten().filter(|made| made.key == before.key) {
-                        changes.push(Sourced { source: source.clone(), version, time, change });
+                        changes.push(sourced(&source, entry, change));
                     }
                 }
             }
@@ -189,9 +189,16 @@ impl Mapper<'_> {
     }
 }
 
-/// When an event was committed. Those of a bundle were at the same time, and happened in the order
-/// of its commands.
-pub(super) fn time_of(entry: &Entry) -> i64 {
-    let place = entry.event().bundle.as_ref().map_or(0, |part| i64::from(part.index).min(999));
-    entry.stored.committed_at.saturating_mul(1000).saturating_add(place)
+/// A change that an event of this source makes.
+pub(super) fn sourced(source: &str, entry: &Entry, change: Change) -> Sourced {
+    let event = entry.event();
+    // Those of a bundle were committed at the same time, and happened in the order of its commands.
+    let place = event.bundle.as_ref().map_or(0, |part| i64::from(part.index).min(999));
+    Sourced {
+        source: source.to_owned(),
+        version: event.version,
+        time: entry.stored.committed_at.saturating_mul(1000).saturating_add(place),
+        is_reshaping: Chore::of(&event.command_id, &event.command).is_some(),
+        change,
+    }
 }

@@ -12,7 +12,7 @@ use super::catalog::{Catalog, DeadLetter};
 use super::definition::Definition;
 use super::deleted;
 use super::document::{CROWDED, Sourced};
-use super::mapper::{Mapper, time_of};
+use super::mapper::{Mapper, sourced};
 use super::module::Module;
 use super::sink::{self, Offset, Sink, SinkError};
 use crate::clock::now_micros;
@@ -448,12 +448,7 @@ impl Updater {
                 Ok(made) => {
                     let source = entity.to_string();
                     causes.extend(made.iter().map(|_| at));
-                    changes.extend(made.into_iter().map(|change| Sourced {
-                        source: source.clone(),
-                        version: entry.event().version,
-                        time: time_of(entry),
-                        change,
-                    }));
+                    changes.extend(made.into_iter().map(|change| sourced(&source, entry, change)));
                 }
                 Err(reason) => {
                     failures[at] = Some(reason);

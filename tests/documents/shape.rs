@@ -131,3 +131,61 @@ async fn views_get_the_newest_shape_and_a_misfit_waits_for_a_mended_function() {
     has(&node.post("admin/views/first/dead-letters/retry", json!(null)).await, 200, "");
     node.until("views/first/odd", |found| found.to_string().contains(r#""cents":100"#)).await;
 }
+
+#[tokio::test]
+async fn a_function_that_has_moved_is_refused_and_other_likely_mistakes_are_told() {
+    let place = Place::sqlite().unwrap();
+    let list = |functions: &[&str]| format!("export const reshape = [{}];", functions.join(","));
+    let (note, other) = ("(state) => { state.note = 1; }", "(state) => { state.other = 1; }");
+    let code = Code::new(&(list(&[CENTS, note, note]) + UNIQUE));
+    let server = code.on(&place).start();
+    let node = Asking::at(&server.base);
+    node.make_users(2).await;
+    let check = || code.on(&place).run(&["check", "--documents"]);
+    assert!(check().1.contains("unique.name: 2 with a value"));
+    for functions in
+        [&[other, CENTS, note, note][..], &[note, CENTS, note], &[CENTS, note, other, note]]
+    {
+        code.export(&list(functions));
+        has(&node.reload().await, 422, "has moved");
+        assert!(matches!(check(), (false, printed) if printed.contains("has moved")));
+        assert!(code.on(&place).try_start().err().unwrap().contains("has moved"));
+    }
+    code.export(
+        &(list(&[CENTS, other, note, CENTS]) + "export const unique = { nmae: (s) => s.nmae };"),
+    );
+    let ((fits, printed), reloaded) = (check(), node.reload().await);
+    for told in ["function 2 of reshape was changed", "drops unique.name", "unique.nmae"] {
+        assert!(fits && printed.contains(told), "{printed}");
+        has(&reloaded, 200, told);
+    }
+    assert!(!node.reload().await.body.contains("warnings"));
+}
+
+#[tokio::test]
+async fn reshaping_does_not_change_who_was_the_last_in_a_view() {
+    let (place, code) = (Place::sqlite().unwrap(), Code::new(""));
+    code.write(
+        "views/last.js",
+        "export default { from: ['user'], columns: { who: 'string', cents: 'integer' }, \
+         map: ({ entity_id: who, state: { cents, team } }) => \
+           [team, who].map((key) => ({ key, set: { who, cents } })) };",
+    );
+    let server = code.on(&place).start();
+    let node = Asking::at(&server.base);
+    for (user, team) in [("a", "x"), ("b", "x"), ("c", "x"), ("f", "y"), ("e", "y"), ("d", "y")] {
+        node.ok(&format!("user/{user}/make"), json!({"euros": 1, "team": team})).await;
+    }
+    let shown = |page: &Value, text: &str| page.to_string().matches(text).count();
+    node.until("views/last", |page| shown(page, "who") == 8).await;
+    code.export(&in_cents());
+    has(&node.reload().await, 200, "");
+    for user in ["c", "d", "a", "f"] {
+        has(&node.get(&format!("entities/user/{user}")).await, 200, "cents");
+    }
+    node.until("views/last", |page| shown(page, r#""cents":100"#) == 8).await;
+    has(&node.get("views/last/x").await, 200, r#""who":"c""#);
+    has(&node.get("views/last/y").await, 200, r#""who":"d""#);
+    node.ok("user/c/remove", json!(null)).await;
+    node.until("views/last/x", |found| shown(found, r#""who":"b""#) == 1).await;
+}

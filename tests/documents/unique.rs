@@ -138,7 +138,7 @@ async fn rules_change_only_where_that_is_meant() {
     // Neither the start of a node with old files drops them, nor its reload.
     let behind = old.on(&place).set("cluster.topology", "elected").start();
     let other = Asking::at(&behind.base);
-    has(&other.reload().await, 200, "");
+    has(&other.reload().await, 200, "code is not served");
     has(&other.bundle(&[name("b", "Ann")]).await, 422, REFUSED);
     let with_helper = |body| {
         format!(

@@ -106,6 +106,7 @@ pub async fn load_sources(
                 reads,
                 shape,
                 unique,
+                functions,
                 mistakes,
                 mut imports,
                 ..
@@ -125,6 +126,7 @@ pub async fn load_sources(
                 reads,
                 shape,
                 unique,
+                functions,
             };
             let handlers = JsHandlers { description, files, warnings, place, pool: pool.clone() };
             (entity_type.clone(), Arc::new(handlers) as Arc<dyn Handlers>)

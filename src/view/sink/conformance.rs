@@ -132,6 +132,7 @@ fn set(key: &str, version: u64, values: &[(&str, Value)]) -> Sourced {
         .collect();
     Sourced {
         source: format!("a/{key}"),
+        is_reshaping: false,
         version,
         time: version as i64,
         change: Change { key: key.into(), set: Some(set) },
@@ -141,6 +142,7 @@ fn set(key: &str, version: u64, values: &[(&str, Value)]) -> Sourced {
 fn deleted(key: &str, version: u64) -> Sourced {
     Sourced {
         source: format!("a/{key}"),
+        is_reshaping: false,
         version,
         time: version as i64,
         change: Change { key: key.into(), set: None },

@@ -40,7 +40,8 @@ pub struct Exports {
     pub commands: BTreeMap<CommandName, Command>,
     pub state_schema: Option<Schema>,
     pub entity_id_max: usize,
-    pub shape: u32,
+    /// As [`crate::handler::Functions::reshape`].
+    pub reshape: Vec<String>,
     /// The texts of its functions, by their names.
     pub unique: BTreeMap<String, String>,
 }
@@ -58,7 +59,7 @@ pub fn read<'js>(
         commands: BTreeMap::new(),
         state_schema: None,
         entity_id_max: ENTITY_ID_DEFAULT_MAX,
-        shape: 0,
+        reshape: Vec::new(),
         unique: BTreeMap::new(),
     };
     let members = reader.members(namespace, &[]);
@@ -73,7 +74,7 @@ pub fn read<'js>(
             "id" => {
                 exports.entity_id_max = reader.entity_id_max(value).unwrap_or(ENTITY_ID_DEFAULT_MAX)
             }
-            "reshape" => exports.shape = reader.reshape(value),
+            "reshape" => exports.reshape = reader.reshape(value),
             "unique" => exports.unique = reader.unique(value).unwrap_or_default(),
             other => reader.unknown(
                 &[other],
@@ -283,19 +284,20 @@ impl<'js> Reader<'_, 'js> {
         }
     }
 
-    /// How many functions the list has.
-    fn reshape(&mut self, value: &Value<'js>) -> u32 {
+    fn reshape(&mut self, value: &Value<'js>) -> Vec<String> {
+        let mut texts = Vec::new();
         let Some(list) = value.as_array() else {
             self.problem(&["reshape"], "must be a list of functions: [(state) => { … }]");
-            return 0;
+            return texts;
         };
         for (place, function) in list.iter::<Value<'js>>().enumerate() {
-            if function.ok().as_ref().and_then(text_of).is_none() {
+            let Some(text) = function.ok().as_ref().and_then(text_of) else {
                 self.problem(&["reshape"], format!("number {} {NO_FUNCTION}", place + 1));
                 break;
-            }
+            };
+            texts.push(text.split_whitespace().collect());
         }
-        list.len() as u32
+        texts
     }
 
     fn unique(&mut self, value: &Value<'js>) -> Option<BTreeMap<String, String>> {

@@ -10,6 +10,7 @@ use super::memory::Memory;
 use super::prelude::{Prelude, SavedPrelude};
 use crate::core::batch::{HandlerFaultKind, Trace};
 use crate::core::{CommandName, EntityType, HandlerFault};
+use crate::handler::Functions;
 use crate::handler::contract::name_unique;
 use crate::handler::integers::Integers;
 use crate::handler::js::large::record::{Recorder, SavedRecorder};
@@ -96,7 +97,7 @@ impl Module {
             Ok((exports, SavedPrelude::new(&ctx, prelude), namespace, functions, forms))
         });
         let (exports, prelude, namespace, functions, forms) = loaded?;
-        let Exports { commands, state_schema, entity_id_max, shape, unique } = exports;
+        let Exports { commands, state_schema, entity_id_max, reshape, unique } = exports;
         let reading = commands.iter().filter(|(_, command)| command.reads);
         is_stained.set(false);
         let manifest = Manifest {
@@ -106,7 +107,8 @@ impl Module {
                 .collect(),
             entity_id_max,
             reads: reading.map(|(name, _)| name.clone()).collect(),
-            shape,
+            shape: reshape.len() as u32,
+            functions: Functions { reshape, unique: unique.keys().cloned().collect() },
             unique: name_unique(unique.iter().map(|(name, text)| (name.as_str(), text.as_str()))),
             imports: imports.found.borrow().clone(),
             slow: forms.as_ref().as_ref().err().cloned(),

@@ -7,6 +7,7 @@
 //! Both ends are the same build, so the format needs no versions.
 
 use crate::core::{CommandName, Creates, EntityType, Work};
+use crate::handler::Functions;
 use crate::handler::random::RandomKey;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -110,6 +111,8 @@ pub struct Manifest {
     pub shape: u32,
     /// As [`crate::handler::Description::unique`].
     pub unique: Option<String>,
+    /// What tells those functions apart.
+    pub functions: Functions,
     /// The files it imports, directly or not.
     pub imports: BTreeSet<String>,
     /// Why it cannot be evaluated anew in the same realm, so that each command needs one of its
