@@ -39,10 +39,9 @@
 //! the code that decides, [`partition`] queues, batches and commits, [`cluster`] brings commands to
 //! the node that owns them, [`feed`] gives the log out, [`view`] derives documents from it,
 //! [`archive`] moves old events to files, [`erasure`] removes an entity wherever it was copied,
-//! [`rules`] reshapes documents and keeps
-//! their values unique, [`verify`] finds what is wrong in a log,
-//! [`access`] knows who may ask what, [`http`] speaks to clients, over [`tls`] where that is set,
-//! [`server`] puts them together. ARCHITECTURE.md follows one command
+//! [`rules`] reshapes documents and keeps their values unique, [`verify`] finds what is wrong in a
+//! log, [`access`] knows who may ask what, [`http`] speaks to clients, over [`tls`] where that is
+//! set, [`server`] puts them together. ARCHITECTURE.md follows one command
 //! through all of them.
 
 pub mod access;
