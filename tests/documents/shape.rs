@@ -189,3 +189,12 @@ async fn reshaping_does_not_change_who_was_the_last_in_a_view() {
     node.ok("user/c/remove", json!(null)).await;
     node.until("views/last/x", |found| shown(found, r#""who":"b""#) == 1).await;
 }
+
+on_each_engine!(a_node_that_is_sent_nothing_takes_the_new_code, idle);
+async fn idle(place: Place) {
+    let codes = [Code::new(""), Code::new("")];
+    let [reloaded, idle] = codes.each_ref().map(|code| code.on(&place).start());
+    codes[0].export(&in_cents());
+    has(&Asking::at(&reloaded.base).reload().await, 200, "");
+    idle.has_logged("it is served from the database").await;
+}
