@@ -1,12 +1,16 @@
 //! The command line: what can be asked of the program, and how it explains itself.
 
 mod cert;
+mod develop;
 mod verify;
 
 use crate::bench;
 use crate::config::Overrides;
 pub use cert::{CertArgs, CertHolder};
 use clap::{Args, Parser, Subcommand};
+pub use develop::{
+    ClientArgs, DevArgs, Folders, Language, NewArgs, ReplayArgs, TestArgs, TypesArgs,
+};
 use std::path::PathBuf;
 use std::time::Duration;
 pub use verify::VerifyArgs;
@@ -25,6 +29,7 @@ const EXAMPLES: &str = "\
 Examples:
   quokka serve                                  on 127.0.0.1:9865, with SQLite in ./quokka-data and the example entity types
   quokka serve --storage mysql://app:secret@db:3306/quokka --entities ./entities
+  quokka new shop && cd shop && quokka dev      begin with rules of your own
   quokka check --entities ./entities            are the modules fit to serve?
   quokka bench --duration 10s                   load a running server and check its answers
 
@@ -36,6 +41,24 @@ pub enum Command {
     /// Run the server until SIGTERM or Ctrl-C
     #[command(after_help = SERVE_EXAMPLES)]
     Serve(Settings),
+    /// Make a folder with an entity type, its tests, seeds and types
+    #[command(after_help = develop::NEW_EXAMPLES)]
+    New(NewArgs),
+    /// Serve this folder; test and reload it at each save
+    #[command(after_help = develop::DEV_EXAMPLES)]
+    Dev(DevArgs),
+    /// Run the tests of the modules, or any program beside a throw-away server
+    #[command(after_help = develop::TEST_EXAMPLES)]
+    Test(TestArgs),
+    /// Write TypeScript declarations for modules and their tests
+    #[command(after_help = develop::TYPES_EXAMPLES)]
+    Types(TypesArgs),
+    /// Write a typed client into your project
+    #[command(after_help = develop::CLIENT_EXAMPLES)]
+    Client(ClientArgs),
+    /// Run recorded commands through the files here, and list those that would differ
+    #[command(after_help = develop::REPLAY_EXAMPLES)]
+    Replay(ReplayArgs),
     /// Validate the configuration and the entity modules, without serving
     #[command(after_help = CHECK_EXAMPLES)]
     Check(CheckArgs),

@@ -1,6 +1,11 @@
 //! The time of day, as numbers since 1970.
 
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::time::{SystemTime, UNIX_EPOCH};
+
+/// How many microseconds the clock is ahead; none unless this is a throw-away server for tests.
+static AHEAD: OnceLock<AtomicI64> = OnceLock::new();
 
 /// A time in microseconds.
 pub fn micros(time: SystemTime) -> i64 {
@@ -10,5 +15,22 @@ pub fn micros(time: SystemTime) -> i64 {
 
 /// Now, in microseconds.
 pub fn now_micros() -> i64 {
-    micros(SystemTime::now())
+    micros(SystemTime::now()) + AHEAD.get().map_or(0, |ahead| ahead.load(Relaxed))
+}
+
+/// Lets [`set`] work in this process.
+pub fn make_movable() {
+    AHEAD.get_or_init(AtomicI64::default);
+}
+
+/// Whether it does.
+pub fn is_movable() -> bool {
+    AHEAD.get().is_some()
+}
+
+/// Has the clock go on from this time, in microseconds.
+pub fn set(time: i64) {
+    if let Some(ahead) = AHEAD.get() {
+        ahead.store(time - micros(SystemTime::now()), Relaxed);
+    }
 }

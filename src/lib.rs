@@ -45,6 +45,7 @@
 //! through all of them.
 
 pub mod access;
+pub mod api;
 pub mod archive;
 pub mod bench;
 pub mod cli;
@@ -52,6 +53,7 @@ mod clock;
 pub mod cluster;
 pub mod config;
 pub mod core;
+pub mod develop;
 pub mod erasure;
 pub mod examples;
 pub mod feed;

@@ -9,7 +9,7 @@ use quokka::access::token;
 use quokka::cli::{BenchArgs, CheckArgs, Cli, Command, Settings, TokenAction, TokenArgs};
 use quokka::config::{self, Config};
 use quokka::handler::js;
-use quokka::{bench, logging, server};
+use quokka::{bench, develop, logging, server};
 use std::io::Write;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -20,6 +20,15 @@ fn main() -> ExitCode {
     }
     let outcome = match Cli::parse().command {
         Command::Serve(settings) => serve(&settings),
+        Command::New(args) => ask(develop::new(&args)),
+        Command::Dev(args) => ask(develop::dev(&args)),
+        Command::Test(args) => match ask(develop::test(&args)) {
+            Ok(code) => return code,
+            Err(error) => Err(error),
+        },
+        Command::Types(args) => ask(develop::types(&args)),
+        Command::Client(args) => ask(develop::client(&args)),
+        Command::Replay(args) => ask(develop::replay(&args)),
         Command::Check(args) => ask(check(&args)),
         Command::Reshape(args) => ask(operate::reshape(&args)),
         Command::Config(settings) => print_config(&settings),
@@ -109,7 +118,7 @@ fn run_bench(args: &BenchArgs) -> anyhow::Result<()> {
     }
 }
 
-fn ask(asked: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
+fn ask<T>(asked: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
     runtime()?.block_on(asked)
 }
 

@@ -15,7 +15,7 @@ const LAYERS: &[&[&str]] = &[
     &["log"],
     &["partition"],
     &["cluster", "view", "feed", "archive"],
-    &["erasure", "rules", "verify"],
+    &["api", "erasure", "rules", "verify"],
     &["http"],
 ];
 const LINES_MAX: usize = 700;

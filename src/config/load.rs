@@ -28,7 +28,7 @@ pub(super) const PROCESSES_MAX: usize = 256;
 /// The prefix of environment variables that hold settings.
 const ENVIRONMENT_PREFIX: &str = "QUOKKA_";
 /// What the commands that ask a server read from the environment; no settings of the server.
-const CLIENT_VARIABLES: [&str; 2] = ["QUOKKA_TOKEN", "QUOKKA_CA"];
+const CLIENT_VARIABLES: [&str; 3] = ["QUOKKA_TOKEN", "QUOKKA_CA", "QUOKKA_URL"];
 /// What holds sections with names of their own.
 const NAMED_SECTIONS: [&str; 5] =
     ["sinks", "auth.tokens", "auth.certificates", "auth.jwt", "auth.roles"];

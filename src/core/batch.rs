@@ -56,6 +56,23 @@ pub struct Task {
     pub taken: Vec<ValueHash>,
 }
 
+impl Task {
+    /// For the first entity of its batch, by nobody, at the time 0.
+    pub fn new(command_id: CommandId, command: CommandName, request: Json) -> Task {
+        Task {
+            entity: 0,
+            command_id,
+            command,
+            request,
+            caller: None,
+            precondition: None,
+            now: 0,
+            bundle: 0,
+            taken: Vec::new(),
+        }
+    }
+}
+
 /// What happens to the tasks after one that is rejected or fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AfterRefusal {
@@ -94,6 +111,13 @@ pub struct SchemaError {
     pub pointer: String,
     /// What is wrong, for people.
     pub message: String,
+}
+
+impl std::fmt::Display for SchemaError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let SchemaError { pointer, message } = self;
+        if pointer.is_empty() { f.write_str(message) } else { write!(f, "{message} at {pointer}") }
+    }
 }
 
 /// In which way a handler failed.

@@ -33,17 +33,8 @@ pub async fn run(
         shape: event.shape,
         ..LoadedEntity::new(event.entity_id.clone())
     };
-    let task = |entity| Task {
-        entity,
-        command_id: Chore::command_id(shape),
-        command: chore.name(),
-        request: Json::null(),
-        caller: None,
-        precondition: None,
-        now: 0,
-        bundle: entity,
-        taken: Vec::new(),
-    };
+    let chore = Task::new(Chore::command_id(shape), chore.name(), Json::null());
+    let task = |entity| Task { entity, bundle: entity, ..chore.clone() };
     let mut made = Vec::with_capacity(events.len());
     for events in events.chunks(STATES_MAX) {
         let work = Work {
@@ -69,12 +60,8 @@ fn read(outcome: Outcome) -> Result<Made, String> {
         }
         Outcome::Failed(Failure::HandlerFailed(fault)) => Err(fault.message),
         Outcome::Failed(Failure::StateInvalid(errors)) => {
-            Err(errors.iter().take(3).map(in_words).collect::<Vec<_>>().join("; "))
+            Err(errors.iter().take(3).map(SchemaError::to_string).collect::<Vec<_>>().join("; "))
         }
         _ => Err("it has no state".into()),
     }
-}
-
-fn in_words(SchemaError { pointer, message }: &SchemaError) -> String {
-    if pointer.is_empty() { message.clone() } else { format!("{message} at {pointer}") }
 }

@@ -28,6 +28,28 @@ pub struct Description {
     pub unique: Option<String>,
     /// What tells those functions apart.
     pub functions: Functions,
+    /// What its documents look like.
+    pub schemas: Schemas,
+}
+
+/// The JSON Schemas of an entity type, as they were written.
+#[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct Schemas {
+    /// Of its states.
+    pub state: Option<Json>,
+    /// Of its commands.
+    pub commands: BTreeMap<CommandName, CommandSchemas>,
+}
+
+/// Those of one command.
+#[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct CommandSchemas {
+    /// Of its requests.
+    pub request: Option<Json>,
+    /// Of its responses.
+    pub response: Option<Json>,
+    /// Of the details of its rejections, by their codes; none where it does not declare them.
+    pub rejects: Option<BTreeMap<String, Json>>,
 }
 
 /// The functions of `reshape` and `unique`.

@@ -177,6 +177,16 @@ impl Place<'_> {
         self.with(parts)
     }
 
+    /// Any member that `properties` does not name.
+    pub fn unnamed_members(&self) -> Self {
+        let mut parts = Vec::new();
+        for part in self.parts.iter().map(|part| &self.integers.parts[*part]) {
+            parts.extend(part.patterns.iter().flat_map(|(_, parts)| parts));
+            parts.extend(&part.other_members);
+        }
+        self.with(parts)
+    }
+
     /// The element at that index.
     pub fn element(&self, index: usize) -> Self {
         let mut parts = Vec::new();
@@ -238,7 +248,7 @@ impl<'a> Reading<'a> {
         for (keyword, value) in keywords {
             match keyword.as_str() {
                 "$ref" | "$dynamicRef" => {
-                    match value.as_str().and_then(|reference| self.follow(reference)) {
+                    match value.as_str().and_then(|reference| follow(self.schema, reference)) {
                         Some(target) => {
                             let target = self.part(target);
                             raw.same_place.push(target);
@@ -272,17 +282,16 @@ impl<'a> Reading<'a> {
     fn named(&mut self, value: &'a Value) -> impl Iterator<Item = (String, usize)> + use<'_, 'a> {
         value.as_object().into_iter().flatten().map(|(name, part)| (name.clone(), self.part(part)))
     }
+}
 
-    /// Where a reference leads.
-    fn follow(&self, reference: &str) -> Option<&'a Value> {
-        let fragment = percent_encoding::percent_decode_str(reference.strip_prefix('#')?)
-            .decode_utf8()
-            .ok()?;
-        if fragment.is_empty() || fragment.starts_with('/') {
-            self.schema.pointer(&fragment)
-        } else {
-            anchored(self.schema, &fragment)
-        }
+/// Where a reference leads in its schema.
+pub fn follow<'a>(schema: &'a Value, reference: &str) -> Option<&'a Value> {
+    let fragment =
+        percent_encoding::percent_decode_str(reference.strip_prefix('#')?).decode_utf8().ok()?;
+    if fragment.is_empty() || fragment.starts_with('/') {
+        schema.pointer(&fragment)
+    } else {
+        anchored(schema, &fragment)
     }
 }
 

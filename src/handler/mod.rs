@@ -2,7 +2,7 @@
 
 pub mod chores;
 mod contract;
-mod integers;
+pub(crate) mod integers;
 pub mod js;
 mod keywords;
 pub mod native;
@@ -11,5 +11,7 @@ pub mod random;
 pub mod retired;
 mod schema;
 
-pub use contract::{Description, Functions, HandlerSet, Handlers, HandlersUnavailable, Ran};
+pub use contract::{
+    CommandSchemas, Description, Functions, HandlerSet, Handlers, HandlersUnavailable, Ran, Schemas,
+};
 pub use random::RandomKey;

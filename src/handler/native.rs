@@ -13,6 +13,7 @@ mod merge;
 
 use super::contract::Functions;
 use super::contract::name_unique;
+use super::contract::{CommandSchemas, Schemas};
 use super::random::{Dice, RandomKey};
 use super::schema::Schema;
 use super::{Description, Handlers, HandlersUnavailable, Ran};
@@ -408,6 +409,11 @@ impl Entity {
         let reading = commands.iter().filter(|(_, command)| command.reads);
         let creates =
             commands.iter().map(|(name, command)| (name.clone(), command.creates)).collect();
+        let mut schemas = Schemas { state: state.as_ref().map(Schema::text), ..Schemas::default() };
+        for (name, command) in &commands {
+            let request = command.request.as_ref().map(Schema::text);
+            schemas.commands.insert(name.clone(), CommandSchemas { request, ..Default::default() });
+        }
         let description = Description {
             entity_type: entity_type.clone(),
             version: HandlerVersion(version.into()),
@@ -416,6 +422,7 @@ impl Entity {
             reads: reading.map(|(name, _)| name.clone()).collect(),
             shape,
             unique: unique_by,
+            schemas,
             functions: Functions { reshape: Vec::new(), unique: unique.keys().cloned().collect() },
         };
         let code = Arc::new(Code { entity_type, commands, state, reshape, unique, random });

@@ -26,6 +26,7 @@ impl Retired {
             shape: 0,
             unique: None,
             functions: Default::default(),
+            schemas: Default::default(),
         };
         Retired { description }
     }

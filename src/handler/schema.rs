@@ -25,6 +25,7 @@ const MESSAGE_MAX: usize = 300;
 #[derive(Debug)]
 pub struct Schema {
     whole: Validator,
+    text: Json,
     source: Value,
     /// Where integers are to be `BigInt`; none where nothing says so.
     integers: Option<Integers>,
@@ -73,6 +74,7 @@ impl Schema {
             is_local: is_local(&value, true),
             integers,
             source: value,
+            text: schema.clone(),
             parts: Mutex::default(),
         })
     }
@@ -80,6 +82,11 @@ impl Schema {
     /// Where integers are to be `BigInt`; none where nothing says so.
     pub fn integers(&self) -> Option<&Integers> {
         self.integers.as_ref()
+    }
+
+    /// As it was written.
+    pub fn text(&self) -> Json {
+        self.text.clone()
     }
 
     /// Checks a document; on error, the first of its faults, each with a JSON pointer.

@@ -75,7 +75,6 @@ impl Problem {
     }
 
     /// What the caller reads.
-    #[cfg(test)]
     pub fn detail(&self) -> &str {
         &self.0.detail
     }

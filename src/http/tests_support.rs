@@ -74,6 +74,7 @@ pub fn handlers() -> HandlerSet {
             shape: 0,
             unique: None,
             functions: Default::default(),
+            schemas: Default::default(),
             entity_type: entity_type.clone(),
             version: HandlerVersion("0".into()),
             commands,

@@ -69,6 +69,7 @@ impl Slow {
                 shape: 0,
                 unique: None,
                 functions: Default::default(),
+                schemas: Default::default(),
                 entity_type: account(),
                 version: HandlerVersion("slow".into()),
                 commands,

@@ -7,7 +7,7 @@ use crate::core::{
 };
 use crate::store::StoreError;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 /// One command as a caller sends it, its identifiers checked.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -170,9 +170,7 @@ pub type BundleResult = Result<(Vec<Arc<Answer>>, Replay), BundleError>;
 
 /// The time that handlers see: milliseconds since 1970.
 pub(super) fn handler_time() -> i64 {
-    let now = SystemTime::now()
-        .duration_since(SystemTime::UNIX_EPOCH)
-        .map_or(0, |since| since.as_millis() as i64);
+    let now = crate::clock::now_micros() / 1000;
     #[cfg(test)]
     let now = {
         use std::sync::atomic::{AtomicI64, Ordering};

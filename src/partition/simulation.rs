@@ -43,6 +43,7 @@ impl Counter {
                 shape: 0,
                 unique: None,
                 functions: Default::default(),
+                schemas: Default::default(),
                 entity_type: account(),
                 version: HandlerVersion("test".into()),
                 commands,

@@ -13,7 +13,7 @@ use std::num::NonZeroUsize;
 use std::path::Path;
 use std::sync::Arc;
 
-pub(super) fn js_options(config: &Config, random: RandomKey) -> js::Options {
+pub(crate) fn js_options(config: &Config, random: RandomKey) -> js::Options {
     js::Options {
         processes: NonZeroUsize::new(config.handlers.processes).unwrap_or(NonZeroUsize::MIN),
         time_limit: config.handlers.time_limit,
@@ -24,7 +24,7 @@ pub(super) fn js_options(config: &Config, random: RandomKey) -> js::Options {
     }
 }
 
-pub(super) async fn load(config: &Config, options: &js::Options) -> Result<HandlerSet, LoadError> {
+pub(crate) async fn load(config: &Config, options: &js::Options) -> Result<HandlerSet, LoadError> {
     match &config.entities.path {
         Some(folder) => js::load(folder, options).await,
         None => js::load_sources(&built_in(), "examples", options).await,
@@ -32,7 +32,7 @@ pub(super) async fn load(config: &Config, options: &js::Options) -> Result<Handl
 }
 
 /// The view modules of the configuration, which may refer to these entity types.
-pub(super) async fn load_views(
+pub(crate) async fn load_views(
     config: &Config,
     types: impl Iterator<Item = &EntityType>,
     options: &js::Options,
@@ -102,7 +102,7 @@ pub(super) async fn prepare_types(
 
 /// Puts the folder in front of the files that problems name, so that they can be opened from where
 /// they are read.
-pub(super) fn in_folder(folder: Option<&Path>, error: LoadError) -> LoadError {
+pub(crate) fn in_folder(folder: Option<&Path>, error: LoadError) -> LoadError {
     let Some(folder) = folder else { return error };
     match error {
         LoadError::Sources(problems) => LoadError::Sources(

@@ -7,8 +7,9 @@
 
 mod callers;
 mod check;
-mod code;
+pub(crate) mod code;
 mod error;
+mod local;
 mod options;
 mod reload;
 mod roles;
@@ -22,5 +23,7 @@ mod warnings;
 pub use callers::Reread;
 pub use check::{check, check_documents};
 pub use error::ServeError;
+pub(crate) use local::Ready;
+pub(crate) use run::serve_locally;
 pub use run::{Builder, serve, serve_again};
 pub use storage::store_options;

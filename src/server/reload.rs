@@ -43,8 +43,10 @@ pub(super) fn reload(loaded: Arc<Loaded>) -> Reload {
                 .map_err(|error| ReloadError::Unavailable(error.to_string()))?;
             let modules = load_views(config, handlers.keys(), options).await.map_err(failed)?;
             let old_nodes = cluster.nodes_without_rules().await;
-            let warnings =
-                keeper.serve(&handlers, &Occasion::Reload { old_nodes }).await.map_err(refused)?;
+            let warnings = keeper
+                .serve(&handlers, &Occasion::Reload { old_nodes })
+                .await
+                .map_err(|error| refused(error, &handlers))?;
             let loaded = versions(&cluster.router().partitions().handlers());
             views.replace(modules);
             tracing::info!(entity_types = loaded.len(), "handlers loaded again");
@@ -64,12 +66,13 @@ pub(super) fn versions(handlers: &HandlerSet) -> Vec<(EntityType, HandlerVersion
         .collect()
 }
 
-fn refused(error: RulesError) -> ReloadError {
+fn refused(error: RulesError, handlers: &HandlerSet) -> ReloadError {
     let RulesError::Refused(entity_type, reasons) = error else {
         return ReloadError::Unavailable(error.to_string());
     };
-    let named =
-        |message| HandlerError { file: Some(format!("{entity_type}.js")), line: None, message };
+    let files = handlers.get(&entity_type).and_then(|handlers| handlers.files());
+    let file = files.map(|files| js::module_file(files, entity_type.as_str()));
+    let named = |message| HandlerError { file: file.clone(), line: None, message };
     ReloadError::Invalid(reasons.into_iter().map(named).collect())
 }
 

@@ -3,6 +3,7 @@
 use super::callers::{self, Reread, follow_keys, refuse_open};
 use super::code::{in_folder, js_options, known, load, load_views, prepare_types};
 use super::error::ServeError;
+use super::local::{self, Ready};
 use super::options::{certificate_files, feed_options, http_options, partition_options, sinks};
 use super::reload::{Loaded, reload, versions};
 use super::roles::{ArchivePolicy, join_cluster, own_url, start_views};
@@ -18,7 +19,7 @@ use crate::feed::Feed;
 use crate::handler::js;
 use crate::handler::native::Entity;
 use crate::handler::{HandlerSet, RandomKey};
-use crate::http::{self, App, Health};
+use crate::http::{self, App, Health, Reload};
 use crate::log::Log;
 use crate::log::archive::Archive;
 use crate::log::archive::folder::Folder;
@@ -87,7 +88,7 @@ impl Builder {
                 return Err(ServeError::EntityTwice(other.entity_type().clone()));
             }
         }
-        run(config, store, Origin::Rust(handlers, self.views), self.reread).await
+        run(config, store, Origin::Rust(handlers, self.views), self.reread, None).await
     }
 }
 
@@ -109,7 +110,18 @@ pub async fn serve_again(config: Config, reread: Option<Reread>) -> Result<(), S
     install_provider();
     refuse_open(&config).await?;
     let store = open_store(&config).await?;
-    run(config, store, Origin::JavaScript, reread).await
+    run(config, store, Origin::JavaScript, reread, None).await
+}
+
+/// As [`serve`], with all views in the database; tells `ready` in place of the standard output.
+pub(crate) async fn serve_locally(
+    config: Config,
+    ready: oneshot::Sender<Ready>,
+) -> Result<(), ServeError> {
+    install_provider();
+    refuse_open(&config).await?;
+    let store = open_store(&config).await?;
+    run(config, store, Origin::JavaScript, None, Some(ready)).await
 }
 
 /// The code that is served, and the tables that it needs are there.
@@ -179,6 +191,7 @@ async fn run(
     store: Arc<dyn Store>,
     origin: Origin,
     reread: Option<Reread>,
+    ready: Option<oneshot::Sender<Ready>>,
 ) -> Result<(), ServeError> {
     let callers = Callers::new(&config.auth)
         .map(Arc::new)
@@ -204,7 +217,8 @@ async fn run(
     let connector = certificates.connector().clone();
     let cluster = join_cluster(&config, address, &partitions, &store, connector);
     let feed = Feed::start(&feed_options(&config), partitions.log().clone());
-    let views = start_views(&feed, &cluster, &store, sinks(&config)?, &js, modules);
+    let sinks = if ready.is_some() { local::sinks(&config, &store) } else { sinks(&config)? };
+    let views = start_views(&feed, &cluster, &store, sinks, &js, modules);
     views.wait_until_ready(VIEWS_MAX).await;
     let background = CancellationToken::new();
     let reshaper = Reshaper { store: store.clone(), cluster: cluster.clone() };
@@ -234,6 +248,7 @@ async fn run(
         store: store.clone(),
     };
     let reload = is_loaded.then(|| reload(Arc::new(loaded)));
+    let ready = ready.zip(reload.clone());
     let app = App {
         callers: callers.clone(),
         partitions: partitions.clone(),
@@ -266,7 +281,7 @@ async fn run(
     // Served at once: the node has to answer under its own URL before it is ready.
     let (served, ()) = tokio::join!(
         http::serve(listener, app, shutdown),
-        announce(&config, &cluster, &partitions, store.engine(), address)
+        announce(&config, &cluster, &partitions, store.engine(), address, ready)
     );
     served?;
     background.cancel();
@@ -352,6 +367,7 @@ async fn announce(
     partitions: &Partitions,
     storage: String,
     address: SocketAddr,
+    ready: Option<(oneshot::Sender<Ready>, Reload)>,
 ) {
     if cluster.is_reachable().await {
         let types: Vec<String> = versions(&partitions.handlers())
@@ -360,6 +376,10 @@ async fn announce(
             .collect();
         callers::announce(&config.auth);
         tracing::info!(node = config.cluster.node, %address, storage, entity_types = types.join(","), version = *program::IN_WORDS, "quokka is ready");
+        if let Some((ready, reload)) = ready {
+            let _ = ready.send(Ready { url: own_url(config, address), reload });
+            return;
+        }
         notify(NotifyState::Ready);
         // For people, and for programs that start a server on a port of the system's choice. Nobody
         // may be reading.

@@ -16,7 +16,7 @@ pub fn add_imported(sources: &mut Sources, views: &Path, entities: &Path) {
 }
 
 fn is_mentioned(sources: &Sources, path: &str) -> bool {
-    let name = format!("/{}", path.rsplit('/').next().unwrap_or(path));
+    let name = format!("/{}", path.rsplit('/').next().unwrap_or(path).trim_end_matches(".ts"));
     sources.files.values().any(|text| text.contains(&name))
 }
 

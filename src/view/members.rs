@@ -16,7 +16,8 @@ use oxc_span::SourceType;
 pub fn check(file: &str, source: &str, definition: &Definition) -> Vec<Problem> {
     let allocator = Allocator::default();
     let options = ParseOptions { preserve_parens: false, ..ParseOptions::default() };
-    let module = Parser::new(&allocator, source, SourceType::mjs()).with_options(options).parse();
+    let language = SourceType::mjs().with_typescript(file.ends_with(".ts"));
+    let module = Parser::new(&allocator, source, language).with_options(options).parse();
     let mut members = Members::default();
     members.visit_program(&module.program);
     let mut unknown = members.0;

@@ -59,8 +59,9 @@ pub struct Module {
 impl Module {
     /// What is wrong in its source and shows only once events come; each problem names its file.
     pub fn problems(&self) -> Vec<Problem> {
-        let file = format!("{}.js", self.name);
-        let source = self.code.as_ref().and_then(|files| files.get(&file));
+        let Some(files) = &self.code else { return Vec::new() };
+        let file = js::module_file(files, self.name.as_str());
+        let source = files.get(&file);
         source.map(|source| members::check(&file, source, &self.definition)).unwrap_or_default()
     }
 }
@@ -138,7 +139,7 @@ pub async fn load_sources(
         })?;
     let (mut modules, mut problems) = (Vec::new(), Vec::new());
     for (name, handlers) in loaded {
-        let file = format!("{name}.js");
+        let file = js::module_file(&own.files, name.as_str());
         let defined = define(&*handlers, known)
             .await
             .map_err(|error| LoadError::Process(error.to_string()))?;
@@ -166,8 +167,8 @@ fn wrapped(own: &Sources) -> Sources {
         own.files.iter().map(|(name, text)| (js::beside(FOLDER, name), text.clone())).collect();
     let mut sources = Sources { files: in_folder, modules: own.modules.clone() };
     for name in &sources.modules {
-        let file = format!("{name}.js");
-        sources.files.insert(file.clone(), wrapper(&file));
+        let file = js::module_file(&own.files, name.as_str());
+        sources.files.insert(format!("{name}.js"), wrapper(&file));
     }
     sources
 }
@@ -305,17 +306,7 @@ async fn run(
     command: &str,
     request: Json,
 ) -> Result<Result<Json, String>, HandlersUnavailable> {
-    let task = Task {
-        entity: 0,
-        command_id: CommandId::trusted("view"),
-        command: CommandName::trusted(command),
-        request,
-        caller: None,
-        precondition: None,
-        now: 0,
-        bundle: 0,
-        taken: Vec::new(),
-    };
+    let task = Task::new(CommandId::trusted("view"), CommandName::trusted(command), request);
     let work = Work {
         entities: vec![LoadedEntity::new(EntityId::trusted("view"))],
         tasks: vec![task],

@@ -84,7 +84,7 @@ pub struct LiveView {
     /// Why its updates have stopped; none while they run.
     pub reason: Option<String>,
     /// The generation that will replace it.
-    pub(super) building: Option<Generation>,
+    pub(crate) building: Option<Generation>,
 }
 
 impl LiveView {

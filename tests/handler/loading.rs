@@ -108,7 +108,7 @@ const BROKEN: &[(&str, &[&str])] = &[
     (
         "export const commands = {\n  open: { handel() {} },\n  close: { handle: 1 },\n};",
         &[
-            "2:11: commands.open.handel: unknown key; there are `handle`, `creates`, `reads`, `request`, `response`",
+            "2:11: commands.open.handel: unknown key; there are `handle`, `creates`, `reads`, `request`, `response`, `rejects`",
             "3:12: commands.close.handle: must be a function",
         ],
     ),

@@ -1,7 +1,7 @@
 //! Loads modules into processes of their own.
 
 use super::engine;
-use super::language::sources::Sources;
+use super::language::sources::{Sources, module_file};
 use super::large::residents;
 use super::options::Options;
 use super::process::pool::{Pool, Start, Worker};
@@ -64,6 +64,7 @@ pub async fn load_sources(
         load: protocol::frame(&message).map_err(|error| LoadError::Process(error.to_string()))?,
         modules: sources.modules.len(),
         stall_limit: options.stall_limit,
+        is_quiet: options.is_quiet,
         resident_min: options.resident_min,
         resident_bytes_max: residents::bytes_max(options.memory_limit),
     };
@@ -79,7 +80,7 @@ pub async fn load_sources(
     }
     if end != End::Done {
         let name = sources.modules.get(told).map_or("", EntityType::as_str);
-        problems.push(engine::too_slow(name));
+        problems.push(engine::too_slow(module_file(&sources.files, name)));
     }
     if !problems.is_empty() {
         // Modules that share a broken import tell of the same problem.
@@ -107,11 +108,17 @@ pub async fn load_sources(
                 shape,
                 unique,
                 functions,
-                mistakes,
+                schemas,
+                mut mistakes,
                 mut imports,
                 ..
             } = manifest;
-            imports.insert(format!("{entity_type}.js"));
+            imports.insert(module_file(&sources.files, entity_type.as_str()));
+            let file = format!("{entity_type}.ts");
+            if sources.files.contains_key(&file) && !imports.contains(&file) {
+                let message = format!("is not served, since there is {entity_type}.js");
+                mistakes.push(Problem { file, place: None, message });
+            }
             let files = imports.iter().filter_map(|file| sources.files.get_key_value(file));
             let files = files.map(|(file, text)| (file.clone(), text.clone())).collect();
             let folder = label.trim_end_matches('/');
@@ -127,6 +134,7 @@ pub async fn load_sources(
                 shape,
                 unique,
                 functions,
+                schemas,
             };
             let handlers = JsHandlers { description, files, warnings, place, pool: pool.clone() };
             (entity_type.clone(), Arc::new(handlers) as Arc<dyn Handlers>)

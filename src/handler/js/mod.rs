@@ -25,7 +25,8 @@ mod process;
 mod values;
 
 pub use child::child_main;
-pub use language::sources::{Sources, beside, locate};
+pub use language::sources::{Sources, beside, locate, module_file};
+pub(crate) use language::test_file;
 pub use load::{LoadError, load, load_sources};
 pub use options::Options;
 pub use process::protocol::{Problem, SUBCOMMAND};

@@ -26,6 +26,8 @@ pub struct Options {
     pub random: RandomKey,
     /// `handlers.dev`: whether a rejection that is not thrown fails the command.
     pub dev: bool,
+    /// Whether what handlers log is dropped.
+    pub is_quiet: bool,
     /// From how many bytes of text on a state stays in the engine, and only its changes are read
     /// and written. For tests; results are the same.
     #[doc(hidden)]
@@ -60,6 +62,7 @@ impl Options {
             stall_limit: Duration::from_secs(10),
             random,
             dev: false,
+            is_quiet: false,
             resident_min: RESIDENT_MIN,
             plain_after_useless: PLAIN_AFTER_USELESS,
         }

@@ -5,6 +5,7 @@ use super::own::Own;
 use super::parameters::Parameters;
 use super::wait::{Wait, find_view};
 use crate::access::Access;
+use crate::core::LogIdentity;
 use crate::core::json::write_string;
 use crate::http::body::{self, Body, uncached};
 use crate::http::problem::{Code, Problem};
@@ -33,6 +34,20 @@ pub async fn query(
     // First the turn: whoever does not read its answers keeps no place from others.
     let turn = Outgoing::page_turn(parts, &shared.stop).await?;
     Ok(turn.with(uncached(body::response(page.read(app).await?))))
+}
+
+/// What a server would answer to a query of a view, or why it would refuse that.
+pub(crate) async fn page_of(
+    view: Arc<LiveView>,
+    log: &LogIdentity,
+    query: &str,
+) -> Result<String, String> {
+    let answer = async {
+        let page = Page::new(view, &Access::open(), Some(query))?;
+        let limit = request::limit(page.parameters.limit.as_deref())?;
+        page.find(log, limit).await
+    };
+    answer.await.map_err(|problem| problem.detail().to_owned())
 }
 
 /// The view, once queries find there what this one waits for.
@@ -100,9 +115,13 @@ impl Page {
         };
         let limit = request::limit(self.parameters.limit.as_deref())?;
         let _place = app.views.query_place(self.reads()).await.ok_or_else(busy)?;
+        self.find(&app.identity, limit).await
+    }
+
+    async fn find(self, log: &LogIdentity, limit: usize) -> Result<String, Problem> {
         match self.plan {
-            Some(plan) => documents(app, &self.view, self.parameters, plan, limit).await,
-            None => groups(app, &self.view, self.parameters, limit).await,
+            Some(plan) => documents(log, &self.view, self.parameters, plan, limit).await,
+            None => groups(log, &self.view, self.parameters, limit).await,
         }
     }
 }
@@ -114,14 +133,14 @@ fn plan(view: &LiveView, filter: &Filter, order: &[Ordering]) -> Result<Plan, Pr
 }
 
 async fn documents(
-    app: &App,
+    log: &LogIdentity,
     view: &LiveView,
     parameters: Parameters,
     plan: Plan,
     limit: usize,
 ) -> Result<String, Problem> {
     let signature = of_documents(&plan.order);
-    let after = read_cursor(&app.identity, &signature, parameters.cursor.as_deref())?;
+    let after = read_cursor(log, &signature, parameters.cursor.as_deref())?;
     let query = Query { filter: parameters.filter, plan, after, limit };
     let found = view.sink.find(&query).await.map_err(Problem::sink)?;
     let mut out = String::from("{\"documents\":[");
@@ -139,13 +158,13 @@ async fn documents(
             Field::Key => Value::Text(last.key.clone()),
             Field::Column(column) => last.values[column].clone(),
         };
-        cursor(&app.identity, signature, query.plan.order.iter().map(value).collect())
+        cursor(log, signature, query.plan.order.iter().map(value).collect())
     });
     Ok(finish_page(out, next))
 }
 
 async fn groups(
-    app: &App,
+    log: &LogIdentity,
     view: &LiveView,
     parameters: Parameters,
     limit: usize,
@@ -165,7 +184,7 @@ async fn groups(
         limit,
     };
     let signature = of_groups(&query);
-    query.after = read_cursor(&app.identity, &signature, parameters.cursor.as_deref())?;
+    query.after = read_cursor(log, &signature, parameters.cursor.as_deref())?;
     let Groups { groups, has_more } = view.sink.group(&query).await.map_err(Problem::sink)?;
     let names: Vec<&String> = view.definition.columns.keys().collect();
     let shown: Vec<String> = groups
@@ -175,7 +194,7 @@ async fn groups(
     let next = groups
         .last()
         .filter(|_| has_more)
-        .map(|last| cursor(&app.identity, signature, last.place(&query.order)));
+        .map(|last| cursor(log, signature, last.place(&query.order)));
     Ok(finish_page(format!("{{\"groups\":[{}", shown.join(",")), next))
 }
 

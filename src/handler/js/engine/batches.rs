@@ -6,6 +6,7 @@ use crate::core::Work;
 use crate::handler::js::language::context::LoadContext;
 use crate::handler::js::language::mistakes;
 use crate::handler::js::language::module::Module;
+use crate::handler::js::language::sources::module_file;
 use crate::handler::js::process::protocol::{End, Flush, Keep, Load, Problem, Report};
 use crate::handler::js::process::watch::Shared;
 use std::sync::Arc;
@@ -37,13 +38,13 @@ impl Engine {
             shared.idle();
             let report: Report = match loaded {
                 Ok((module, mut manifest)) => {
-                    manifest.mistakes = mistakes::find(&module, &manifest, &load.files);
+                    manifest.mistakes = mistakes::find(&module, &manifest, engine.load.files());
                     engine.modules.push(Some(module));
                     Ok(manifest)
                 }
                 Err(_) if is_overrun => {
                     engine.modules.push(None);
-                    Err(vec![too_slow(entity_type.as_str())])
+                    Err(vec![too_slow(module_file(&load.files, entity_type.as_str()))])
                 }
                 Err(problems) => {
                     engine.modules.push(None);
@@ -101,12 +102,12 @@ impl Engine {
 }
 
 /// What is said of a module that takes too long to load.
-pub fn too_slow(entity_type: &str) -> Problem {
+pub fn too_slow(file: String) -> Problem {
     let message = format!(
         "loading the module takes more than {} seconds of CPU time",
         LOAD_TIME_LIMIT.as_secs()
     );
-    Problem { file: format!("{entity_type}.js"), place: None, message }
+    Problem { file, place: None, message }
 }
 
 fn run_tasks(

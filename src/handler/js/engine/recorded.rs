@@ -206,7 +206,7 @@ impl<'js> Session<'_, 'js> {
         }
         let accepted = match answer.map_err(|error| self.engine_failure(error))? {
             Answer::Accepted(accepted) => accepted,
-            Answer::Rejected(parts) => return Ok(Decided::AsItIs(self.rejection(parts)?)),
+            Answer::Rejected(parts) => return Ok(Decided::AsItIs(self.rejection(call, parts)?)),
         };
         let response = self.response(call, &accepted)?;
         check(command.response.as_ref(), &response, Failure::ResponseInvalid)?;

@@ -74,8 +74,8 @@ pub struct Session<'a, 'js> {
 /// What a handler did.
 pub enum Answer<'js> {
     Accepted(Accepted<'js>),
-    /// Code, message and details.
-    Rejected([Value<'js>; 3]),
+    /// Code, message, details, and the rejection that it made last, as [`Accepted::forgotten`].
+    Rejected([Value<'js>; 4]),
 }
 
 /// What a handler left that accepted its command.
@@ -226,7 +226,7 @@ impl<'js> Session<'_, 'js> {
         let mut accepted =
             match self.invoke(call, state).map_err(|error| self.engine_failure(error))? {
                 Answer::Accepted(accepted) => accepted,
-                Answer::Rejected(parts) => return self.rejection(parts),
+                Answer::Rejected(parts) => return self.rejection(call, parts),
             };
         let response = self.response(call, &accepted)?;
         if command.reads {
@@ -346,7 +346,7 @@ impl<'js> Session<'_, 'js> {
         let answer: Array<'js> = arguments.apply(&self.prelude.invoke)?;
         let part = |index| answer.get::<Value<'js>>(index);
         if part(0)?.as_bool() != Some(true) {
-            return Ok(Answer::Rejected([part(1)?, part(2)?, part(3)?]));
+            return Ok(Answer::Rejected([part(1)?, part(2)?, part(3)?, part(4)?]));
         }
         let (response, forgotten) = (part(1)?, part(3)?);
         let state = if part(4)?.as_bool() == Some(true) { None } else { Some(part(2)?) };
@@ -378,15 +378,31 @@ impl<'js> Session<'_, 'js> {
 
     pub(super) fn rejection(
         &mut self,
-        [code, message, details]: [Value<'js>; 3],
+        call: Call<'_>,
+        [code, message, details, made]: [Value<'js>; 4],
     ) -> Result<Decision, Failure> {
         let text =
             |value: Value<'js>| value.get::<String>().unwrap_or_else(|_| "\u{fffd}".to_owned());
+        let details = match details.type_of() {
+            Type::Undefined | Type::Null => None,
+            _ => Some(self.write(details, Document::Details)?),
+        };
+        let code = text(code);
+        // A rule that says no is heard in production, whatever was declared.
+        if self.module.is_dev()
+            && let Some(command) = self.module.command(call.command)
+            && let Some(reason) =
+                command.undeclared(&code, details.as_ref().unwrap_or(&Json::null()))
+        {
+            let message = format!("command {}: {reason}", call.command);
+            let fault = self.module.fault_at(HandlerFaultKind::Exception, &message, &text(made));
+            return Err(Failure::HandlerFailed(fault));
+        }
         let mut rejection = String::from("{\"code\":");
-        write_string(&mut rejection, &text(code));
-        if !matches!(details.type_of(), Type::Undefined | Type::Null) {
+        write_string(&mut rejection, &code);
+        if let Some(details) = details {
             rejection.push_str(",\"details\":");
-            rejection.push_str(self.write(details, Document::Details)?.as_str());
+            rejection.push_str(details.as_str());
         }
         rejection.push_str(",\"message\":");
         write_string(&mut rejection, &text(message));

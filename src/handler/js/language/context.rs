@@ -1,6 +1,7 @@
 //! What modules are loaded from.
 
 use super::fresh::Forms;
+use super::imports::Scripts;
 use crate::core::EntityType;
 use crate::handler::js::process::protocol::{Load, Problem};
 use crate::handler::js::process::watch::Shared;
@@ -16,7 +17,7 @@ pub type KnownForms = Rc<Result<Forms, Problem>>;
 /// What modules are loaded from.
 #[derive(Clone)]
 pub struct LoadContext {
-    pub(super) files: Rc<BTreeMap<String, String>>,
+    pub(super) scripts: Scripts,
     pub(super) memory_limit: usize,
     pub(super) random: RandomKey,
     pub(super) shared: Arc<Shared>,
@@ -33,9 +34,8 @@ pub struct LoadContext {
 impl LoadContext {
     /// From the server's message.
     pub fn new(load: &Load, shared: &Arc<Shared>) -> LoadContext {
-        let files = Rc::new(load.files.clone());
         LoadContext {
-            files,
+            scripts: Scripts::new(load.files.clone()),
             memory_limit: load.memory_limit,
             random: load.random,
             shared: shared.clone(),
@@ -44,6 +44,11 @@ impl LoadContext {
             is_dev: load.is_dev,
             plain_after_useless: load.plain_after_useless,
         }
+    }
+
+    /// The files, without types.
+    pub fn files(&self) -> &Rc<BTreeMap<String, String>> {
+        &self.scripts.files
     }
 
     /// The most bytes of JavaScript memory of a module.

@@ -6,6 +6,7 @@ use super::fault::{Explained, explain};
 use super::fresh::Forms;
 use super::imports::Imports;
 use super::prelude::Prelude;
+use super::sources::module_file;
 use crate::core::{CommandName, EntityType};
 use crate::handler::js::process::protocol::Problem;
 use rquickjs::context::EvalOptions;
@@ -51,10 +52,10 @@ pub fn prepare<'js>(
     is_stained: &Cell<bool>,
 ) -> (Option<Persistent<Array<'static>>>, KnownForms) {
     let ctx = evaluated.namespace.ctx();
-    let file = format!("{entity_type}.js");
+    let file = module_file(from.files(), entity_type.as_str());
     let known = from.forms.borrow().get(entity_type).cloned();
     let untried = if known.is_none() { Some(commands) } else { None };
-    let mut forms = known.unwrap_or_else(|| Rc::new(evaluated.forms(&file, &from.files)));
+    let mut forms = known.unwrap_or_else(|| Rc::new(evaluated.forms(&file, from.files())));
     let mut functions = None;
     if let Ok(found) = forms.as_ref()
         && found.may_keep.is_some()
@@ -66,7 +67,7 @@ pub fn prepare<'js>(
             }
             Ok(array) => functions = Some(Persistent::save(ctx, array)),
             Err(error) => {
-                let Explained { message, .. } = explain(error, &ctx.catch(), &from.files);
+                let Explained { message, .. } = explain(error, &ctx.catch(), from.files());
                 forms =
                     Rc::new(Err(slow(&file, &format!("evaluating it once more fails: {message}"))));
             }
@@ -116,7 +117,7 @@ pub fn evaluate<'js>(
             None => Problem { file: file.to_owned(), place: None, message },
         }]
     };
-    let source = imports.files.get(file).map(String::as_str).unwrap_or_default();
+    let source = imports.source(file).map_err(thrown)?;
     let module = rquickjs::Module::declare(ctx.clone(), file, source).map_err(thrown)?;
     let (module, promise) = module.eval().map_err(thrown)?;
     let has_waited = promise.state() == PromiseState::Pending;

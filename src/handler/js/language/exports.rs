@@ -4,6 +4,7 @@ use super::prelude::Prelude;
 use super::sources::locate;
 use crate::core::ids::{ENTITY_ID_DEFAULT_MAX, ENTITY_ID_LIMIT};
 use crate::core::{CommandName, Creates, Json};
+use crate::handler::CommandSchemas;
 
 use crate::handler::js::process::protocol::Problem;
 use crate::handler::js::values::{WriteError, Writer};
@@ -31,8 +32,33 @@ pub struct Command {
     pub request: Option<Schema>,
     /// What responses look like.
     pub response: Option<Schema>,
+    /// The codes of its rejections with their details; none where it does not declare them.
+    pub rejects: Option<BTreeMap<String, Schema>>,
     /// How many of the next calls go without recording: it was of no use lately.
     pub plain_next: Cell<u32>,
+}
+
+impl Command {
+    /// Its schemas, as they were written.
+    pub fn schemas(&self) -> CommandSchemas {
+        let texts = |all: &BTreeMap<String, Schema>| {
+            all.iter().map(|(code, details)| (code.clone(), details.text())).collect()
+        };
+        CommandSchemas {
+            request: self.request.as_ref().map(Schema::text),
+            response: self.response.as_ref().map(Schema::text),
+            rejects: self.rejects.as_ref().map(texts),
+        }
+    }
+
+    /// What `rejects` has against a rejection, in words.
+    pub fn undeclared(&self, code: &str, details: &Json) -> Option<String> {
+        let Some(schema) = self.rejects.as_ref()?.get(code) else {
+            return Some(format!("\"{code}\" is not among its `rejects`"));
+        };
+        let error = schema.check(details).err()?.into_iter().next()?;
+        Some(format!("the details of \"{code}\" are not as `rejects` says: {error}"))
+    }
 }
 
 /// What a module exports.
@@ -174,7 +200,7 @@ impl<'js> Reader<'_, 'js> {
         let before = self.problems.len();
         let (mut creates, mut handle, mut request, mut response) =
             (Creates::Never, None, None, None);
-        let mut reads = false;
+        let (mut reads, mut rejects) = (false, None);
         for (key, value) in self.members(object, &path) {
             let path = ["commands", name, key.as_str()];
             match key.as_str() {
@@ -185,6 +211,7 @@ impl<'js> Reader<'_, 'js> {
                 "reads" => self.problem(&path, "must be true or false"),
                 "request" => request = self.schema(&value, &path),
                 "response" => response = self.schema(&value, &path),
+                "rejects" => rejects = self.rejects(&value, &path),
                 "handle" => match value.as_function() {
                     Some(function) => handle = Some(function.clone()),
                     None => self.problem(&path, "must be a function"),
@@ -192,7 +219,7 @@ impl<'js> Reader<'_, 'js> {
                 _ => self.unknown(
                     &path,
                     "key",
-                    &["handle", "creates", "reads", "request", "response"],
+                    &["handle", "creates", "reads", "request", "response", "rejects"],
                 ),
             }
         }
@@ -212,8 +239,29 @@ impl<'js> Reader<'_, 'js> {
             handle,
             request,
             response,
+            rejects,
             plain_next: Cell::new(0),
         })
+    }
+
+    fn rejects(&mut self, value: &Value<'js>, path: &[&str]) -> Option<BTreeMap<String, Schema>> {
+        let Some(object) = value.as_object().filter(|_| !value.is_array() && !value.is_function())
+        else {
+            if !value.is_undefined() {
+                self.problem(path, "must be an object of codes and schemas: { sold_out: true }");
+            }
+            return None;
+        };
+        let mut rejects = BTreeMap::new();
+        for (code, details) in self.members(object, path) {
+            let path = [path, &[code.as_str()]].concat();
+            if !is_rejection_code(&code) {
+                self.problem(&path, "a code is a letter and up to 63 letters, digits and _ . : -");
+            }
+            let details = self.schema(&details, &path);
+            rejects.extend(details.map(|details| (code, details)));
+        }
+        Some(rejects)
     }
 
     fn creates(&mut self, value: &Value<'js>, path: &[&str]) -> Option<Creates> {
@@ -346,4 +394,9 @@ fn text_of(value: &Value<'_>) -> Option<String> {
     let is_plain =
         value.as_function()?.get_prototype()? == Function::prototype(value.ctx().clone());
     value.get::<Coerced<String>>().ok().filter(|_| is_plain).map(|text| text.0)
+}
+
+fn is_rejection_code(code: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_.:-".contains(&byte);
+    code.len() <= 64 && code.starts_with(char::is_alphabetic) && code.bytes().all(is_allowed)
 }

@@ -1,6 +1,7 @@
 //! Imports between modules: names are resolved among the files of the folder, and nowhere else.
 
-use super::sources::{locate, resolve};
+use super::sources::{locate, place_of, resolve};
+use super::typescript;
 use crate::handler::js::process::protocol::Problem;
 use rquickjs::loader::{ImportAttributes, Loader, Resolver};
 use rquickjs::module::Declared;
@@ -9,10 +10,36 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+/// Files as the engine reads them: without types.
+#[derive(Clone)]
+pub struct Scripts {
+    pub files: Rc<BTreeMap<String, String>>,
+    /// Of those whose types cannot be taken out. They matter once they are imported.
+    problems: Rc<Vec<Problem>>,
+}
+
+impl Scripts {
+    pub fn new(mut files: BTreeMap<String, String>) -> Scripts {
+        let mut problems = Vec::new();
+        for (file, text) in files.iter_mut().filter(|(file, _)| file.ends_with(".ts")) {
+            match typescript::strip(text) {
+                Ok(stripped) => *text = stripped,
+                Err((at, message)) => problems.push(Problem {
+                    file: file.clone(),
+                    place: place_of(text, at),
+                    message,
+                }),
+            }
+        }
+        Scripts { files: Rc::new(files), problems: Rc::new(problems) }
+    }
+}
+
 /// Finds imported modules among the files.
 #[derive(Clone)]
 pub struct Imports {
     pub files: Rc<BTreeMap<String, String>>,
+    problems: Rc<Vec<Problem>>,
     /// The files that were imported.
     pub found: Rc<RefCell<BTreeSet<String>>>,
     /// Why the last import was refused.
@@ -21,8 +48,17 @@ pub struct Imports {
 
 impl Imports {
     /// Among these files.
-    pub fn new(files: Rc<BTreeMap<String, String>>) -> Imports {
-        Imports { files, found: Rc::default(), refused: Rc::default() }
+    pub fn new(Scripts { files, problems }: Scripts) -> Imports {
+        Imports { files, problems, found: Rc::default(), refused: Rc::default() }
+    }
+
+    /// The text of a file, where that can be run.
+    pub fn source(&self, file: &str) -> Result<&str, Error> {
+        if let Some(problem) = self.problems.iter().find(|problem| problem.file == file) {
+            *self.refused.borrow_mut() = Some(problem.clone());
+            return Err(Error::new_loading(file));
+        }
+        self.files.get(file).map(String::as_str).ok_or_else(|| Error::new_loading(file))
     }
 }
 
@@ -35,7 +71,8 @@ impl Resolver for Imports {
         attributes: Option<ImportAttributes<'js>>,
     ) -> Result<String, Error> {
         // Not an import of a module, but the name of a file that is loaded from Rust.
-        if !self.files.contains_key(base) && self.files.contains_key(name) {
+        let is_from_rust = !self.files.contains_key(base);
+        if (is_from_rust || name.starts_with("quokka:")) && self.files.contains_key(name) {
             return Ok(name.to_owned());
         }
         let resolved = match attributes {
@@ -58,8 +95,8 @@ impl Loader for Imports {
         name: &str,
         _: Option<ImportAttributes<'js>>,
     ) -> Result<rquickjs::Module<'js, Declared>, Error> {
-        let source = self.files.get(name).ok_or_else(|| Error::new_loading(name))?;
+        let source = self.source(name)?;
         self.found.borrow_mut().insert(name.to_owned());
-        rquickjs::Module::declare(ctx.clone(), name, source.as_str())
+        rquickjs::Module::declare(ctx.clone(), name, source)
     }
 }

@@ -13,3 +13,5 @@ pub mod mistakes;
 pub mod module;
 pub mod prelude;
 pub mod sources;
+pub mod test_file;
+mod typescript;

@@ -8,15 +8,16 @@ use super::host::Host;
 use super::imports::Imports;
 use super::memory::Memory;
 use super::prelude::{Prelude, SavedPrelude};
+use super::sources::module_file;
 use crate::core::batch::{HandlerFaultKind, Trace};
 use crate::core::{CommandName, EntityType, HandlerFault};
-use crate::handler::Functions;
 use crate::handler::contract::name_unique;
 use crate::handler::integers::Integers;
 use crate::handler::js::large::record::{Recorder, SavedRecorder};
 use crate::handler::js::large::residents::Residents;
 use crate::handler::js::process::protocol::{Manifest, Problem};
 use crate::handler::schema::Schema;
+use crate::handler::{Functions, Schemas};
 use rquickjs::context::intrinsic;
 use rquickjs::{Array, Context, Ctx, Error, Function, Object, Persistent, Runtime, Value};
 use std::cell::{Cell, RefCell};
@@ -69,7 +70,7 @@ impl Module {
         entity_type: &EntityType,
         from: &LoadContext,
     ) -> Result<(Module, Manifest), Vec<Problem>> {
-        let file = format!("{entity_type}.js");
+        let file = module_file(from.files(), entity_type.as_str());
         let broken = |error: Error| {
             vec![Problem { file: file.clone(), place: None, message: error.to_string() }]
         };
@@ -83,14 +84,14 @@ impl Module {
         // Code that makes a promise has left, or can leave, a job in the queue. Jobs are never run,
         // and must not pile up.
         runtime.set_promise_hook(Some(Box::new(move |_, _, _, _| stain.set(true))));
-        let imports = Imports::new(from.files.clone());
+        let imports = Imports::new(from.scripts.clone());
         runtime.set_loader(imports.clone(), imports.clone());
         let context = Context::custom::<Intrinsics>(&runtime).map_err(broken)?;
         let host = Rc::new(Host::new(entity_type, from.random));
         let loaded: Result<_, Vec<Problem>> = context.with(|ctx| {
             let prelude = Prelude::run(&ctx, &host, from.is_dev).map_err(broken)?;
             let evaluated = evaluate(&ctx, &file, &imports)?;
-            let exports = exports::read(&evaluated.namespace, &file, &from.files, &prelude)?;
+            let exports = exports::read(&evaluated.namespace, &file, from.files(), &prelude)?;
             let (functions, forms) =
                 prepare(&evaluated, entity_type, from, &prelude, &exports.commands, &is_stained);
             let namespace = Persistent::save(&ctx, evaluated.namespace);
@@ -110,11 +111,18 @@ impl Module {
             shape: reshape.len() as u32,
             functions: Functions { reshape, unique: unique.keys().cloned().collect() },
             unique: name_unique(unique.iter().map(|(name, text)| (name.as_str(), text.as_str()))),
+            schemas: Schemas {
+                state: state_schema.as_ref().map(Schema::text),
+                commands: commands
+                    .iter()
+                    .map(|(name, one)| (name.clone(), one.schemas()))
+                    .collect(),
+            },
             imports: imports.found.borrow().clone(),
             slow: forms.as_ref().as_ref().err().cloned(),
             mistakes: Vec::new(),
         };
-        let (entity_type, files) = (entity_type.clone(), from.files.clone());
+        let (entity_type, files) = (entity_type.clone(), from.files().clone());
         let (residents, recorder) = Default::default();
         Ok((
             Module {

@@ -218,7 +218,7 @@
     return value;
   };
 
-  // Runs one command: [true, response, state, a rejection that was not thrown, whether it deletes], or [false, code, message, details]; whatever else is thrown is a failure.
+  // Runs one command: [true, response, state, a rejection that was not thrown, whether it deletes], or [false, code, message, details, the rejection made last]; whatever else is thrown is a failure.
   const invoke = (handle, command, state, request, entityId, version, commandId, commandTime, caller) => {
     now = commandTime;
     made = undefined;
@@ -255,7 +255,7 @@
     } catch (thrown) {
       isRunning = false;
       if (Rejection.isOne(thrown)) {
-        return [false, thrown.code, thrown.message, thrown.details];
+        return [false, thrown.code, thrown.message, thrown.details, made];
       }
       throw thrown;
     }

@@ -1,19 +1,26 @@
 //! The folder of JavaScript sources, as it is read before any of it runs.
-//!
-//! Each `*.js` file of the folder is the module of one entity type, named after it. `*.js` files in
+//! Each `*.js` file of the folder is the module of one entity type, named after it. Files in
 //! folders below are helpers, there to be imported by relative path. Names that start with a dot
-//! are left alone.
+//! are left alone. `*.ts` files count the same, but may as well be the input of somebody's compiler:
+//! they give way to a `*.js` file of their name, and are no module unless they look like one.
 
 use crate::core::EntityType;
 use crate::handler::js::process::protocol::Problem;
+use regex::Regex;
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 /// The most bytes of source text in a folder.
 const BYTES_MAX: u64 = 8 << 20;
 /// How deep folders with helpers may nest.
 const FOLDERS_MAX: usize = 16;
+
+/// What the module of an entity type or a view exports.
+static EXPORT: LazyLock<Option<Regex>> = LazyLock::new(|| {
+    Regex::new(r"(?-u)export\s*(default|(const|let|var)\s+(commands|state)|\{[\w\s,]*\b(commands|default))\b").ok()
+});
 
 /// The sources of a folder. Two are equal where loading them would give the same handlers.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -33,11 +40,22 @@ impl Sources {
             sources: Sources::default(),
             problems: Vec::new(),
             bytes_left: BYTES_MAX,
+            typed: Vec::new(),
         };
         reading.folder(folder, "", 0);
+        reading.typescript();
         let Reading { mut sources, mut problems, .. } = reading;
-        for file in sources.files.keys().filter(|file| !file.contains('/')) {
-            match EntityType::new(file.trim_end_matches(".js")) {
+        for (file, text) in sources.files.iter().filter(|(file, _)| !file.contains('/')) {
+            let name = file.strip_suffix(".ts").unwrap_or(file.trim_end_matches(".js"));
+            let is_module = || {
+                !name.contains('.')
+                    && module_file(&sources.files, name) == *file
+                    && EXPORT.as_ref().is_some_and(|export| export.is_match(text))
+            };
+            if file.ends_with(".ts") && !is_module() {
+                continue;
+            }
+            match EntityType::new(name) {
                 Ok(entity_type) => sources.modules.push(entity_type),
                 Err(error) => problems.push(problem(
                     file,
@@ -58,7 +76,7 @@ impl Sources {
     /// imports.
     pub fn version(&self, entity_type: &EntityType, imports: &BTreeSet<String>) -> String {
         let mut hash = Sha256::new();
-        let own = format!("{entity_type}.js");
+        let own = module_file(&self.files, entity_type.as_str());
         for file in std::iter::once(&own).chain(imports.iter().filter(|import| **import != own)) {
             for part in
                 [file.as_str(), self.files.get(file).map(String::as_str).unwrap_or_default()]
@@ -83,6 +101,8 @@ struct Reading {
     sources: Sources,
     problems: Vec<Problem>,
     bytes_left: u64,
+    /// The files of TypeScript that were found, with their paths below the folder.
+    typed: Vec<(PathBuf, String)>,
 }
 
 impl Reading {
@@ -121,6 +141,24 @@ impl Reading {
                 }
             } else if path.ends_with(".js") {
                 self.file(&entry.path(), path);
+            } else if path.ends_with(".ts") && !path.ends_with(".d.ts") {
+                self.typed.push((entry.path(), path));
+            }
+        }
+    }
+
+    /// Reads them last, the nearest first. A helper that cannot be read is missed where it is imported.
+    fn typescript(&mut self) {
+        let mut typed = std::mem::take(&mut self.typed);
+        typed.retain(|(_, path)| !path.contains("node_modules/"));
+        typed.sort_by_key(|(_, path)| (path.matches('/').count(), path.clone()));
+        for (file, path) in typed {
+            let compiled = format!("{}js", path.trim_end_matches("ts"));
+            let may_be_module = !path.contains('/') && !self.sources.files.contains_key(&compiled);
+            let before = self.problems.len();
+            self.file(&file, path);
+            if !may_be_module {
+                self.problems.truncate(before);
             }
         }
     }
@@ -157,6 +195,12 @@ impl Reading {
     }
 }
 
+/// The file of a module.
+pub fn module_file(files: &BTreeMap<String, String>, name: &str) -> String {
+    let (plain, typed) = (format!("{name}.js"), format!("{name}.ts"));
+    if files.contains_key(&typed) && !files.contains_key(&plain) { typed } else { plain }
+}
+
 /// Which file an import in `base` means.
 pub fn resolve(files: &BTreeMap<String, String>, base: &str, name: &str) -> Result<String, String> {
     if !name.starts_with("./") && !name.starts_with("../") {
@@ -165,8 +209,16 @@ pub fn resolve(files: &BTreeMap<String, String>, base: &str, name: &str) -> Resu
         ));
     }
     let path = beside(base, name);
+    // TypeScript's own files are imported without an ending, too, or by that of its output.
+    let typed = format!("{}.ts", path.trim_end_matches(".js"));
     if files.contains_key(&path) {
         Ok(path)
+    } else if files.contains_key(&typed) {
+        Ok(typed)
+    } else if typed.rsplit('/').next() == Some("quokka.ts") {
+        Err(format!(
+            "cannot import \"{name}\": it holds only types, so write `import type {{ … }}`"
+        ))
     } else if path.starts_with("../") {
         Err(format!("cannot import \"{name}\": it is outside the folder"))
     } else {

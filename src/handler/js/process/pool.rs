@@ -57,6 +57,8 @@ pub struct Start {
     pub modules: usize,
     /// How long a process may send nothing before it is taken for dead.
     pub stall_limit: Duration,
+    /// Whether what handlers log is dropped.
+    pub is_quiet: bool,
     /// From how many bytes of text on a state stays in a process.
     pub resident_min: usize,
     /// How many bytes of text the states take at most that stay in a process of one module.
@@ -102,7 +104,7 @@ impl Worker {
         let (Some(input), Some(output), Some(errors)) = pipes else {
             return Err("the process has no pipes".into());
         };
-        tokio::spawn(log(errors));
+        tokio::spawn(log(errors, start.is_quiet));
         let mut worker = Worker {
             process,
             input,
@@ -199,7 +201,7 @@ impl Worker {
 
 /// Passes what a process writes to its standard error on to the log: what handlers log, and
 /// complaints of its own.
-async fn log(errors: ChildStderr) {
+async fn log(errors: ChildStderr, is_quiet: bool) {
     let (mut errors, mut line, mut is_rest) = (BufReader::new(errors), Vec::new(), false);
     while let Ok(1..) = (&mut errors).take(LINE_MAX).read_until(b'\n', &mut line).await {
         let text = String::from_utf8_lossy(&line).trim_end().to_owned();
@@ -211,6 +213,7 @@ async fn log(errors: ChildStderr) {
         }
         let line = text.as_str();
         match line.strip_prefix(LOG_PREFIX) {
+            Some(_) if is_quiet => {}
             Some(line) => debug!(target: "quokka::handler::console", "{}", line.trim_start()),
             None => match line.strip_prefix(ERROR_PREFIX) {
                 Some(line) => error!(target: "quokka::handler", "{}", line.trim_start()),

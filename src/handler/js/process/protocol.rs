@@ -7,8 +7,8 @@
 //! Both ends are the same build, so the format needs no versions.
 
 use crate::core::{CommandName, Creates, EntityType, Work};
-use crate::handler::Functions;
 use crate::handler::random::RandomKey;
+use crate::handler::{Functions, Schemas};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -113,6 +113,8 @@ pub struct Manifest {
     pub unique: Option<String>,
     /// What tells those functions apart.
     pub functions: Functions,
+    /// What its documents look like.
+    pub schemas: Schemas,
     /// The files it imports, directly or not.
     pub imports: BTreeSet<String>,
     /// Why it cannot be evaluated anew in the same realm, so that each command needs one of its

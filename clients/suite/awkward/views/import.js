@@ -1,0 +1,2 @@
+// Named like a keyword, and without columns.
+export default { from: ["client"], map: () => null };

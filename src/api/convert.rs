@@ -1,0 +1,327 @@
+//! From JSON Schemas to the model. What it cannot say becomes [`Type::Any`], never an error.
+//!
+//! A value is described by several parts of a schema at once: those that `$ref` and `allOf` add.
+
+use super::declared::{Declared, DeclaredEntity, document_schema};
+use super::model::{Api, Command, Entity, Member, Record, Type, View};
+use super::names::{Scope, pascal};
+use crate::handler::integers::{Integers, Place, follow};
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// How many values of one schema get a type, and how deep: choices multiply.
+const VALUES_MAX: usize = 5_000;
+const DEPTH_MAX: usize = 48;
+
+impl Api {
+    /// The model, in which nothing has one of the names that a printer reserves.
+    pub fn of(declared: &Declared, reserved: &[&str]) -> Api {
+        let mut all = Records { names: Scope::new(reserved), list: Vec::new() };
+        let type_names: Vec<String> =
+            declared.entities.keys().map(|name| all.names.take(&pascal(name))).collect();
+        let mut api = Api::default();
+        for ((name, entity), type_name) in declared.entities.iter().zip(type_names) {
+            api.entities.push(all.entity(name, type_name, entity));
+        }
+        for (name, columns) in &declared.views {
+            let key = json!({"properties": {"key": {"type": "string"}}, "required": ["key"]});
+            let schema = json!({"allOf": [document_schema(columns), key]});
+            let document = all.schema(Some(&schema), &format!("{}Document", pascal(name)));
+            api.views.push(View { name: name.clone(), document });
+        }
+        Api { records: all.list, ..api }
+    }
+}
+
+struct Records {
+    names: Scope,
+    list: Vec<Record>,
+}
+
+impl Records {
+    fn entity(&mut self, name: &str, type_name: String, entity: &DeclaredEntity) -> Entity {
+        let state = self.schema(entity.state.as_ref(), &format!("{}State", pascal(name)));
+        let mut commands = Vec::new();
+        for (command_name, command) in &entity.commands {
+            let prefix = pascal(name) + &pascal(command_name);
+            let request = self.schema(command.request.as_ref(), &prefix);
+            let response = self.schema(command.response.as_ref(), &format!("{prefix}Response"));
+            let mut rejects = Vec::new();
+            for (code, details) in command.rejects.iter().flatten() {
+                let details = self.schema(Some(details), &format!("{prefix}{}", pascal(code)));
+                rejects.push((code.clone(), details));
+            }
+            commands.push(Command {
+                name: command_name.clone(),
+                is_for_new: command.is_for_new,
+                is_for_existing: command.is_for_existing,
+                reads: command.reads,
+                request,
+                response,
+                rejects: command.rejects.is_some().then_some(rejects),
+            });
+        }
+        Entity { name: name.to_owned(), type_name, state, commands }
+    }
+
+    fn schema(&mut self, schema: Option<&Value>, name: &str) -> Type {
+        let Some(root) = schema else { return Type::Any };
+        let integers = Integers::of(root).ok().flatten();
+        let mut reading = Reading {
+            root,
+            records: self,
+            named: BTreeMap::new(),
+            recursive: BTreeSet::new(),
+            above: Vec::new(),
+            depth: 0,
+            values: 0,
+        };
+        reading.value(vec![root], &[], integers.as_ref().map(Integers::root).as_ref(), name)
+    }
+}
+
+/// Tells a set of parts from others.
+type Addresses = BTreeSet<*const Value>;
+
+struct Reading<'s, 'r> {
+    root: &'s Value,
+    records: &'r mut Records,
+    /// The records of this schema, also those that are still being read.
+    named: BTreeMap<Addresses, String>,
+    recursive: BTreeSet<String>,
+    /// The values that hold this one, up to the nearest record.
+    above: Vec<Addresses>,
+    depth: usize,
+    values: usize,
+}
+
+/// The values of a keyword in all parts.
+fn said<'s>(parts: &[&'s Value], keyword: &str) -> Vec<&'s Value> {
+    parts.iter().filter_map(|part| part.get(keyword)).collect()
+}
+
+fn elements(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+fn is_among(parts: &[&Value], part: &Value) -> bool {
+    parts.iter().any(|known| std::ptr::eq(*known, part))
+}
+
+fn description(parts: &[&Value]) -> Option<String> {
+    said(parts, "description").first()?.as_str().map(str::to_owned)
+}
+
+fn addresses(parts: &[&Value]) -> Addresses {
+    let says_more = |part: &&&Value| {
+        let mut keywords = part.as_object().into_iter().flatten();
+        keywords.any(|(keyword, _)| !["$ref", "$defs", "description"].contains(&keyword.as_str()))
+    };
+    parts.iter().filter(says_more).map(|part| std::ptr::from_ref(*part)).collect()
+}
+
+/// The types of JSON that all parts allow. Where none names any, the one that they speak of.
+fn kinds<'s>(parts: &[&'s Value]) -> Vec<&'s str> {
+    let named = said(parts, "type");
+    if named.is_empty() {
+        let has = |keyword| !said(parts, keyword).is_empty();
+        let hints = [("properties", "object"), ("items", "array")].into_iter();
+        return hints.filter(|(keyword, _)| has(keyword)).map(|(_, kind)| kind).collect();
+    }
+    let names = |list: &Value, kind: &str| list == kind || elements(list).any(|one| one == kind);
+    let all_name = |kind: &str| named.iter().all(|list| names(list, kind));
+    let is_allowed = |kind: &&str| match *kind {
+        "integer" => {
+            !all_name("number")
+                && named.iter().all(|list| names(list, kind) || names(list, "number"))
+        }
+        kind => all_name(kind),
+    };
+    let all = ["object", "array", "string", "integer", "number", "boolean", "null"];
+    all.into_iter().filter(is_allowed).collect()
+}
+
+impl<'s> Reading<'s, '_> {
+    /// These parts, and all that they add.
+    fn expanded(&self, mut parts: Vec<&'s Value>) -> Vec<&'s Value> {
+        let mut at = 0;
+        while let Some(part) = parts.get(at).copied() {
+            let target = part["$ref"].as_str().and_then(|reference| follow(self.root, reference));
+            for added in target.into_iter().chain(elements(&part["allOf"])) {
+                if !is_among(&parts, added) {
+                    parts.push(added);
+                }
+            }
+            at += 1;
+        }
+        parts
+    }
+
+    /// `chosen` are the lists of `anyOf` and `oneOf` of which one branch is among the parts.
+    fn value(
+        &mut self,
+        parts: Vec<&'s Value>,
+        chosen: &[&'s Value],
+        place: Option<&Place<'_>>,
+        name: &str,
+    ) -> Type {
+        let parts = self.expanded(parts);
+        let own = addresses(&parts);
+        self.values += 1;
+        // Only records have names by which they can hold themselves.
+        if self.values > VALUES_MAX || self.depth > DEPTH_MAX || self.above.contains(&own) {
+            return Type::Any;
+        }
+        self.above.push(own);
+        self.depth += 1;
+        let choices = [said(&parts, "anyOf"), said(&parts, "oneOf")].concat();
+        let open = choices.into_iter().find(|list| !is_among(chosen, list) && self.has_types(list));
+        let found = match open {
+            None => self.without_choice(&parts, place, name),
+            Some(list) => Type::choice(elements(list).map(|branch| {
+                let name = format!("{name}{}", self.tag(branch).unwrap_or_default());
+                let chosen = [chosen, &[list]].concat();
+                self.value([&parts, &[branch][..]].concat(), &chosen, place, &name)
+            })),
+        };
+        self.depth -= 1;
+        self.above.pop();
+        found
+    }
+
+    /// Whether branches say more than bounds, or which members are required.
+    fn has_types(&self, branches: &'s Value) -> bool {
+        let parts = self.expanded(elements(branches).collect());
+        let keywords = ["type", "properties", "items", "const", "enum", "anyOf", "oneOf"];
+        keywords.iter().any(|keyword| !said(&parts, keyword).is_empty())
+    }
+
+    /// The constant by which a branch is told from the others, as part of a name.
+    fn tag(&self, branch: &'s Value) -> Option<String> {
+        let properties = said(&self.expanded(vec![branch]), "properties").first()?.as_object()?;
+        properties.values().find_map(|member| member["const"].as_str()).map(pascal)
+    }
+
+    fn without_choice(
+        &mut self,
+        parts: &[&'s Value],
+        place: Option<&Place<'_>>,
+        name: &str,
+    ) -> Type {
+        let is_unsigned = said(parts, "format").iter().any(|format| *format == "uint64");
+        let big = place.filter(|place| place.is_big());
+        let big = big.map(|_| if is_unsigned { Type::Uint64 } else { Type::Int64 });
+        let mut constants = said(parts, "const");
+        if constants.is_empty() {
+            constants.extend(said(parts, "enum").pop().into_iter().flat_map(elements));
+        }
+        if !constants.is_empty() {
+            return Type::choice(constants.into_iter().map(|constant| match (constant, &big) {
+                (Value::Null, _) => Type::Null,
+                (Value::Number(_), Some(big)) => big.clone(),
+                (Value::Array(_) | Value::Object(_), _) => Type::Any,
+                _ => Type::Literal(constant.clone()),
+            }));
+        }
+        let kinds = kinds(parts);
+        if kinds.is_empty() && !said(parts, "format").is_empty() {
+            return big.unwrap_or(Type::Any);
+        }
+        Type::choice(kinds.into_iter().map(|kind| match kind {
+            "object" => self.object(parts, place, name),
+            "array" => self.list(parts, place, &format!("{name}Item")),
+            "string" => Type::Text,
+            "integer" => big.clone().unwrap_or(Type::Integer),
+            "number" if said(parts, "format").is_empty() => {
+                Type::choice(big.clone().into_iter().chain([Type::Number]))
+            }
+            "number" => big.clone().unwrap_or(Type::Number),
+            "boolean" => Type::Boolean,
+            _ => Type::Null,
+        }))
+    }
+
+    fn list(&mut self, parts: &[&'s Value], place: Option<&Place<'_>>, name: &str) -> Type {
+        let first = said(parts, "prefixItems").pop().into_iter().flat_map(elements);
+        let mut places: Vec<Vec<&Value>> = first.map(|part| vec![part]).collect();
+        let rest = said(parts, "items");
+        if !rest.contains(&&Value::Bool(false)) {
+            places.push(rest);
+        }
+        Type::List(Box::new(Type::choice(places.into_iter().enumerate().map(|(index, parts)| {
+            self.value(parts, &[], place.map(|place| place.element(index)).as_ref(), name)
+        }))))
+    }
+
+    /// What members hold that `properties` does not name, where the schema tells.
+    fn others(
+        &mut self,
+        parts: &[&'s Value],
+        place: Option<&Place<'_>>,
+        name: &str,
+    ) -> Option<Type> {
+        let patterns = said(parts, "patternProperties").into_iter().filter_map(Value::as_object);
+        let mut others: Vec<&Value> = patterns.flat_map(|patterns| patterns.values()).collect();
+        others.extend(said(parts, "additionalProperties"));
+        others.retain(|part| **part != false);
+        let (place, name) = (place.map(Place::unnamed_members), format!("{name}Value"));
+        let options: Vec<Type> =
+            others.iter().map(|part| self.value(vec![part], &[], place.as_ref(), &name)).collect();
+        (!options.is_empty()).then(|| Type::choice(options))
+    }
+
+    fn object(&mut self, parts: &[&'s Value], place: Option<&Place<'_>>, name: &str) -> Type {
+        let mut properties: BTreeMap<&str, Vec<&Value>> = BTreeMap::new();
+        for (member, part) in
+            said(parts, "properties").iter().flat_map(|all| all.as_object()).flatten()
+        {
+            properties.entry(member).or_default().push(part);
+        }
+        let is_closed = said(parts, "additionalProperties").contains(&&Value::Bool(false))
+            && said(parts, "patternProperties").is_empty();
+        if properties.is_empty() && !is_closed {
+            return Type::Map(Box::new(self.others(parts, place, name).unwrap_or(Type::Any)));
+        }
+        if let Some(known) = self.named.get(&addresses(parts)) {
+            self.recursive.insert(known.clone());
+            return Type::Record(known.clone());
+        }
+        let name = self.records.names.take(name);
+        self.named.insert(addresses(parts), name.clone());
+        let above = std::mem::take(&mut self.above);
+        let required: Vec<&str> = said(parts, "required")
+            .into_iter()
+            .flat_map(elements)
+            .flat_map(Value::as_str)
+            .collect();
+        for member in &required {
+            properties.entry(member).or_default();
+        }
+        // Members that are there on a condition have to be written somehow.
+        for branch in [said(parts, "then"), said(parts, "else")].concat() {
+            for (member, _) in branch["properties"].as_object().into_iter().flatten() {
+                properties.entry(member).or_default();
+            }
+        }
+        let mut members = Vec::new();
+        for (member, parts) in properties {
+            let place = place.map(|place| place.member(member));
+            members.push(Member {
+                name: member.to_owned(),
+                description: description(&self.expanded(parts.clone())),
+                holds: self.value(parts, &[], place.as_ref(), &format!("{name}{}", pascal(member))),
+                is_required: required.contains(&member),
+            });
+        }
+        let others = self.others(parts, place, &name);
+        self.above = above;
+        self.records.list.push(Record {
+            name: name.clone(),
+            description: description(parts),
+            members,
+            others,
+            is_recursive: self.recursive.contains(&name),
+        });
+        Type::Record(name)
+    }
+}

@@ -1,0 +1,8 @@
+//! The client for python.
+
+use super::Declared;
+
+/// The names and texts of its files.
+pub fn files(_declared: &Declared) -> Vec<(&'static str, String)> {
+    Vec::new()
+}

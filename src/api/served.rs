@@ -1,0 +1,58 @@
+//! What loaded code declares.
+
+use super::declared::{Declared, DeclaredCommand, DeclaredEntity};
+use crate::core::{Creates, EntityType, Json};
+use crate::handler::{Description, HandlerSet};
+use crate::view::Definition;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+impl Declared {
+    /// Of these types, without the retired ones, and of these views.
+    pub fn of<'v>(
+        handlers: &HandlerSet,
+        views: impl IntoIterator<Item = (&'v EntityType, &'v Definition)>,
+    ) -> Declared {
+        let mut declared = Declared::default();
+        for (name, handlers) in handlers.iter().filter(|(_, handlers)| !handlers.is_retired()) {
+            declared.entities.insert(name.to_string(), entity(handlers.description()));
+        }
+        for (name, definition) in views {
+            let columns = serde_json::from_value(json!(definition.columns)).unwrap_or_default();
+            declared.views.insert(name.to_string(), columns);
+        }
+        declared
+    }
+}
+
+fn entity(description: &Description) -> DeclaredEntity {
+    let Description { schemas, functions, .. } = description;
+    let mut commands = BTreeMap::new();
+    for (name, creates) in &description.commands {
+        let own = schemas.commands.get(name).cloned().unwrap_or_default();
+        let reads = description.reads.contains(name);
+        let mut rejects: Option<BTreeMap<String, Value>> = own.rejects.map(|rejects| {
+            rejects.into_iter().map(|(code, details)| (code, value(&details))).collect()
+        });
+        if let Some(rejects) = rejects.as_mut().filter(|_| !reads && !functions.unique.is_empty()) {
+            let properties = json!({"name": {"type": "string"}});
+            let details = json!({"type": "object", "properties": properties, "required": ["name"]});
+            rejects.entry("not-unique".into()).or_insert(details);
+        }
+        let command = DeclaredCommand {
+            is_for_new: *creates != Creates::Never,
+            is_for_existing: *creates != Creates::Always,
+            reads,
+            request: own.request.as_ref().map(value),
+            response: own.response.as_ref().map(value),
+            rejects,
+        };
+        commands.insert(name.to_string(), command);
+    }
+    let state = schemas.state.as_ref().map(value);
+    DeclaredEntity { state, id_max: description.entity_id_max, commands }
+}
+
+fn value(schema: &Json) -> Value {
+    schema.parse().unwrap_or(Value::Bool(true))
+}

@@ -1,0 +1,68 @@
+//! A server on a database of its own, for `quokka dev` and `quokka test -- PROGRAM`.
+
+use crate::access::settings::Token;
+use crate::access::token;
+use crate::config::{Config, StorageUrl};
+use crate::http::Reload;
+use crate::server::{Ready, ServeError, serve_locally};
+use futures_util::future::LocalBoxFuture;
+use std::path::Path;
+use tokio::sync::oneshot;
+
+/// Few shards make a start and a reload quick.
+const SHARDS: u16 = 8;
+
+/// Serves for as long as it is awaited, and until the process is told to stop.
+pub type Serving = LocalBoxFuture<'static, Result<(), ServeError>>;
+
+/// One that is ready.
+pub struct Server {
+    pub url: String,
+    /// That of an administrator; none where the server asks nobody who they are.
+    pub token: Option<String>,
+    pub reload: Reload,
+}
+
+/// What of a configuration decides answers, with the data in a folder. The rest may be that of
+/// production: its database, archive, cluster and certificates.
+pub fn config(wanted: &Config, folder: &Path) -> Config {
+    let Config {
+        listen, auth, sinks, http, entities, views, commands, handlers, limits, feed, ..
+    } = wanted.clone();
+    let mut config = Config {
+        listen,
+        auth,
+        sinks,
+        http,
+        entities,
+        views,
+        commands,
+        handlers,
+        limits,
+        feed,
+        ..Config::default()
+    };
+    config.storage.url = StorageUrl::new(format!("sqlite:{}/quokka.sqlite", folder.display()));
+    config.storage.shards = SHARDS;
+    config.handlers.dev = true;
+    config
+}
+
+pub async fn start(wanted: &Config, folder: &Path) -> anyhow::Result<(Server, Serving)> {
+    let mut config = config(wanted, folder);
+    let token = (!config.auth.is_open()).then(token::make);
+    if let Some(token) = &token {
+        let sha256 = token::write_hash(&token::hash(token.as_bytes()));
+        let known = Token { sha256, roles: vec!["admin".into()], claims: Default::default() };
+        config.auth.tokens.insert("quokka-dev".into(), known);
+    }
+    let (tell, ready) = oneshot::channel();
+    let mut serving: Serving = Box::pin(serve_locally(config, tell));
+    tokio::select! {
+        Ok(Ready { url, reload }) = ready => Ok((Server { url, token, reload }, serving)),
+        ended = &mut serving => {
+            ended?;
+            anyhow::bail!("the server was stopped")
+        }
+    }
+}

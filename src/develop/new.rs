@@ -1,0 +1,49 @@
+//! `quokka new`: a folder to begin with.
+
+use super::generate;
+use super::project::{Code, DATA};
+use super::show::say;
+use crate::cli::NewArgs;
+use crate::config::{self, Overrides};
+use crate::examples::TEMPLATES;
+use anyhow::{Context, ensure};
+use std::path::Path;
+
+const SETTINGS: &str = "# `quokka dev` and `quokka test` read this by themselves; a server needs \
+                        `--config quokka.toml`.\n# `quokka config` shows all settings.\n\n\
+                        [entities]\npath = \"entities\"\n\n";
+const TSCONFIG: &str = include_str!("tsconfig.json");
+
+/// Makes it from an example.
+pub async fn new(NewArgs { name: folder, template }: &NewArgs) -> anyhow::Result<()> {
+    let found = TEMPLATES.iter().find(|(name, _)| name == template);
+    let mut files = found.context("there is no such template")?.1.to_vec();
+    let has_views = files.iter().any(|(path, _)| path.starts_with("views/"));
+    let comment = if has_views { "" } else { "# " };
+    let settings = format!("{SETTINGS}{comment}[views]\n{comment}path = \"views\"\n");
+    // These leave the top of the folder to the service, whose code runs elsewhere.
+    files.extend([("quokka.toml", settings.as_str()), ("entities/tsconfig.json", TSCONFIG)]);
+    let of_views = "{ \"extends\": \"../entities/tsconfig.json\" }\n";
+    files.extend(has_views.then_some(("views/tsconfig.json", of_views)));
+    let ignored = format!("/{DATA}\n/quokka-data\n");
+    files.extend((!folder.join(".gitignore").exists()).then_some((".gitignore", ignored.as_str())));
+    for (path, _) in &files {
+        let top = folder.join(path.split('/').next().unwrap_or(path));
+        ensure!(!top.exists(), "{} is there already; nothing was written", top.display());
+    }
+    for (path, text) in files {
+        let path = folder.join(path);
+        let made = std::fs::create_dir_all(path.parent().unwrap_or(Path::new(".")));
+        let written = made.and_then(|()| std::fs::write(&path, text));
+        written.with_context(|| format!("{} cannot be written", path.display()))?;
+        say(path.display());
+    }
+    let (entities, views) = (folder.join("entities"), has_views.then(|| folder.join("views")));
+    let folders = Overrides { entities: Some(entities.clone()), views, ..Overrides::default() };
+    let code = Code::load(&config::load(None, &folders)?).await?;
+    for (path, _) in generate::write(&entities, generate::declarations(&code.declared()))? {
+        say(path.display());
+    }
+    say(format!("\nGo on with: cd {} && quokka dev", folder.display()));
+    Ok(())
+}

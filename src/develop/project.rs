@@ -1,0 +1,95 @@
+//! Finds the modules of the folder that somebody works in, and loads them.
+
+use super::show;
+use crate::api::Declared;
+use crate::cli::Folders;
+use crate::config::{self, Config, Overrides};
+use crate::core::LogIdentity;
+use crate::handler::js::{self, LoadError};
+use crate::handler::{HandlerSet, RandomKey};
+use crate::logging;
+use crate::server::code::{in_folder, js_options, load, load_views};
+use crate::view::Module;
+use anyhow::{Context, anyhow};
+use std::path::{Path, PathBuf};
+
+/// Where `quokka dev` keeps its data.
+pub const DATA: &str = ".quokka";
+
+/// The configuration, with what the current folder has where nothing else is said.
+pub fn find(folders: &Folders, overrides: Overrides) -> anyhow::Result<Config> {
+    let Folders { config, entities, views } = folders.clone();
+    let here = |name: &str| Some(PathBuf::from(name)).filter(|path| path.exists());
+    let file = config.or_else(|| here("quokka.toml"));
+    let mut config = config::load(file.as_deref(), &Overrides { entities, views, ..overrides })?;
+    if config.entities.path.is_none()
+        && let Some(entities) = here("entities")
+    {
+        config.entities.path = Some(entities);
+        config.views.path = config.views.path.or_else(|| here("views"));
+    }
+    Ok(config)
+}
+
+/// The folder of entity modules, for commands to which the built-in ones are of no use.
+pub fn entities(config: &Config) -> anyhow::Result<&Path> {
+    let lacking = "there is no ./entities: name the folder of modules with --entities, \
+                   or make one with `quokka new NAME`";
+    config.entities.path.as_deref().context(lacking)
+}
+
+/// Logs only what went wrong and what handlers print, unless another level was asked for.
+pub fn start_log(config: &Config) -> anyhow::Result<()> {
+    let mut level = config.log.level.clone();
+    if level == Config::default().log.level {
+        // Modules are loaded several times, and their warnings are shown once.
+        level = "warn,quokka::handler::console=debug,quokka::handler::js::load=off".into();
+    }
+    Ok(logging::init(&logging::Options { format: config.log.format, level })?)
+}
+
+/// How handlers run without a database: strictly, and with the same random numbers everywhere.
+pub fn options(config: &Config) -> js::Options {
+    js::Options { dev: true, ..js_options(config, RandomKey::of(&LogIdentity::new([0; 32]))) }
+}
+
+/// The entity types. An error shows its lines.
+pub async fn handlers(config: &Config, options: &js::Options) -> anyhow::Result<HandlerSet> {
+    load(config, options).await.map_err(|error| shown(config.entities.path.as_deref(), error))
+}
+
+fn shown(folder: Option<&Path>, error: LoadError) -> anyhow::Error {
+    match in_folder(folder, error) {
+        LoadError::Sources(problems) => {
+            anyhow!(problems.iter().map(show::problem).collect::<Vec<_>>().join("\n"))
+        }
+        error @ LoadError::Process(_) => error.into(),
+    }
+}
+
+/// All modules, loaded.
+pub struct Code {
+    pub handlers: HandlerSet,
+    pub views: Vec<Module>,
+}
+
+impl Code {
+    pub async fn load(config: &Config) -> anyhow::Result<Code> {
+        let options = options(config);
+        let handlers = handlers(config, &options).await?;
+        let failed = |error| shown(config.views.path.as_deref(), error);
+        let views = load_views(config, handlers.keys(), &options).await.map_err(failed)?;
+        let problems: Vec<js::Problem> = views.iter().flat_map(Module::problems).collect();
+        if !problems.is_empty() {
+            return Err(failed(LoadError::Sources(problems)));
+        }
+        for warning in handlers.values().flat_map(|handlers| handlers.warnings()) {
+            show::say(format!("warning: {warning}"));
+        }
+        Ok(Code { handlers, views })
+    }
+
+    pub fn declared(&self) -> Declared {
+        Declared::of(&self.handlers, self.views.iter().map(|view| (&view.name, &*view.definition)))
+    }
+}

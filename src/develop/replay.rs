@@ -1,0 +1,268 @@
+//! `quokka replay`: recorded commands, run through the files here. Only reads.
+
+use super::again::{self, Happened};
+use super::project::{self, DATA};
+use super::show::{counted, say, short};
+use crate::cli::ReplayArgs;
+use crate::config::{Config, Overrides, StorageUrl};
+use crate::core::{
+    Chore, CommandName, EntityId, EntityKey, Event, EventOutcome, LoadedEntity, Partition, ShardId,
+    State, Task,
+};
+use crate::handler::{Handlers, RandomKey, chores, js};
+use crate::log::archive::Archive;
+use crate::log::archive::folder::Folder;
+use crate::log::{Entry, Log, Sequence};
+use crate::server::code::js_options;
+use crate::server::store_options;
+use crate::store::scan::Table;
+use crate::store::{self, Content, StoreError};
+use anyhow::{Context, anyhow, ensure};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use indicatif::{ProgressBar, ProgressStyle};
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+
+/// How many events are read and run at once, and of how many bytes.
+const EVENTS_MAX: usize = 250;
+const BYTES_MAX: usize = 4 << 20;
+/// How many bytes of states are remembered for later commands; others are read again, some at once.
+const REMEMBERED_MAX: usize = 128 << 20;
+const READS_MAX: usize = 4;
+/// More than any server takes: its limit for events is not known here.
+const ROW_BYTES_MAX: usize = 64 << 20;
+
+/// Lists the commands whose answer or state would differ, and fails where there is one.
+pub async fn replay(args: &ReplayArgs) -> anyhow::Result<()> {
+    let overrides = Overrides { storage: args.storage.clone(), ..Overrides::default() };
+    let mut config = project::find(&args.folders, overrides)?;
+    let is_named = args.storage.is_some() || config.storage.url != Config::default().storage.url;
+    if !is_named && Path::new(DATA).exists() {
+        config.storage.url = StorageUrl::new(format!("sqlite:{DATA}/quokka.sqlite"));
+        config.archive.url = None;
+    }
+    crate::tls::install_provider();
+    let store = store::open_as_it_is(&store_options(&config)?).await?;
+    let options =
+        js::Options { dev: false, ..js_options(&config, RandomKey::of(store.identity())) };
+    let handlers = project::handlers(&config, &again::options(options)).await?;
+    let mut tables = store.tables().await?;
+    for name in &args.types {
+        ensure!(handlers.contains_key(name.as_str()), "there is no module of {name} here");
+    }
+    tables.retain(|name| args.types.is_empty() || args.types.contains(&name.to_string()));
+    for name in &tables {
+        let is_outdated = Table::of(&*store, name).await?.is_outdated;
+        ensure!(
+            !is_outdated,
+            "the tables are of an earlier version: first serve them with this one"
+        );
+    }
+    let folder = config.archive.url.as_deref().map(Folder::as_it_is).transpose();
+    let archive = Archive::new(store.clone(), folder.map_err(|why| anyhow!("archive.url: {why}"))?);
+    archive.refresh_all().await?;
+    let log = Log::with_archive(store, Arc::new(archive));
+    let code = config.entities.path.as_deref().unwrap_or(Path::new("the built-in types"));
+    say(format!("the commands of {}, through {}", config.storage.url, code.display()));
+    let (mut commands, mut differing) = (0, 0);
+    for name in tables {
+        let Some(handlers) = handlers.get(&name) else {
+            say(format!("{name}: left out, since it has no module here"));
+            continue;
+        };
+        let found = Replay { log: &log, handlers: &**handlers, args }.run().await?;
+        say(format!("{name}: {found}"));
+        (commands, differing) = (commands + found.commands, differing + found.differing());
+    }
+    ensure!(commands > 0, "no command was found to run");
+    ensure!(differing == 0, "{} of {commands} would differ", counted(differing, "command"));
+    Ok(())
+}
+
+/// What was found among the events of a type.
+#[derive(Default)]
+struct Found {
+    commands: u64,
+    /// Those that were erased, lost, or written by quokka itself.
+    left_out: u64,
+    by_command: BTreeMap<CommandName, u64>,
+}
+
+impl Found {
+    fn differing(&self) -> u64 {
+        self.by_command.values().sum()
+    }
+}
+
+impl std::fmt::Display for Found {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}, {} would differ", counted(self.commands, "command"), self.differing())?;
+        for (command, count) in &self.by_command {
+            write!(f, "\n  {command}: {count}")?;
+        }
+        match self.left_out {
+            0 => Ok(()),
+            count => write!(f, "\n  left out as reshaping, erased or lost: {count}"),
+        }
+    }
+}
+
+/// The last event that was met of each entity.
+type Remembered = HashMap<EntityId, Arc<Entry>>;
+
+struct Replay<'r> {
+    log: &'r Log,
+    handlers: &'r dyn Handlers,
+    args: &'r ReplayArgs,
+}
+
+/// Events that quokka itself writes have names that no command can have.
+fn is_command(event: &Event) -> bool {
+    CommandName::new(event.command.as_str()).is_ok()
+}
+
+impl Replay<'_> {
+    async fn run(&self) -> anyhow::Result<Found> {
+        let parts = self.parts().await?;
+        let style = ProgressStyle::with_template("{elapsed} {bar:30} {pos} of {len}, {per_sec}")?;
+        let bar = ProgressBar::new(parts.iter().map(|(_, part)| part.end - part.start).sum());
+        let (bar, mut found) = (bar.with_style(style), Found::default());
+        for (partition, Range { start: mut after, end }) in parts {
+            let (sequence, mut remembered) = (Sequence::Partition(&partition), Remembered::new());
+            let mut bytes = 0;
+            while after < end {
+                let page = self.log.entries_after(&sequence, after, end, EVENTS_MAX, BYTES_MAX);
+                let page = page.await.with_context(|| format!("{partition} cannot be read"))?;
+                bytes += page.iter().map(|entry| entry.weight()).sum::<usize>();
+                if bytes > REMEMBERED_MAX {
+                    (remembered, bytes) = Default::default();
+                }
+                let commands = self.commands(&page, &mut remembered).await?;
+                found.commands += commands.len() as u64;
+                found.left_out += (page.len() - commands.len()) as u64;
+                for (one, lines) in again::run(self.handlers, &commands, ROW_BYTES_MAX).await? {
+                    if found.differing() < self.args.show {
+                        bar.suspend(|| say(self.heading(one) + &lines));
+                    }
+                    *found.by_command.entry(one.task.command.clone()).or_default() += 1;
+                }
+                after += page.len() as u64;
+                bar.inc(page.len() as u64);
+            }
+        }
+        bar.finish_and_clear();
+        Ok(found)
+    }
+
+    fn heading(&self, Happened { before, task, .. }: &Happened) -> String {
+        let (entity_type, version) = (self.handlers.entity_type(), before.version + 1);
+        let (Task { command, command_id, .. }, request) = (task, short(Some(&task.request)));
+        format!(
+            "{entity_type}/{} version {version}, id {command_id}: {command} {request}",
+            before.id
+        )
+    }
+
+    /// Of each partition, after which event id to begin, and the last one.
+    async fn parts(&self) -> Result<Vec<(Partition, Range<u64>)>, StoreError> {
+        let mut parts = Vec::new();
+        for shard in (0..self.log.shards().get()).map(ShardId) {
+            let partition = Partition { entity_type: self.handlers.entity_type().clone(), shard };
+            let head =
+                self.log.head_seen(&partition).await?.max(self.log.archived().end(&partition));
+            parts.push((partition, self.args.last.map_or(0, |_| head)..head));
+        }
+        // One event at a time, each part grows downwards where the newest of the rest is.
+        let last = self.args.last.unwrap_or(0);
+        let limit = (last as usize / parts.len()).clamp(8, EVENTS_MAX);
+        let mut times = vec![VecDeque::new(); parts.len()];
+        for _ in 0..last {
+            for ((partition, part), times) in parts.iter().zip(&mut times) {
+                if times.is_empty() && part.start > 0 {
+                    let sequence = Sequence::Partition(partition);
+                    let page = self.log.entries_down_from(&sequence, part.start, limit, BYTES_MAX);
+                    times.extend(page.await?.iter().map(|entry| entry.stored.committed_at));
+                }
+            }
+            let newest = (0..parts.len()).max_by_key(|at| times[*at].front()).unwrap_or_default();
+            if times[newest].pop_front().is_none() {
+                break;
+            }
+            parts[newest].1.start -= 1;
+        }
+        Ok(parts)
+    }
+
+    /// The event of the version before; none of the first.
+    async fn before(
+        &self,
+        event: &Event,
+        remembered: Option<Arc<Entry>>,
+    ) -> Result<Option<Arc<Entry>>, StoreError> {
+        let version = event.version - 1;
+        if remembered.as_ref().map_or(0, |entry| entry.event().version) == version {
+            return Ok(remembered);
+        }
+        let entity_type = self.handlers.entity_type().clone();
+        let entity = EntityKey { entity_type, entity_id: event.entity_id.clone() };
+        let sequence = Sequence::Entity(&entity, Content::Whole);
+        Ok(self.log.entries_down_from(&sequence, version, 1, BYTES_MAX).await?.pop())
+    }
+
+    /// The commands among these events whose states are known.
+    async fn commands(
+        &self,
+        page: &[Arc<Entry>],
+        remembered: &mut Remembered,
+    ) -> anyhow::Result<Vec<Happened>> {
+        let reads = page.iter().map(|entry| {
+            let event = entry.event();
+            self.before(event, remembered.insert(event.entity_id.clone(), entry.clone()))
+        });
+        let earlier: Vec<_> = stream::iter(reads).buffered(READS_MAX).try_collect().await?;
+        let shape = self.handlers.description().shape;
+        let (mut commands, mut places, mut behind) = (Vec::new(), Vec::new(), Vec::new());
+        for (entry, before) in page.iter().zip(&earlier) {
+            let (event, before) = (entry.event(), before.as_deref().map(Entry::event));
+            let is_whole =
+                |event: &Event| is_command(event) || event.command == Chore::Reshape.name();
+            if !is_command(event) || !before.is_none_or(is_whole) {
+                continue;
+            }
+            if event.shape < shape
+                && event.outcome == EventOutcome::Accepted
+                && !event.is_deletion()
+            {
+                places.push(commands.len());
+                behind.push(event);
+            }
+            commands.push(happened(event, before));
+        }
+        // A state that cannot be reshaped is compared as it is.
+        let reshaped = chores::run(self.handlers, Chore::Show, shape, &behind).await?;
+        for (place, made) in places.into_iter().zip(reshaped) {
+            if let Ok(made) = made {
+                commands[place].after = Some(made.state);
+            }
+        }
+        Ok(commands)
+    }
+}
+
+fn happened(event: &Event, before: Option<&Event>) -> Happened {
+    let Event { command_id, command, request, caller, .. } = event.clone();
+    Happened {
+        before: LoadedEntity {
+            version: event.version - 1,
+            state: before.and_then(|before| before.state.clone()).map(State::Whole),
+            shape: before.map_or(0, |before| before.shape),
+            ..LoadedEntity::new(event.entity_id.clone())
+        },
+        task: Task { caller, now: event.handled_at, ..Task::new(command_id, command, request) },
+        outcome: event.outcome,
+        answer: event.response.clone(),
+        after: event.state.clone(),
+    }
+}

@@ -1,0 +1,85 @@
+//! Places in code, and differences of documents, for people at a terminal.
+
+use crate::core::Json;
+use crate::handler::js::Problem;
+use serde_json::Value;
+use std::collections::BTreeSet;
+use std::fmt::Display;
+use std::io::Write;
+use std::path::Path;
+
+/// How many differences of two documents are shown, and how many characters of a value or a line.
+const DIFFERENCES_MAX: usize = 5;
+const WIDTH_MAX: usize = 160;
+
+/// Prints a line. A reader that left early, such as `head`, is no error.
+pub fn say(text: impl Display) {
+    let _ = writeln!(std::io::stdout(), "{text}");
+}
+
+/// `1 test`, `2 tests`.
+pub fn counted(count: impl Display, noun: &str) -> String {
+    if count.to_string() == "1" { format!("1 {noun}") } else { format!("{count} {noun}s") }
+}
+
+pub fn problem(problem: &Problem) -> String {
+    let lines = problem.place.and_then(|place| frame(Path::new(&problem.file), place));
+    format!("{problem}{}", lines.unwrap_or_default())
+}
+
+/// A line of a file, and a mark under a column of it, each after a line end.
+pub fn frame(file: &Path, (line, column): (u32, u32)) -> Option<String> {
+    let source = std::fs::read_to_string(file).ok()?;
+    let text = source.lines().nth((line as usize).checked_sub(1)?)?.replace('\t', " ");
+    let column = (column as usize).saturating_sub(1).min(text.chars().count());
+    let passed = if column < WIDTH_MAX { 0 } else { column - WIDTH_MAX / 2 };
+    let text: String = text.chars().skip(passed).take(WIDTH_MAX).collect();
+    Some(format!("\n{line:>6} | {text}\n       | {}^", " ".repeat(column - passed)))
+}
+
+/// Where two documents differ, each place after a line end: `/balance: wanted 60, got 70`.
+pub fn differences(labels: [&str; 2], documents: [Option<&Json>; 2]) -> String {
+    let mut found = Vec::new();
+    if documents[0] != documents[1] {
+        let [one, other] = documents.map(|text| text.and_then(|text| text.parse::<Value>().ok()));
+        compare("", [one.as_ref(), other.as_ref()], &mut found);
+        if found.is_empty() {
+            found.push((String::new(), documents.map(short)));
+        }
+    }
+    let mut text = String::new();
+    for (pointer, [one, other]) in found.iter().take(DIFFERENCES_MAX) {
+        let colon = if pointer.is_empty() { "" } else { ": " };
+        text += &format!("\n    {pointer}{colon}{} {one}, {} {other}", labels[0], labels[1]);
+    }
+    if found.len() > DIFFERENCES_MAX {
+        text += &format!("\n    and {} more", found.len() - DIFFERENCES_MAX);
+    }
+    text
+}
+
+fn compare(pointer: &str, values: [Option<&Value>; 2], found: &mut Vec<(String, [String; 2])>) {
+    match values {
+        [one, other] if one == other => {}
+        [Some(Value::Object(one)), Some(Value::Object(other))] => {
+            for name in one.keys().chain(other.keys()).collect::<BTreeSet<_>>() {
+                compare(&format!("{pointer}/{name}"), [one.get(name), other.get(name)], found);
+            }
+        }
+        [Some(Value::Array(one)), Some(Value::Array(other))] => {
+            for index in 0..one.len().max(other.len()) {
+                compare(&format!("{pointer}/{index}"), [one.get(index), other.get(index)], found);
+            }
+        }
+        _ => found.push((pointer.to_owned(), values.map(short))),
+    }
+}
+
+/// The beginning of a value.
+pub fn short(value: Option<impl Display>) -> String {
+    let text = value.map_or("nothing".to_owned(), |value| value.to_string());
+    match text.char_indices().nth(WIDTH_MAX) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text,
+    }
+}

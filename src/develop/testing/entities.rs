@@ -1,0 +1,111 @@
+//! What a database keeps of entities, for one test: states, answers, unique values, and a
+//! transaction for a bundle.
+
+use crate::core::unique::ValueHash;
+use crate::core::{
+    BundleId, BundlePart, CommandId, EntityKey, EntityType, Event, LoadedEntity, Needs, State,
+};
+use crate::develop::again::Happened;
+use crate::handler::Description;
+use std::collections::{HashMap, HashSet};
+
+#[derive(Clone)]
+struct Stored {
+    entity: LoadedEntity,
+    values: Vec<ValueHash>,
+}
+
+#[derive(Default)]
+pub struct Entities {
+    stored: HashMap<EntityKey, Stored>,
+    taken: HashSet<(EntityType, ValueHash)>,
+    /// Without their states.
+    recorded: HashMap<(EntityKey, CommandId), Event>,
+    /// The events that are not committed, each with what it has replaced.
+    open: Vec<(EntityKey, Event, Stored)>,
+}
+
+impl Entities {
+    fn stored(&self, key: &EntityKey) -> Stored {
+        let new =
+            || Stored { entity: LoadedEntity::new(key.entity_id.clone()), values: Vec::new() };
+        self.stored.get(key).cloned().unwrap_or_else(new)
+    }
+
+    pub fn get(&self, key: &EntityKey) -> LoadedEntity {
+        self.stored(key).entity
+    }
+
+    pub fn recorded(&self, key: &EntityKey, command_id: &CommandId) -> Option<&Event> {
+        self.recorded.get(&(key.clone(), command_id.clone()))
+    }
+
+    /// Whether another entity of its type holds a value.
+    pub fn is_taken(&self, key: &EntityKey, value: ValueHash) -> bool {
+        self.taken.contains(&(key.entity_type.clone(), value))
+            && !self.stored(key).values.contains(&value)
+    }
+
+    fn put(&mut self, key: &EntityKey, stored: Stored) {
+        for value in self.stored(key).values {
+            self.taken.remove(&(key.entity_type.clone(), value));
+        }
+        self.taken.extend(stored.values.iter().map(|value| (key.entity_type.clone(), *value)));
+        self.stored.insert(key.clone(), stored);
+    }
+
+    /// Gives an entity its next version, and other unique values where those are given.
+    pub fn append(
+        &mut self,
+        key: &EntityKey,
+        code: &Description,
+        Happened { task, outcome, answer, after, .. }: &Happened,
+        values: Option<Vec<ValueHash>>,
+    ) {
+        let before = self.stored(key);
+        let (version, shape) = (before.entity.version + 1, code.shape);
+        let event = Event {
+            event_id: self.recorded.len() as u64 + 1,
+            entity_id: key.entity_id.clone(),
+            version,
+            command_id: task.command_id.clone(),
+            command: task.command.clone(),
+            outcome: *outcome,
+            handler_version: code.version.clone(),
+            request: task.request.clone(),
+            response: answer.clone(),
+            state: None,
+            patch: None,
+            handled_at: task.now,
+            bundle: None,
+            caller: task.caller.clone(),
+            shape,
+            tasks: None,
+            needs: Needs::default(),
+        };
+        let state = after.clone().map(State::Whole);
+        let entity = LoadedEntity { version, state, shape, ..before.entity.clone() };
+        self.put(key, Stored { entity, values: values.unwrap_or_else(|| before.values.clone()) });
+        self.recorded.insert((key.clone(), event.command_id.clone()), event.clone());
+        self.open.push((key.clone(), Event { state: after.clone(), ..event }, before));
+    }
+
+    /// Keeps the events since the last commit, as parts of a bundle where one is named.
+    pub fn commit(&mut self, bundle: Option<BundleId>) -> impl Iterator<Item = (EntityKey, Event)> {
+        let size = self.open.len() as u32;
+        (0..).zip(self.open.drain(..)).map(move |(index, (key, event, _))| {
+            (
+                key,
+                Event { bundle: bundle.clone().map(|id| BundlePart { id, size, index }), ..event },
+            )
+        })
+    }
+
+    /// Undoes them.
+    pub fn take_back(&mut self) {
+        while let Some((key, event, before)) = self.open.pop() {
+            self.put(&key, before);
+            self.recorded.remove(&(key, event.command_id));
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! Finds the tests, and runs one after another.
+
+use super::report::{Case, Report};
+use super::stage::World;
+use crate::api::Declared;
+use crate::config::Config;
+use crate::develop::{project, show};
+use crate::handler::js::test_file::{Library, MODULE, TestFile, Thrown};
+use crate::handler::js::{LoadError, Sources};
+use anyhow::Context;
+use std::cell::RefCell;
+use std::path::Path;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+/// Where tests are, below the folder of entity modules.
+pub const FOLDER: &str = "tests/";
+/// For JavaScript, and for the native code under it.
+const THREAD_STACK: usize = 16 << 20;
+/// How many of the calls that led to a failure are shown.
+const PLACES_MAX: usize = 4;
+
+/// Runs the tests that have one of the filters in their names; all where there is none. Fails
+/// where the modules cannot be loaded.
+pub async fn run(
+    config: &Config,
+    filters: &[String],
+    time_limit: Duration,
+) -> anyhow::Result<(Report, Declared)> {
+    let (config, filters) = (config.clone(), filters.to_vec());
+    let (tell, told) = tokio::sync::oneshot::channel();
+    let run = move || drop(tell.send(run_here(&config, &filters, time_limit)));
+    std::thread::Builder::new().name("tests".into()).stack_size(THREAD_STACK).spawn(run)?;
+    told.await.context("the tests were broken off")?
+}
+
+fn run_here(
+    config: &Config,
+    filters: &[String],
+    time_limit: Duration,
+) -> anyhow::Result<(Report, Declared)> {
+    let (world, declared) = World::load(config)?;
+    let (world, folder) = (Rc::new(RefCell::new(world)), project::entities(config)?);
+    let files = Sources::read(folder).map_err(LoadError::Sources)?.files;
+    let (library, mut report) = (Library::new(files.clone()), Report::default());
+    let is_wanted = |name: &str| filters.is_empty() || filters.iter().any(|one| name.contains(one));
+    for (file, text) in &files {
+        let below = file.strip_prefix(FOLDER);
+        if !below.is_some_and(|below| !below.contains('/') || text.contains(MODULE)) {
+            continue;
+        }
+        let path = folder.join(file).display().to_string();
+        // The folders above are in the path of every test.
+        let is_named =
+            |filter: &String| Path::new(filter.trim_start_matches("./")) == Path::new(&path);
+        let is_file_wanted = is_wanted(file) || filters.iter().any(is_named);
+        let case = |name: &str, began: Instant, thrown: Option<Thrown>| Case {
+            file: path.clone(),
+            name: name.to_owned(),
+            time: began.elapsed(),
+            failure: thrown.map(|thrown| explained(folder, thrown)),
+        };
+        match TestFile::load(&library, file, world.clone(), time_limit) {
+            Err(thrown) => report.cases.push(case("loading", Instant::now(), Some(thrown))),
+            Ok(tests) => {
+                for (place, name) in tests.names.iter().enumerate() {
+                    if is_file_wanted || is_wanted(name) {
+                        report.cases.push(case(name, Instant::now(), tests.run(place).err()));
+                    }
+                }
+            }
+        }
+    }
+    report.commands = world.borrow().commands;
+    Ok((report, declared))
+}
+
+fn explained(folder: &Path, Thrown { mut message, mut places }: Thrown) -> String {
+    places.dedup_by(|outer, inner| (&outer.0, outer.1) == (&inner.0, inner.1));
+    for (file, line, column) in places.into_iter().take(PLACES_MAX) {
+        let file = folder.join(file);
+        let frame = show::frame(&file, (line, column)).unwrap_or_default();
+        message += &format!("\n  at {}:{line}:{column}{frame}", file.display());
+    }
+    message
+}

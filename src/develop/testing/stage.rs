@@ -1,0 +1,378 @@
+//! Answers what `quokka:test` asks. Each command goes to a handler process at once, and later to
+//! a second one, where it has to come to the same bytes.
+
+use super::entities::Entities;
+use super::views::Views;
+use crate::api::Declared;
+use crate::api::declared::document_schema;
+use crate::config::{Config, Reuse};
+use crate::core::{
+    BundleId, Chore, CommandId, CommandName, EntityId, EntityKey, EntityType, EventOutcome,
+    Failure, Json, LoadedEntity, Outcome, Precondition, State, Task,
+};
+use crate::develop::again::{self, Happened};
+use crate::develop::project::{self, Code};
+use crate::develop::show;
+use crate::handler::HandlerSet;
+use crate::handler::integers::Integers;
+use crate::handler::js::test_file::{Reply, Stage};
+use crate::view::value::{Kind, Value as Cell};
+use anyhow::{Context, anyhow, bail, ensure};
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, HashMap};
+use std::rc::Rc;
+use tokio::runtime::Runtime;
+
+/// About how many bytes of commands wait to be repeated and mapped, and what each counts at least.
+const UNSETTLED_MAX: usize = 2 << 20;
+const COMMAND_OVERHEAD: usize = 4 << 10;
+
+/// The code under test, and all that one test has done with it.
+pub struct World {
+    /// How many were sent by all tests.
+    pub commands: u64,
+    config: Config,
+    handlers: HandlerSet,
+    repeaters: HandlerSet,
+    /// By what [`integers`] calls documents.
+    integers: HashMap<String, Rc<Integers>>,
+    views: Views,
+    test: Test,
+    /// Of this thread alone: no other has to be woken for a command.
+    runtime: Rc<Runtime>,
+}
+
+#[derive(Default)]
+struct Test {
+    entities: Entities,
+    /// How many ids were made for commands and bundles.
+    ids: u64,
+    bundle: Option<Bundle>,
+    unrepeated: BTreeMap<EntityType, Vec<Happened>>,
+    unsettled_bytes: usize,
+}
+
+#[derive(Default)]
+struct Bundle {
+    now: i64,
+    size: usize,
+    /// Of the commands that write: whether they were given ids, and whether those were used.
+    ids: Option<(bool, bool)>,
+    /// The first one, which the test may have caught.
+    refusal: Option<Reply>,
+}
+
+/// Where documents have BigInts: `type`, `type command`, `type command code`, `/view`.
+fn integers(declared: &Declared) -> HashMap<String, Rc<Integers>> {
+    let mut found = HashMap::new();
+    let mut add = |name: String, schema: Option<&Value>| {
+        found
+            .extend(schema.and_then(|one| Integers::of(one).ok()?).map(|one| (name, Rc::new(one))));
+    };
+    for (entity_type, entity) in &declared.entities {
+        add(entity_type.clone(), entity.state.as_ref());
+        for (name, command) in &entity.commands {
+            add(format!("{entity_type} {name}"), command.response.as_ref());
+            for (code, details) in command.rejects.iter().flatten() {
+                add(format!("{entity_type} {name} {code}"), Some(details));
+            }
+        }
+    }
+    for (name, columns) in &declared.views {
+        let document = document_schema(columns);
+        let group = json!({"properties": {"sum": document, "min": document, "max": document}});
+        add(format!("/{name}"), Some(&json!({"items": {"anyOf": [document, group]}})));
+    }
+    found
+}
+
+fn read<T: DeserializeOwned>(document: &Option<Json>, what: &str) -> anyhow::Result<T> {
+    let found = serde_json::from_str(document.as_ref().map_or("null", Json::as_str));
+    found.map_err(|_| anyhow!("wanted {what}, got {}", show::short(document.as_ref())))
+}
+
+fn plain(value: Value) -> Reply {
+    Json::trusted(value.to_string()).into()
+}
+
+fn refusal(code: &str, message: impl Into<String>, details: Value) -> Reply {
+    Reply { refusal: Some((code.to_owned(), message.into())), ..plain(details) }
+}
+
+impl Stage for World {
+    fn ask(&mut self, question: &str, documents: &[Option<Json>]) -> Result<Reply, String> {
+        let answered = self.runtime.clone().block_on(self.answer(question, documents));
+        answered.map_err(|error| format!("{error:#}"))
+    }
+}
+
+impl World {
+    pub fn load(config: &Config) -> anyhow::Result<(World, Declared)> {
+        let runtime = Rc::new(tokio::runtime::Builder::new_current_thread().enable_all().build()?);
+        let options = again::options(project::options(config));
+        let both =
+            async { tokio::try_join!(Code::load(config), project::handlers(config, &options)) };
+        let (code, repeaters) = runtime.block_on(both)?;
+        let declared = code.declared();
+        let world = World {
+            commands: 0,
+            config: config.clone(),
+            handlers: code.handlers,
+            repeaters,
+            integers: integers(&declared),
+            views: Views::new(code.views),
+            test: Test::default(),
+            runtime,
+        };
+        Ok((world, declared))
+    }
+
+    async fn answer(
+        &mut self,
+        question: &str,
+        documents: &[Option<Json>],
+    ) -> anyhow::Result<Reply> {
+        match (question, documents) {
+            ("forget", []) => {
+                self.test = Test::default();
+                self.views.forget();
+            }
+            ("settle", []) => self.settle().await?,
+            ("log", [text]) => show::say(read::<String>(text, "a text")?),
+            ("compare", [got, wanted]) => {
+                let lines = show::differences(["wanted", "got"], [wanted.as_ref(), got.as_ref()]);
+                return Ok(plain(lines.into()));
+            }
+            ("time", [time]) => {
+                match Kind::Time.from_json(time.as_ref().map_or("", Json::as_str)) {
+                    Ok(Cell::Time(micros)) => return Ok(plain(json!(micros / 1000))),
+                    _ => bail!("at takes a Date, or {}", Kind::Time.expected()),
+                }
+            }
+            ("begin", [now]) => {
+                ensure!(self.test.bundle.is_none(), "a bundle cannot stand in another one");
+                self.test.bundle = Some(Bundle { now: read(now, "a time")?, ..Bundle::default() });
+            }
+            ("commit" | "take back", []) => {
+                let refusal = self.test.bundle.take().and_then(|bundle| bundle.refusal);
+                if question != "commit" || refusal.is_some() {
+                    self.test.entities.take_back();
+                }
+                let id = BundleId(self.next_id().into());
+                self.views.hear(self.test.entities.commit(Some(id)));
+                return Ok(refusal.unwrap_or(Json::null().into()));
+            }
+            ("view", [name, query]) => {
+                let (name, query): (String, String) =
+                    (read(name, "a name")?, read(query, "a query")?);
+                let found = self.views.find(&self.config, &name, &query).await?;
+                return Ok(self.typed(found.into(), &format!("/{name}")));
+            }
+            (_, [entity_type, id, rest @ ..]) => {
+                return self.of_entity(question, &self.key(entity_type, id)?, rest).await;
+            }
+            _ => bail!("there is no question {question}"),
+        }
+        Ok(Json::null().into())
+    }
+
+    fn key(&self, entity_type: &Option<Json>, id: &Option<Json>) -> anyhow::Result<EntityKey> {
+        let name: String = read(entity_type, "an entity type")?;
+        let handlers = self.handlers.get(name.as_str()).with_context(|| {
+            let known: Vec<&str> = self.handlers.keys().map(EntityType::as_str).collect();
+            format!("there is no entity type {name}; there are: {}", known.join(", "))
+        })?;
+        let id: String = read(id, "an entity id as a text")?;
+        let entity_id = EntityId::new(&id, handlers.entity_id_max())?;
+        Ok(EntityKey { entity_type: handlers.entity_type().clone(), entity_id })
+    }
+
+    fn typed(&self, reply: Reply, name: &str) -> Reply {
+        Reply { integers: self.integers.get(name).cloned(), ..reply }
+    }
+
+    fn next_id(&mut self) -> String {
+        self.test.ids += 1;
+        format!("quokka-test-{}", self.test.ids)
+    }
+
+    async fn of_entity(
+        &mut self,
+        question: &str,
+        key: &EntityKey,
+        documents: &[Option<Json>],
+    ) -> anyhow::Result<Reply> {
+        let (entity, code) = (self.test.entities.get(key), self.handlers[&key.entity_type].clone());
+        let reply = match (question, documents) {
+            ("commands", []) => {
+                return Ok(plain(json!(code.commands().keys().collect::<Vec<_>>())));
+            }
+            ("version", []) => return Ok(plain(entity.version.into())),
+            ("state", []) => {
+                return Ok(match entity.state.as_ref().and_then(State::text) {
+                    Some(state) => self.typed(state.clone().into(), key.entity_type.as_str()),
+                    None => refusal("entity-not-found", "", Value::Null),
+                });
+            }
+            ("given", [now, state, shape]) => {
+                let newest = code.description().shape;
+                let shape = read::<Option<u32>>(shape, "a shape")?.unwrap_or(newest);
+                let state = Some(state.clone().context("given takes a state")?.into());
+                let task = Task::new(Chore::command_id(newest), Chore::Check.name(), Json::null());
+                let task = Task { now: read(now, "a time")?, ..task };
+                self.run(key, LoadedEntity { state, shape, ..entity }, task).await?
+            }
+            ("command", [now, name, request, id, version, caller]) => {
+                let given: Option<String> = read(id, "a command id as a text")?;
+                let id = CommandId::new(&given.clone().unwrap_or_else(|| self.next_id()))?;
+                let name = CommandName::new(&read::<String>(name, "a command")?)?;
+                let mut task = Task {
+                    caller: caller.clone().filter(|caller| !caller.is_null()),
+                    precondition: read::<Option<u64>>(version, "a version")?
+                        .map(Precondition::Version),
+                    now: read(now, "a time")?,
+                    ..Task::new(id, name, request.clone().unwrap_or_else(Json::null))
+                };
+                self.commands += 1;
+                self.join_bundle(key, &mut task, given.as_deref())?;
+                match self.without_handler(key, &task)? {
+                    Some(reply) => reply,
+                    None => self.run(key, entity, task).await?,
+                }
+            }
+            _ => bail!("there is no question {question}"),
+        };
+        match &mut self.test.bundle {
+            Some(bundle) if reply.refusal.is_some() => {
+                _ = bundle.refusal.get_or_insert(reply.clone())
+            }
+            Some(_) => {}
+            None => self.views.hear(self.test.entities.commit(None)),
+        }
+        if self.test.unsettled_bytes > UNSETTLED_MAX {
+            self.settle().await?;
+        }
+        Ok(reply)
+    }
+
+    /// Holds a command to the rules of the bundle that is open, if one is.
+    fn join_bundle(
+        &mut self,
+        key: &EntityKey,
+        task: &mut Task,
+        given_id: Option<&str>,
+    ) -> anyhow::Result<()> {
+        let Some(bundle) = &mut self.test.bundle else { return Ok(()) };
+        let most = self.config.commands.bundle_max;
+        (task.now, bundle.size) = (bundle.now, bundle.size + 1);
+        ensure!(bundle.size <= most, "a bundle has at most {most} commands (commands.bundle_max)");
+        if !self.handlers[&key.entity_type].description().reads.contains(&task.command) {
+            let is_used = self.test.entities.recorded(key, &task.command_id).is_some();
+            let (have_ids, are_used) = *bundle.ids.get_or_insert((given_id.is_some(), is_used));
+            ensure!(have_ids == given_id.is_some(), "give all commands of a bundle an id, or none");
+            ensure!(are_used == is_used, "a bundle cannot mix used and new command ids");
+        }
+        Ok(())
+    }
+
+    /// The answer to a request that is too large, or whose id was used.
+    fn without_handler(&self, key: &EntityKey, task: &Task) -> anyhow::Result<Option<Reply>> {
+        let most = self.config.limits.body_max;
+        if task.request.len() > most.as_usize() {
+            let message = format!("a request takes at most {most} (limits.body_max)");
+            return Ok(Some(refusal("request-too-large", message, Value::Null)));
+        }
+        let Some(first) = self.test.entities.recorded(key, &task.command_id) else {
+            return Ok(None);
+        };
+        let is_same = first.command == task.command && first.request == task.request;
+        if !is_same && self.config.commands.reuse == Reuse::Refuse {
+            let message = "the id was used for another request";
+            return Ok(Some(refusal("command-id-reused", message, Value::Null)));
+        }
+        self.told(key, &first.command, first.outcome, &first.response).map(Some)
+    }
+
+    fn told(
+        &self,
+        key: &EntityKey,
+        command: &CommandName,
+        outcome: EventOutcome,
+        answer: &Json,
+    ) -> anyhow::Result<Reply> {
+        let name = format!("{} {command}", key.entity_type);
+        if outcome == EventOutcome::Accepted {
+            return Ok(self.typed(answer.clone().into(), &name));
+        }
+        let rejection: Value = answer.parse()?;
+        let [code, message] = ["code", "message"].map(|key| rejection[key].as_str().unwrap_or(""));
+        Ok(self
+            .typed(refusal(code, message, rejection["details"].clone()), &format!("{name} {code}")))
+    }
+
+    async fn run(
+        &mut self,
+        key: &EntityKey,
+        before: LoadedEntity,
+        task: Task,
+    ) -> anyhow::Result<Reply> {
+        let handlers = self.handlers[&key.entity_type].clone();
+        let row_bytes_max = self.config.limits.document_max.as_usize();
+        let work = again::work(&*handlers, [(before.clone(), task.clone())], row_bytes_max);
+        let mut ran = handlers.run(work).await?;
+        let (mut made, mut after) =
+            ran.outcomes.pop().zip(ran.states.pop()).context("no outcome")?;
+        let wanted = made.unique().into_iter().flat_map(|change| change.wanted());
+        let taken = { wanted }.find(|value| self.test.entities.is_taken(key, value.hash));
+        if let Some(rejection) = taken.map(|value| value.rejection()) {
+            made = Outcome::Rejected { rejection };
+            after = self.test.entities.get(key).state.as_ref().and_then(State::text).cloned();
+        }
+        let (outcome, answer) = match again::answer_of(&made) {
+            Ok((outcome, answer)) => (outcome, answer.clone()),
+            Err((code, message)) => return Ok(refusal(code, message, place_of(&made))),
+        };
+        let reply = self.told(key, &task.command, outcome, &answer)?;
+        let sizes = [&task.request, &answer].into_iter().chain(&after).map(Json::len);
+        self.test.unsettled_bytes += COMMAND_OVERHEAD + sizes.sum::<usize>();
+        let happened = Happened { before, task, outcome, answer, after };
+        if made.event_outcome().is_some() {
+            let values =
+                made.unique().map(|change| change.after.iter().map(|one| one.hash).collect());
+            self.test.entities.append(key, handlers.description(), &happened, values);
+        }
+        self.test.unrepeated.entry(key.entity_type.clone()).or_default().push(happened);
+        Ok(reply)
+    }
+
+    /// Checks that all commands so far can be repeated, and that all views take them.
+    async fn settle(&mut self) -> anyhow::Result<()> {
+        self.test.unsettled_bytes = 0;
+        let unrepeated = std::mem::take(&mut self.test.unrepeated);
+        let row_bytes_max = self.config.limits.document_max.as_usize();
+        let repeat = async {
+            for (entity_type, all) in &unrepeated {
+                let handlers = self.repeaters.get(entity_type).context("the files have changed")?;
+                if let Some((one, lines)) =
+                    again::run(&**handlers, all, row_bytes_max).await?.first()
+                {
+                    let (id, command) = (&one.before.id, &one.task.command);
+                    bail!(
+                        "{entity_type}/{id} {command} is not the same when it is run again{lines}"
+                    );
+                }
+            }
+            Ok(())
+        };
+        let (repeated, followed) = tokio::join!(repeat, self.views.follow());
+        repeated.and(followed)
+    }
+}
+
+/// Where a handler has failed, as the details of that refusal.
+fn place_of(outcome: &Outcome) -> Value {
+    let Outcome::Failed(Failure::HandlerFailed(fault)) = outcome else { return Value::Null };
+    let place = fault.trace.as_ref().map(|at| format!("{}:{}:{}", at.file, at.line, at.column));
+    json!({"place": place})
+}

@@ -1,0 +1,157 @@
+//! The views of one test. Changes are kept in memory; a query is answered as a server does it,
+//! from a table of SQLite that is filled for it.
+
+use crate::config::{Config, SinkKind};
+use crate::core::{EntityKey, Event, EventOutcome, Json, Partition, ShardId, StoredEvent};
+use crate::develop::local;
+use crate::http::page_of;
+use crate::log::Entry;
+use crate::server::store_options;
+use crate::store::{self, Store};
+use crate::view::document::{CROWDED, Sourced};
+use crate::view::sink::database::Database;
+use crate::view::sink::{Sink, apply};
+use crate::view::{LiveView, Module};
+use anyhow::{Context, anyhow, ensure};
+use serde_json::value::RawValue;
+use std::sync::Arc;
+use tempfile::TempDir;
+
+pub struct Views {
+    views: Vec<View>,
+    /// Accepted events that were not mapped yet.
+    pending: Vec<Arc<Entry>>,
+    /// Orders all changes, whatever the clock of a test says.
+    time: i64,
+    database: Option<(Arc<dyn Store>, TempDir)>,
+}
+
+struct View {
+    module: Module,
+    changes: Vec<Sourced>,
+    /// How many of them its table has; none where that has to be made anew.
+    applied: Option<usize>,
+}
+
+#[derive(serde::Deserialize)]
+struct Page {
+    #[serde(alias = "groups")]
+    documents: Vec<Box<RawValue>>,
+    next: Option<String>,
+}
+
+impl Views {
+    pub fn new(modules: Vec<Module>) -> Views {
+        let view = |module| View { module, changes: Vec::new(), applied: None };
+        Views {
+            views: modules.into_iter().map(view).collect(),
+            pending: Vec::new(),
+            time: 0,
+            database: None,
+        }
+    }
+
+    pub fn forget(&mut self) {
+        self.pending.clear();
+        self.views.iter_mut().for_each(|view| (view.changes, view.applied) = (Vec::new(), None));
+    }
+
+    pub fn hear(&mut self, events: impl Iterator<Item = (EntityKey, Event)>) {
+        for (key, event) in events.filter(|(_, event)| event.outcome == EventOutcome::Accepted) {
+            let partition = Partition { entity_type: key.entity_type, shard: ShardId(0) };
+            let stored = StoredEvent { committed_at: event.handled_at * 1000, event };
+            self.pending.push(Arc::new(Entry::new(partition, stored)));
+        }
+    }
+
+    /// Maps all events; fails at one that a server would put aside.
+    pub async fn follow(&mut self) -> anyhow::Result<()> {
+        let pending = std::mem::take(&mut self.pending);
+        for View { module, changes, applied } in &mut self.views {
+            let own = pending
+                .iter()
+                .filter(|entry| module.definition.is_from(&entry.partition.entity_type));
+            let given = own.clone().filter(|entry| !entry.event().is_deletion()).cloned();
+            let mut mapped = module.map.map(&given.collect::<Vec<_>>()).await?.into_iter();
+            for entry in own {
+                let Event { entity_id, command, version, .. } = entry.event();
+                let source = format!("{}/{entity_id}", entry.partition.entity_type);
+                if entry.event().is_deletion() {
+                    changes.retain(|change| change.source != source);
+                    *applied = None;
+                    continue;
+                }
+                let failed =
+                    |why| anyhow!("the view {} cannot take {source} {command}: {why}", module.name);
+                for change in mapped.next().transpose().map_err(failed)?.unwrap_or_default() {
+                    self.time += 1;
+                    let (source, version, time) = (source.clone(), *version, self.time);
+                    changes.push(Sourced { source, version, time, is_reshaping: false, change });
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn store(&mut self, config: &Config) -> anyhow::Result<Arc<dyn Store>> {
+        if let Some((store, _)) = &self.database {
+            return Ok(store.clone());
+        }
+        // In memory, commits wait for no disk.
+        let folder = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir())?;
+        let store = store::open(&store_options(&local::config(config, folder.path()))?).await?;
+        Ok(self.database.insert((store, folder)).0.clone())
+    }
+
+    /// The documents or groups that a query finds: all of them, unless it has a `limit`.
+    pub async fn find(&mut self, config: &Config, name: &str, query: &str) -> anyhow::Result<Json> {
+        self.follow().await?;
+        let store = self.store(config).await?;
+        let names: Vec<String> =
+            self.views.iter().map(|view| view.module.name.to_string()).collect();
+        let place = names.iter().position(|known| known == name);
+        let place = place.with_context(|| match &config.views.path {
+            Some(_) => format!("there is no view {name}; there are: {}", names.join(", ")),
+            None => "there are no views: name their folder by views.path or --views".into(),
+        })?;
+        let view = self.views[place].in_table(&store).await?;
+        let sink = config.sinks.get(&view.definition.sink);
+        let is_cache = sink.is_some_and(|sink| sink.kind == SinkKind::Redis);
+        ensure!(query.is_empty() || !is_cache, "{name} is in Redis, which answers no queries");
+        let query = query.trim_start_matches('?');
+        let (mut asked, mut found) = (query.to_owned(), Vec::new());
+        loop {
+            let page = page_of(view.clone(), store.identity(), &asked).await;
+            let Page { documents, next } =
+                serde_json::from_str(&page.map_err(|why| anyhow!(why))?)?;
+            found.extend(documents);
+            match next.filter(|_| !query.split('&').any(|pair| pair.starts_with("limit="))) {
+                Some(cursor) => asked = format!("{query}&cursor={cursor}"),
+                None => return Ok(Json::trusted(serde_json::to_string(&found)?)),
+            }
+        }
+    }
+}
+
+impl View {
+    async fn in_table(&mut self, store: &Arc<dyn Store>) -> anyhow::Result<Arc<LiveView>> {
+        let (name, definition) = (self.module.name.clone(), self.module.definition.clone());
+        let sink = Arc::new(Database::new(store.clone(), &name, 1, definition.clone()));
+        if self.applied.is_none() {
+            sink.remove().await?;
+            sink.prepare().await?;
+        }
+        let new = &self.changes[self.applied.replace(self.changes.len()).unwrap_or(0)..];
+        let refused = apply(&*sink, definition.columns.len(), new).await?;
+        let reason = refused.documents.values().next().map_or(CROWDED, String::as_str);
+        ensure!(refused.is_empty(), "the view {name} refuses a document: {reason}");
+        Ok(Arc::new(LiveView {
+            name,
+            generation: 1,
+            definition,
+            sink,
+            reason: None,
+            building: None,
+        }))
+    }
+}

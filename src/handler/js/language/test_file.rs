@@ -1,0 +1,183 @@
+//! A file of tests, in a realm of its own. It has the values and the imports of handlers, and no
+//! I/O: all that `quokka:test` does, it asks of a [`Stage`].
+
+use super::evaluate::evaluate;
+use super::fault::{explain, place_in};
+use super::imports::{Imports, Scripts};
+use crate::core::Json;
+use crate::handler::integers::Integers;
+use crate::handler::js::process::protocol::Problem;
+use crate::handler::js::values::{WriteError, Writer, to_js};
+use rquickjs::function::Rest;
+use rquickjs::{Array, Context, Ctx, Error, Exception, Function, Object, Runtime, Value};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+/// What tests import.
+pub const MODULE: &str = "quokka:test";
+const MEMORY_MAX: usize = 1 << 30;
+const STACK_MAX: usize = 1 << 20;
+const DOCUMENT_MAX: usize = 64 << 20;
+
+/// Does what tests ask for.
+pub trait Stage {
+    /// A document is none where the test gave `undefined`. An error is thrown in the test.
+    fn ask(&mut self, question: &str, documents: &[Option<Json>]) -> Result<Reply, String>;
+}
+
+/// What a test is told.
+#[derive(Clone)]
+pub struct Reply {
+    /// A response, a state, or the details of a refusal.
+    pub document: Json,
+    /// Where that has BigInts.
+    pub integers: Option<Rc<Integers>>,
+    /// The code and the message of a refusal.
+    pub refusal: Option<(String, String)>,
+}
+
+impl From<Json> for Reply {
+    fn from(document: Json) -> Reply {
+        Reply { document, integers: None, refusal: None }
+    }
+}
+
+/// Why a test failed.
+#[derive(Debug, Clone)]
+pub struct Thrown {
+    /// For people.
+    pub message: String,
+    /// File, line and column of the calls that led there, innermost first.
+    pub places: Vec<(String, u32, u32)>,
+}
+
+impl From<Problem> for Thrown {
+    fn from(Problem { file, place, message }: Problem) -> Thrown {
+        Thrown {
+            message,
+            places: place.map(|(line, column)| (file, line, column)).into_iter().collect(),
+        }
+    }
+}
+
+/// The files that tests may import.
+pub struct Library(Scripts);
+
+impl Library {
+    /// These, and [`MODULE`].
+    pub fn new(mut files: BTreeMap<String, String>) -> Library {
+        files.insert(MODULE.into(), include_str!("test_module.js").into());
+        Library(Scripts::new(files))
+    }
+}
+
+/// A file that was evaluated.
+pub struct TestFile {
+    /// Those of its tests.
+    pub names: Vec<String>,
+    context: Context,
+    imports: Imports,
+    began: Rc<Cell<Instant>>,
+    time_limit: Duration,
+}
+
+impl TestFile {
+    /// Evaluates it. That, and each test, may take `time_limit`.
+    pub fn load(
+        library: &Library,
+        file: &str,
+        stage: Rc<RefCell<dyn Stage>>,
+        time_limit: Duration,
+    ) -> Result<TestFile, Thrown> {
+        let broken = |error: Error| Thrown { message: error.to_string(), places: Vec::new() };
+        let (runtime, imports) = (Runtime::new().map_err(broken)?, Imports::new(library.0.clone()));
+        let began = Rc::new(Cell::new(Instant::now()));
+        let watched = began.clone();
+        runtime.set_memory_limit(MEMORY_MAX);
+        runtime.set_max_stack_size(STACK_MAX);
+        runtime.set_interrupt_handler(Some(Box::new(move || watched.get().elapsed() > time_limit)));
+        runtime.set_loader(imports.clone(), imports.clone());
+        let context = Context::full(&runtime).map_err(broken)?;
+        let names = context.with(|ctx| {
+            offer(&ctx, stage).map_err(broken)?;
+            for file in [MODULE, file] {
+                evaluate(&ctx, file, &imports).map_err(|mut problems| {
+                    let mut thrown = Thrown::from(problems.remove(0));
+                    thrown.places.retain(|(file, ..)| file != MODULE);
+                    thrown
+                })?;
+            }
+            runner(&ctx).and_then(|runner| runner.get("names")).map_err(broken)
+        })?;
+        Ok(TestFile { names, context, imports, began, time_limit })
+    }
+
+    /// Runs a test, by its place among the names.
+    pub fn run(&self, test: usize) -> Result<(), Thrown> {
+        self.began.set(Instant::now());
+        self.context.with(|ctx| {
+            let run = runner(&ctx).and_then(|runner| runner.get::<_, Function<'_>>("run"));
+            let Err(error) = run.and_then(|run| run.call::<_, ()>((test,))) else { return Ok(()) };
+            let is_late = self.began.replace(Instant::now()).elapsed() > self.time_limit;
+            let explained = explain(error, &ctx.catch(), &self.imports.files);
+            let frames = explained.stack.lines().filter(|line| !line.contains(MODULE));
+            let places = frames.filter_map(|line| place_in(line, &self.imports.files)).collect();
+            let message = match is_late {
+                true => format!("the test took more than {:?} (--timeout)", self.time_limit),
+                false => explained.message.trim_start_matches("Error: ").to_owned(),
+            };
+            Err(Thrown { message, places })
+        })
+    }
+}
+
+/// What this side and `test_module.js` share.
+fn runner<'js>(ctx: &Ctx<'js>) -> Result<Object<'js>, Error> {
+    ctx.globals().get(MODULE)
+}
+
+fn offer<'js>(ctx: &Ctx<'js>, stage: Rc<RefCell<dyn Stage>>) -> Result<(), Error> {
+    let ask = move |ctx: Ctx<'js>, question: String, values: Rest<Value<'js>>| {
+        let documents = write(&ctx, values.0)?;
+        let reply = stage.borrow_mut().ask(&question, &documents);
+        let Reply { document, integers, refusal } =
+            reply.map_err(|message| Exception::throw_message(&ctx, &message))?;
+        let told = Array::new(ctx.clone())?;
+        told.set(0, to_js(&ctx, &document, integers.as_deref().map(Integers::root))?)?;
+        if let Some((code, message)) = refusal {
+            told.set(1, code)?;
+            told.set(2, message)?;
+        }
+        Ok::<_, Error>(told)
+    };
+    let runner = Object::new(ctx.clone())?;
+    runner.set("ask", Function::new(ctx.clone(), ask)?)?;
+    ctx.globals().set(MODULE, runner)
+}
+
+fn write<'js>(ctx: &Ctx<'js>, values: Vec<Value<'js>>) -> Result<Vec<Option<Json>>, Error> {
+    let runner = runner(ctx)?;
+    let (unbox, plain) = (&runner.get("unbox")?, &runner.get("plain")?);
+    let mut documents = Vec::new();
+    for value in values {
+        if value.is_undefined() {
+            documents.push(None);
+            continue;
+        }
+        let mut text = String::new();
+        let (out, is_overrun) = (&mut text, &|| false);
+        let mut writer =
+            Writer { unbox, plain, unwrap: None, out, bytes_max: DOCUMENT_MAX, is_overrun };
+        writer.document(value).map_err(|error| match error {
+            WriteError::Engine(error) => error,
+            WriteError::Invalid(error) => Exception::throw_message(ctx, &error.to_string()),
+            WriteError::TooLarge | WriteError::Overrun => {
+                Exception::throw_message(ctx, "the document is too large")
+            }
+        })?;
+        documents.push(Some(Json::trusted(text)));
+    }
+    Ok(documents)
+}

@@ -1,0 +1,204 @@
+// The module `quokka:test`. `ask` gives [a document], or [details, code, message] of a refusal.
+const runner = globalThis["quokka:test"];
+const { ask } = runner;
+
+const BEGINNING = Date.parse("2026-01-01T00:00:00Z");
+const tests = [];
+// What commands are sent with.
+const circumstances = { now: BEGINNING, caller: null };
+let isRunning = false;
+
+class Refusal extends Error {
+  constructor(code, message, details, of) {
+    super(`${of} was refused with ${code}: ${message}`);
+    this.code = code;
+    this.told = { code, message, details };
+    if (code === "handler-failed" && details?.place) {
+      this.stack = `at ${details.place}\n${this.stack}`;
+    }
+  }
+}
+
+const call = (body, name) => {
+  if (typeof body !== "function") throw new TypeError(`${name} takes a function: () => …`);
+  const returned = body();
+  if (returned instanceof Promise) {
+    throw new TypeError(`${name} takes no async function: commands are answered at once here`);
+  }
+  return returned;
+};
+
+const under = (key, value, body, name) => {
+  const before = circumstances[key];
+  circumstances[key] = value;
+  try {
+    return call(body, name);
+  } finally {
+    circumstances[key] = before;
+  }
+};
+
+// An option that is misspelt would make a test pass that checks nothing.
+const only = (options, names) => {
+  if (typeof options !== "object") throw new TypeError(`options are an object: { ${names} }`);
+  for (const name in options) {
+    if (!names.includes(name)) throw new TypeError(`there is no option ${name}, only ${names}`);
+  }
+  return options;
+};
+
+const compare = (what, got, wanted) => {
+  const [differences] = ask("compare", got, wanted);
+  if (differences) throw new Error(`${what}${differences}`);
+};
+
+const isRecord = (value) => typeof value === "object" && value !== null && !Array.isArray(value);
+
+// The members of `got` that `wanted` names.
+const part = (got, wanted) => {
+  if (!isRecord(got) || !isRecord(wanted)) return got;
+  return Object.fromEntries(Object.entries(got).filter(([name]) => Object.hasOwn(wanted, name)));
+};
+
+export function test(name, body) {
+  if (isRunning) throw new TypeError("a test cannot stand in another one");
+  runner.names.push(String(name));
+  tests.push({ body, stack: new Error().stack });
+}
+
+export function entity(type, id) {
+  const [commands] = ask("commands", type, id);
+  const name = `${type}/${id}`;
+  const send = (question, of, ...rest) => {
+    if (!isRunning) throw new Error(`${of} is sent outside of a test; each one begins with nothing`);
+    const [value, code, message] = ask(question, type, id, circumstances.now, ...rest);
+    if (code !== undefined) throw new Refusal(code, message, value, of);
+    return value;
+  };
+  const unknown = (_, key) => {
+    if (typeof key !== "string" || key === "then" || /[A-Z]/.test(key)) return undefined;
+    throw new TypeError(`${type} has no command ${key}; it has ${commands.join(", ")}`);
+  };
+  const made = {
+    __proto__: new Proxy({}, { get: unknown }),
+    get state() {
+      const [state, code] = ask("state", type, id);
+      if (code !== undefined) throw new Error(`${name} does not exist`);
+      return state;
+    },
+    get version() {
+      return ask("version", type, id)[0];
+    },
+    is(wanted, options = {}) {
+      compare(`${name} is not as wanted`, part(ask("state", type, id)[0], wanted), wanted);
+      const { version } = only(options, ["version"]);
+      if (version === undefined) return;
+      compare(`${name} has another version`, ask("version", type, id)[0], version);
+    },
+    given(state, options = {}) {
+      send("given", `the state of ${name}`, state, only(options, ["shape"]).shape);
+      return made;
+    },
+  };
+  for (const command of commands) {
+    const value = (request, options = {}) => {
+      const { id, ifVersion } = only(options, ["id", "ifVersion"]);
+      const { caller } = circumstances;
+      return send("command", `${name} ${command}`, command, request, id, ifVersion, caller);
+    };
+    Object.defineProperty(made, command, { value });
+  }
+  return made;
+}
+
+export function refuses(body, code, details) {
+  if (typeof code !== "string") throw new TypeError('refuses takes a code: (() => …, "sold_out")');
+  try {
+    call(body, "refuses");
+  } catch (thrown) {
+    if (!(thrown instanceof Refusal)) throw thrown;
+    if (thrown.code !== code) {
+      const error = new Error(`wanted the refusal ${code}, but ${thrown.message}`);
+      throw Object.assign(error, { stack: thrown.stack });
+    }
+    if (details !== undefined) {
+      compare(`${code} has other details`, part(thrown.told.details, details), details);
+    }
+    return thrown.told;
+  }
+  throw new Error(`wanted the refusal ${code}, but nothing was refused`);
+}
+
+export function at(time, body) {
+  return under("now", ask("time", time)[0], body, "at");
+}
+
+export function by(caller, body) {
+  if (caller === null) return under("caller", null, body, "by");
+  const { subject, roles = [], claims = {} } = only(caller, ["subject", "roles", "claims"]);
+  if (typeof subject !== "string") throw new TypeError('by takes a caller: { subject: "alice" }');
+  return under("caller", { subject, roles, claims }, body, "by");
+}
+
+export function together(body) {
+  ask("begin", circumstances.now);
+  let returned;
+  try {
+    returned = call(body, "together");
+  } catch (thrown) {
+    ask("take back");
+    throw thrown;
+  }
+  const [details, code, message] = ask("commit");
+  if (code !== undefined) throw new Refusal(code, message, details, "the bundle");
+  return returned;
+}
+
+export function view(name, query = "") {
+  const pair = (entry) => entry.map(encodeURIComponent).join("=");
+  const text = typeof query === "string" ? query : Object.entries(query).map(pair).join("&");
+  return ask("view", name, text)[0];
+}
+
+export function equal(got, wanted) {
+  compare("not equal", got, wanted);
+}
+
+export function ok(value, message = `wanted something true, got ${value ? "" : String(value)}`) {
+  if (!value) throw new Error(message);
+}
+
+// What files of handlers find there, which tests may import as well.
+globalThis.reject = (code, message, details = null) => new Refusal(code, message, details, "it");
+globalThis.Date = new Proxy(Date, {
+  construct: (EngineDate, parts, target) =>
+    Reflect.construct(EngineDate, parts.length === 0 ? [circumstances.now] : parts, target),
+});
+Date.now = () => circumstances.now;
+const marked = (_, value) => (typeof value === "bigint" ? `${value}n` : value);
+const show = (value) =>
+  typeof value === "object" && !(value instanceof Error)
+    ? JSON.stringify(value, marked)
+    : String(marked("", value));
+const log = (...values) => void ask("log", values.map(show).join(" "));
+globalThis.console = { debug: log, log, info: log, warn: log, error: log, trace: log };
+
+Object.assign(runner, {
+  names: [],
+  plain: Object.prototype,
+  unbox: (value) => (value instanceof Map || value instanceof Set ? undefined : value),
+  run(place) {
+    const { body, stack } = tests[place];
+    Object.assign(circumstances, { now: BEGINNING, caller: null });
+    isRunning = true;
+    ask("forget");
+    try {
+      call(body, "test");
+      ask("settle");
+    } catch (thrown) {
+      // What has no place of its own has that of its test.
+      if (thrown instanceof Error && !/\.[jt]s:/.test(thrown.stack)) thrown.stack = stack;
+      throw thrown;
+    }
+  },
+});

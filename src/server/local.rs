@@ -1,0 +1,37 @@
+//! A server for somebody who develops or tests, inside the command that wants it.
+
+use crate::config::Config;
+use crate::core::EntityType;
+use crate::http::Reload;
+use crate::store::Store;
+use crate::view::sink::database::Database;
+use crate::view::sink::{Sink, SinkFactory};
+use crate::view::{Definition, Sinks};
+use std::sync::Arc;
+
+/// A server that has become ready.
+pub struct Ready {
+    /// Where it listens.
+    pub url: String,
+    /// Puts changed files in force.
+    pub reload: Reload,
+}
+
+/// The sinks of a configuration, all of them in the database: the real ones may be in use.
+pub(super) fn sinks(config: &Config, store: &Arc<dyn Store>) -> Sinks {
+    let place: Arc<dyn SinkFactory> = Arc::new(InDatabase(store.clone()));
+    config.sinks.keys().map(|name| (name.clone(), place.clone())).collect()
+}
+
+struct InDatabase(Arc<dyn Store>);
+
+impl SinkFactory for InDatabase {
+    fn sink(
+        &self,
+        view: &EntityType,
+        generation: u32,
+        definition: Arc<Definition>,
+    ) -> Arc<dyn Sink> {
+        Arc::new(Database::new(self.0.clone(), view, generation, definition))
+    }
+}
