@@ -1,5 +1,6 @@
 //! The entity types of `examples/`, built in: what a server without `entities.path` serves,
-//! wherever its binary lies. An example that has views of its own is served alone.
+//! wherever its binary lies. An example that has views of its own is served alone. All are
+//! templates of `quokka new`.
 
 /// The modules of the built-in entity types, as (file name, source text); the name is what messages
 /// show.
@@ -11,6 +12,29 @@ pub const ENTITIES: &[(&str, &str)] = &[
     ("order.js", include_str!("../examples/shop/entities/order.js")),
     ("red_packet.js", include_str!("../examples/red_packet/entities/red_packet.js")),
     ("room.js", include_str!("../examples/chat/entities/room.js")),
+];
+
+/// The name of an example, and its files as (path, text).
+pub type Template = (&'static str, &'static [(&'static str, &'static str)]);
+
+macro_rules! template {
+    ($name:literal: $($path:literal),*) => {
+        ($name, &[$(($path, include_str!(concat!("../examples/", $name, "/", $path)))),*])
+    };
+}
+
+/// What `quokka new` begins with.
+pub const TEMPLATES: [Template; 6] = [
+    template!("bank": "entities/account.js", "entities/tests/account.js", "seed.jsonl"),
+    template!("chat": "entities/message.js", "entities/room.js", "entities/tests/chat.js",
+        "seed.jsonl"),
+    template!("red_packet": "entities/red_packet.js", "entities/tests/red_packet.js", "seed.jsonl"),
+    template!("shop": "entities/customer.js", "entities/event.js", "entities/order.js",
+        "entities/tests/order.js", "seed.jsonl"),
+    template!("stock": "entities/item.ts", "entities/tests/item.ts", "views/stock.ts", "seed.jsonl"),
+    template!("tickets": "entities/customer.js", "entities/event.js", "entities/order.js",
+        "entities/payment.js", "entities/tests/sale.js", "views/category.js", "views/order.js",
+        "seed.jsonl"),
 ];
 
 #[cfg(test)]
@@ -29,6 +53,7 @@ mod tests {
                 files.extend(entities.map(|file| file.unwrap().file_name().into_string().unwrap()));
             }
         }
+        files.retain(|name| name.ends_with(".js"));
         files.sort();
         assert_eq!(ENTITIES.iter().map(|(name, _)| *name).collect::<Vec<_>>(), files);
     }

@@ -4,6 +4,7 @@
 
 mod archive;
 mod cluster;
+mod develop;
 mod documents;
 mod e2e;
 mod handler;

@@ -4,9 +4,14 @@
 //! languages can say, and each printer writes that in its language. Nothing here does I/O.
 
 mod convert;
+pub mod declarations;
 pub mod declared;
+pub mod go;
 pub mod model;
 pub mod names;
+pub mod python;
+pub mod rust;
 mod served;
+pub mod typescript;
 
 pub use declared::Declared;

@@ -1,6 +1,8 @@
 // A bank account. Amounts are whole cents, so that no sum is ever rounded. Their format makes them `BigInt` here, so that every sum is exact,
 // however large: a Number is exact only up to 2^53. In requests, answers and states they are plain JSON integers.
 
+/** @import { Account } from "./quokka" */
+
 // The most cents that an account may hold.
 const BALANCE_MAX = 1_000_000_000_000_000_000n;
 
@@ -21,7 +23,9 @@ export const state = {
 
 const amountRequest = { type: "object", properties: { amount: cents }, required: ["amount"], additionalProperties: false };
 const balanceResponse = { type: "object", properties: { balance }, required: ["balance"], additionalProperties: false };
+const tooHigh = { type: "object", properties: { balance, balance_max: balance }, required: ["balance", "balance_max"] };
 
+/** @type {(state: Partial<Account.State>, amount: bigint) => { balance: bigint }} */
 function add(state, amount) {
   const sum = (state.balance ?? 0n) + amount;
   if (sum > BALANCE_MAX) {
@@ -31,6 +35,7 @@ function add(state, amount) {
   return { balance: sum };
 }
 
+/** @type {Account.Commands} */
 export const commands = {
   // Opens an account; everything may be left out, the request too.
   open: {
@@ -41,6 +46,7 @@ export const commands = {
       additionalProperties: false,
     },
     response: balanceResponse,
+    rejects: {},
     handle(state, request) {
       const { amount = 0n, owner, vip } = request ?? {};
       if (owner !== undefined) state.owner = owner;
@@ -54,6 +60,7 @@ export const commands = {
     creates: "if-missing",
     request: amountRequest,
     response: balanceResponse,
+    rejects: { balance_too_high: tooHigh },
     handle(state, request) {
       return add(state, request.amount);
     },
@@ -63,6 +70,7 @@ export const commands = {
   charge: {
     request: amountRequest,
     response: balanceResponse,
+    rejects: { insufficient_funds: balanceResponse },
     handle(state, request) {
       const lowest = state.vip ? -VIP_OVERDRAFT : 0n;
       if (state.balance - request.amount < lowest) {

@@ -1,5 +1,7 @@
 // A message in a room. Its author writes it down with a command id before sending it, so that it can be sent again, however late, and is there once.
 
+/** @import { Message } from "./quokka" */
+
 const text = { type: "string", minLength: 1, maxLength: 2000 };
 
 export const state = {
@@ -16,6 +18,7 @@ export const state = {
   additionalProperties: false,
 };
 
+/** @type {Message.Commands} */
 export const commands = {
   post: {
     creates: true,
@@ -43,6 +46,7 @@ export const commands = {
       required: ["author", "text"],
       additionalProperties: false,
     },
+    rejects: { not_the_author: true },
     handle(state, { author, text }) {
       if (author !== state.author) throw reject("not_the_author", `only ${state.author} may edit this`);
       state.text = text;

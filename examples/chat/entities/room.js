@@ -1,5 +1,7 @@
 // A room: who is in it. Messages are entities of their own, so that a busy room does not hold up its members.
 
+/** @import { Room } from "./quokka" */
+
 export const state = {
   type: "object",
   properties: {
@@ -17,6 +19,7 @@ const member = {
   additionalProperties: false,
 };
 
+/** @type {Room.Commands} */
 export const commands = {
   create: {
     creates: true,
@@ -35,6 +38,7 @@ export const commands = {
 
   join: {
     request: member,
+    rejects: { is_member: true },
     handle(state, { name }) {
       if (state.members.includes(name)) throw reject("is_member", `${name} is in the room already`);
       state.members.push(name);
@@ -44,6 +48,7 @@ export const commands = {
 
   leave: {
     request: member,
+    rejects: { no_member: true },
     handle(state, { name }) {
       const place = state.members.indexOf(name);
       if (place < 0) throw reject("no_member", `${name} is not in the room`);

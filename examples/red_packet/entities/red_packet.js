@@ -1,5 +1,7 @@
 // A red packet: an amount that is split at random among those who take a share, first come, first served.
 
+/** @import { RedPacket } from "./quokka" */
+
 const user = { type: "string", minLength: 1, maxLength: 64, description: "who takes a share" };
 const amount = { type: "integer", minimum: 1, maximum: 1_000_000_000_000, description: "whole cents" };
 const count = { type: "integer", minimum: 1, maximum: 100_000, description: "number of shares" };
@@ -20,17 +22,20 @@ export const state = {
 
 // The share of the next user. At least 1, at most twice the average of what is left, and never so much that the others
 // could not get 1 each. The last user gets the rest.
+/** @type {(amountLeft: number, sharesLeft: number, context: { random(): number }) => number} */
 function draw(amountLeft, sharesLeft, context) {
   if (sharesLeft === 1) return amountLeft;
   const most = Math.min(Math.floor((2 * amountLeft) / sharesLeft), amountLeft - (sharesLeft - 1));
   return 1 + Math.floor(context.random() * most);
 }
 
+/** @type {RedPacket.Commands} */
 export const commands = {
   create: {
     creates: true,
     request: { type: "object", properties: { amount, count }, required: ["amount", "count"], additionalProperties: false },
     response: { type: "object", properties: { shares_left: whole }, required: ["shares_left"], additionalProperties: false },
+    rejects: { amount_too_low: { type: "object", properties: { amount, count }, required: ["amount", "count"] } },
     handle(state, { amount, count }) {
       if (amount < count) throw reject("amount_too_low", "everyone must get at least 1", { amount, count });
       Object.assign(state, { amount, count, amount_left: amount, shares_left: count, taken: {} });
@@ -45,6 +50,10 @@ export const commands = {
       properties: { amount, shares_left: whole },
       required: ["amount", "shares_left"],
       additionalProperties: false,
+    },
+    rejects: {
+      already_taken: { type: "object", properties: { amount }, required: ["amount"] },
+      empty: { type: "object", properties: { count }, required: ["count"] },
     },
     handle(state, { user }, context) {
       // Users choose their names: "constructor" is nobody's inherited property here, and "__proto__" is a name like any other.

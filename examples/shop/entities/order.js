@@ -1,5 +1,7 @@
 // Tickets that a customer orders for an event. Amounts are whole cents.
 
+/** @import { Order } from "./quokka" */
+
 const customer = { type: "string", minLength: 1, maxLength: 20, description: "id of the customer" };
 const event = { type: "string", minLength: 1, maxLength: 20, description: "id of the event" };
 const total = { type: "integer", minimum: 0, maximum: 1_000_000_000 };
@@ -11,6 +13,7 @@ export const state = {
   additionalProperties: false,
 };
 
+/** @type {(from: Order.State["status"], to: Order.State["status"]) => Order.Commands["pay"]} */
 function move(from, to) {
   return {
     handle(state) {
@@ -21,6 +24,7 @@ function move(from, to) {
   };
 }
 
+/** @type {Order.Commands} */
 export const commands = {
   place: {
     creates: true,

@@ -1,5 +1,7 @@
 // Somebody who buys tickets.
 
+/** @import { Customer } from "./quokka" */
+
 const text = { type: "string", maxLength: 200 };
 const email = { type: "string", maxLength: 254, pattern: "^[^@]+@[^@]+$" };
 
@@ -10,6 +12,7 @@ export const state = {
   additionalProperties: false,
 };
 
+/** @type {Customer.Commands} */
 export const commands = {
   register: {
     creates: true,

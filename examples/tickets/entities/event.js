@@ -1,11 +1,15 @@
 // An event with seats in categories. Seats are numbered from 1 in each category; those that were given back go first.
 
+/** @import { Event } from "./quokka" */
+
 const price = { type: "integer", minimum: 0, maximum: 1_000_000, description: "whole cents" };
 const seats = { type: "integer", minimum: 1, maximum: 100_000 };
 const whole = { type: "integer", minimum: 0 };
 const title = { type: "string", minLength: 1, maxLength: 200 };
 const name = { type: "string", minLength: 1, maxLength: 50, description: "of a category" };
 const numbers = { type: "array", items: seats, description: "numbers of seats" };
+const left = { type: "object", properties: { free: whole }, required: ["free"] };
+const unknown = { type: "object", properties: { category: name }, required: ["category"] };
 
 export const state = {
   type: "object",
@@ -26,11 +30,13 @@ export const state = {
 };
 
 // Whoever sends a request names the category: "constructor" is nobody's inherited property here.
+/** @type {(state: Event.State, name: string) => Event.State["categories"][string]} */
 function find(state, name) {
   if (!Object.hasOwn(state.categories, name)) throw reject("no_such_category", "the event has no such category", { category: name });
   return state.categories[name];
 }
 
+/** @type {Event.Commands} */
 export const commands = {
   announce: {
     creates: true,
@@ -62,6 +68,8 @@ export const commands = {
       required: ["category", "count"],
       additionalProperties: false,
     },
+    response: { type: "object", properties: { category: name, seats: numbers, total: whole }, required: ["category", "seats", "total"] },
+    rejects: { no_such_category: unknown, sold_out: left },
     handle(state, { category, count }) {
       const found = find(state, category);
       if (found.free < count) throw reject("sold_out", "there are not so many seats left", { free: found.free });
@@ -75,11 +83,13 @@ export const commands = {
 
   release: {
     request: { type: "object", properties: { category: name, seats: numbers }, required: ["category", "seats"], additionalProperties: false },
+    response: left,
+    rejects: { no_such_category: unknown, not_sold: { type: "object", properties: { seats: numbers }, required: ["seats"] } },
     handle(state, { category, seats }) {
       const found = find(state, category);
       const next = found.seats - found.free + found.returned.length + 1;
-      const isSold = (seat, at) => seat < next && !found.returned.includes(seat) && seats.indexOf(seat) === at;
-      if (!seats.every(isSold)) throw reject("not_sold", "only seats that are sold can be given back", { seats });
+      const areSold = seats.every((seat, at) => seat < next && !found.returned.includes(seat) && seats.indexOf(seat) === at);
+      if (!areSold) throw reject("not_sold", "only seats that are sold can be given back", { seats });
       found.returned.push(...seats);
       found.free += seats.length;
       return { free: found.free };

@@ -1,21 +1,27 @@
 // Seats that a customer has reserved, until the order is paid or cancelled.
 
+/** @import { Order } from "./quokka" */
+
 const id = { type: "string", minLength: 1, maxLength: 20 };
 const category = { type: "string", minLength: 1, maxLength: 50 };
 const seats = { type: "array", items: { type: "integer", minimum: 1 }, minItems: 1 };
 const total = { type: "integer", minimum: 0, description: "whole cents" };
 const placed = { customer: id, event: id, category, seats, total };
 const members = Object.keys(placed);
+const status = { enum: ["reserved", "paid", "cancelled"] };
 
 export const state = {
   type: "object",
-  properties: { ...placed, status: { enum: ["reserved", "paid", "cancelled"] } },
+  properties: { ...placed, status },
   required: [...members, "status"],
   additionalProperties: false,
 };
 
+/** @type {(to: Order.State["status"]) => Order.Commands["pay"]} */
 function move(to) {
   return {
+    response: { type: "object", properties: { category, seats, total }, required: ["category", "seats", "total"] },
+    rejects: { not_reserved: { type: "object", properties: { status }, required: ["status"] } },
     handle(state) {
       if (state.status !== "reserved") throw reject("not_reserved", `the order is ${state.status}`, { status: state.status });
       state.status = to;
@@ -24,10 +30,12 @@ function move(to) {
   };
 }
 
+/** @type {Order.Commands} */
 export const commands = {
   place: {
     creates: true,
     request: { type: "object", properties: placed, required: members, additionalProperties: false },
+    response: { type: "object", properties: { status }, required: ["status"] },
     handle(state, request) {
       Object.assign(state, request, { status: "reserved" });
       return { status: "reserved" };

@@ -1,4 +1,8 @@
 // What is left of each event, by category: one document for each, though an event is one entity.
+
+/** @import { Event, View } from "../entities/quokka" */
+
+/** @type {View<Event.Event>} */
 export default {
   from: ["event"],
   columns: { event: "string", title: "string", category: "string", price: "integer", free: "integer" },

@@ -1,4 +1,8 @@
 // Orders: those of a customer, newest first, the orders of each event by their status, and what was paid for each event.
+
+/** @import { Order, View } from "../entities/quokka" */
+
+/** @type {View<Order.Event>} */
 export default {
   from: ["order"],
   columns: { customer: "string", event: "string", category: "string", seats: "json", total: "integer", status: "string", placed_at: "time" },

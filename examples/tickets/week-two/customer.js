@@ -1,5 +1,7 @@
 // Somebody who buys tickets.
 
+/** @import { Customer, Reshape } from "./quokka" */
+
 const text = { type: "string", maxLength: 200 };
 const email = { type: "string", maxLength: 254, pattern: "^[^@]+@[^@]+$" };
 
@@ -10,14 +12,18 @@ export const state = {
   additionalProperties: false,
 };
 
+/** @param {string} name */
 function inTwoParts(name) {
   const words = name.trim().split(" ");
   return { family: words.pop(), given: words.join(" ") };
 }
 
+/** @type {Reshape} */
 export const reshape = [(state) => { state.name = inTwoParts(state.name); }];
+/** @type {Customer.Unique} */
 export const unique = { email: (state) => state.email.toLowerCase() };
 
+/** @type {Customer.Commands} */
 export const commands = {
   register: {
     creates: true,

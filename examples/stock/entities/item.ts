@@ -1,0 +1,60 @@
+// An item in stock. Pieces are held for a cart for a while, and sold from there.
+
+import type { Item } from "./quokka";
+
+const HOLD_MILLISECONDS = 15 * 60 * 1000;
+
+const object = (properties: object) => ({ type: "object", properties, required: Object.keys(properties), additionalProperties: false });
+const name = { type: "string", minLength: 1, maxLength: 100 };
+const pieces = { type: "integer", minimum: 0, maximum: 1_000_000 };
+const count = { ...pieces, minimum: 1 };
+const cents = { type: "integer", format: "int64", minimum: 0, description: "whole cents" };
+const until = { type: "integer", description: "milliseconds since 1970" };
+
+export const state = object({
+  name,
+  price: cents,
+  pieces,
+  holds: { type: "array", items: object({ cart: name, count, until }) },
+});
+
+const stillHeld = (state: Item.State, now: number) => state.holds.filter((hold) => hold.until > now);
+
+export const commands: Item.Commands = {
+  list: {
+    creates: true,
+    request: object({ name, price: cents, pieces }),
+    rejects: {},
+    handle(state, request, context) {
+      context.replaceState({ ...request, holds: [] });
+    },
+  },
+
+  // Takes the place of what the cart held before.
+  hold: {
+    request: object({ cart: name, count }),
+    response: object({ until }),
+    rejects: { out_of_stock: object({ free: pieces }) },
+    handle(state, { cart, count }, { now }) {
+      const others = stillHeld(state, now).filter((hold) => hold.cart !== cart);
+      const free = others.reduce((left, hold) => left - hold.count, state.pieces);
+      if (free < count) throw reject("out_of_stock", "there are not so many pieces left", { free });
+      const until = now + HOLD_MILLISECONDS;
+      state.holds = [...others, { cart, count, until }];
+      return { until };
+    },
+  },
+
+  sell: {
+    request: object({ cart: name }),
+    response: object({ total: cents }),
+    rejects: { not_held: true },
+    handle(state, { cart }, { now }) {
+      const hold = stillHeld(state, now).find((hold) => hold.cart === cart);
+      if (hold === undefined) throw reject("not_held", "nothing is held for this cart");
+      state.holds = state.holds.filter((other) => other.cart !== cart);
+      state.pieces -= hold.count;
+      return { total: state.price * BigInt(hold.count) };
+    },
+  },
+};

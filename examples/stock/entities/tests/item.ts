@@ -1,0 +1,26 @@
+import { at, entity, equal, refuses, test, view } from "quokka:test";
+
+const listed = (id: string, pieces: number) => entity("item", id).given({ name: id, price: 1200n, pieces, holds: [] });
+
+test("what is held for one cart is not for another", () => {
+  const mug = listed("mug", 3);
+  mug.hold({ cart: "ann", count: 2 });
+  refuses(() => mug.hold({ cart: "bob", count: 2 }), "out_of_stock", { free: 1 });
+  equal(mug.sell({ cart: "ann" }), { total: 2400n });
+  mug.is({ pieces: 1, holds: [] });
+});
+
+test("a hold ends after a quarter of an hour", () => {
+  const mug = listed("mug", 1);
+  const { until } = mug.hold({ cart: "ann", count: 1 });
+  at(until, () => {
+    refuses(() => mug.sell({ cart: "ann" }), "not_held");
+    mug.hold({ cart: "bob", count: 1 });
+  });
+});
+
+test("what runs low is found", () => {
+  entity("item", "mug").list({ name: "Mug", price: 1200n, pieces: 2 });
+  entity("item", "cup").list({ name: "Cup", price: 900n, pieces: 50 });
+  equal(view("stock", { "pieces[lt]": 10 }), [{ key: "mug", name: "Mug", pieces: 2 }]);
+});

@@ -1,0 +1,159 @@
+//! TypeScript declarations for those who write modules, and for their tests.
+//!
+//! What has no schema is `any` here, not `unknown`: a module without schemas has to pass, too.
+
+use super::Declared;
+use super::model::{Api, Command, Entity, Record, Type};
+use super::typescript::{key, record, type_of};
+
+const FOR_MODULES: &str = include_str!("declarations/modules.d.ts");
+/// It ends inside the module `quokka:test`.
+const FOR_TESTS: &str = include_str!("declarations/tests.d.ts");
+
+/// What those two name, and use of TypeScript's own.
+const RESERVED: &[&str] = &[
+    "Accepted", "Array", "Caller", "Change", "Command", "Console", "Context", "Date", "Omit",
+    "Options", "Partial", "Query", "Record", "Recorded", "Reshape", "Schema", "Tested", "View",
+];
+/// The members of `Tested`.
+const OF_TESTED: [&str; 4] = ["state", "version", "is", "given"];
+
+/// The text of `quokka.d.ts`.
+pub fn print(declared: &Declared) -> String {
+    let api = model(declared);
+    let mut parts = vec![FOR_MODULES.to_owned()];
+    parts.extend(api.entities.iter().map(entity));
+    parts.extend(api.records.iter().map(record));
+    parts.push(recorded(&api));
+    parts.join("\n")
+}
+
+/// The text of `quokka-test.d.ts`, which refers to the other file.
+pub fn print_for_tests(declared: &Declared) -> String {
+    let mut api = model(declared);
+    replace(&mut api, &|holds| match holds {
+        Type::Record(name) if name != "any" => {
+            Some(Type::Record(format!("import(\"./quokka.js\").{name}")))
+        }
+        _ => None,
+    });
+    let mut parts: Vec<String> = api.entities.iter().map(tested).collect();
+    for Entity { name, type_name, .. } in &api.entities {
+        parts.push(format!("export function entity(type: \"{name}\", id: string): {type_name};\n"));
+    }
+    for view in &api.views {
+        let (name, document) = (&view.name, type_of(&view.document));
+        parts.push(format!(
+            "/** All documents that the query finds, or its groups. */\n\
+             export function view<Row = {document}>(name: \"{name}\", query?: Query): Row[];\n"
+        ));
+    }
+    format!("{FOR_TESTS}\n{}}}\n", indented(&parts.join("\n")))
+}
+
+fn model(declared: &Declared) -> Api {
+    let mut api = Api::of(declared, RESERVED);
+    replace(&mut api, &|holds| (*holds == Type::Any).then(|| Type::Record("any".into())));
+    api
+}
+
+/// A namespace for TypeScript, and an interface for comments in JavaScript, which know none.
+fn entity(Entity { type_name, state, commands, .. }: &Entity) -> String {
+    let mut lines = vec![
+        format!("export declare namespace {type_name} {{"),
+        format!("  type State = {};", type_of(state)),
+        format!("  type Event = Recorded.{type_name};"),
+        "  type Unique = { [name: string]: (state: State) => unknown };".into(),
+        "  interface Commands {".into(),
+    ];
+    for Command { name, request, response, is_for_new, .. } in commands {
+        let is_partial = *is_for_new && type_of(state) != "any";
+        let given = if is_partial { ", Partial<State>" } else { "" };
+        let nothing = if response.allows_null() { " | void" } else { "" };
+        let (request, response) = (type_of(request), type_of(response));
+        lines.push(format!(
+            "    {}: Command<State, {request}, {response}{nothing}{given}>;",
+            key(name)
+        ));
+    }
+    lines.extend(["  }".into(), "}".into(), format!("export interface {type_name} {{")]);
+    for member in ["State", "Event", "Unique", "Commands"] {
+        lines.push(format!("  {member}: {type_name}.{member};"));
+    }
+    lines.join("\n") + "\n}\n"
+}
+
+/// Events as views get them, who know no schemas: an integer is a BigInt only where it is large.
+fn recorded(of_handlers: &Api) -> String {
+    let mut api = of_handlers.clone();
+    replace(&mut api, &|holds| {
+        matches!(holds, Type::Int64 | Type::Uint64)
+            .then(|| Type::choice([Type::Integer, Type::Int64]))
+    });
+    let mut parts = Vec::new();
+    for Entity { name, type_name, state, commands } in &api.entities {
+        let mut text = format!("export type {type_name} =");
+        let writing = commands.iter().filter(|command| !command.reads);
+        let own = writing.map(|one| (one.name.as_str(), &one.request, &one.response));
+        for (command, request, response) in own.chain([("RESHAPED", &Type::Null, &Type::Null)]) {
+            let types = [request, response, state].map(type_of).join(", ");
+            text += &format!("\n  | Accepted<\"{name}\", \"{command}\", {types}>");
+        }
+        parts.push(text + ";\n");
+    }
+    let records = |api: &Api| api.records.iter().map(record).collect::<Vec<_>>();
+    if records(&api) != records(of_handlers) {
+        parts.extend(records(&api));
+    }
+    format!(
+        "/** As views get them: an integer is a `bigint` only beyond 2^53. */\n\
+         export declare namespace Recorded {{\n{}}}\n",
+        indented(&parts.join("\n"))
+    )
+}
+
+fn tested(Entity { type_name, state, commands, .. }: &Entity) -> String {
+    let mut base = format!("Tested<{}>", type_of(state));
+    let hidden = commands.iter().filter(|command| OF_TESTED.contains(&command.name.as_str()));
+    for Command { name, .. } in hidden {
+        base = format!("Omit<{base}, \"{name}\">");
+    }
+    let mut text = format!("export interface {type_name} extends {base} {{\n");
+    for Command { name, request, response, .. } in commands {
+        let is_optional = request.allows_null() || type_of(request) == "any";
+        let request =
+            format!("request{}: {}", if is_optional { "?" } else { "" }, type_of(request));
+        text +=
+            &format!("  {}: ({request}, options?: Options) => {};\n", key(name), type_of(response));
+    }
+    text + "}\n"
+}
+
+fn indented(text: &str) -> String {
+    let indent = |line: &str| if line.is_empty() { "\n".into() } else { format!("  {line}\n") };
+    text.lines().map(indent).collect()
+}
+
+/// Puts another type in the place of each one for which there is one.
+fn replace(api: &mut Api, other: &dyn Fn(&Type) -> Option<Type>) {
+    let mut all: Vec<&mut Type> = api.views.iter_mut().map(|view| &mut view.document).collect();
+    for Entity { state, commands, .. } in &mut api.entities {
+        all.push(state);
+        all.extend(commands.iter_mut().flat_map(|one| [&mut one.request, &mut one.response]));
+    }
+    for Record { members, others, .. } in &mut api.records {
+        all.extend(members.iter_mut().map(|member| &mut member.holds).chain(others));
+    }
+    for holds in all {
+        *holds = replaced(holds, other);
+    }
+}
+
+fn replaced(holds: &Type, other: &dyn Fn(&Type) -> Option<Type>) -> Type {
+    other(holds).unwrap_or_else(|| match holds {
+        Type::List(element) => Type::List(Box::new(replaced(element, other))),
+        Type::Map(member) => Type::Map(Box::new(replaced(member, other))),
+        Type::Choice(options) => Type::choice(options.iter().map(|one| replaced(one, other))),
+        plain => plain.clone(),
+    })
+}

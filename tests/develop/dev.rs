@@ -1,0 +1,86 @@
+//! `quokka new` and `quokka dev`.
+
+use super::project::{Project, Running, has};
+use crate::support::quokka::{client, get, post};
+
+const ACCOUNT: &str = "entities/account.js";
+
+/// A server with its address, and what it has printed until it was ready.
+fn dev(project: &Project, more: &[&str]) -> (Running, String, String) {
+    let arguments = ["dev", "--listen", "127.0.0.1:0", "--timeout", "100s"];
+    let running = project.start(&[&arguments, more].concat());
+    let printed = running.until("data in");
+    let base = printed.lines().find_map(|line| line.strip_prefix("quokka listens on ")).unwrap();
+    (running, base.to_owned(), printed)
+}
+
+async fn refusal(base: &str) -> String {
+    post(&client(), base, "account/alice/charge", "", r#"{"amount":20000}"#).await.unwrap().body
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_what_loads_passes_and_fits_is_put_in_force() {
+    let project = Project::from_template("bank");
+    let (running, base, _) = dev(&project, &[]);
+    project.replace(ACCOUNT, "balance too low", "second version");
+    has(&running.until("in force"), &["entities/account.js saved: 4 tests passed"]);
+    let good = project.read(ACCOUNT);
+    for (old, new, said) in [
+        ("const lowest", "const const", "const const"),
+        ("throw reject(\"insufficient", "reject(\"insufficient", "neither thrown nor returned"),
+        ("maxLength: 200", "maxLength: 4", "quokka dev --fresh"),
+    ] {
+        project.write(ACCOUNT, &good.replace(old, new).replace("second version", "broken"));
+        has(&running.until("goes on serving"), &[said]);
+        has(&refusal(&base).await, &["second version"]);
+    }
+    project.write(
+        ACCOUNT,
+        &good.replace("second", "third").replace("owner, vip }", "owner, vip, note: owner }"),
+    );
+    running.until("in force");
+    has(&refusal(&base).await, &["third version"]);
+    has(&project.read("entities/quokka.d.ts"), &["note?: string"]);
+    has(&project.run(&["dev"], 1), &["runs in this folder already"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn seeds_happen_once_and_data_stay_until_they_are_thrown_away() {
+    let project = Project::from_template("bank");
+    let carl =
+        async |base: &str| get(&client(), base, "/v1/entities/account/carl").await.unwrap().status;
+    let (running, _, printed) = dev(&project, &[]);
+    has(&printed, &["2 seeds, 2 new"]);
+    let seeds = project.read("seed.jsonl");
+    let seed = r#"{"entity_type":"account","entity_id":"carl","command":"open","command_id":"s"}"#;
+    project.write("seed.jsonl", &format!("{seeds}\n{seed}"));
+    has(&running.until("in force"), &["3 seeds, 1 new"]);
+    project.write("seed.jsonl", &seeds.replace("Bob", "Robert"));
+    has(&running.until("in force"), &["seed.jsonl:2: its command_id was used"]);
+    drop(running);
+    project.write("seed.jsonl", &seeds);
+    let (running, base, printed) = dev(&project, &[]);
+    has(&printed, &["2 seeds, 0 new"]);
+    assert_eq!(carl(&base).await, 200);
+    drop(running);
+    has(&project.run(&["replay"], 0), &["account: 3 commands, 0 would differ"]);
+    let (_running, base, _) = dev(&project, &["--fresh"]);
+    assert_eq!(carl(&base).await, 404);
+}
+
+#[test]
+fn a_start_waits_for_files_that_load() {
+    let project = Project::with(&[("entities/thing.js", "export const commands = ;")]);
+    let running = project.start(&["dev", "--listen", "127.0.0.1:0"]);
+    has(&running.until("until that is mended"), &["entities/thing.js:1:25"]);
+    project.write("entities/thing.js", include_str!("thing.js"));
+    running.until("quokka listens on");
+}
+
+#[test]
+fn new_overwrites_nothing() {
+    let project = Project::with(&[("shop/seed.jsonl", "mine")]);
+    has(&project.run(&["new", "shop"], 1), &["seed.jsonl is there already"]);
+    assert!(!project.path().join("shop/entities").exists());
+    has(&project.run(&["dev"], 1), &["quokka new NAME"]);
+}

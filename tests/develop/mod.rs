@@ -1,0 +1,7 @@
+//! The commands for those who write modules, as they use them: in a folder, from a terminal.
+
+mod dev;
+mod project;
+mod replay;
+mod testing;
+mod typed;

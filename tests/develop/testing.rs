@@ -1,0 +1,133 @@
+//! `quokka test`.
+
+use super::project::{Project, has};
+use quokka::examples::TEMPLATES;
+
+const THING: &str = include_str!("thing.js");
+const VIEW: &str = "export default {
+  from: ['thing'], columns: { count: 'integer' }, indexes: [['count']],
+  map({ entity_id, state }) {
+    if (state.count === 13) throw new Error('unlucky');
+    return { key: entity_id, set: { count: state.count } };
+  },
+};";
+const HEAD: &str = "import { at, by, entity, equal, ok, refuses, test, together, view } from \
+                    'quokka:test'; const a = entity('thing', 'a'), b = entity('thing', 'b');\n";
+
+fn with_tests(tests: &str) -> Project {
+    Project::with(&[
+        ("entities/thing.js", THING),
+        ("views/counts.js", VIEW),
+        ("entities/tests/thing.js", &format!("{HEAD}{tests}")),
+    ])
+}
+
+#[test]
+fn each_template_passes_its_tests_and_takes_its_seeds() {
+    for (name, _) in TEMPLATES {
+        let project = Project::from_template(name);
+        has(&project.run(&["test"], 0), &["tests passed"]);
+        project.run(&["test", "--seed", "--", "true"], 0);
+    }
+}
+
+#[test]
+fn commands_do_in_tests_what_they_do_in_a_server() {
+    let tests = include_str!("passing.js");
+    let printed = with_tests(tests).run(&["test"], 0);
+    has(&printed, &[&format!("{} tests passed", tests.matches("\ntest(").count())]);
+}
+
+/// The body of a test, and what is said of it.
+const FAILING: &[(&str, &str)] = &[
+    ("a.add(1); a.is({ count: 2 })", "/count: wanted 2, got 1"),
+    ("a.add(1); a.is({ count: 1 }, { version: 2 })", "thing/a has another version"),
+    ("a.add(1); a.is({}, { versoin: 1 })", "there is no option versoin"),
+    ("a.add(1); a.is({ absent: 1 })", "/absent: wanted 1, got nothing"),
+    ("a.add(1); a.is(null)", "thing/a is not as wanted"),
+    ("a.is({})", "thing/a is not as wanted"),
+    ("equal([1, { b: 2n }], [1, { b: 3n }])", "/1/b: wanted 3, got 2"),
+    ("equal(undefined, null)", "wanted null, got nothing"),
+    ("ok(0)", "wanted something true, got 0"),
+    ("a.add(-1)", "thing/a add was refused with negative"),
+    ("refuses(() => a.add(1), 'negative')", "nothing was refused"),
+    ("refuses(() => a.add('x'), 'negative')", "was refused with invalid-request"),
+    ("refuses(() => a.add(-1), 'negative', { by: -2 })", "/by: wanted -2, got -1"),
+    ("a.ad(1)", "thing has no command ad"),
+    ("entity('thinq', 'a')", "there is no entity type thinq; there are: thing"),
+    ("a.given({ count: 'x' })", "state-invalid"),
+    ("a.misbehave('throw')", "at entities/thing.js:"),
+    ("a.misbehave('forget')", "was neither thrown nor returned"),
+    ("a.misbehave('undeclared')", "\"other\" is not among its `rejects`"),
+    ("a.misbehave('details')", "are not as `rejects` says"),
+    ("a.misbehave('spoil')", "state-invalid"),
+    ("a.misbehave('hang')", "handler-failed"),
+    ("a.add(13)", "the view counts cannot take thing/a add"),
+    ("view('counts', 'name=x')", "name"),
+    ("together(() => { a.add(1); try { b.add(-1) } catch {} })", "the bundle was refused"),
+    ("together(() => { a.add(1, { id: 'x' }); b.add(1) })", "an id, or none"),
+    ("return (async () => {})()", "takes no async function"),
+];
+
+#[test]
+fn what_is_wrong_fails_and_is_named() {
+    let test = |(at, (body, _))| format!("test('case {at}', () => {{ {body} }});\n");
+    let project = with_tests(&FAILING.iter().copied().enumerate().map(test).collect::<String>());
+    let printed = project.run(&["test", "--timeout", "100s"], 1);
+    has(&printed, &[&format!("0 tests passed, {} failed", FAILING.len())]);
+    for (at, (paragraph, (_, said))) in printed.split("FAILED").skip(1).zip(FAILING).enumerate() {
+        let place = format!("at entities/tests/thing.js:{}:", at + 2);
+        has(paragraph, &[&format!("case {at}\n"), said, &place]);
+    }
+}
+
+#[test]
+fn a_failure_shows_its_line_and_goes_into_the_report() {
+    let project = with_tests("test('good', () => {});\ntest('a <b>', () => {\n  ok(false);\n});");
+    let printed = project.run(&["test", "--junit", "out/report.xml"], 1);
+    has(&printed, &["at entities/tests/thing.js:4:3\n     4 |   ok(false);\n       |   ^\n"]);
+    has(
+        &project.read("out/report.xml"),
+        &[r#"<testsuites tests="2" failures="1""#, r#"name="a &lt;b&gt;""#, "<failure message="],
+    );
+    has(&project.run(&["test", "good"], 0), &["1 test passed"]);
+    has(&project.run(&["test", "nothing"], 1), &["there is no such test"]);
+    project.write("entities/thing.js", "export const commands = {\n  a b\n};");
+    has(&project.run(&["test", "--junit", "out/report.xml"], 1), &["entities/thing.js:2:", "^"]);
+    has(&project.read("out/report.xml"), &[r#"<testsuites tests="1" failures="1""#]);
+}
+
+#[test]
+fn a_test_without_end_and_a_broken_file_fail_alone() {
+    let project = with_tests("test('endless', () => { for (;;); });");
+    project.write("entities/tests/broken.js", "import { nothing } from 'quokka:test';");
+    let printed = project.run(&["test", "--timeout", "2s"], 1);
+    has(&printed, &["the test took more than 2s", "broken.js: loading", "2 failed"]);
+}
+
+#[test]
+fn watching_runs_the_tests_at_each_save() {
+    let project = with_tests("test('adds', () => equal(a.add(1), 1));");
+    let watching = project.start(&["test", "--watch"]);
+    watching.until("1 test passed");
+    project.replace("entities/thing.js", "+ by;", "+ 2 * by;");
+    has(&watching.until("1 failed"), &["entities/thing.js saved", "wanted 1, got 2"]);
+}
+
+#[test]
+fn a_program_gets_a_server_of_its_own_and_its_exit_code_is_passed_on() {
+    let project = Project::from_template("bank");
+    let token = project.run(&["token", "new", "ann", "--role", "admin"], 0);
+    let token: Vec<&str> =
+        token.lines().skip_while(|line| !line.starts_with('[')).take(3).collect();
+    let settings = "[storage]\nurl = 'sqlite:real/quokka.sqlite'\n";
+    project.write("quokka.toml", &format!("{settings}{}", token.join("\n")));
+    let script = r#"ask() { curl -sS -H "Authorization: Bearer $QUOKKA_TOKEN" "$QUOKKA_URL/v1/$@"; }
+        ask entities/account/alice; ask entities/account/carl/open -X POST; exit 7"#;
+    for _ in 0..2 {
+        let printed = project.run(&["test", "--seed", "--", "sh", "-c", script], 7);
+        has(&printed, &[r#""balance":10000"#, r#""entity_id":"carl","version":1"#]);
+    }
+    assert!(!project.path().join("real").exists());
+    has(&project.run(&["test", "--", "no-such-program"], 1), &["no-such-program cannot be run"]);
+}
