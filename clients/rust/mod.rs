@@ -1,0 +1,21 @@
+//! A client of quokka. It needs the crates `reqwest` (0.12 or 0.13), `http-body`, `serde` with
+//! `derive`, `serde_json`, and `tokio` with `time`.
+
+#![allow(dead_code, unused_imports, reason = "a program uses a part of the client")]
+
+mod client;
+mod command;
+mod error;
+mod feed;
+mod options;
+mod transport;
+mod types;
+mod view;
+
+pub use client::{Client, connect, connect_with};
+pub use command::{Answer, BundleAnswer, Call, Command, Versioned};
+pub use error::{Error, Failure, Refused, Rejected};
+pub use feed::{BundlePart, FeedEvent, FeedPage, Follower};
+pub use options::{Addresses, Options};
+pub use types::*;
+pub use view::{Column, ViewFilter, ViewOrder, ViewQuery, ViewReader};

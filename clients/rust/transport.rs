@@ -1,0 +1,315 @@
+//! Tries: at which address, for how long, when the next one, and whether one has left the program.
+
+use super::command::Command;
+use super::error::{Doubt, Error, Failure};
+use super::options::{Options, TokenSource};
+use reqwest::header::{CONTENT_TYPE, HeaderMap, RETRY_AFTER};
+use reqwest::{Body, Url};
+use serde_json::Value;
+use std::hash::{BuildHasher, RandomState};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::task::{Context, Poll};
+use std::time::{Duration, SystemTime};
+use tokio::time::{Instant, sleep, timeout};
+
+pub(super) const WAIT_FIRST: Duration = Duration::from_millis(50);
+const WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// What the clones of a client share.
+pub(super) struct Transport {
+    http: reqwest::Client,
+    token: Option<TokenSource>,
+    addresses: Vec<String>,
+    /// The index of the address at which calls begin.
+    preferred: AtomicUsize,
+    deadline: Duration,
+    pub(super) try_timeout: Duration,
+}
+
+#[derive(Default)]
+pub(super) struct Request {
+    /// With the query.
+    pub(super) path: String,
+    pub(super) headers: HeaderMap,
+    /// The media type and the text of a POST.
+    pub(super) body: Option<(&'static str, String)>,
+}
+
+/// As much of an answer as has come.
+#[derive(Default)]
+pub(super) struct Reply {
+    pub(super) status: u16,
+    headers: HeaderMap,
+    pub(super) body: Vec<u8>,
+    /// Why it is not whole.
+    pub(super) broken: Option<Error>,
+}
+
+impl Reply {
+    fn says(&self, header: &str) -> bool {
+        self.headers.get(header).is_some_and(|value| value == "true")
+    }
+
+    /// The JSON of a 200, with `replayed` as a line of a bulk has it.
+    pub(super) fn json(&self) -> Result<Value, Error> {
+        if let Some(error) = &self.broken {
+            return Err(error.clone());
+        }
+        let mut json = serde_json::from_slice(&self.body).unwrap_or(Value::Null);
+        if let (true, Some(members)) = (self.says("idempotency-replayed"), json.as_object_mut()) {
+            members.insert("replayed".to_owned(), Value::Bool(true));
+        }
+        judge(self.status, self.says("idempotency-mismatch"), json)
+    }
+}
+
+/// What an answer, or a line of a bulk, says of its own try.
+pub(super) fn judge(status: u16, is_mismatch: bool, json: Value) -> Result<Value, Error> {
+    match status {
+        200 | 422 if is_mismatch => Err(Error::of_mismatch()),
+        200 if json.is_object() => Ok(json),
+        200 => Err(Error::of_garbled_answer()),
+        _ => Err(Error::of_problem(status, json)),
+    }
+}
+
+impl Transport {
+    pub(super) fn new(given: Vec<&str>, options: Options) -> Result<Transport, Error> {
+        let mut addresses = Vec::new();
+        for address in given {
+            let is_plain = |url: &Url| url.query().is_none() && url.fragment().is_none();
+            match Url::parse(address) {
+                Ok(url) if ["http", "https"].contains(&url.scheme()) && is_plain(&url) => {
+                    addresses.push(url.as_str().trim_end_matches('/').to_owned());
+                }
+                _ => return Err(invalid(format!("{address:?} is not like http://host:9865"))),
+            }
+        }
+        if addresses.is_empty() {
+            return Err(invalid("there is no address"));
+        }
+        let Options { deadline, try_timeout, token, http } = options;
+        let http = http.redirect(reqwest::redirect::Policy::none()).build();
+        let http = http.map_err(|error| invalid(causes(&error)))?;
+        let preferred = AtomicUsize::new(0);
+        Ok(Transport { http, token, addresses, preferred, deadline, try_timeout })
+    }
+
+    pub(super) fn tries(&self) -> Tries<'_> {
+        Tries {
+            transport: self,
+            began: Instant::now(),
+            deadline: self.deadline,
+            address: self.preferred.load(Ordering::Relaxed),
+            wait_max: WAIT_FIRST,
+            retry_after: Duration::ZERO,
+        }
+    }
+
+    /// One try. What has come is in `reply` also where this is cut short.
+    async fn exchange(
+        &self,
+        url: String,
+        request: &Request,
+        is_held: &Arc<AtomicBool>,
+        reply: &mut Reply,
+    ) -> Result<(), Error> {
+        let mut builder = match &request.body {
+            None => self.http.get(url),
+            Some((media_type, text)) => {
+                let body = HeldBody { body: text.clone().into(), is_held: Some(is_held.clone()) };
+                self.http.post(url).header(CONTENT_TYPE, *media_type).body(Body::wrap(body))
+            }
+        };
+        if let Some(source) = &self.token {
+            let token = source().await.map_err(|fault| invalid(format!("no token: {fault}")))?;
+            builder = builder.bearer_auth(token);
+        }
+        let built = builder.headers(request.headers.clone()).build();
+        let built = built.map_err(|error| invalid(causes(&error)))?;
+        let broken = |error: reqwest::Error| Error::Unknown(Failure::new(causes(&error)));
+        let mut response = self.http.execute(built).await.map_err(broken)?;
+        reply.status = response.status().as_u16();
+        reply.headers = std::mem::take(response.headers_mut());
+        while let Some(chunk) = response.chunk().await.map_err(broken)? {
+            reply.body.extend_from_slice(&chunk);
+        }
+        Ok(())
+    }
+}
+
+/// The tries of one call.
+pub(super) struct Tries<'t> {
+    transport: &'t Transport,
+    began: Instant,
+    deadline: Duration,
+    address: usize,
+    wait_max: Duration,
+    retry_after: Duration,
+}
+
+impl Tries<'_> {
+    pub(super) fn without_deadline(self) -> Self {
+        Tries { deadline: Duration::MAX, ..self }
+    }
+
+    fn time_left(&self) -> Duration {
+        self.deadline.saturating_sub(self.began.elapsed())
+    }
+
+    /// Asks until there is an answer that `read` takes, or an error that stays.
+    pub(super) async fn settle<T>(
+        mut self,
+        request: &Request,
+        commands: &[Command],
+        read: impl Fn(Value) -> Option<T>,
+    ) -> Result<T, Error> {
+        let mut doubt = Doubt::new(commands);
+        loop {
+            let json = self.ask(request).await.json();
+            let error = match json.map(&read) {
+                Ok(Some(answer)) => {
+                    self.stay();
+                    return Ok(answer);
+                }
+                Ok(None) => Error::of_garbled_answer(),
+                Err(error) => error,
+            };
+            let is_final = !error.is_worth_another_try();
+            let error = doubt.weigh(error);
+            if is_final {
+                self.stay();
+            }
+            if is_final || !self.move_on().await {
+                return Err(error.about(commands.to_vec()));
+            }
+        }
+    }
+
+    pub(super) async fn ask(&mut self, request: &Request) -> Reply {
+        let address = &self.transport.addresses[self.address];
+        let url = format!("{address}{}", request.path);
+        let limit = self.transport.try_timeout.min(self.time_left());
+        let (mut reply, is_held) = (Reply::default(), Arc::new(AtomicBool::new(true)));
+        let ended = timeout(limit, self.transport.exchange(url, request, &is_held, &mut reply));
+        let late = || Error::Unknown(Failure::new(format!("no answer within {limit:.1?}")));
+        reply.broken = match ended.await.unwrap_or_else(|_| Err(late())) {
+            Err(Error::Unknown(failure)) if is_held.swap(false, Ordering::SeqCst) => {
+                Some(Error::Unavailable(failure))
+            }
+            ended => ended.err(),
+        };
+        let seconds = reply.headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok());
+        let seconds = seconds.and_then(|seconds| seconds.parse().ok());
+        self.retry_after = Duration::from_secs(seconds.unwrap_or(0));
+        reply
+    }
+
+    /// Has the next calls begin at this address.
+    pub(super) fn stay(&self) {
+        self.transport.preferred.store(self.address, Ordering::Relaxed);
+    }
+
+    /// Turns to the next address and waits; false where the deadline has come instead.
+    pub(super) async fn move_on(&mut self) -> bool {
+        let failed = self.address;
+        self.address = (failed + 1) % self.transport.addresses.len();
+        // Else calls whose deadline allows one try would all wait for the same silent node.
+        let order = Ordering::Relaxed;
+        let _ = self.transport.preferred.compare_exchange(failed, self.address, order, order);
+        let jitter = self.wait_max * u32::from(random() as u16) / u32::from(u16::MAX);
+        let wait = self.retry_after.max(jitter);
+        self.wait_max = WAIT_MAX.min(self.wait_max * 2);
+        // A try with no time for its answer would only turn "did not happen" into "may have".
+        let needed = (self.deadline / 4).min(self.transport.try_timeout).min(WAIT_MAX);
+        if wait.saturating_add(needed) < self.time_left() {
+            sleep(wait).await;
+            if self.time_left() > needed / 2 {
+                return true;
+            }
+        }
+        sleep(self.time_left()).await;
+        false
+    }
+}
+
+/// A body that either the connection takes or its caller takes back, whoever clears `is_held`
+/// first. Without its body no command runs, so a try that was taken back has not happened. The
+/// errors of `reqwest` cannot tell that of a try that ran out of time.
+struct HeldBody {
+    body: Body,
+    is_held: Option<Arc<AtomicBool>>,
+}
+
+impl http_body::Body for HeldBody {
+    type Data = <Body as http_body::Body>::Data;
+    type Error = Box<dyn std::error::Error + Send + Sync>;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<http_body::Frame<Self::Data>, Self::Error>>> {
+        if self.is_held.as_ref().is_some_and(|is_held| !is_held.swap(false, Ordering::SeqCst)) {
+            return Poll::Ready(Some(Err("the request was taken back".into())));
+        }
+        self.is_held = None;
+        Pin::new(&mut self.body).poll_frame(context).map_err(Into::into)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> http_body::SizeHint {
+        self.body.size_hint()
+    }
+}
+
+pub(super) fn invalid(cause: impl std::fmt::Display) -> Error {
+    Error::Invalid(Failure::new(cause))
+}
+
+fn causes(error: &dyn std::error::Error) -> String {
+    match error.source() {
+        Some(source) => format!("{error}: {}", causes(source)),
+        None => error.to_string(),
+    }
+}
+
+/// The hasher has 128 random bits from the system as its key, and another key each time. Process
+/// and time tell apart copies of a program that began with the same memory.
+pub(super) fn random() -> u64 {
+    RandomState::new().hash_one((std::process::id(), SystemTime::now()))
+}
+
+fn escape(text: &str, out: &mut String) {
+    for byte in text.bytes() {
+        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
+            out.push(char::from(byte));
+        } else {
+            out.push_str(&format!("%{byte:02X}"));
+        }
+    }
+}
+
+/// `/v1/…?…`.
+pub(super) fn path(parts: &[&str], parameters: &[(String, String)]) -> Result<String, Error> {
+    let mut path = String::from("/v1");
+    for part in parts {
+        // However they are escaped, these would lead to another path.
+        if ["", ".", ".."].contains(part) {
+            return Err(invalid(format!("{part:?} cannot be a part of a path")));
+        }
+        path.push('/');
+        escape(part, &mut path);
+    }
+    for (index, (name, value)) in parameters.iter().enumerate() {
+        path.push(if index == 0 { '?' } else { '&' });
+        escape(name, &mut path);
+        path.push('=');
+        escape(value, &mut path);
+    }
+    Ok(path)
+}

@@ -1,0 +1,229 @@
+//! Does the steps of the suite through the generated client: see ../README.md.
+
+mod quokka;
+
+use quokka::{
+    Account, AccountByOwnerDocument, AccountCharge, AccountChargeRejection, AccountDeposit,
+    AccountState, Call, Client, Command, Error, Options,
+};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, from_value, json};
+use std::future::ready;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+type Outcome<T = Value> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
+
+#[tokio::main]
+async fn main() -> Outcome<()> {
+    let mut client = None;
+    for line in std::io::stdin().lines() {
+        let step: Value = serde_json::from_str(&line?)?;
+        let seen = match &client {
+            _ if step["cancel_after_ms"].is_number() => json!({"unsupported": true}),
+            _ if step["do"] == "connect" => shown(connect(&step).map(|new| client = Some(new))),
+            Some(client) => shown(perform(client, &step).await),
+            None => shown::<()>(Err("not connected".into())),
+        };
+        println!("{seen}");
+    }
+    Ok(())
+}
+
+fn shown<T: Serialize>(outcome: Outcome<T>) -> Value {
+    let error = match outcome {
+        Ok(returns) => return json!({"returns": returns}),
+        Err(error) => error,
+    };
+    let mut seen = match error.downcast_ref() {
+        Some(Error::Rejected(no)) => {
+            let details = match no.reason() {
+                Some(AccountChargeRejection::InsufficientFunds(details)) => json!(details),
+                None => no.details.clone(),
+            };
+            json!({"error": "Rejected", "code": no.code, "message": no.message,
+                   "details": details, "index": no.index})
+        }
+        Some(Error::Refused(no)) => {
+            json!({"error": "Refused", "status": no.status, "code": no.code})
+        }
+        Some(Error::Unavailable(_)) => json!({"error": "Unavailable"}),
+        Some(Error::Unknown(_)) => json!({"error": "Unknown"}),
+        _ => json!({"error": "Other", "message": error.to_string()}),
+    };
+    seen["commands"] = json!(error.downcast_ref().map(Error::commands));
+    seen
+}
+
+fn member<T: DeserializeOwned>(step: &Value, name: &str) -> Outcome<T> {
+    Ok(T::deserialize(&step[name])?)
+}
+
+fn connect(step: &Value) -> Outcome<Client> {
+    let mut options = Options::default();
+    if let Some(deadline) = member(step, "deadline_ms")? {
+        options = options.deadline(Duration::from_millis(deadline));
+    }
+    if let Some(try_timeout) = member(step, "try_timeout_ms")? {
+        options = options.try_timeout(Duration::from_millis(try_timeout));
+    }
+    if let Some(file) = step["ca_file"].as_str() {
+        let authority = reqwest::Certificate::from_pem(&std::fs::read(file)?)?;
+        options = options.http(|http| http.add_root_certificate(authority));
+    }
+    if let Some(token) = step["token"].as_str() {
+        options = options.token(token);
+    }
+    if let Some(tokens) = member::<Option<Vec<String>>>(step, "tokens")? {
+        let asked = AtomicUsize::new(0);
+        options = options.token_from(move || {
+            let token = tokens.get(asked.fetch_add(1, Ordering::SeqCst)).or(tokens.last());
+            ready(token.cloned().ok_or("there are none"))
+        });
+    }
+    Ok(quokka::connect_with(member::<Vec<String>>(step, "addresses")?, options)?)
+}
+
+/// Evaluates `$then` with the typed call of a command, whose type depends on the command.
+macro_rules! with_call {
+    ($client:expr, $command:expr, |$call:ident| $then:expr) => {{
+        let command: Command = $command;
+        let account: Account = $client.account(&command.entity_id);
+        match command.command.as_str() {
+            "deposit" => {
+                let $call = dressed(account.deposit(request::<AccountDeposit>(&command)?), command);
+                $then
+            }
+            "charge" => {
+                let $call = dressed(account.charge(request::<AccountCharge>(&command)?), command);
+                $then
+            }
+            _ => {
+                let $call = dressed(account.peek(()), command);
+                $then
+            }
+        }
+    }};
+}
+
+fn request<Request: DeserializeOwned>(command: &Command) -> Outcome<Request> {
+    let mut request = command.request.clone();
+    if command.from.contains_key("/amount") {
+        request["amount"] = json!(0);
+    }
+    Ok(from_value(request)?)
+}
+
+fn dressed<R: DeserializeOwned>(mut call: Call<R>, command: Command) -> Call<R> {
+    if let Some(id) = command.command_id {
+        call = call.id(id);
+    }
+    if let Some(version) = command.if_version {
+        call = call.if_version(version);
+    }
+    for (place, (index, source)) in command.from {
+        call = call.from(&place, index, &source);
+    }
+    call
+}
+
+async fn answer(client: &Client, command: Command) -> Outcome {
+    Ok(with_call!(client, command, |call| json!(call.answer().await?)))
+}
+
+fn built(client: &Client, step: &Value) -> Outcome<Vec<Command>> {
+    let commands = member::<Vec<Command>>(step, "commands")?.into_iter();
+    commands.map(|command| Ok(with_call!(client, command, |call| call.command()))).collect()
+}
+
+async fn perform(client: &Client, step: &Value) -> Outcome {
+    let text = |name| step[name].as_str().ok_or(format!("{name} is missing"));
+    let view = client.views().account_by_owner().min(step["min"].as_str());
+    Ok(match text("do")? {
+        "call" => with_call!(client, member(step, "command")?, |call| json!(call.await?)),
+        "answer" => answer(client, member(step, "command")?).await?,
+        "send" => json!(client.send(member::<Command>(step, "command")?).await?),
+        "bulk" => {
+            let outcomes = client.bulk(built(client, step)?).await;
+            outcomes.into_iter().map(|outcome| shown(outcome.map_err(Into::into))).collect()
+        }
+        "bundle" => json!(client.bundle(built(client, step)?).await?),
+        "get" => json!(client.account(text("entity_id")?).get().await?),
+        "document" => json!(view.document(text("key")?).await?),
+        "query" => {
+            let mut query = view.query();
+            if let Ok(owner) = text("owner") {
+                query = query.filter(AccountByOwnerDocument::OWNER.is(owner));
+            }
+            if let Some(balance) = step["balance_gte"].as_i64() {
+                query = query.filter(AccountByOwnerDocument::BALANCE.gte(balance));
+            }
+            if step["order"] == "-balance" {
+                query = query.order(AccountByOwnerDocument::BALANCE.descending());
+            }
+            if let Some(limit) = member(step, "limit")? {
+                query = query.page_size(limit);
+            }
+            json!(query.all().await?)
+        }
+        "follow" => follow(client, step).await?,
+        "many" => many(client, member(step, "commands")?, member(step, "workers")?).await?,
+        "measure" => measure(client, text("address")?, member(step, "count")?).await?,
+        other => return Err(format!("there is no step {other}").into()),
+    })
+}
+
+async fn follow(client: &Client, step: &Value) -> Outcome {
+    let types: Vec<&str> = serde::Deserialize::deserialize(&step["types"])?;
+    let mut follower = client.follow(&types).since(step["since"].as_str());
+    let mut events = Vec::new();
+    loop {
+        let page = follower.next().await?;
+        for event in page.events {
+            let (state, version) = (event.state::<AccountState>()?, event.version);
+            events.push(json!({"entity_id": event.entity_id, "version": version, "state": state}));
+        }
+        if events.len() >= member(step, "count")? {
+            return Ok(json!({"events": events, "next": page.next}));
+        }
+    }
+}
+
+async fn many(client: &Client, commands: Vec<Command>, workers: usize) -> Outcome {
+    let (work, mut tasks) = (Arc::new((commands, AtomicUsize::new(0))), Vec::new());
+    for _ in 0..workers {
+        let (client, work) = (client.clone(), work.clone());
+        tasks.push(tokio::spawn(async move {
+            let mut seen = Vec::new();
+            loop {
+                let index = work.1.fetch_add(1, Ordering::SeqCst);
+                let Some(command) = work.0.get(index) else { return seen };
+                seen.push((index, shown(answer(&client, command.clone()).await)));
+            }
+        }));
+    }
+    let mut all = std::collections::BTreeMap::new();
+    for task in tasks {
+        all.extend(task.await?);
+    }
+    Ok(all.into_values().collect())
+}
+
+async fn measure(client: &Client, address: &str, count: usize) -> Outcome {
+    let bare = reqwest::Client::builder().no_proxy().build()?;
+    let url = format!("{address}/v1/entities/account/alice/deposit");
+    let (mut client_ns, mut bare_ns) = (Vec::new(), Vec::new());
+    for _ in 0..count {
+        let began = Instant::now();
+        client.account("alice").deposit(AccountDeposit { amount: 1, ..Default::default() }).await?;
+        client_ns.push(began.elapsed().as_nanos());
+        let began = Instant::now();
+        let post = bare.post(&url).header("content-type", "application/json");
+        let post = post.header("idempotency-key", "00000000-0000-4000-8000-000000000000");
+        post.body(r#"{"amount":1}"#).send().await?.bytes().await?;
+        bare_ns.push(began.elapsed().as_nanos());
+    }
+    Ok(json!({"client_ns": client_ns, "bare_ns": bare_ns}))
+}

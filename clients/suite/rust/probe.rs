@@ -1,0 +1,15 @@
+//! Compiles only with builds of the crates that have the features needed, and that fit each other.
+
+#[derive(serde::Serialize, serde::Deserialize)]
+struct Derived(serde_json::Value);
+
+fn fit(_: impl http_body::Body, _: impl tokio::io::AsyncRead, _: impl serde::Serialize) {}
+
+pub fn probe(body: reqwest::Body, socket: reqwest::Upgraded, _: reqwest::Certificate) {
+    fit(body, socket, Derived(serde_json::Value::Null));
+}
+
+#[tokio::main]
+pub async fn run() {
+    tokio::time::sleep(std::time::Duration::ZERO).await;
+}

@@ -1,0 +1,41 @@
+//! That the printed types compile does not show that they keep what they are given.
+
+use crate::awkward::{Event, EventPutRejection, EventPutResponse, EventState, ViewState};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+#[track_caller]
+fn kept<T: Serialize + DeserializeOwned>(given: Value) -> T {
+    let typed: T = serde_json::from_value(given.clone()).expect("it fits its type");
+    assert_eq!(json!(typed), given);
+    typed
+}
+
+pub fn check() {
+    let state = json!({
+        "type": i64::MIN, "a-b": i64::MAX, "__proto__": 1, "a_b": 2, "aB": 3, "": 4, "名前": 5,
+        "a\"b": 6, "a\\b": 7, "a\nb": 8, "self": 9, "Self": 10,
+    });
+    assert_eq!(kept::<EventState>(state.clone()).type_, i64::MIN);
+    kept::<EventPutRejection>(json!({"code": "a.b", "details": state}));
+    kept::<EventPutRejection>(json!({"code": "a-b", "details": null}));
+    assert_eq!(kept::<EventPutResponse>(json!("type")), EventPutResponse::Type);
+    assert_eq!(kept::<EventPutResponse>(json!("new")), EventPutResponse::Unlisted("new".into()));
+    kept::<ViewState>(json!({
+        "parent": {"maybe": null, "anything": null, "children": [{}, {"maybe": u64::MAX}]},
+        "left": {"right": {"left": {"size": i64::MAX}}},
+        "open": {"name": "a", "further": i64::MIN},
+        "shape": {"kind": "circle", "radius": i64::MAX},
+        "mixed": 1.5, "pair": ["a", 1], "maps": {"a": [1]}, "empty": {},
+    }));
+    let grown: ViewState = serde_json::from_value(json!({"newer": 1})).expect("states may grow");
+    assert_eq!(grown, ViewState::default());
+
+    let client = crate::awkward::connect("http://127.0.0.1:9865").expect("it is an address");
+    let event: Event = client.event("e");
+    assert_eq!(event.put(kept(state.clone())).command().request, state);
+    let named_alike = client.client("c");
+    assert_eq!(named_alike.get2(Default::default()).command().command, "get");
+    assert_eq!(named_alike.clone2(Default::default()).command().command, "clone");
+}
