@@ -1,0 +1,48 @@
+"""Runs the code of a language's manual against a real server."""
+
+import re
+import textwrap
+
+from . import REPOSITORY
+from .language import Language
+from .node import Node
+from .report import Failure
+
+# How the blocks of each language are marked, and how its files end.
+BLOCKS = {
+    "typescript": ("ts", "ts"),
+    "python": ("python", "py"),
+    "go": ("go", "go"),
+    "rust": ("rust", "rs"),
+}
+ADDRESS_IN_DOCS = "http://127.0.0.1:9865"
+FENCED = re.compile(r"^ *```([^\n]*)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
+
+
+def blocks_of(language: Language) -> list[str]:
+    page = REPOSITORY / f"docs/clients/{language.name}.md"
+    blocks = []
+    for marks, code in FENCED.findall(page.read_text(encoding="utf-8") if page.exists() else ""):
+        words = marks.split()
+        if words[:1] == [BLOCKS[language.name][0]] and "skip" not in words:
+            blocks.append(textwrap.dedent(code))
+    return blocks
+
+
+def write_blocks(language: Language, address: str) -> None:
+    folder = language.work / "docs"
+    folder.mkdir()
+    for number, code in enumerate(blocks_of(language), start=1):
+        file = folder / f"{number:02}.{BLOCKS[language.name][1]}"
+        file.write_text(code.replace(ADDRESS_IN_DOCS, address), encoding="utf-8")
+
+
+async def run_blocks(language: Language, node: Node) -> str:
+    blocks = len(blocks_of(language))
+    if not blocks:
+        raise Failure(f"docs/clients/{language.name}.md is missing, or has no code to run")
+    output = await language.plug("docs")
+    events = (await node.get("/v1/feed?limit=1000"))["events"]
+    if not events:
+        raise Failure(f"the code ran, but no command has reached the server:\n{output}")
+    return f"{blocks} blocks made {len(events)} events"

@@ -1,0 +1,69 @@
+"""A language's temporary folder, and its plug."""
+
+import os
+import shutil
+from dataclasses import dataclass
+from pathlib import Path
+
+from . import REPOSITORY, SUITE
+from .processes import run
+
+LANGUAGES = ["typescript", "python", "go", "rust"]
+
+
+@dataclass(frozen=True)
+class Modules:
+    """The folders that a server serves, or that a client is printed for."""
+
+    entities: Path
+    views: Path
+
+    @staticmethod
+    def of(project: Path) -> "Modules":
+        return Modules(project / "entities", project / "views")
+
+    def arguments(self) -> list[str | Path]:
+        views: list[str | Path] = ["--views", self.views] if self.views.is_dir() else []
+        return ["--entities", self.entities, *views]
+
+
+def modules_of_docs(place: Path) -> Modules:
+    """The bank with the one view that is about it, which is copied to `place`."""
+    views = place / "views-of-docs"
+    views.mkdir()
+    shutil.copy(REPOSITORY / "examples/views/account_by_owner.js", views)
+    return Modules(REPOSITORY / "examples/bank/entities", views)
+
+
+@dataclass(frozen=True)
+class Language:
+    name: str
+    binary: Path
+    work: Path
+    is_measured: bool
+
+    @property
+    def program(self) -> Path:
+        return SUITE / self.name / "plug"
+
+    def settings(self) -> dict[str, str]:
+        cache = Path(os.environ.get("QUOKKA_SUITE_CACHE") or Path.home() / ".cache/quokka-suite")
+        cache.mkdir(parents=True, exist_ok=True)
+        measure = {"QUOKKA_SUITE_MEASURE": "1"} if self.is_measured else {}
+        return {"QUOKKA_SUITE_CACHE": str(cache.resolve()), **measure}
+
+    async def plug(self, call: str) -> str:
+        return await run([self.program, call], self.work, self.settings())
+
+    async def print_clients(self, of_docs: Modules) -> None:
+        projects = {
+            "suite": Modules.of(SUITE),
+            "awkward": Modules.of(SUITE / "awkward"),
+            "docs": of_docs,
+        }
+        for entities in sorted(REPOSITORY.glob("examples/*/entities")):
+            projects[entities.parent.name] = Modules.of(entities.parent)
+        for name, modules in projects.items():
+            folder = self.work / "clients" / name
+            arguments = ["client", self.name, "--to", str(folder), *modules.arguments()]
+            await run([self.binary, *arguments], self.work)

@@ -1,0 +1,84 @@
+"""Words the replies of scenarios as the real server does."""
+
+import json
+import re
+from functools import cache
+from http import HTTPStatus
+from typing import Any
+
+from . import REPOSITORY
+
+# Small, so that chunks end within lines, numbers and characters.
+CHUNK_BYTES = 23
+
+
+@cache
+def statuses() -> dict[str, int]:
+    """The status of each code, from the list that the server's own tests keep complete."""
+    rows = re.findall(r"^\| (\d{3}) \|(.*?)\|", (REPOSITORY / "docs/errors.md").read_text(), re.M)
+    return {code: int(status) for status, codes in rows for code in re.findall("`(.*?)`", codes)}
+
+
+def problem(given: dict[str, Any]) -> dict[str, Any]:
+    """A whole problem, from its code and the members that are its own."""
+    code = given["code"]
+    status = statuses()[code]
+    words = code.replace("-", " ")
+    detail = given.get("rejection", {}).get("message", words)
+    whole = {"type": f"/problems/{code}", "title": words.capitalize(), "status": status}
+    whole |= {"code": code, "detail": detail, **given}
+    if "problem" in given:
+        whole["problem"] = problem(given["problem"])
+    if status >= 500:
+        whole["request_id"] = "d3k0c5q8r1m7v2b9x4n0"
+    return whole
+
+
+def encoded(value: Any) -> bytes:
+    return json.dumps(value, ensure_ascii=False, separators=(",", ":")).encode()
+
+
+def head(status: int, headers: dict[str, str]) -> bytes:
+    lines = [f"HTTP/1.1 {status} {HTTPStatus(status).phrase}"]
+    lines += [f"{name}: {value}" for name, value in headers.items()]
+    return "\r\n".join([*lines, "", ""]).encode()
+
+
+def answer(reply: dict[str, Any], commands: list[Any]) -> bytes:
+    """All that is written for a reply. `commands` are the lines of the request, if it has any."""
+    if "lines" in reply:
+        return bulk_answer(reply, commands)
+    status = reply.get("status", 200)
+    if "problem" in reply:
+        whole = problem(reply["problem"])
+        status, body = whole["status"], encoded(whole)
+        headers = {"content-type": "application/problem+json"}
+        if status in (429, 503) or whole["code"] == "outcome-unknown":
+            headers["retry-after"] = "1"
+    elif "text" in reply:
+        body, headers = reply["text"].encode(), {"content-type": "text/html"}
+    else:
+        body, headers = encoded(reply["body"]), {"content-type": "application/json"}
+    headers |= {"content-length": str(len(body)), **reply.get("headers", {})}
+    if reply.get("fault") in ("cut", "stall"):
+        body = body[: len(body) // 2]
+    return head(status, headers) + body
+
+
+def bulk_answer(reply: dict[str, Any], commands: list[Any]) -> bytes:
+    """Ends at the first command for whose entity the reply has no line."""
+    lines = []
+    for number, command in enumerate(commands, start=1):
+        line = reply["lines"].get(command.get("entity_id"))
+        if line is None:
+            break
+        whole = {**problem(line), "line": number} if "code" in line else {"status": 200, **line}
+        lines.append(encoded(whole) + b"\n")
+    body = b"".join(lines)
+    if reply.get("fault") in ("cut", "short"):
+        body = body[: -len(lines[-1]) // 2]
+    written = head(200, {"content-type": "application/x-ndjson", "transfer-encoding": "chunked"})
+    for start in range(0, len(body), CHUNK_BYTES):
+        chunk = body[start : start + CHUNK_BYTES]
+        written += b"%x\r\n%s\r\n" % (len(chunk), chunk)
+    return written if reply.get("fault") == "cut" else written + b"0\r\n\r\n"

@@ -1,0 +1,135 @@
+"""The servers of one scenario: they compare each request with the script, and reply by it."""
+
+import asyncio
+import json
+import ssl
+import time
+from asyncio import StreamReader, StreamWriter
+from contextlib import AsyncExitStack
+from functools import partial
+from pathlib import Path
+from typing import Any
+from urllib.parse import parse_qsl, quote, unquote
+
+from . import replies
+from .patterns import Matcher
+from .processes import run
+from .report import Failure, shown
+from .wire import HOST, Message, listening, read_message, refusing
+
+# For each kind of server with TLS: who signs its certificate, and for which host.
+CERTIFICATES = {
+    "tls": ("ours", HOST),
+    "tls of a stranger": ("stranger", HOST),
+    "tls for another host": ("ours", "elsewhere.invalid"),
+}
+
+
+class Certificates:
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        self.authority = folder / "ours/ca.pem"
+        self.contexts: dict[str, ssl.SSLContext] = {}
+
+    async def make(self, binary: Path) -> None:
+        for number, (kind, (signer, host)) in enumerate(CERTIFICATES.items()):
+            folder, name = self.folder / signer, f"node-{number}"
+            if not folder.exists():
+                folder.mkdir(parents=True)
+                await run([binary, "cert", "ca"], folder)
+            await run([binary, "cert", "node", name, "--host", host], folder)
+            self.contexts[kind] = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+            self.contexts[kind].load_cert_chain(folder / f"{name}.pem", folder / f"{name}-key.pem")
+
+
+def described(request: Message, at: int) -> dict[str, Any]:
+    """A request as the `asks` of scenarios see it. All ways to escape the same are alike here."""
+    path, _, query = request.words[1].partition("?")
+    seen: dict[str, Any] = {
+        "at": at,
+        "method": request.words[0],
+        "path": "/".join(quote(unquote(part), safe="") for part in path.split("/")),
+        "query": dict(parse_qsl(query, keep_blank_values=True)),
+        "headers": dict(request.headers),
+    }
+    if media := request.headers.get("content-type"):
+        seen["headers"]["content-type"] = media.partition(";")[0]
+    try:
+        if path == "/v1/commands":
+            seen["lines"] = [json.loads(line) for line in request.body.splitlines()]
+        elif request.body:
+            seen["body" if path == "/v1/bundles" else "request"] = json.loads(request.body)
+    except ValueError:
+        raise Failure(f"the client sent {request.body!r}, which is no JSON") from None
+    return seen
+
+
+class Stage:
+    def __init__(self, matcher: Matcher) -> None:
+        self.matcher = matcher
+        self.step: dict[str, Any] = {}
+        self.tries = 0
+        # When the step began, when the last reply did, and when the last one of `server` did.
+        self.began = self.replied = self.played = 0.0
+        # Gets the first request that was not as it should be.
+        self.fault: asyncio.Future[Exception] = asyncio.get_running_loop().create_future()
+
+    async def open(
+        self, kinds: list[str], certificates: Certificates, stack: AsyncExitStack
+    ) -> list[str]:
+        addresses = []
+        for at, kind in enumerate(kinds):
+            if kind == "refusing":
+                addresses.append(stack.enter_context(refusing()))
+                continue
+            tls = None if kind == "plain" else certificates.contexts[kind]
+            server = listening(partial(self.serve, at), tls)
+            addresses.append(await stack.enter_async_context(server))
+        return addresses
+
+    def begin(self, step: dict[str, Any]) -> None:
+        self.step, self.tries = step, 0
+        self.began = self.replied = self.played = time.monotonic()
+
+    def replies_left(self) -> int:
+        return max(0, len(self.step.get("server", [])) - self.tries)
+
+    async def serve(self, at: int, reader: StreamReader, writer: StreamWriter) -> None:
+        while True:
+            request = await read_message(reader)
+            try:
+                seen = described(request, at)
+                reply = self.reply_to(seen)
+                fault = reply.get("fault")
+                is_mute = fault in ("hang up", "silence")
+                answer = b"" if is_mute else replies.answer(reply, seen.get("lines", []))
+            except Exception as error:
+                if not self.fault.done():
+                    self.fault.set_result(error)
+                return
+            await asyncio.sleep(reply.get("hold_ms", 0) / 1000)
+            writer.write(answer)
+            await writer.drain()
+            if fault in ("silence", "stall"):
+                await reader.read()
+            if fault not in (None, "short"):
+                return
+
+    def reply_to(self, seen: dict[str, Any]) -> Any:
+        now = time.monotonic()
+        if self.replies_left():
+            reply, self.played = self.step["server"][self.tries], now
+        else:
+            reply = self.step.get("then")
+        self.tries += 1
+        what = f"request {self.tries}"
+        if reply is None:
+            raise Failure(f"{what} is one too many\n  seen: {shown(seen)}")
+        for pattern in (self.step.get("asks", {}), reply.get("asks", {})):
+            self.matcher.demand(what, pattern, seen)
+        waited_ms = (now - self.replied) * 1000
+        if waited_ms < reply.get("not_before_ms", 0):
+            wanted = reply["not_before_ms"]
+            raise Failure(f"{what} should wait for {wanted} ms, and came after {waited_ms:.0f}")
+        self.replied = now
+        return self.matcher.filled(reply)

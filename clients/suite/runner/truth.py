@@ -1,0 +1,88 @@
+"""Real commands to real nodes, while connections are cut and a node is killed."""
+
+import asyncio
+from contextlib import AsyncExitStack
+from functools import partial
+from typing import Any
+
+from . import SUITE
+from .adapter import adapter_of
+from .audit import Audit
+from .language import Language, Modules
+from .node import Node, serving
+from .processes import run
+from .proxy import CUTS, Proxy
+from .report import Failure, demand
+from .wire import listening
+from .workload import ACCOUNTS, COMMANDS, Workload
+
+# 4,000 single commands take more than 1,000 connections, of which each kind of cut has a 15th.
+CUTS_MIN = 60
+
+
+async def find_truth(language: Language) -> str:
+    database = language.work.parent / f"truth-{language.name}.sqlite"
+    modules = Modules.of(SUITE)
+    proxy = Proxy(kill_after=COMMANDS // 2)
+    async with AsyncExitStack() as stack:
+        nodes, addresses = [], []
+        for _ in range(2):
+            node = await stack.enter_async_context(serving(language.binary, database, modules))
+            nodes.append(node)
+            addresses.append(await stack.enter_async_context(listening(partial(proxy.serve, node))))
+        audit = await send_and_audit(language, addresses, nodes, proxy)
+    check_faults(proxy, audit)
+    replay = ["replay", "--storage", f"sqlite:{database}", "--entities", str(modules.entities)]
+    await run([language.binary, *replay], language.work)
+    return (
+        f"{COMMANDS} commands happened once or were told why not; {proxy.cuts.total()} "
+        f"connections cut, a node killed, {audit.replayed} answers replayed"
+    )
+
+
+async def send_and_audit(
+    language: Language, addresses: list[str], nodes: list[Node], proxy: Proxy
+) -> Audit:
+    steps = Workload().steps
+    async with adapter_of(language) as sender, adapter_of(language) as follower:
+        await sender.connect(addresses)
+        await follower.connect(addresses[::-1])
+        count = sum(len(step.accepted()) for step in steps)
+        follow = {"do": "follow", "types": ["account"], "count": count}
+        following = asyncio.create_task(follower.returns(follow))
+        try:
+            told = [(step, await sender.do(step.for_adapter())) for step in steps]
+            survivor = next(node for node in nodes if node is not proxy.killed)
+            audit = Audit({account: await history(survivor, account) for account in ACCOUNTS})
+            # First, since the follower waits for ever where an event is missing.
+            audit.check_steps(told)
+            followed = await following
+        finally:
+            following.cancel()
+            await asyncio.gather(following, return_exceptions=True)
+        audit.check_follower(followed["events"])
+        documents = {}
+        for account in ACCOUNTS:
+            documents[account] = await sender.returns({"do": "get", "entity_id": account})
+        query = {"do": "query", "order": "-balance", "limit": 3, "min": followed["next"]}
+        audit.check_balances(documents, await sender.returns(query))
+        return audit
+
+
+async def history(node: Node, account: str) -> list[Any]:
+    events: list[Any] = []
+    path = f"/v1/entities/account/{account}/events?limit=1000"
+    while page := (await node.get(f"{path}&after={len(events)}"))["events"]:
+        events += page
+    return events
+
+
+def check_faults(proxy: Proxy, audit: Audit) -> None:
+    """A run in which little went wrong would prove little."""
+    demand("nodes that were sent commands", 2, len(proxy.passed))
+    demand("the exit of the killed node", -9, proxy.killed and proxy.killed.program.process.returncode)
+    for cut in CUTS:
+        if proxy.cuts[cut] < CUTS_MIN:
+            raise Failure(f"wanted {CUTS_MIN} cuts {cut} or more, and made {proxy.cuts[cut]}")
+    if not audit.replayed:
+        raise Failure("answers were lost, and yet the client showed none as replayed")
