@@ -9,7 +9,7 @@ from . import SUITE
 from .adapter import adapter_of
 from .audit import Audit
 from .language import Language, Modules
-from .node import Node, serving
+from .node import SETTINGS, Node, serving
 from .processes import run
 from .proxy import CUTS, Proxy
 from .report import Failure, demand
@@ -33,7 +33,7 @@ async def find_truth(language: Language) -> str:
         audit = await send_and_audit(language, addresses, nodes, proxy)
     check_faults(proxy, audit)
     replay = ["replay", "--storage", f"sqlite:{database}", "--entities", str(modules.entities)]
-    await run([language.binary, *replay], language.work)
+    await run([language.binary, *replay], language.work, SETTINGS)
     return (
         f"{COMMANDS} commands happened once or were told why not; {proxy.cuts.total()} "
         f"connections cut, a node killed, {audit.replayed} answers replayed"

@@ -34,7 +34,8 @@ async def read_message(reader: StreamReader) -> Message:
     if headers.get("transfer-encoding") != "chunked":
         body = await reader.readexactly(int(headers.get("content-length", 0)))
         return Message(first.split(" "), headers, body, head + body)
-    raw, chunks = [head], []
+    raw = [head]
+    chunks: list[bytes] = []
     while True:
         size = await reader.readuntil(b"\r\n")
         chunk = await reader.readexactly(int(size, 16) + 2)
