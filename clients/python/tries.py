@@ -1,0 +1,236 @@
+"""What an answer means, and when and where a request is sent again.
+
+A try is in doubt when it may have happened. From then on only the recorded answer settles the
+question: any other "no" speaks of a later try, while the earlier one may still be under way.
+"""
+
+import json
+import logging
+import random
+import re
+import time
+from collections.abc import Callable
+from copy import deepcopy
+from dataclasses import dataclass
+from typing import Any
+
+from .errors import QuokkaError, Refused, Rejected, Unavailable, Unknown
+from .wire import Node, Reply, Request
+
+Object = dict[str, Any]
+
+# Seconds.
+FIRST_WAIT = 0.05
+WAIT_MAX = 2.0
+LAST_TRY_MIN = 0.25
+# So many commands of a bulk go into one request, so that a try can end in its time.
+BULK_LINES_MAX = 10_000
+
+# By their codes, quokka's problems are told from a proxy's, which say nothing of what happened.
+BUSY = ("overloaded", "shutting-down", "bundle-timeout", "storage-unavailable", "rate-limited")
+FAULTS = ("handler-failed", "state-invalid", "response-invalid", "internal")
+
+VISIBLE_ASCII = re.compile(r"[!-~]+")
+
+log = logging.getLogger("quokka")
+
+
+def header_text(text: str, what: str) -> str:
+    if not VISIBLE_ASCII.fullmatch(text):
+        raise ValueError(f"{what} must be printable ASCII without spaces, and not empty")
+    return text
+
+
+def as_object(value: Any) -> Object:
+    return value if isinstance(value, dict) else {}
+
+
+def parse(text: bytes) -> Object:
+    """The JSON object that a text is; an empty one for all else."""
+    try:
+        return as_object(json.loads(text.decode()))
+    except (ValueError, RecursionError):
+        return {}
+
+
+@dataclass(slots=True)
+class Question:
+    """A command, a bundle or a read, with what its tries have shown."""
+
+    commands: list[Object]
+    #: Whether the body of a 200 is what was asked for.
+    is_answer: Callable[[Object], bool]
+    is_in_doubt: bool = False
+    #: The answer, with `replayed`, or the error; none while it is open.
+    outcome: Object | QuokkaError | None = None
+    #: Why the last try did not settle it.
+    reason: str = "it was not sent"
+    cause: Exception | None = None
+
+    def hear_reply(self, reply: Reply) -> None:
+        if reply.failure is not None:
+            self.leave_open(repr(reply.failure), reply.failure)
+            if reply.was_sent:
+                self.doubt()
+            return
+        body = parse(reply.body)
+        body["replayed"] = reply.headers.get("Idempotency-Replayed") == "true"
+        body["mismatch"] = reply.headers.get("Idempotency-Mismatch") == "true"
+        self.hear(reply.status, body)
+
+    def hear(self, status: int, body: Object) -> None:
+        code = body.get("code")
+        is_mismatch = body.pop("mismatch", False) and status in (200, 422)
+        if is_mismatch:
+            detail = "the command id was used for another request"
+            self.refuse(422, {"code": "command-id-reused", "detail": detail})
+        elif status == 200 and self.is_answer(body):
+            self.outcome = body
+        elif (status, code) == (422, "rejected") and "code" in as_object(body.get("rejection")):
+            self.reject(body["rejection"], None)
+        elif (status, code) == (422, "command-id-reused"):
+            self.refuse(status, body)
+        elif status in (429, 503) and code in BUSY:
+            self.leave_open(describe(status, body), None)
+        elif status == 200 or (status >= 500 and not (status == 500 and code in FAULTS)):
+            self.leave_open(describe(status, body), None)
+            self.doubt()
+        elif self.is_in_doubt:
+            self.leave_open(describe(status, body), None)
+            self.give_up()
+        else:
+            rejection = as_object(as_object(body.get("problem")).get("rejection"))
+            if code == "bundle-rejected" and "code" in rejection:
+                self.reject(rejection, body.get("index"))
+            else:
+                self.refuse(status, body)
+
+    def doubt(self) -> None:
+        # Just the commands that write have ids.
+        self.is_in_doubt = any("command_id" in command for command in self.commands)
+
+    def leave_open(self, reason: str, cause: Exception | None) -> None:
+        self.reason, self.cause = reason, cause
+
+    def reject(self, rejection: Object, index: int | None) -> None:
+        message, details = rejection.get("message", ""), rejection.get("details")
+        self.outcome = Rejected(message, deepcopy(self.commands), rejection["code"], details, index)
+
+    def refuse(self, status: int, problem: Object) -> None:
+        problem.pop("replayed", None)
+        message, code = describe(status, problem), problem.get("code")
+        self.outcome = Refused(message, deepcopy(self.commands), status, code, problem)
+
+    def give_up(self) -> QuokkaError:
+        kind = Unknown if self.is_in_doubt else Unavailable
+        verdict = "it may have happened" if self.is_in_doubt else "nothing happened"
+        error = kind(f"{verdict}; the last try: {self.reason}", deepcopy(self.commands))
+        error.__cause__ = self.cause
+        self.outcome = error
+        return error
+
+
+def describe(status: int, problem: Object) -> str:
+    if "code" not in problem:
+        return f"{status}, with a body that is not quokka's"
+    inner = as_object(problem.get("problem")).get("detail")
+    return f"{status} {problem['code']}: {inner or problem.get('detail', '')}"
+
+
+@dataclass(slots=True)
+class Cluster:
+    """What the calls of a client share."""
+
+    nodes: list[Node]
+    token: str | Callable[[], str] | None
+    deadline: float
+    try_timeout: float
+    #: The place of the node that worked last.
+    preferred: int = 0
+
+
+class Tries:
+    """The tries of one call."""
+
+    def __init__(self, cluster: Cluster, deadline: float, try_timeout: float) -> None:
+        self.cluster, self.try_timeout = cluster, try_timeout
+        self.end = time.monotonic() + deadline
+        # A try that has no time to be answered would only turn a sure "no" into a doubt.
+        self.last_start = self.end - min(LAST_TRY_MIN, deadline / 5)
+        self.place = cluster.preferred
+        self.wait_max = FIRST_WAIT
+
+    def ask(self, request: Request, question: Question) -> Object:
+        """The answer to a request; raises what else is its outcome."""
+        while question.outcome is None:
+            reply = self.send(request)
+            question.hear_reply(reply)
+            if question.outcome is not None:
+                self.cluster.preferred = self.place
+            elif not self.wait_for_next(reply, question.reason):
+                question.give_up()
+        if isinstance(question.outcome, QuokkaError):
+            raise question.outcome
+        return question.outcome
+
+    def ask_in_bulk(self, waiting: list[tuple[bytes, Question]]) -> None:
+        """Sends the lines, and again those that stay open, for as long as there is time."""
+        while waiting:
+            sent, later = waiting[:BULK_LINES_MAX], waiting[BULK_LINES_MAX:]
+            body = b"".join(line for line, _ in sent)
+            headers = "Content-Type: application/x-ndjson\r\n"
+            reply = self.send(Request("POST", "/v1/commands", headers, body))
+            hear_lines(reply, [question for _, question in sent])
+            still_open = [(line, question) for line, question in sent if question.outcome is None]
+            waiting = still_open + later
+            if not still_open:
+                self.cluster.preferred = self.place
+                if time.monotonic() > self.last_start:
+                    return
+            elif not self.wait_for_next(reply, still_open[0][1].reason):
+                return
+
+    def send(self, request: Request) -> Reply:
+        authorization, token = "", self.cluster.token
+        if token is not None:
+            try:
+                text = header_text(token() if callable(token) else token, "a token")
+            except Exception as error:
+                # A try that did nothing. Raised as it is, it would hide an earlier try in doubt.
+                return Reply(failure=error)
+            authorization = f"Authorization: Bearer {text}\r\n"
+        end = min(self.end, time.monotonic() + self.try_timeout)
+        return self.cluster.nodes[self.place].send(request, authorization, end)
+
+    def wait_for_next(self, reply: Reply, reason: str) -> bool:
+        """Waits, and turns to the next node. False, at the deadline, where no try is left."""
+        log.info("a try failed: %s: %s", self.cluster.nodes[self.place].address, reason)
+        asked = re.fullmatch(r"[0-9]{1,9}", reply.headers.get("Retry-After", "").strip())
+        wait = (int(asked[0]) if asked else 0) + random.uniform(0, self.wait_max)
+        self.wait_max = min(2 * self.wait_max, WAIT_MAX)
+        self.place = (self.place + 1) % len(self.cluster.nodes)
+        if time.monotonic() + wait > self.last_start:
+            time.sleep(max(0, self.end - time.monotonic()))
+            return False
+        time.sleep(wait)
+        return time.monotonic() < self.end
+
+
+def hear_lines(reply: Reply, questions: list[Question]) -> None:
+    """Gives each command of a bulk its line of the reply."""
+    if reply.status != 200:
+        for question in questions:
+            question.hear_reply(reply)
+        return
+    answered = 0
+    # What follows the last line break is no whole line.
+    for question, line in zip(questions, reply.body.split(b"\n")[:-1], strict=False):
+        body = parse(line)
+        # Lines are matched by their order, which cannot be trusted after one that is no answer.
+        if not isinstance(body.get("status"), int):
+            break
+        question.hear(body["status"], body)
+        answered += 1
+    for question in questions[answered:]:
+        question.leave_open("the answer ended before its line", reply.failure)
+        question.doubt()

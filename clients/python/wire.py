@@ -1,0 +1,232 @@
+"""One HTTP request to one node, on a kept connection, by a time. It never sends anything twice.
+
+The timeouts of `http.client` count for each read, so a peer that drips bytes could hold it for
+ever. Here it only parses, and reads through a connection that knows when the try ends.
+"""
+
+import io
+import os
+import socket
+import ssl
+import threading
+import time
+from collections import deque
+from concurrent.futures import Future
+from contextlib import suppress
+from dataclasses import dataclass, field
+from email.message import Message
+from http.client import HTTPException, HTTPResponse
+from typing import Any, cast
+from urllib.parse import quote, urlsplit
+
+KEPT_CONNECTIONS_MAX = 100
+# Seconds. Less than servers and proxies wait, so that they seldom close one as it is being used.
+IDLE_TIME_MAX = 30.0
+# Under TLS 1.3, a client hears only after it has sent that its certificate failed the handshake.
+HANDSHAKE_ALERTS = ("ALERT_UNKNOWN_CA", "ALERT_BAD_CERTIFICATE", "ALERT_CERTIFICATE_")
+
+
+@dataclass(slots=True)
+class Request:
+    """What is sent in a try."""
+
+    method: str
+    #: With its query, escaped.
+    path: str
+    #: Whole lines.
+    headers: str = ""
+    body: bytes = b""
+
+
+@dataclass(slots=True)
+class Reply:
+    """What came back, as far as it came."""
+
+    was_sent: bool = False
+    #: 0 where no whole head came.
+    status: int = 0
+    headers: Message = field(default_factory=Message)
+    body: bytes = b""
+    #: Why it is not whole.
+    failure: Exception | None = None
+
+
+def seconds_until(end: float) -> float:
+    left = end - time.monotonic()
+    if left <= 0:
+        raise TimeoutError("timed out")
+    return left
+
+
+def resolve(host: str, port: int, end: float) -> list[Any]:
+    """The addresses of a host. The system's resolver takes no timeout, so it gets a thread."""
+    with suppress(socket.gaierror):
+        return socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)
+    found: Future[list[Any]] = Future()
+
+    def look_up() -> None:
+        try:
+            found.set_result(socket.getaddrinfo(host, port, type=socket.SOCK_STREAM))
+        except OSError as error:
+            found.set_exception(error)
+
+    threading.Thread(target=look_up, daemon=True).start()
+    return found.result(seconds_until(end))
+
+
+def dial(host: str, port: int, end: float) -> socket.socket:
+    addresses = resolve(host, port, end)
+    failure = OSError(f"{host} has no address")
+    for number, (family, kind, protocol, _, address) in enumerate(addresses):
+        # An address that is silent leaves time for those after it.
+        share = seconds_until(end) / (len(addresses) - number)
+        stream = None
+        try:
+            stream = socket.socket(family, kind, protocol)
+            stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            stream.settimeout(share)
+            stream.connect(address)
+            return stream
+        except OSError as error:
+            failure = error
+            if stream is not None:
+                stream.close()
+    raise failure
+
+
+class Connection:
+    """A socket on which nothing waits beyond `end`."""
+
+    def __init__(self, stream: socket.socket) -> None:
+        self.stream = stream
+        self.process = os.getpid()
+        self.end = self.idle_since = time.monotonic()
+        self.has_ended = False
+
+    def is_usable(self) -> bool:
+        """Whether it is still open. Found out after sending, that would be a try in doubt."""
+        # After a fork, parent and child would read each other's answers.
+        if self.process != os.getpid() or time.monotonic() - self.idle_since > IDLE_TIME_MAX:
+            return False
+        try:
+            self.stream.settimeout(0)
+            self.stream.recv(1)
+        except OSError as error:
+            return isinstance(error, (BlockingIOError, ssl.SSLWantReadError))
+        return False
+
+    def exchange(self, message: bytes, reply: Reply) -> bool:
+        """Fills the reply, and tells whether the connection can be kept."""
+        unsent = memoryview(message)
+        # A server may refuse a request and hang up before it has read all: its answer counts.
+        with suppress(ConnectionError, ssl.SSLError):
+            while unsent:
+                self.stream.settimeout(seconds_until(self.end))
+                reply.was_sent = True
+                unsent = unsent[self.stream.send(unsent) :]
+        parts = []
+        with HTTPResponse(cast(socket.socket, self)) as response:
+            response.begin()
+            # The parser takes a head or a body that was cut short for a whole one.
+            if self.has_ended or response.status < 200:
+                raise HTTPException("no whole answer came")
+            reply.status, reply.headers = response.status, response.headers
+            try:
+                while part := response.read1(65536):
+                    parts.append(part)
+            finally:
+                reply.body = b"".join(parts)
+            if response.length:
+                raise HTTPException("the answer broke off")
+            return not (unsent or response.will_close)
+
+    def makefile(self, _mode: str) -> io.BufferedReader:
+        """All that `HTTPResponse` wants of a socket."""
+        return io.BufferedReader(Reader(self))
+
+
+class Reader(io.RawIOBase):
+    """The bytes of one answer."""
+
+    def __init__(self, connection: Connection) -> None:
+        self.connection = connection
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        self.connection.stream.settimeout(seconds_until(self.connection.end))
+        count = self.connection.stream.recv_into(buffer)
+        self.connection.has_ended = count == 0
+        return count
+
+
+class Node:
+    """An address with its idle connections. Threads share it: a connection in use is taken out."""
+
+    def __init__(self, address: str, tls: ssl.SSLContext | None) -> None:
+        url = urlsplit(address)
+        if url.scheme not in ("http", "https") or not url.hostname or url.query or url.username:
+            raise ValueError("an address is written like http://127.0.0.1:9865, or with https")
+        self.address = address
+        self.host = url.hostname.encode("idna").decode()
+        self.port = url.port or (443 if url.scheme == "https" else 80)
+        self.authority = url.netloc.encode("idna").decode()
+        self.prefix = quote(url.path.rstrip("/"), safe="/%")
+        self.tls = (tls or trusting(None)) if url.scheme == "https" else None
+        self.idle: deque[Connection] = deque()
+
+    def send(self, request: Request, authorization: str, end: float) -> Reply:
+        """One try, which is over at `end` of the monotonic clock."""
+        length = f"Content-Length: {len(request.body)}\r\n" if request.method == "POST" else ""
+        head = (
+            f"{request.method} {self.prefix}{request.path} HTTP/1.1\r\nHost: {self.authority}\r\n"
+            f"{authorization}{request.headers}{length}\r\n"
+        )
+        reply, connection, can_be_kept = Reply(), None, False
+        try:
+            connection = self.take_idle() or self.connect(end)
+            connection.end = end
+            can_be_kept = connection.exchange(head.encode() + request.body, reply)
+        except (OSError, HTTPException, ValueError) as error:
+            reply.failure = error
+            if isinstance(error, ssl.SSLError) and not reply.status:
+                reply.was_sent &= not any(alert in str(error) for alert in HANDSHAKE_ALERTS)
+        finally:
+            if connection and can_be_kept and len(self.idle) < KEPT_CONNECTIONS_MAX:
+                connection.idle_since = time.monotonic()
+                self.idle.append(connection)
+            elif connection:
+                connection.stream.close()
+        return reply
+
+    def take_idle(self) -> Connection | None:
+        with suppress(IndexError):
+            while not (connection := self.idle.pop()).is_usable():
+                connection.stream.close()
+            return connection
+        return None
+
+    def connect(self, end: float) -> Connection:
+        stream = dial(self.host, self.port, end)
+        if self.tls is None:
+            return Connection(stream)
+        # The socket of TLS takes its place, so this closes it only on a failure.
+        with stream:
+            stream.settimeout(seconds_until(end))
+            return Connection(self.tls.wrap_socket(stream, server_hostname=self.host))
+
+    def close(self) -> None:
+        with suppress(IndexError):
+            while True:
+                self.idle.pop().stream.close()
+
+
+def trusting(ca_file: str | os.PathLike[str] | None) -> ssl.SSLContext:
+    """TLS that trusts the authorities of this PEM file alone, or else those of the system."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    if ca_file is None:
+        context.load_default_certs()
+    else:
+        context.load_verify_locations(ca_file)
+    return context

@@ -1,0 +1,147 @@
+"""Does the steps of the suite through the typed client, and writes what it saw."""
+
+import http.client
+import json
+import pickle
+import sys
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import asdict
+from typing import Any
+from urllib.parse import urlsplit
+
+from clients.suite import AccountByOwnerFilter, Answer, Client, Command, QuokkaError, connect
+
+Object = dict[str, Any]
+
+
+def connected(step: Object) -> Client:
+    options: Object = {"ca_file": step.get("ca_file"), "token": step.get("token")}
+    for name in ("deadline", "try_timeout"):
+        if f"{name}_ms" in step:
+            options[name] = step[f"{name}_ms"] / 1000
+    if tokens := step.get("tokens"):
+        options["token"] = lambda: tokens.pop(0) if len(tokens) > 1 else tokens[0]
+    return connect(step["addresses"], **options)
+
+
+def call(quokka: Client, command: Object) -> object:
+    account = quokka.account(command["entity_id"])
+    if command["command"] == "peek":
+        return account.peek(if_version=command.get("if_version"))
+    run = account.deposit if command["command"] == "deposit" else account.charge
+    request: Any = command.get("request")
+    return run(request, id=command.get("command_id"), if_version=command.get("if_version"))
+
+
+def typed(quokka: Client, command: Object) -> Command[object]:
+    commands = quokka.account(command["entity_id"]).commands
+    made: Command[object]
+    if command["command"] == "peek":
+        made = commands.peek(if_version=command.get("if_version"))
+    else:
+        make = commands.deposit if command["command"] == "deposit" else commands.charge
+        request: Any = command.get("request")
+        made = make(request, id=command.get("command_id"), if_version=command.get("if_version"))
+    for to, (index, at) in command.get("from", {}).items():
+        made = made.taking(to, index, at)
+    return made
+
+
+def query(quokka: Client, step: Object) -> object:
+    where: AccountByOwnerFilter = {}
+    if "owner" in step:
+        where["owner"] = step["owner"]
+    if "balance_gte" in step:
+        where["balance"] = {"gte": step["balance_gte"]}
+    options = {name: step.get(name) for name in ("order", "limit", "min")}
+    return list(quokka.views.account_by_owner.query(where, **options))
+
+
+def follow(quokka: Client, step: Object) -> object:
+    events = []
+    for page in quokka.follow(types=step["types"], since=step.get("since")):
+        events += page.events
+        if len(events) >= step["count"]:
+            return {"events": events, "next": page.next}
+    raise RuntimeError("the feed ended")
+
+
+def many(quokka: Client, step: Object) -> object:
+    def answer(command: Object) -> Object:
+        return seen(lambda: quokka.send(typed(quokka, command)))
+
+    with ThreadPoolExecutor(step["workers"]) as threads:
+        return list(threads.map(answer, step["commands"]))
+
+
+def measure(quokka: Client, step: Object) -> object:
+    bare = http.client.HTTPConnection(urlsplit(step["address"]).netloc)
+    headers = {"Content-Type": "application/json", "Idempotency-Key": "bare"}
+    client_ns, bare_ns = [], []
+    for _ in range(step["count"]):
+        start = time.perf_counter_ns()
+        quokka.account("alice").deposit({"amount": 1})
+        middle = time.perf_counter_ns()
+        bare.request("POST", "/v1/entities/account/alice/deposit", b'{"amount":1}', headers)
+        bare.getresponse().read()
+        bare_ns.append(time.perf_counter_ns() - middle)
+        client_ns.append(middle - start)
+    bare.close()
+    return {"client_ns": client_ns, "bare_ns": bare_ns}
+
+
+def do(quokka: Client, step: Object) -> object:
+    match step["do"]:
+        case "call":
+            return call(quokka, step["command"])
+        case "answer":
+            return quokka.send(typed(quokka, step["command"]))
+        case "send":
+            return quokka.send(step["command"])
+        case "bulk":
+            results = quokka.bulk(typed(quokka, command) for command in step["commands"])
+            return [{"returns": one} if isinstance(one, Answer) else told(one) for one in results]
+        case "bundle":
+            return quokka.bundle(typed(quokka, command) for command in step["commands"])
+        case "get":
+            return quokka.account(step["entity_id"]).get()
+        case "document":
+            return quokka.views.account_by_owner.document(step["key"], min=step.get("min"))
+        case other:
+            steps = {"query": query, "follow": follow, "many": many, "measure": measure}
+            return steps[other](quokka, step)
+
+
+def told(error: QuokkaError) -> Object:
+    # As it would come out of another process, so that every case shows that nothing is lost.
+    copy: QuokkaError = pickle.loads(pickle.dumps(error))
+    return copy.as_json()
+
+
+def seen(work: Callable[[], object]) -> Object:
+    try:
+        return {"returns": work()}
+    except QuokkaError as error:
+        return told(error)
+    except Exception as error:
+        return {"error": "Other", "message": repr(error)}
+
+
+def main() -> None:
+    clients: list[Client] = []
+
+    def take(step: Object) -> Object:
+        if "cancel_after_ms" in step:
+            return {"unsupported": True}
+        if step["do"] == "connect":
+            return seen(lambda: clients.append(connected(step)))
+        return seen(lambda: do(clients[-1], step))
+
+    for line in sys.stdin.buffer:
+        print(json.dumps(take(json.loads(line)), default=asdict), flush=True)
+
+
+if __name__ == "__main__":
+    main()
