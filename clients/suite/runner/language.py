@@ -16,14 +16,15 @@ class Modules:
     """The folders that a server serves, or that a client is printed for."""
 
     entities: Path
-    views: Path
+    views: Path | None = None
 
     @staticmethod
     def of(project: Path) -> "Modules":
-        return Modules(project / "entities", project / "views")
+        views = project / "views"
+        return Modules(project / "entities", views if views.is_dir() else None)
 
     def arguments(self) -> list[str | Path]:
-        views: list[str | Path] = ["--views", self.views] if self.views.is_dir() else []
+        views: list[str | Path] = ["--views", self.views] if self.views else []
         return ["--entities", self.entities, *views]
 
 

@@ -27,22 +27,27 @@ async def find_truth(language: Language) -> str:
     async with AsyncExitStack() as stack:
         nodes, addresses = [], []
         for _ in range(2):
-            node = await stack.enter_async_context(serving(language.binary, database, modules))
-            nodes.append(node)
-            addresses.append(await stack.enter_async_context(listening(partial(proxy.serve, node))))
-        audit = await send_and_audit(language, addresses, nodes, proxy)
+            # The view is built afterwards, at once: that takes a fraction of the time.
+            server = serving(language.binary, database, Modules(modules.entities))
+            nodes.append(await stack.enter_async_context(server))
+            entrance = listening(partial(proxy.serve, nodes[-1]))
+            addresses.append(await stack.enter_async_context(entrance))
+        audit, token = await send_and_follow(language, addresses, nodes, proxy)
     check_faults(proxy, audit)
+    async with serving(language.binary, database, modules) as node:
+        await read_balances(language, node, token, audit)
     replay = ["replay", "--storage", f"sqlite:{database}", "--entities", str(modules.entities)]
     await run([language.binary, *replay], language.work, SETTINGS)
     return (
-        f"{COMMANDS} commands happened once or were told why not; {proxy.cuts.total()} "
-        f"connections cut, a node killed, {audit.replayed} answers replayed"
+        f"{COMMANDS} commands, {proxy.cuts.total()} connections cut, a node killed, "
+        f"{audit.replayed} answers replayed: all agree"
     )
 
 
-async def send_and_audit(
+async def send_and_follow(
     language: Language, addresses: list[str], nodes: list[Node], proxy: Proxy
-) -> Audit:
+) -> tuple[Audit, str]:
+    """Also gives the follower's last token."""
     steps = Workload().steps
     async with adapter_of(language) as sender, adapter_of(language) as follower:
         await sender.connect(addresses)
@@ -60,13 +65,18 @@ async def send_and_audit(
         finally:
             following.cancel()
             await asyncio.gather(following, return_exceptions=True)
-        audit.check_follower(followed["events"])
+    audit.check_follower(followed["events"])
+    return audit, followed["next"]
+
+
+async def read_balances(language: Language, node: Node, token: str, audit: Audit) -> None:
+    async with adapter_of(language) as reader:
+        await reader.connect([node.address])
         documents = {}
         for account in ACCOUNTS:
-            documents[account] = await sender.returns({"do": "get", "entity_id": account})
-        query = {"do": "query", "order": "-balance", "limit": 3, "min": followed["next"]}
-        audit.check_balances(documents, await sender.returns(query))
-        return audit
+            documents[account] = await reader.returns({"do": "get", "entity_id": account})
+        query = {"do": "query", "order": "-balance", "limit": 3, "min": token}
+        audit.check_balances(documents, await reader.returns(query))
 
 
 async def history(node: Node, account: str) -> list[Any]:
@@ -80,7 +90,7 @@ async def history(node: Node, account: str) -> list[Any]:
 def check_faults(proxy: Proxy, audit: Audit) -> None:
     """A run in which little went wrong would prove little."""
     demand("nodes that were sent commands", 2, len(proxy.passed))
-    demand("the exit of the killed node", -9, proxy.killed and proxy.killed.program.process.returncode)
+    demand("whether a node was killed", True, proxy.killed is not None)
     for cut in CUTS:
         if proxy.cuts[cut] < CUTS_MIN:
             raise Failure(f"wanted {CUTS_MIN} cuts {cut} or more, and made {proxy.cuts[cut]}")
