@@ -1,0 +1,152 @@
+// Does the suite's steps through the typed client: see ../README.md.
+
+import { readFileSync } from "node:fs";
+import { createInterface } from "node:readline";
+import { Agent, fetch as fetchWith } from "undici";
+import { connect, parse, stringify } from "./clients/suite/index.js";
+import { QuokkaError, Refused, Rejected } from "./clients/suite/index.js";
+import type { Answer, Command, Fetcher, Quokka } from "./clients/suite/index.js";
+
+/** What the runner wrote. */
+type Given = { [name: string]: any };
+
+let quokka: Quokka;
+
+function trusting(file: string): Fetcher {
+  const dispatcher = new Agent({ connect: { ca: readFileSync(file) } });
+  return (url, init) => fetchWith(url, { ...init, dispatcher });
+}
+
+function inTurn(tokens: string[]): () => Promise<string> {
+  return async () => (tokens.length > 1 ? tokens.shift() : tokens[0]) ?? "";
+}
+
+function optionsOf({ command_id, if_version, from }: Given) {
+  return { id: command_id, ifVersion: if_version, from };
+}
+
+/** Where `from` gives the amount, any will do. */
+function requestOf({ request }: Given) {
+  const { amount = 0, serial, ...others } = request ?? {};
+  return {
+    ...others,
+    amount: BigInt(amount),
+    ...(serial !== undefined && { serial: BigInt(serial) }),
+  };
+}
+
+function typed(given: Given): Command<{ balance: bigint }> {
+  const { entity_id, command } = given;
+  const { commands } = quokka.account(entity_id);
+  if (command === "peek") return commands.peek(undefined, optionsOf(given));
+  return commands[command as "deposit" | "charge"](requestOf(given), optionsOf(given));
+}
+
+/** JSON would not show a `number` that stands where the types promise a `bigint`. */
+function big<Value extends bigint | null>(value: Value): Value {
+  if (typeof value === "number") throw new TypeError(`${value} is no bigint`);
+  return value;
+}
+
+function withBig<Value extends { balance: bigint | null } | null>(value: Value): Value {
+  return value && { ...value, balance: big(value.balance) };
+}
+
+function failure(error: unknown): object {
+  if (!(error instanceof QuokkaError)) return { error: "Other", message: String(error) };
+  const { name, message, commands, index } = error;
+  const told = { error: name, message, commands, index };
+  if (error instanceof Refused) return { ...told, status: error.status, code: error.code };
+  if (!(error instanceof Rejected)) return told;
+  if (error.code === "insufficient_funds") big(error.details?.balance);
+  return { ...told, code: error.code, details: error.details };
+}
+
+function outcome(result: Answer | QuokkaError): object {
+  return result instanceof QuokkaError ? failure(result) : { returns: result };
+}
+
+const steps: { [name: string]: (step: Given) => Promise<unknown> } = {
+  async connect({ addresses, deadline_ms, try_timeout_ms, ca_file, token, tokens }) {
+    quokka = connect(addresses, {
+      deadline: deadline_ms,
+      tryTimeout: try_timeout_ms,
+      token: tokens ? inTurn(tokens) : token,
+      fetch: ca_file && trusting(ca_file),
+    });
+    return null;
+  },
+
+  async call({ command, cancel_after_ms }) {
+    const signal = cancel_after_ms === undefined ? undefined : AbortSignal.timeout(cancel_after_ms);
+    const options = { ...optionsOf(command), signal };
+    const account = quokka.account(command.entity_id);
+    const name: "deposit" | "charge" | "peek" = command.command;
+    if (name === "peek") return withBig(await account.peek(undefined, options));
+    return withBig(await account[name](requestOf(command), options));
+  },
+
+  answer: async ({ command }) => quokka.send(typed(command)),
+  send: ({ command }) => quokka.send(command),
+  bulk: async ({ commands }) => (await quokka.bulk(commands.map(typed))).map(outcome),
+  bundle: async ({ commands }) => quokka.bundle(commands.map(typed)),
+
+  async get({ entity_id }) {
+    const found = await quokka.account(entity_id).get();
+    return found && { version: found.version, state: withBig(found.state) };
+  },
+
+  async document({ key, min }) {
+    return withBig(await quokka.views.account_by_owner.document(key, { min }));
+  },
+
+  async query({ owner, balance_gte, order, limit, min }) {
+    const balance = balance_gte === undefined ? undefined : { gte: BigInt(balance_gte) };
+    const query = { where: { owner, balance }, order, limit, min };
+    const found = [];
+    for await (const one of quokka.views.account_by_owner.query(query)) found.push(withBig(one));
+    return found;
+  },
+
+  async follow({ types, since, count }) {
+    const events = [];
+    for await (const page of quokka.follow<"account">({ types, since })) {
+      for (const event of page.events) events.push({ ...event, state: withBig(event.state) });
+      if (events.length >= count) return { events, next: page.next };
+    }
+    throw new Error("the feed ended");
+  },
+
+  async many({ commands, workers }) {
+    const waiting = (commands as Given[]).entries();
+    const results: object[] = [];
+    async function work() {
+      for (const [index, command] of waiting) {
+        results[index] = await quokka.send(typed(command)).then(outcome, failure);
+      }
+    }
+    await Promise.all(Array.from({ length: workers }, work));
+    return results;
+  },
+
+  async measure({ address, count }) {
+    const url = `${address}/v1/entities/account/alice/deposit`;
+    const headers = { "content-type": "application/json", "idempotency-key": "bare" };
+    const times = { client_ns: [] as bigint[], bare_ns: [] as bigint[] };
+    for (let round = 0; round < count; round++) {
+      const start = process.hrtime.bigint();
+      await quokka.account("alice").deposit({ amount: 1n });
+      const middle = process.hrtime.bigint();
+      await (await fetch(url, { method: "POST", headers, body: '{"amount":1}' })).text();
+      times.bare_ns.push(process.hrtime.bigint() - middle);
+      times.client_ns.push(middle - start);
+    }
+    return times;
+  },
+};
+
+for await (const line of createInterface({ input: process.stdin })) {
+  const step = parse(line) as Given;
+  const done = steps[step["do"]]?.(step) ?? Promise.reject(new Error("no such step"));
+  console.log(stringify(await done.then((returns) => ({ returns }), failure)));
+}

@@ -1,0 +1,42 @@
+// What the types allow and refuse. This is only checked, and never run.
+
+import * as awkward from "./clients/awkward/index.js";
+import { connect, QuokkaError, Rejected } from "./clients/suite/index.js";
+
+export async function commands(): Promise<bigint[]> {
+  const quokka = connect("http://127.0.0.1:9865");
+  const alice = quokka.account("alice");
+  // @ts-expect-error: a number may have been rounded.
+  await alice.charge({ amount: 30 });
+  // @ts-expect-error: the request is needed.
+  await alice.charge();
+  // @ts-expect-error: what only reads has no id.
+  await alice.peek(null, { id: "peek-1" });
+  // @ts-expect-error: `from` is for bundles.
+  await alice.charge({ amount: 0n }, { from: { "/amount": [0, "/balance"] } });
+  // @ts-expect-error: no such column.
+  quokka.views.account_by_owner.query({ where: { onwer: "bob" } });
+  // @ts-expect-error: no such entity type.
+  quokka.follow({ types: ["acount"] });
+  const results = await quokka.bulk([alice.commands.peek(), alice.commands.charge({ amount: 1n })]);
+  return results.map((result) => (result instanceof QuokkaError ? 0n : result.response.balance));
+}
+
+export function details(error: unknown): bigint | undefined {
+  if (!(error instanceof Rejected)) return undefined;
+  // @ts-expect-error: nothing is known before the code is compared.
+  error.details.balance;
+  // @ts-expect-error: nor of a code that is not declared.
+  if (error.code === "closed") error.details.balance;
+  return error.code === "insufficient_funds" ? error.details.balance : undefined;
+}
+
+export async function awkwardNames(quokka: awkward.Quokka): Promise<bigint | undefined> {
+  const client = quokka.client("one");
+  await quokka.bundle([client.commands.new({}), quokka.view("one").commands.number(1n)]);
+  await Promise.all([client.get(), client.get$({}), client.then$({}), quokka.bundle$("a").touch()]);
+  for await (const { events } of quokka.follow({ types: ["event", "view"] })) {
+    for (const event of events) if (event.entity_type === "event") return event.state?.["a-b"];
+  }
+  return undefined;
+}

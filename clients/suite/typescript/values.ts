@@ -1,0 +1,69 @@
+// What the scenarios cannot show, since JSON has no `bigint` and their account is plain.
+
+import assert from "node:assert/strict";
+import { connect, parse, stringify, Unknown, type Fetcher } from "./clients/awkward/index.js";
+
+/** A client whose server is this function. */
+function served(answer: (url: string, body: string | null) => string) {
+  const fetch: Fetcher = async (url, { body }) => new Response(answer(url, body));
+  return connect("http://127.0.0.1:9865", { fetch });
+}
+
+// Beside a long integer, the client's own parser reads all that JSON.parse reads.
+for (const text of [
+  ' { "a" : [ ] , "b" : { } ,\n"c" : [ 1 , -0 , 1.5e3 , true , false , null ] } ',
+  '["]", "}", ",", ":", "\\"", "\\\\", "\\ud83d\\ude00 \u2028", "", "12345678901234567890"]',
+  '{"__proto__": {"a": 1}, "a": 1, "a": 2}',
+  "[9007199254740991, -9007199254740991, 0.12345678901234567890, 12345678901234567890.5, 1e30]",
+  JSON.stringify('"\n'.repeat(1_000_000)),
+]) {
+  assert.deepEqual(parse(`[${text},-9007199254740992]`), [JSON.parse(text), -(2n ** 53n)]);
+  assert.equal(stringify(JSON.parse(text)), JSON.stringify(JSON.parse(text)));
+}
+assert.throws(() => parse("[12345678901234567890,]"), SyntaxError);
+assert.throws(() => stringify({ amount: NaN }), TypeError);
+
+// Each value comes back as the kind that its type names.
+const echo = served((_, body) => `{"version":1,"response":${body}}`).view("one");
+const tree = {
+  parent: { children: [{ maybe: 1n }, { maybe: null }] },
+  left: { size: 2n, right: { left: { size: 2n ** 63n - 1n } } },
+  anything: [1, 2n ** 53n],
+  open: { name: "a", other: 3n, constructor: 4n },
+  maps: { ["__proto__"]: [5n] },
+  several: 7,
+  shape: { kind: "circle" as const, radius: 8n },
+};
+assert.deepEqual(await echo.tree(tree), tree);
+assert.equal(await echo.number(1n), 1n);
+assert.equal(await echo.nothing(null), null);
+const event = served(() => '{"version":1,"state":{"__proto__":1,"a\\nb":2,"toString":3}}');
+const state = { ["__proto__"]: 1n, "a\nb": 2n, toString: 3 };
+assert.deepEqual((await event.event("one").get())?.state, state);
+
+// A path that URLs would resolve to another one is not sent.
+await assert.rejects(event.view("..").number(1n), TypeError);
+
+// Comparisons are written as docs/views.md has them.
+const where = { limit: 5n, type: { in: ["a,b", 'c"'] }, from: null, a1: { gt: 1e21 } };
+const urls = served((url) => stringify({ documents: [{ key: url }], next: null }));
+const { value } = await urls.views.event.query({ where, order: ["-limit", "key"] }).next();
+assert.deepEqual(Object.fromEntries(new URL(value?.key ?? "").searchParams), {
+  "limit[eq]": "5",
+  "type[in]": '"a,b","c"""',
+  "from[is]": "null",
+  "a1[gt]": "1e+21",
+  order: "-limit,key",
+});
+
+// An error holds what was sent, whatever became of the request since.
+const request = { count: 1 };
+const controller = new AbortController();
+const cutOff = served(() => {
+  request.count = 2;
+  controller.abort();
+  return "{";
+}).client("one");
+const error = await cutOff.pay(request, { signal: controller.signal }).catch((error) => error);
+assert.ok(error instanceof Unknown);
+assert.deepEqual(error.command?.request, { count: 1 });
