@@ -1,0 +1,135 @@
+package quokka
+
+// Records do not leave their members to encoding/json, which takes "Balance" for "balance", a
+// missing amount for 0 and an empty list for none, and whose tags cannot hold every name.
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math"
+	"reflect"
+	"strconv"
+)
+
+// As reads JSON as a type: details of a rejection, a response in a bulk, the state of an event, or
+// an any. Numbers that end up in an any are a [json.Number], so integers stay exact.
+func As[Wanted any](value any) (Wanted, error) {
+	var wanted Wanted
+	text, err := json.Marshal(value)
+	if err == nil {
+		err = decode(text, &wanted)
+	}
+	return wanted, err
+}
+
+// Ptr gives a pointer to the value, for members that may be left out or null.
+func Ptr[Value any](value Value) *Value {
+	return &value
+}
+
+// decode reads one JSON value into what target points to. No text counts as null.
+func decode(text []byte, target any) error {
+	if raw, isRaw := target.(*json.RawMessage); isRaw {
+		*raw = text
+		return nil
+	}
+	if len(text) == 0 || string(text) == "null" {
+		place := reflect.ValueOf(target).Elem()
+		if place.Kind() != reflect.Pointer && place.Kind() != reflect.Interface {
+			return errors.New("a value is missing")
+		}
+		place.Set(reflect.Zero(place.Type()))
+		return nil
+	}
+	decoder := json.NewDecoder(bytes.NewReader(text))
+	decoder.UseNumber()
+	return decoder.Decode(target)
+}
+
+// plain prepares a value of a printed type for encoding/json: nil lists and maps are empty ones.
+func plain(value reflect.Value) any {
+	switch value.Kind() {
+	case reflect.Pointer:
+		if value.IsNil() {
+			return nil
+		}
+		return plain(value.Elem())
+	case reflect.Slice:
+		list := make([]any, value.Len())
+		for index := range list {
+			list[index] = plain(value.Index(index))
+		}
+		return list
+	case reflect.Map:
+		members := make(map[string]any, value.Len())
+		for each := value.MapRange(); each.Next(); {
+			members[each.Key().String()] = plain(each.Value())
+		}
+		return members
+	case reflect.Float64:
+		// Written in full, it would be taken for an integer, and refused beyond 64 bits.
+		if math.Abs(value.Float()) >= 1<<53 {
+			return json.Number(strconv.FormatFloat(value.Float(), 'e', -1, 64))
+		}
+	}
+	return value.Interface()
+}
+
+// The tag of a field is required:"name" or optional:"name". A last field without one is a map of
+// all other members.
+func memberOf(field reflect.StructField) (name string, isOptional bool) {
+	if name, isOptional = field.Tag.Lookup("optional"); isOptional {
+		return name, true
+	}
+	return field.Tag.Get("required"), false
+}
+
+func marshalRecord(record any) ([]byte, error) {
+	fields, members := reflect.ValueOf(record), map[string]any{}
+	for index := fields.NumField() - 1; index >= 0; index-- {
+		field, value := fields.Type().Field(index), fields.Field(index)
+		if field.Tag == "" {
+			members = plain(value).(map[string]any)
+		} else if name, isOptional := memberOf(field); !isOptional || !value.IsNil() {
+			members[name] = plain(value)
+		}
+	}
+	return json.Marshal(members)
+}
+
+func unmarshalRecord(text []byte, record any) error {
+	var members map[string]json.RawMessage
+	if err := json.Unmarshal(text, &members); err != nil {
+		return err
+	}
+	fields := reflect.ValueOf(record).Elem()
+	fields.Set(reflect.Zero(fields.Type()))
+	for index := 0; index < fields.NumField(); index++ {
+		field, target := fields.Type().Field(index), fields.Field(index).Addr().Interface()
+		if field.Tag == "" {
+			unmarshalOthers(members, fields.Field(index))
+			break
+		}
+		name, isOptional := memberOf(field)
+		if member, isThere := members[name]; isThere || !isOptional {
+			if err := decode(member, target); err != nil {
+				return fmt.Errorf("%s.%s: %w", fields.Type().Name(), field.Name, err)
+			}
+		}
+		delete(members, name)
+	}
+	return nil
+}
+
+// unmarshalOthers passes over members that do not fit: a newer schema may have named them.
+func unmarshalOthers(members map[string]json.RawMessage, others reflect.Value) {
+	others.Set(reflect.MakeMap(others.Type()))
+	for name, member := range members {
+		value := reflect.New(others.Type().Elem())
+		if decode(member, value.Interface()) == nil {
+			others.SetMapIndex(reflect.ValueOf(name), value.Elem())
+		}
+	}
+}

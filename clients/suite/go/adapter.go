@@ -1,0 +1,291 @@
+// The adapter of the suite for Go, as ../README.md describes it.
+package main
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"io"
+	"log"
+	"net/http"
+	"os"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	quokka "suite/clients/suite"
+)
+
+type object = map[string]any
+
+type step struct {
+	Do, Token, Key, Min, Order, Since, Address string
+	Addresses, Tokens, Types                   []string
+	Limit, Count, Workers                      int
+	Command                                    quokka.Command
+	Commands                                   []quokka.Command
+	Owner                                      *string
+
+	BalanceGte    *int64         `json:"balance_gte"`
+	CaFile        string         `json:"ca_file"`
+	EntityID      string         `json:"entity_id"`
+	DeadlineMs    time.Duration  `json:"deadline_ms"`
+	TryTimeoutMs  time.Duration  `json:"try_timeout_ms"`
+	CancelAfterMs *time.Duration `json:"cancel_after_ms"`
+}
+
+var client *quokka.Client
+
+func main() {
+	steps, lines := json.NewDecoder(os.Stdin), json.NewEncoder(os.Stdout)
+	for steps.More() {
+		var next step
+		if err := steps.Decode(&next); err != nil {
+			log.Fatal(err)
+		}
+		if err := lines.Encode(seen(do(next))); err != nil {
+			log.Fatal(err)
+		}
+	}
+}
+
+func seen(returns any, err error) object {
+	var rejected *quokka.Rejected
+	var refused *quokka.Refused
+	var unavailable *quokka.Unavailable
+	var unknown *quokka.Unknown
+	failed := func(kind string, sent quokka.Sent, line object) object {
+		line["error"], line["commands"] = kind, append([]quokka.Command{}, sent.Commands...)
+		return line
+	}
+	switch {
+	case err == nil:
+		return object{"returns": returns}
+	case errors.As(err, &rejected):
+		line := object{"code": rejected.Code, "message": rejected.Message}
+		line["details"] = rejected.Details
+		if rejected.Index >= 0 {
+			line["index"] = rejected.Index
+		}
+		return failed("Rejected", rejected.Sent, line)
+	case errors.As(err, &refused):
+		line := object{"status": refused.Status}
+		if refused.Code != "" {
+			line["code"] = refused.Code
+		}
+		return failed("Refused", refused.Sent, line)
+	case errors.As(err, &unavailable):
+		return failed("Unavailable", unavailable.Sent, object{"message": err.Error()})
+	case errors.As(err, &unknown):
+		return failed("Unknown", unknown.Sent, object{"message": err.Error()})
+	}
+	return object{"error": "Other", "message": err.Error()}
+}
+
+func do(s step) (any, error) {
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	if s.CancelAfterMs != nil {
+		time.AfterFunc(*s.CancelAfterMs*time.Millisecond, cancel)
+	}
+	var built []quokka.Command
+	for _, command := range s.Commands {
+		made, err := typed(ctx, "build", command)
+		if err != nil {
+			return nil, err
+		}
+		built = append(built, made.(quokka.Command))
+	}
+	switch s.Do {
+	case "connect":
+		return nil, connect(s)
+	case "call", "answer":
+		return typed(ctx, s.Do, s.Command)
+	case "send":
+		return client.Send(ctx, s.Command)
+	case "bulk":
+		lines := []object{}
+		for _, outcome := range client.Bulk(ctx, built...) {
+			lines = append(lines, seen(outcome.Answer, outcome.Err))
+		}
+		return lines, nil
+	case "bundle":
+		return client.Bundle(ctx, built...)
+	case "get":
+		return client.Account(s.EntityID).Get(ctx)
+	case "document":
+		found, err := client.AccountByOwnerView().Document(ctx, s.Key, quokka.Min(s.Min))
+		if found == nil {
+			return nil, err
+		}
+		return object{"owner": found.Owner, "balance": found.Balance}, err
+	case "query":
+		return query(ctx, s)
+	case "follow":
+		return follow(ctx, s)
+	case "many":
+		return many(ctx, s), nil
+	case "measure":
+		return measure(ctx, s)
+	}
+	return nil, errors.New("no such step: " + s.Do)
+}
+
+func connect(s step) (err error) {
+	options := quokka.Options{
+		Deadline:   s.DeadlineMs * time.Millisecond,
+		TryTimeout: s.TryTimeoutMs * time.Millisecond,
+		Token:      s.Token,
+	}
+	if len(s.Tokens) > 0 {
+		var asked atomic.Int64
+		options.TokenFunc = func(context.Context) (string, error) {
+			if number := int(asked.Add(1)); number < len(s.Tokens) {
+				return s.Tokens[number-1], nil
+			}
+			return s.Tokens[len(s.Tokens)-1], nil
+		}
+	}
+	if s.CaFile != "" {
+		authority, err := os.ReadFile(s.CaFile)
+		if err != nil {
+			return err
+		}
+		options.TLS = &tls.Config{RootCAs: x509.NewCertPool()}
+		options.TLS.RootCAs.AppendCertsFromPEM(authority)
+	}
+	if client != nil {
+		client.Close()
+	}
+	client, err = quokka.Connect(s.Addresses, options)
+	return err
+}
+
+func typed(ctx context.Context, how string, command quokka.Command) (any, error) {
+	account := client.Account(command.EntityID)
+	switch command.Name {
+	case "deposit":
+		return by(ctx, how, command, account.Deposit, account.DepositAnswer, account.DepositCommand)
+	case "charge":
+		return by(ctx, how, command, account.Charge, account.ChargeAnswer, account.ChargeCommand)
+	}
+	return by(ctx, how, command, account.Peek, account.PeekAnswer, account.PeekCommand)
+}
+
+func by[Request, Response any](
+	ctx context.Context, how string, command quokka.Command,
+	call func(context.Context, Request, ...quokka.Option) (Response, error),
+	answer func(context.Context, Request, ...quokka.Option) (quokka.Answer[Response], error),
+	build func(Request, ...quokka.Option) quokka.Command,
+) (any, error) {
+	var options []quokka.Option
+	if command.ID != "" {
+		options = append(options, quokka.ID(command.ID))
+	}
+	if command.IfVersion != nil {
+		options = append(options, quokka.IfVersion(*command.IfVersion))
+	}
+	for place, source := range command.From {
+		options = append(options, quokka.From(place, int(source[0].(float64)), source[1].(string)))
+	}
+	request, err := quokka.As[Request](command.Request)
+	switch {
+	case err != nil && command.From == nil:
+		return nil, err
+	case how == "call":
+		return call(ctx, request, options...)
+	case how == "answer":
+		return answer(ctx, request, options...)
+	}
+	return build(request, options...), nil
+}
+
+func query(ctx context.Context, s step) (any, error) {
+	accounts, parameters := client.AccountByOwnerView(), []quokka.Parameter{quokka.Min(s.Min)}
+	if s.Owner != nil {
+		parameters = append(parameters, accounts.Owner.Equal(*s.Owner))
+	}
+	if s.BalanceGte != nil {
+		parameters = append(parameters, accounts.Balance.AtLeast(*s.BalanceGte))
+	}
+	if s.Order == "-balance" {
+		parameters = append(parameters, accounts.Balance.Descending())
+	}
+	if s.Limit != 0 {
+		parameters = append(parameters, quokka.PageSize(s.Limit))
+	}
+	return accounts.Query(parameters...).All(ctx)
+}
+
+func follow(ctx context.Context, s step) (any, error) {
+	events, next, enough := []object{}, "", errors.New("enough")
+	feed := quokka.Feed{Types: s.Types, Since: s.Since}
+	err := client.Follow(ctx, feed, func(page quokka.Page) error {
+		for _, event := range page.Events {
+			state, err := quokka.As[*quokka.AccountState](event.State)
+			if err != nil {
+				return err
+			}
+			line := object{"entity_id": event.EntityID, "version": event.Version, "state": state}
+			events = append(events, line)
+		}
+		if next = page.Next; len(events) >= s.Count {
+			return enough
+		}
+		return nil
+	})
+	if err != enough {
+		return nil, err
+	}
+	return object{"events": events, "next": next}, nil
+}
+
+func many(ctx context.Context, s step) []object {
+	lines := make([]object, len(s.Commands))
+	var taken atomic.Int64
+	var workers sync.WaitGroup
+	workers.Add(s.Workers)
+	for worker := 0; worker < s.Workers; worker++ {
+		go func() {
+			defer workers.Done()
+			for number := int(taken.Add(1)); number <= len(lines); number = int(taken.Add(1)) {
+				lines[number-1] = seen(typed(ctx, "answer", s.Commands[number-1]))
+			}
+		}()
+	}
+	workers.Wait()
+	return lines
+}
+
+func measure(ctx context.Context, s step) (any, error) {
+	var withClient, bare []time.Duration
+	plain := http.Client{Transport: &http.Transport{}}
+	target := s.Address + "/v1/entities/account/alice/deposit"
+	for round := 0; round < s.Count; round++ {
+		start := time.Now()
+		_, err := client.Account("alice").Deposit(ctx, quokka.AccountDeposit{Amount: 1})
+		if err != nil {
+			return nil, err
+		}
+		withClient, start = append(withClient, time.Since(start)), time.Now()
+		request, err := http.NewRequest("POST", target, strings.NewReader(`{"amount":1}`))
+		if err != nil {
+			return nil, err
+		}
+		request.Header.Set("Content-Type", "application/json")
+		request.Header.Set("Idempotency-Key", "bare")
+		response, err := plain.Do(request)
+		if err != nil {
+			return nil, err
+		}
+		_, err = io.Copy(io.Discard, response.Body)
+		if response.Body.Close(); err != nil {
+			return nil, err
+		}
+		bare = append(bare, time.Since(start))
+	}
+	return object{"client_ns": withClient, "bare_ns": bare}, nil
+}
