@@ -661,7 +661,7 @@ fn scripts_can_be_run() {
     scripts.extend(
         ["tests/run", "tests/readme", ".ci/run", "deploy/entrypoint.sh"].map(PathBuf::from),
     );
-    scripts.extend(["tests/deploy", "deploy/debian/postinst"].map(PathBuf::from));
+    scripts.extend(["tests/deploy", "tests/types", "deploy/debian/postinst"].map(PathBuf::from));
     let is_executable = |path: &PathBuf| {
         std::fs::metadata(root().join(path)).unwrap().permissions().mode() & 0o111 != 0
     };

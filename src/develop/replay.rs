@@ -16,7 +16,7 @@ use crate::log::{Entry, Log, Sequence};
 use crate::server::code::js_options;
 use crate::server::store_options;
 use crate::store::scan::Table;
-use crate::store::{self, Content, StoreError};
+use crate::store::{self, Content, OpenError, Store, StoreError};
 use anyhow::{Context, anyhow, ensure};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use indicatif::{ProgressBar, ProgressStyle};
@@ -44,7 +44,7 @@ pub async fn replay(args: &ReplayArgs) -> anyhow::Result<()> {
         config.archive.url = None;
     }
     crate::tls::install_provider();
-    let store = store::open_as_it_is(&store_options(&config)?).await?;
+    let store = open(&mut config).await?;
     let options =
         js::Options { dev: false, ..js_options(&config, RandomKey::of(store.identity())) };
     let handlers = project::handlers(&config, &again::options(options)).await?;
@@ -79,6 +79,15 @@ pub async fn replay(args: &ReplayArgs) -> anyhow::Result<()> {
     ensure!(commands > 0, "no command was found to run");
     ensure!(differing == 0, "{} of {commands} would differ", counted(differing, "command"));
     Ok(())
+}
+
+/// With the number of shards that it has, which matters to writers only.
+async fn open(config: &mut Config) -> anyhow::Result<Arc<dyn Store>> {
+    match store::open_as_it_is(&store_options(config)?).await {
+        Err(OpenError::Shards { stored, .. }) => config.storage.shards = stored,
+        opened => return Ok(opened?),
+    }
+    Ok(store::open_as_it_is(&store_options(config)?).await?)
 }
 
 /// What was found among the events of a type.

@@ -36,7 +36,7 @@ async fn only_what_loads_passes_and_fits_is_put_in_force() {
     }
     project.write(
         ACCOUNT,
-        &good.replace("second", "third").replace("owner, vip }", "owner, vip, note: owner }"),
+        &good.replace("second", "third").replace("balance, owner,", "balance, note: owner, owner,"),
     );
     running.until("in force");
     has(&refusal(&base).await, &["third version"]);

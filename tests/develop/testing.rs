@@ -85,7 +85,7 @@ fn what_is_wrong_fails_and_is_named() {
 fn a_failure_shows_its_line_and_goes_into_the_report() {
     let project = with_tests("test('good', () => {});\ntest('a <b>', () => {\n  ok(false);\n});");
     let printed = project.run(&["test", "--junit", "out/report.xml"], 1);
-    has(&printed, &["at entities/tests/thing.js:4:3\n     4 |   ok(false);\n       |   ^\n"]);
+    has(&printed, &["at entities/tests/thing.js:4:6\n     4 |   ok(false);\n       |      ^\n"]);
     has(
         &project.read("out/report.xml"),
         &[r#"<testsuites tests="2" failures="1""#, r#"name="a &lt;b&gt;""#, "<failure message="],

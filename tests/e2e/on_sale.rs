@@ -110,6 +110,8 @@ async fn sale(place: Place) {
         "{}",
         again.body
     );
+    let (is_same, printed) = setup.run(&["replay"]);
+    assert!(is_same && printed.contains(&format!("order: {SEATS} commands")), "{printed}");
 }
 
 on_each_engine!(each_seat_is_sold_once_however_many_want_it, sale);

@@ -1,4 +1,5 @@
 //! The folder of JavaScript sources, as it is read before any of it runs.
+//!
 //! Each `*.js` file of the folder is the module of one entity type, named after it. Files in
 //! folders below are helpers, there to be imported by relative path. Names that start with a dot
 //! are left alone. `*.ts` files count the same, but may as well be the input of somebody's compiler:

@@ -164,7 +164,7 @@ export function equal(got, wanted) {
   compare("not equal", got, wanted);
 }
 
-export function ok(value, message = `wanted something true, got ${value ? "" : String(value)}`) {
+export function ok(value, message = `wanted something true, got ${show(value)}`) {
   if (!value) throw new Error(message);
 }
 

@@ -1,0 +1,93 @@
+//! How quick the tools of developers are: `quokka test`, `quokka dev` and `quokka replay`.
+//!
+//! `cargo bench --bench developing`
+
+use anyhow::{Context, ensure};
+use std::io::{BufRead, BufReader};
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::Instant;
+
+const RUNS: usize = 9;
+const COMMANDS: usize = 50_000;
+
+fn main() -> anyhow::Result<()> {
+    let place = tempfile::tempdir()?;
+    for (template, module) in
+        [("bank", "account.js"), ("stock", "item.ts"), ("tickets", "order.js")]
+    {
+        run(place.path(), &["new", template, "--template", template])?;
+        let folder = place.path().join(template);
+        let times = saves(&folder, &folder.join("entities").join(module))?;
+        println!("{template}: from a save until it is in force, ms: {}", summary(times));
+    }
+    let bank = place.path().join("bank");
+    let test = format!(
+        "import {{ entity, test }} from 'quokka:test';
+        test('many', () => {{
+          const alice = entity('account', 'alice');
+          for (let count = 0; count < {COMMANDS}; count += 1) alice.deposit({{ amount: 1n }});
+          alice.is({{ balance: {COMMANDS}n }});
+        }});"
+    );
+    let seed = |number| {
+        let command = r#""entity_type":"account","command":"deposit","request":{"amount":1}"#;
+        format!("{{{command},\"entity_id\":\"a{}\",\"command_id\":\"c{number}\"}}\n", number % 1000)
+    };
+    std::fs::write(bank.join("seed.jsonl"), (0..COMMANDS).map(seed).collect::<String>())?;
+    saves(&bank, &bank.join("entities/account.js"))?;
+    std::fs::write(bank.join("entities/tests/many.js"), test)?;
+    for arguments in [&["test", "many", "--timeout", "100s"][..], &["replay"]] {
+        let rates = (0..RUNS).map(|_| Ok(COMMANDS as f64 / run(&bank, arguments)?));
+        let rates = rates.collect::<anyhow::Result<_>>()?;
+        println!("quokka {}: commands a second: {}", arguments[0], summary(rates));
+    }
+    Ok(())
+}
+
+fn quokka(folder: &Path, arguments: &[&str]) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quokka"));
+    command.args(arguments).current_dir(folder);
+    command
+}
+
+/// How many seconds it takes, from the start of the process.
+fn run(folder: &Path, arguments: &[&str]) -> anyhow::Result<f64> {
+    let began = Instant::now();
+    let output = quokka(folder, arguments).output()?;
+    ensure!(output.status.success(), "{output:?}");
+    Ok(began.elapsed().as_secs_f64())
+}
+
+/// Milliseconds from writing a module until `quokka dev` says that it is served.
+fn saves(folder: &Path, module: &Path) -> anyhow::Result<Vec<f64>> {
+    let mut dev =
+        quokka(folder, &["dev", "--listen", "127.0.0.1:0"]).stdout(Stdio::piped()).spawn()?;
+    let mut lines = BufReader::new(dev.stdout.take().context("no output")?).lines();
+    let mut until = |text: &str| {
+        let found = lines.by_ref().map_while(Result::ok).find(|line| line.contains(text));
+        found.context("quokka dev has ended")
+    };
+    let mut save = |number| {
+        if number == 0 {
+            until("data in")?;
+        }
+        // A save may come at any moment between two looks at the files.
+        std::thread::sleep(std::time::Duration::from_millis(500 + 7 * number as u64));
+        let text = std::fs::read_to_string(module)? + "\n// saved\n";
+        let began = Instant::now();
+        std::fs::write(module, text)?;
+        until("in force")?;
+        Ok(began.elapsed().as_secs_f64() * 1000.0)
+    };
+    let times = (0..RUNS).map(&mut save).collect();
+    dev.kill()?;
+    dev.wait()?;
+    times
+}
+
+fn summary(mut figures: Vec<f64>) -> String {
+    figures.sort_by(f64::total_cmp);
+    let (least, median, most) = (figures[0], figures[RUNS / 2], figures[RUNS - 1]);
+    format!("median {median:.0}, from {least:.0} to {most:.0}")
+}
