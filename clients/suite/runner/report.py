@@ -1,5 +1,6 @@
 """What passed and what failed."""
 
+import asyncio
 import json
 import textwrap
 import time
@@ -40,6 +41,9 @@ class Report:
         """Counts a test, and tells whether it passed. One that gives no remark passes silently."""
         try:
             remark = await test
+        except asyncio.CancelledError:
+            self.say(f"broken off: {name}")
+            raise
         except Exception as error:
             # What is no `Failure` is a fault of the runner, or an output that nobody foresaw.
             reason = str(error) if isinstance(error, Failure) else traceback.format_exc()
