@@ -126,11 +126,8 @@ fn single(command: &Command) -> Result<Request, Error> {
         headers.insert(IF_MATCH, format!("\"{version}\"").parse().map_err(invalid)?);
     }
     let parts = ["entities", &command.entity_type, &command.entity_id, &command.command];
-    Ok(Request {
-        path: path(&parts, &[])?,
-        headers,
-        body: Some((JSON, command.request.to_string())),
-    })
+    let body = Some((JSON, command.request.to_string()));
+    Ok(Request { path: path(&parts, &[])?, headers, body, ..Request::default() })
 }
 
 /// What one try says of each of so many commands.

@@ -129,13 +129,9 @@ impl<Response: DeserializeOwned> Call<Response> {
     }
 
     /// In a bundle: puts into `place` of the request what the response of an earlier command has
-    /// at `source`. Commands are counted from 0, and places are JSON pointers.
+    /// at `source`, in place of a member that is there. Commands are counted from 0, and places are
+    /// JSON pointers.
     pub fn from(mut self, place: &str, command: usize, source: &str) -> Self {
-        // What the type of the request demanded there is of no meaning, and is not sent.
-        let member = place.strip_prefix('/').filter(|member| !member.contains(['/', '~']));
-        if let (Some(member), Some(request)) = (member, self.command.request.as_object_mut()) {
-            request.remove(member);
-        }
         self.command.from.insert(place.to_owned(), (command, source.to_owned()));
         self
     }

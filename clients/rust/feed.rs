@@ -9,11 +9,11 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-const POLL_MAX: Duration = Duration::from_secs(300);
+/// Less than the 30 seconds after which many proxies give up.
+const POLL: Duration = Duration::from_secs(25);
 
 /// What a command did.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct FeedEvent {
     /// Such as `account`.
     pub entity_type: String,
@@ -34,12 +34,14 @@ pub struct FeedEvent {
     /// The document after it; `null` where the entity was deleted, or its creation refused.
     pub state: Value,
     /// The shape in which the state was written.
+    #[serde(default)]
     pub shape: u64,
     /// In RFC 3339.
     pub committed_at: String,
     /// The bundle in which it came.
     pub bundle: Option<BundlePart>,
     /// Who sent it; `null` where that is not known.
+    #[serde(default)]
     pub caller: Value,
 }
 
@@ -124,10 +126,10 @@ impl Follower {
         let mut parameters: Vec<_> = self.parameters.clone().into_iter().collect();
         // "now" becomes a token at once: after a broken poll it would mean a later place.
         if since.is_none_or(|since| since != "now") {
-            let poll = (transport.try_timeout / 3 * 2).min(POLL_MAX);
-            parameters.push(("timeout".to_owned(), format!("{}ms", poll.as_millis())));
+            parameters.push(("timeout".to_owned(), format!("{}s", POLL.as_secs())));
         }
-        let request = Request { path: path(&["feed"], &parameters)?, ..Request::default() };
+        let request =
+            Request { path: path(&["feed"], &parameters)?, poll: POLL, ..Request::default() };
         loop {
             let read = |json| serde_json::from_value::<FeedPage>(json).ok();
             let page = transport.tries().without_deadline().settle(&request, &[], read).await?;

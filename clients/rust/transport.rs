@@ -25,7 +25,7 @@ pub(super) struct Transport {
     /// The index of the address at which calls begin.
     preferred: AtomicUsize,
     deadline: Duration,
-    pub(super) try_timeout: Duration,
+    try_timeout: Duration,
 }
 
 #[derive(Default)]
@@ -35,6 +35,8 @@ pub(super) struct Request {
     pub(super) headers: HeaderMap,
     /// The media type and the text of a POST.
     pub(super) body: Option<(&'static str, String)>,
+    /// How long the server is asked to wait, which a try has on top of its time.
+    pub(super) poll: Duration,
 }
 
 /// As much of an answer as has come.
@@ -191,7 +193,7 @@ impl Tries<'_> {
     pub(super) async fn ask(&mut self, request: &Request) -> Reply {
         let address = &self.transport.addresses[self.address];
         let url = format!("{address}{}", request.path);
-        let limit = self.transport.try_timeout.min(self.time_left());
+        let limit = self.transport.try_timeout.saturating_add(request.poll).min(self.time_left());
         let (mut reply, is_held) = (Reply::default(), Arc::new(AtomicBool::new(true)));
         let ended = timeout(limit, self.transport.exchange(url, request, &is_held, &mut reply));
         let late = || Error::Unknown(Failure::new(format!("no answer within {limit:.1?}")));

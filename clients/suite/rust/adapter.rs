@@ -3,8 +3,8 @@
 mod quokka;
 
 use quokka::{
-    Account, AccountByOwnerDocument, AccountCharge, AccountChargeRejection, AccountDeposit,
-    AccountState, Call, Client, Command, Error, Options,
+    Account, AccountByOwnerDocument, AccountChargeRejection, AccountDeposit, AccountState, Call,
+    Client, Command, Error, Options,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -90,14 +90,15 @@ fn connect(step: &Value) -> Outcome<Client> {
 macro_rules! with_call {
     ($client:expr, $command:expr, |$call:ident| $then:expr) => {{
         let command: Command = $command;
+        let request = command.request.clone();
         let account: Account = $client.account(&command.entity_id);
         match command.command.as_str() {
             "deposit" => {
-                let $call = dressed(account.deposit(request::<AccountDeposit>(&command)?), command);
+                let $call = dressed(account.deposit(from_value(request)?), command);
                 $then
             }
             "charge" => {
-                let $call = dressed(account.charge(request::<AccountCharge>(&command)?), command);
+                let $call = dressed(account.charge(from_value(request)?), command);
                 $then
             }
             _ => {
@@ -106,14 +107,6 @@ macro_rules! with_call {
             }
         }
     }};
-}
-
-fn request<Request: DeserializeOwned>(command: &Command) -> Outcome<Request> {
-    let mut request = command.request.clone();
-    if command.from.contains_key("/amount") {
-        request["amount"] = json!(0);
-    }
-    Ok(from_value(request)?)
 }
 
 fn dressed<R: DeserializeOwned>(mut call: Call<R>, command: Command) -> Call<R> {
