@@ -15,12 +15,12 @@ class Adapter:
     def __init__(self, program: Program) -> None:
         self.program = program
 
-    async def do(self, step: dict[str, Any]) -> dict[str, Any]:
+    async def do(self, step: dict[str, Any], patience: int = PATIENCE) -> dict[str, Any]:
         steps, lines = self.program.process.stdin, self.program.process.stdout
         assert steps and lines
         line = b""
         try:
-            async with asyncio.timeout(PATIENCE):
+            async with asyncio.timeout(patience):
                 # An adapter that has ended is told by its missing line.
                 with suppress(ConnectionError):
                     steps.write(json.dumps(step).encode() + b"\n")
@@ -31,7 +31,7 @@ class Adapter:
                 return seen
             fault = f"wrote {shown(seen)}, which is no object"
         except TimeoutError:
-            fault = f"has written nothing after {PATIENCE} s"
+            fault = f"has written nothing after {patience} s"
         except ValueError:
             fault = f"wrote {line[:500]!r}, which is no JSON" if line else "has ended"
         raise Failure(f"the adapter {fault}, at {shown(step)}\n{self.program.output()}")

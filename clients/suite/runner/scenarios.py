@@ -19,6 +19,9 @@ SCRIPT = {"asks", "server", "then", "sees", "not_before_ms", "may_be_unsupported
 # How much longer the limits of a scenario are made, each time that the machine has stalled.
 STRETCHES = [1, 4, 16]
 
+# Seconds. A step takes 5 at most, and 64 when it is stretched the most.
+STEP_PATIENCE = 180
+
 
 class Stalled(Failure):
     """A short limit was used up before the server had played its part, which proves nothing."""
@@ -115,7 +118,7 @@ def was_late(stage: Stage, seconds: float) -> bool:
 async def play_step(adapter: Adapter, stage: Stage, step: dict[str, Any]) -> None:
     stage.begin(step)
     order = {name: value for name, value in step.items() if name not in SCRIPT}
-    doing = asyncio.create_task(adapter.do(stage.matcher.filled(order)))
+    doing = asyncio.create_task(adapter.do(stage.matcher.filled(order), STEP_PATIENCE))
     try:
         endings: list[asyncio.Future[Any]] = [doing, stage.fault]
         await asyncio.wait(endings, return_when=asyncio.FIRST_COMPLETED)

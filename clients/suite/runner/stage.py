@@ -5,7 +5,7 @@ import json
 import ssl
 import time
 from asyncio import StreamReader, StreamWriter
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -15,7 +15,7 @@ from . import replies
 from .patterns import Matcher
 from .processes import run
 from .report import Failure, shown
-from .wire import HOST, Message, listening, read_message, refusing
+from .wire import GONE, HOST, Message, listening, read_message, refusing
 
 # For each kind of server with TLS: who signs its certificate, and for which host.
 CERTIFICATES = {
@@ -64,6 +64,16 @@ def described(request: Message, at: int) -> dict[str, Any]:
     return seen
 
 
+async def hold(reader: StreamReader, milliseconds: int) -> None:
+    try:
+        async with asyncio.timeout(milliseconds / 1000):
+            with suppress(*GONE):
+                await reader.read()
+    except TimeoutError:
+        return
+    raise Failure(f"the client should wait {milliseconds} ms for this answer, and has left")
+
+
 class Stage:
     def __init__(self, matcher: Matcher) -> None:
         self.matcher = matcher
@@ -103,11 +113,12 @@ class Stage:
                 fault = reply.get("fault")
                 is_mute = fault in ("hang up", "silence")
                 answer = b"" if is_mute else replies.answer(reply, seen.get("lines", []))
+                if "hold_ms" in reply:
+                    await hold(reader, reply["hold_ms"])
             except Exception as error:
                 if not self.fault.done():
                     self.fault.set_result(error)
                 return
-            await asyncio.sleep(reply.get("hold_ms", 0) / 1000)
             writer.write(answer)
             await writer.drain()
             if fault in ("silence", "stall"):

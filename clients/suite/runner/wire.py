@@ -50,7 +50,7 @@ async def listening(
     serve: Callable[[StreamReader, StreamWriter], Awaitable[None]],
     tls: ssl.SSLContext | None = None,
 ) -> AsyncIterator[str]:
-    """Gives the address. A connection is closed when `serve` returns, and all when the block ends."""
+    """Gives the address. A connection is closed when `serve` returns, or the block ends."""
     tasks: set[asyncio.Task[None]] = set()
 
     async def serve_and_close(reader: StreamReader, writer: StreamWriter) -> None:
