@@ -91,7 +91,8 @@ impl Printer<'_> {
                 "    /// The `{name}` with this id.\n    \
                  pub fn {method}(&self, id: impl Into<String>) -> {type_name} {{\n        \
                  let (client, entity_id) = (self.clone(), id.into());\n        \
-                 {type_name} {{ target: Target {{ client, entity_type: {name:?}, entity_id }} }}\n    \
+                 {type_name} {{ target: Target {{ client, entity_type: {name:?}, entity_id }} }}\
+                 \n    \
                  }}\n\n"
             );
             for command in commands.iter().filter(|command| command.reads) {
@@ -143,7 +144,8 @@ impl Printer<'_> {
             about += &format!(" Its rejections are [`{}`].", self.rejections(rejects, prefix));
         }
         format!(
-            "\n    /// {about}\n    pub fn {method}(&self{parameter}) -> Call<{response}> {{\n        \
+            "\n    /// {about}\n    pub fn {method}(&self{parameter}) -> Call<{response}> {{\
+             \n        \
              self.target.call({name:?}, {value})\n    }}\n"
         )
     }
