@@ -51,7 +51,10 @@ class Language:
         cache = Path(os.environ.get("QUOKKA_SUITE_CACHE") or Path.home() / ".cache/quokka-suite")
         cache.mkdir(parents=True, exist_ok=True)
         measure = {"QUOKKA_SUITE_MEASURE": "1"} if self.is_measured else {}
-        return {"QUOKKA_SUITE_CACHE": str(cache.resolve()), **measure}
+        # So that a compiler that is stopped leaves nothing behind.
+        temporary = self.work.parent / "temporary"
+        temporary.mkdir(exist_ok=True)
+        return {"QUOKKA_SUITE_CACHE": str(cache.resolve()), "TMPDIR": str(temporary), **measure}
 
     async def plug(self, call: str) -> str:
         return await run([self.program, call], self.work, self.settings())
