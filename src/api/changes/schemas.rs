@@ -1,0 +1,297 @@
+//! How two schemas differ, place by place.
+
+use super::keywords::{self, Effect, Found, kinds, listed};
+use super::same::{Met, Wholes, demands, resolved, takes_all};
+use crate::api::references::{self, follow, step};
+use serde_json::Value;
+use std::collections::BTreeSet;
+use std::ptr;
+
+/// What a keyword means that is left out.
+static ANYTHING: Value = Value::Bool(true);
+
+/// One difference.
+pub struct Difference {
+    /// Where in a value: a pointer, with `*` for any element or member.
+    pub place: String,
+    pub effect: Effect,
+    /// What it is, in words that can follow the name of the place.
+    pub words: String,
+}
+
+/// All differences. What several places refer to is told at the first of them.
+pub fn differences(old: &Value, new: &Value) -> Vec<Difference> {
+    if old == new {
+        return Vec::new();
+    }
+    let [Some(old), Some(new)] = [old, new].map(|schema| references::at(schema, "#", |_| {}))
+    else {
+        let words = "has changed, and has a `$dynamicRef`".to_owned();
+        return vec![Difference { place: String::new(), effect: Effect::Unknown, words }];
+    };
+    let wholes = Wholes { old: &old, new: &new };
+    let mut walk = Walk { wholes, met: Met::new(), found: Vec::new() };
+    walk.compare(&old, &new, "");
+    walk.found
+}
+
+struct Walk<'s> {
+    wholes: Wholes<'s>,
+    met: Met,
+    found: Vec<Difference>,
+}
+
+impl<'s> Walk<'s> {
+    fn note(&mut self, place: &str, found: impl IntoIterator<Item = Found>) {
+        let placed = |(effect, words)| Difference { place: place.to_owned(), effect, words };
+        self.found.extend(found.into_iter().map(placed));
+    }
+
+    fn say(&mut self, place: &str, effect: Effect, words: &str) {
+        self.note(place, [(effect, words.to_owned())]);
+    }
+
+    fn compare(&mut self, old: &'s Value, new: &'s Value, place: &str) {
+        let (old, new) = (resolved(self.wholes.old, old), resolved(self.wholes.new, new));
+        // `true` stands for itself in many places; only objects can lead round in circles.
+        let is_met = old.is_object()
+            && new.is_object()
+            && !self.met.insert((ptr::from_ref(old), ptr::from_ref(new)));
+        if is_met || self.wholes.is_same(old, new) {
+            return;
+        }
+        let keywords: BTreeSet<&str> = demands(old).union(&demands(new)).copied().collect();
+        if *old == false {
+            self.say(place, Effect::Wider, "is allowed now");
+        } else if *new == false {
+            self.say(place, Effect::Narrower, "is no longer allowed");
+        } else if takes_all(old) {
+            self.say(place, Effect::Narrower, "has a schema now");
+        } else if takes_all(new) {
+            self.say(place, Effect::Wider, "can be anything now");
+        } else if let Some(keyword) = keywords.iter().find(|name| name.starts_with("unevaluated")) {
+            self.say(place, Effect::Unknown, &format!("has changed beside `{keyword}`"));
+        } else if let Some((old, new)) = self.as_choices(old, new) {
+            self.choices(old, new, place);
+        } else {
+            self.by_keywords(old, new, &keywords, place);
+        }
+    }
+
+    fn by_keywords(&mut self, old: &'s Value, new: &'s Value, all: &BTreeSet<&str>, place: &str) {
+        // What moves into such a keyword, or out of it, may be as it was.
+        let is_moved = |name: &&&str| {
+            ["$ref", "allOf", "anyOf", "oneOf"].contains(*name)
+                && old.get(**name).is_some() != new.get(**name).is_some()
+        };
+        if let Some(keyword) = all.iter().find(is_moved) {
+            return self.say(place, Effect::Unknown, &format!("has gained or lost `{keyword}`"));
+        }
+        let of_values = keywords::of_values(old, new);
+        if listed(old).is_none() || listed(new).is_none() || of_values.is_empty() {
+            self.note(place, keywords::of_kinds(old, new));
+        } else {
+            // The values tell it all, unless `type` rules some of them out.
+            let is_told = old.get("type") == new.get("type");
+            self.note(place, keywords::of_kinds(old, new).filter(|_| !is_told));
+        }
+        self.note(place, of_values);
+        let shared: BTreeSet<&str> = kinds(old).intersection(&kinds(new)).copied().collect();
+        let has = |kind| shared.contains(kind) || kind == "number" && shared.contains("integer");
+        if has("object") {
+            self.members(old, new, place);
+        }
+        if has("array") {
+            self.elements(old, new, place);
+        }
+        for keyword in all.iter().filter(|name| keywords::subject(name).is_none_or(has)) {
+            if !self.wholes.has_same(keyword, old, new) {
+                self.keyword(keyword, old, new, place);
+            }
+        }
+    }
+
+    fn keyword(&mut self, keyword: &str, old: &'s Value, new: &'s Value, place: &str) {
+        let wholes = self.wholes;
+        let (before, now) = (parts(old, keyword), parts(new, keyword));
+        match keyword {
+            "type" | "enum" | "const" | "items" | "prefixItems" => {}
+            "properties" | "required" | "additionalProperties" | "patternProperties" => {}
+            "anyOf" => self.choices(before, now, place),
+            "oneOf" if are_apart(wholes.old, &before) && are_apart(wholes.new, &now) => {
+                self.choices(before, now, place);
+            }
+            "allOf" if before.len() == now.len() => {
+                before.into_iter().zip(now).for_each(|(old, new)| self.compare(old, new, place));
+            }
+            "$ref" => {
+                match (follow(wholes.old, &old[keyword]), follow(wholes.new, &new[keyword])) {
+                    (Some(old), Some(new)) => self.compare(old, new, place),
+                    _ => self.say(place, Effect::Unknown, "has another `$ref`"),
+                }
+            }
+            _ => {
+                self.note(place, keywords::of_keyword(keyword, old.get(keyword), new.get(keyword)))
+            }
+        }
+    }
+
+    /// The alternatives of both, where one at least is nothing but a choice.
+    fn as_choices(
+        &self,
+        old: &'s Value,
+        new: &'s Value,
+    ) -> Option<(Vec<&'s Value>, Vec<&'s Value>)> {
+        let of = |whole, schema: &'s Value| match Vec::from_iter(demands(schema)).as_slice() {
+            ["anyOf"] => Some(parts(schema, "anyOf")),
+            ["oneOf"] => Some(parts(schema, "oneOf")).filter(|all| are_apart(whole, all)),
+            _ => None,
+        };
+        match (of(self.wholes.old, old), of(self.wholes.new, new)) {
+            (None, None) => None,
+            (before, now) => Some((before.unwrap_or(vec![old]), now.unwrap_or(vec![new]))),
+        }
+    }
+
+    fn choices(&mut self, mut old: Vec<&'s Value>, mut new: Vec<&'s Value>, place: &str) {
+        let wholes = self.wholes;
+        take_pairs(&mut old, &mut new, |old, new| wholes.is_same(old, new));
+        // Those that can mean the same value are taken for one alternative that has changed.
+        let meet = |old, new| !is_apart((wholes.old, old), (wholes.new, new));
+        let meeting = |one, all: &[&'s Value]| all.iter().filter(|other| meet(one, other)).count();
+        let is_plain = old.iter().all(|one| meeting(one, &new) <= 1)
+            && new.iter().all(|one| old.iter().filter(|other| meet(other, one)).count() <= 1);
+        if !is_plain {
+            return self.say(place, Effect::Unknown, "has other alternatives");
+        }
+        for (old, new) in take_pairs(&mut old, &mut new, meet) {
+            self.compare(old, new, place);
+        }
+        if !new.is_empty() {
+            self.say(place, Effect::Wider, "has a new alternative");
+        }
+        if !old.is_empty() {
+            self.say(place, Effect::Narrower, "has lost an alternative");
+        }
+    }
+
+    fn elements(&mut self, old: &'s Value, new: &'s Value, place: &str) {
+        let rest = |schema: &'s Value| schema.get("items").unwrap_or(&ANYTHING);
+        let (before, now) = (parts(old, "prefixItems"), parts(new, "prefixItems"));
+        for index in 0..before.len().max(now.len()) {
+            let before = before.get(index).copied().unwrap_or(rest(old));
+            let now = now.get(index).copied().unwrap_or(rest(new));
+            self.compare(before, now, &format!("{place}/{index}"));
+        }
+        self.compare(rest(old), rest(new), &format!("{place}/*"));
+    }
+
+    fn members(&mut self, old: &'s Value, new: &'s Value, place: &str) {
+        if !self.wholes.has_same("patternProperties", old, new) {
+            return self.say(place, Effect::Unknown, "has other `patternProperties`");
+        }
+        let others = |whole: &'s Value, schema: &'s Value| {
+            resolved(whole, schema.get("additionalProperties").unwrap_or(&ANYTHING))
+        };
+        let (old_others, new_others) = (others(self.wholes.old, old), others(self.wholes.new, new));
+        let requires = |schema, name: &str| parts(schema, "required").iter().any(|it| *it == name);
+        for name in names(old).union(&names(new)) {
+            let place = &format!("{place}/{}", step(name));
+            let (was_required, is_required) = (requires(old, name), requires(new, name));
+            match (old["properties"].get(name), new["properties"].get(name)) {
+                (Some(old), Some(new)) => self.compare(old, new, place),
+                (None, None) => {}
+                _ if old.get("patternProperties").is_some() => {
+                    self.say(place, Effect::Unknown, "has come or gone beside `patternProperties`");
+                }
+                (None, Some(_)) if is_required && !was_required && !is_map(old_others) => {
+                    self.say(place, Effect::Demanded, "is new, and required");
+                    continue;
+                }
+                (None, Some(_)) if *old_others == false => self.say(place, Effect::Added, "is new"),
+                (None, Some(_)) if takes_all(old_others) && !was_required => {
+                    self.say(place, Effect::Named, "is new");
+                }
+                (None, Some(new)) => self.compare(old_others, new, place),
+                (Some(old), None) if is_map(new_others) => self.compare(old, new_others, place),
+                (Some(_), None) => {
+                    let is_refused = *new_others == false;
+                    let effect = if is_refused { Effect::Removed } else { Effect::Unnamed };
+                    self.say(place, effect, "is gone");
+                    if !is_required {
+                        continue;
+                    }
+                }
+            }
+            match (was_required, is_required) {
+                (false, true) => self.say(place, Effect::Narrower, "is required now"),
+                (true, false) => self.say(place, Effect::Wider, "is optional now"),
+                _ => {}
+            }
+        }
+        match (*old_others == false, *new_others == false) {
+            (true, false) => self.say(place, Effect::Opened, "can have other members now"),
+            (false, true) => self.say(place, Effect::Narrower, "can have no other members now"),
+            _ => self.compare(old_others, new_others, &format!("{place}/*")),
+        }
+    }
+}
+
+/// Whether `additionalProperties` says what other members are, and not only whether there are any.
+fn is_map(others: &Value) -> bool {
+    *others != false && !takes_all(others)
+}
+
+/// The list of a keyword.
+fn parts<'s>(schema: &'s Value, keyword: &str) -> Vec<&'s Value> {
+    schema[keyword].as_array().into_iter().flatten().collect()
+}
+
+/// The members that a schema names.
+fn names(schema: &Value) -> BTreeSet<&str> {
+    let described = schema["properties"].as_object().into_iter().flat_map(|all| all.keys());
+    let required = parts(schema, "required").into_iter().filter_map(Value::as_str);
+    described.map(String::as_str).chain(required).collect()
+}
+
+/// Takes those out of both lists that belong together.
+fn take_pairs<'s>(
+    old: &mut Vec<&'s Value>,
+    new: &mut Vec<&'s Value>,
+    belong: impl Fn(&'s Value, &'s Value) -> bool,
+) -> Vec<(&'s Value, &'s Value)> {
+    let mut pairs = Vec::new();
+    old.retain(|one| {
+        let other = new.iter().position(|other| belong(one, other)).map(|at| new.remove(at));
+        pairs.extend(other.map(|other| (*one, other)));
+        other.is_none()
+    });
+    pairs
+}
+
+/// Whether surely no value fits two of them, so that `oneOf` means what `anyOf` does.
+fn are_apart(whole: &Value, all: &[&Value]) -> bool {
+    let is_alone = |(at, one): (usize, &&Value)| {
+        all[..at].iter().all(|other| is_apart((whole, one), (whole, other)))
+    };
+    all.iter().enumerate().all(is_alone)
+}
+
+/// Whether surely no value fits both, each a part of its whole: by their kinds, by their listed
+/// values, or by those of a member that both require.
+fn is_apart((a_whole, a): (&Value, &Value), (b_whole, b): (&Value, &Value)) -> bool {
+    let by_values = |a: &Value, b: &Value| {
+        let (a, b) = (listed(resolved(a_whole, a)), listed(resolved(b_whole, b)));
+        a.zip(b).is_some_and(|(a, b)| a.iter().all(|value| !b.contains(value)))
+    };
+    let (a, b) = (resolved(a_whole, a), resolved(b_whole, b));
+    let is_tag = |name: &Value| {
+        let member = name.as_str().unwrap_or_default();
+        parts(b, "required").contains(&name)
+            && by_values(&a["properties"][member], &b["properties"][member])
+    };
+    let shared: Vec<&str> = kinds(a).intersection(&kinds(b)).copied().collect();
+    shared.is_empty()
+        || by_values(a, b)
+        || shared == ["object"] && parts(a, "required").into_iter().any(is_tag)
+}

@@ -1,0 +1,98 @@
+//! The schemas that operations refer to: quokka's own, and those of modules.
+
+use crate::api::names::{Scope, pascal};
+use crate::api::references;
+use jsonschema::Draft;
+use serde_json::{Map, Value, json};
+
+/// The components of a document.
+pub struct Components {
+    pub all: Value,
+    names: Scope,
+}
+
+/// A reference to one of the schemas.
+pub fn named(name: &str) -> Value {
+    json!({"$ref": format!("#/components/schemas/{name}")})
+}
+
+/// A list of such values.
+pub fn list(items: Value) -> Value {
+    json!({"type": "array", "items": items})
+}
+
+/// Whether `null` fits a schema, which is what a request or details count as that are left out.
+pub fn takes_null(schema: &Value) -> bool {
+    // Most say so at once, which saves compiling them.
+    if schema["type"].as_str().is_some_and(|name| name != "null") {
+        return false;
+    }
+    let plain = references::at(schema, "#", drop_misfits).unwrap_or_else(|| schema.clone());
+    let compiled = jsonschema::options().with_draft(Draft::Draft202012).offline().build(&plain);
+    compiled.is_ok_and(|compiled| compiled.is_valid(&Value::Null))
+}
+
+impl Components {
+    pub fn new() -> Components {
+        let read = |text| serde_json::from_str::<Map<String, Value>>(text).unwrap_or_default();
+        let mut schemas = read(include_str!("schemas.json"));
+        schemas.extend(read(include_str!("operating.json")));
+        let names = Scope::new(&schemas.keys().map(String::as_str).collect::<Vec<_>>());
+        let mut all = Value::from(read(include_str!("parameters.json")));
+        all["schemas"] = schemas.into();
+        Components { all, names }
+    }
+
+    /// Adds a schema under a name made of these words, and gives a reference to it.
+    pub fn add(&mut self, words: &str, schema: Value) -> Value {
+        let name = self.names.take(&pascal(words));
+        self.all["schemas"][&name] = schema;
+        named(&name)
+    }
+
+    /// The same for a schema of a module, whose references are its own. Without one, all fits.
+    pub fn add_declared(&mut self, words: &str, schema: Option<&Value>) -> Value {
+        let Some(schema) = schema else { return json!({}) };
+        let name = self.names.take(&pascal(words));
+        let root = format!("#/components/schemas/{name}");
+        self.all["schemas"][&name] = match references::at(schema, &root, drop_misfits) {
+            // Many tools take nothing but an object for a component.
+            Some(Value::Bool(true)) => json!({}),
+            Some(Value::Bool(false)) => json!({"not": {}}),
+            Some(moved) => moved,
+            // An id of its own keeps its references within it, for tools that know the standard.
+            None => {
+                let mut apart = schema.clone();
+                if apart.get("$id").is_none() {
+                    apart["$id"] = format!("https://quokka.invalid/{name}/").into();
+                }
+                apart
+            }
+        };
+        named(&name)
+    }
+
+    /// One of quokka's own objects, with some members told more exactly. A copy, since generators
+    /// make poor types of `allOf`.
+    pub fn refined<const N: usize>(&self, name: &str, members: [(&str, Value); N]) -> Value {
+        let mut schema = self.all["schemas"][name].clone();
+        for (member, exact) in members {
+            schema["properties"][member] = exact;
+        }
+        schema
+    }
+}
+
+/// Modules may write what only describes in any way; OpenAPI gives these keywords a form.
+fn drop_misfits(schema: &mut Value) {
+    let Some(keywords) = schema.as_object_mut() else { return };
+    keywords.retain(|keyword, value| match keyword.as_str() {
+        "title" | "description" | "$comment" => value.is_string(),
+        "deprecated" | "readOnly" | "writeOnly" => value.is_boolean(),
+        "examples" => value.is_array(),
+        "discriminator" => value["propertyName"].is_string(),
+        "externalDocs" => value["url"].is_string(),
+        "xml" => value.is_object(),
+        _ => true,
+    });
+}

@@ -1,0 +1,86 @@
+//! The whole document: its operations under unique ids, its problems, and how callers are known.
+
+use super::components::{Components, named};
+use super::operation::{Draft, Operation, ProblemKind, Reader};
+use super::{entities, fixed, views};
+use crate::api::Declared;
+use crate::api::names::Scope;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+const INTRODUCTION: &str = "\
+JSON commands in, versioned JSON documents out, every command handled once.
+
+After a 503, a 504, a broken connection or no answer in time, send a command again with the same \
+`Idempotency-Key` until there is another answer. Integers of the format `int64` and `uint64` may \
+be larger than a double holds exactly. No integer may have more than 64 bits, whatever its \
+schema allows. Answers may gain members: ignore those that you do not know.";
+
+/// Describes a server with these modules and problems, as far as the reader may know of it.
+pub fn document(declared: &Declared, problems: &[ProblemKind], reader: &Reader<'_>) -> Value {
+    let mut draft = Draft { reader, components: Components::new(), operations: Vec::new() };
+    fixed::add(&mut draft);
+    for (name, entity) in &declared.entities {
+        entities::add(&mut draft, name, entity);
+    }
+    for (name, columns) in &declared.views {
+        views::add(&mut draft, name, columns);
+    }
+    let Draft { components: Components { all: mut components, .. }, operations, .. } = draft;
+    add_problems(&mut components, problems);
+    let version = env!("CARGO_PKG_VERSION");
+    let mut document = json!({
+        "openapi": "3.1.0",
+        "info": {"title": "quokka", "version": version, "description": INTRODUCTION},
+    });
+    if reader.shows_token {
+        let description = "A token of `quokka token new`, or a JWT of the login service";
+        let bearer = json!({"type": "http", "scheme": "bearer", "description": description});
+        components["securitySchemes"]["bearer"] = bearer;
+        document["security"] = json!([{"bearer": []}]);
+    }
+    document["paths"] = paths(operations);
+    document["components"] = components;
+    document
+}
+
+fn paths(mut operations: Vec<Operation>) -> Value {
+    let mut wanted: BTreeMap<String, usize> = BTreeMap::new();
+    for operation in operations.iter().filter(|operation| operation.of_command.is_some()) {
+        *wanted.entry(operation.id.clone()).or_default() += 1;
+    }
+    // Commands have the first choice of ids, and among them those that want one alone.
+    operations.sort_by_key(|one| one.of_command.as_ref().map_or(usize::MAX, |_| wanted[&one.id]));
+    let (mut paths, mut ids) = (json!({}), Scope::default());
+    for Operation { method, path, id, of_command, mut members } in operations {
+        members["operationId"] = match of_command {
+            // `a.b_c` and `a_b.c`. Neither keeps the plain id: a client that is generated anew must
+            // not send another command under a name that it had.
+            Some(entity_type) if wanted[&id] > 1 => ids.take(&format!("{id}_of_{entity_type}")),
+            Some(_) | None => ids.take(&id),
+        }
+        .into();
+        paths[path][method] = members;
+    }
+    paths
+}
+
+/// All codes, and one answer for each status.
+fn add_problems(components: &mut Value, problems: &[ProblemKind]) {
+    let codes: Vec<&str> = problems.iter().map(|problem| problem.code).collect();
+    components["schemas"]["ProblemCode"]["enum"] = json!(codes);
+    let mut by_status: BTreeMap<u16, Vec<String>> = BTreeMap::new();
+    for ProblemKind { status, code, title } in problems {
+        let line = format!("- [`{code}`](/problems/{code}): {title}");
+        by_status.entry(*status).or_default().push(line);
+    }
+    for (status, lines) in by_status {
+        let content = json!({"application/problem+json": {"schema": named("Problem")}});
+        let mut response = json!({"description": lines.join("\n"), "content": content});
+        if matches!(status, 429 | 503 | 504) {
+            response["headers"]["Retry-After"] =
+                json!({"$ref": "#/components/headers/Retry-After"});
+        }
+        components["responses"][format!("Problem{status}")] = response;
+    }
+}

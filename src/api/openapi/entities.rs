@@ -1,0 +1,162 @@
+//! The operations of an entity type: its commands, and what reads it.
+
+use super::components::{Components, list, named, takes_null};
+use super::operation::{Draft, Operation};
+use crate::api::declared::{DeclaredCommand, DeclaredEntity};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+/// The headers of an answer that a handler gave.
+const ANSWERED: [&str; 4] =
+    ["ETag", "Idempotency-Key", "Idempotency-Replayed", "Idempotency-Mismatch"];
+
+/// Adds all of them.
+pub fn add(draft: &mut Draft<'_>, name: &str, entity: &DeclaredEntity) {
+    let schema =
+        json!({"type": "string", "pattern": "^[0-9A-Za-z_-]+$", "maxLength": entity.id_max});
+    let id = json!({"name": "id", "in": "path", "required": true, "schema": schema});
+    let path = format!("/v1/entities/{name}");
+    for (command, declared) in &entity.commands {
+        add_command(draft, (name, command), declared, &id);
+    }
+    add_documents(draft, name, entity, &id);
+    let of_entity = |operation: Operation, summary: &str| {
+        operation.about(name, summary).parameter(id.clone()).problems(&[404, 410])
+    };
+    draft.add(&format!("GET {path}/{{id}}/events"), &format!("get_{name}_history"), |it, _| {
+        of_entity(it, "Read the events of an entity")
+            .parameters(&["AfterVersion", "Limit", "Order", "Include"])
+            .answers(named("History"))
+    });
+    let route = format!("GET {path}/{{id}}/commands/{{command_id}}");
+    draft.add(&route, &format!("get_{name}_answer"), |it, _| {
+        of_entity(it, "Look up what a command was answered")
+            .parameters(&["CommandId"])
+            .answers(named("Answer"))
+            .problems(&[422])
+    });
+    draft.add(&format!("DELETE {path}/{{id}}"), &format!("erase_{name}"), |it, _| {
+        of_entity(it, "Erase an entity for good, wherever it was copied").answers(named("Erasure"))
+    });
+}
+
+fn add_documents(draft: &mut Draft<'_>, name: &str, entity: &DeclaredEntity, id: &Value) {
+    let mut state = None;
+    let mut state = |components: &mut Components| {
+        let add = || components.add_declared(&format!("{name} state"), entity.state.as_ref());
+        state.get_or_insert_with(add).clone()
+    };
+    draft.add(&format!("GET /v1/entities/{name}/{{id}}"), &format!("get_{name}"), |it, parts| {
+        let state = state(parts);
+        let document = parts.refined("Document", [("state", state)]);
+        it.about(name, "Read an entity")
+            .with("description", "States of the past have the shape in which they were written.")
+            .parameter(id.clone())
+            .parameters(&["Version", "At"])
+            .answers(parts.add(&format!("{name} document"), document))
+            .conditional()
+            .problems(&[404, 410])
+    });
+    draft.add(&format!("GET /v1/entities/{name}"), &format!("list_{name}"), |it, parts| {
+        let state = state(parts);
+        let listed = parts.refined("Listed", [("state", state)]);
+        let listed = parts.add(&format!("{name} listed"), listed);
+        let page = parts.refined("Listing", [("entities", list(listed))]);
+        it.about(name, "List entities in the order of their ids")
+            .parameters(&["AfterId", "Limit", "Include"])
+            .answers(parts.add(&format!("{name} listing"), page))
+            .problems(&[404])
+    });
+}
+
+/// The schemas of a command, among the components.
+#[derive(Clone)]
+struct Schemas {
+    request: Value,
+    answer: Value,
+    refusal: Value,
+}
+
+fn add_command(
+    draft: &mut Draft<'_>,
+    (entity_type, name): (&str, &str),
+    command: &DeclaredCommand,
+    id: &Value,
+) {
+    let (wanted, mut added) = (format!("{entity_type}_{name}"), None);
+    let mut describe = |operation: Operation, components: &mut Components| {
+        let schemas = added.get_or_insert_with(|| schemas(components, &wanted, command));
+        sending(operation, command, schemas.clone())
+    };
+    draft.add(&format!("POST /v1/entities/{entity_type}/{{id}}/{name}"), &wanted, |it, parts| {
+        let whose = match (command.is_for_new, command.is_for_existing) {
+            (true, true) => "an entity, which is made where it is missing",
+            (true, false) => "a new entity",
+            (false, _) => "an entity that exists",
+        };
+        let it = it.about(entity_type, &format!("Send `{name}` to {whose}")).parameter(id.clone());
+        Operation { of_command: Some(entity_type.to_owned()), ..describe(it, parts) }
+    });
+    if command.is_for_new {
+        let route = format!("POST /v1/entities/{entity_type}/{name}");
+        draft.add(&route, &format!("{wanted}_with_new_id"), |it, parts| {
+            let summary = format!("Send `{name}` to a new entity, whose id the server makes");
+            let rule = "The id is made from the `Idempotency-Key`, which has to be unique in the \
+                        whole type: the same key is the same entity.";
+            let it = it.about(entity_type, &summary).with("description", rule);
+            describe(it, parts).headers("200", &["Location"])
+        });
+    }
+}
+
+fn sending(operation: Operation, command: &DeclaredCommand, schemas: Schemas) -> Operation {
+    let recorded = match command.reads {
+        true => "The command only reads, so nothing is recorded",
+        false => "That is recorded, and every retry hears the same",
+    };
+    let description = format!(
+        "- [`rejected`](/problems/rejected): the handler refused. {recorded}\n\
+         - [`command-id-reused`](/problems/command-id-reused): the key was used for something else"
+    );
+    let content = json!({"application/problem+json": {"schema": schemas.refusal}});
+    let mut operation = operation
+        .parameters(&[if command.reads { "OptionalKey" } else { "IdempotencyKey" }, "IfMatch"])
+        .takes("application/json", schemas.request)
+        .answers(schemas.answer)
+        .problems(&[404, 410, 412, 504])
+        .problems(if command.is_for_existing { &[] } else { &[409] })
+        .response("422", json!({"description": description, "content": content}))
+        .headers("200", &ANSWERED)
+        .headers("422", &ANSWERED);
+    operation.members["requestBody"]["required"] =
+        (!command.request.as_ref().is_none_or(takes_null)).into();
+    operation
+}
+
+fn schemas(components: &mut Components, name: &str, command: &DeclaredCommand) -> Schemas {
+    let request = components.add_declared(&format!("{name} request"), command.request.as_ref());
+    let response = components.add_declared(&format!("{name} response"), command.response.as_ref());
+    let answer = components.refined("Answer", [("response", response)]);
+    let answer = components.add(&format!("{name} answer"), answer);
+    let refusal = match &command.rejects {
+        Some(rejects) if !rejects.is_empty() => refusal(components, name, rejects),
+        Some(_) | None => named("Problem"),
+    };
+    Schemas { request, answer, refusal }
+}
+
+/// A problem whose `rejection` is one of those that the command declares.
+fn refusal(components: &mut Components, name: &str, rejects: &BTreeMap<String, Value>) -> Value {
+    let mut rejections = Vec::new();
+    for (code, schema) in rejects {
+        let details = components.add_declared(&format!("{name} {code} details"), Some(schema));
+        let exact = [("code", json!({"type": "string", "const": code})), ("details", details)];
+        let mut rejection = components.refined("Rejection", exact);
+        if !takes_null(schema) {
+            rejection["required"] = json!(["code", "message", "details"]);
+        }
+        rejections.push(components.add(&format!("{name} {code}"), rejection));
+    }
+    let problem = components.refined("Problem", [("rejection", json!({"oneOf": rejections}))]);
+    components.add(&format!("{name} problem"), problem)
+}

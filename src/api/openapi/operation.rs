@@ -1,0 +1,148 @@
+//! One operation, and the list of those that a reader may know of.
+
+use super::components::Components;
+use serde_json::{Value, json};
+
+/// The statuses of problems that any request may meet.
+const ANYWHERE: [u16; 8] = [400, 403, 408, 414, 429, 431, 500, 503];
+
+/// One kind of problem.
+#[derive(Debug, Clone, Copy)]
+pub struct ProblemKind {
+    /// Its HTTP status.
+    pub status: u16,
+    /// Such as `entity-exists`.
+    pub code: &'static str,
+    /// What it means, in a few words.
+    pub title: &'static str,
+}
+
+/// Whom a server is described to.
+pub struct Reader<'a> {
+    /// Whether the server asks callers who they are.
+    pub shows_token: bool,
+    /// Whether the reader is answered a method at a path, such as `/v1/entities/account/{id}`.
+    /// Nothing else is described.
+    pub may_ask: &'a dyn Fn(&str, &str) -> bool,
+}
+
+/// A document that is being made.
+pub struct Draft<'a> {
+    pub reader: &'a Reader<'a>,
+    pub components: Components,
+    pub operations: Vec<Operation>,
+}
+
+impl Draft<'_> {
+    /// Describes `GET /path` where the reader may ask it. Only then `describe` runs, so that no
+    /// schema gets into the document for what is hidden.
+    pub fn add(
+        &mut self,
+        route: &str,
+        id: &str,
+        describe: impl FnOnce(Operation, &mut Components) -> Operation,
+    ) {
+        let Some((method, path)) = route.split_once(' ') else { return };
+        if (self.reader.may_ask)(method, path) {
+            let (method, path, id) = (method.to_lowercase(), path.to_owned(), id.to_owned());
+            let begun = Operation { method, path, id, of_command: None, members: json!({}) };
+            let token = if self.reader.shows_token { &[401][..] } else { &[] };
+            let begun = begun.problems(&ANYWHERE).problems(token);
+            self.operations.push(describe(begun, &mut self.components));
+        }
+    }
+}
+
+/// A method at a path.
+pub struct Operation {
+    pub method: String,
+    pub path: String,
+    /// The `operationId` that it should have.
+    pub id: String,
+    /// The entity type, where this is the operation of one of its commands.
+    pub of_command: Option<String>,
+    pub members: Value,
+}
+
+impl Operation {
+    /// Sets a member.
+    pub fn with(mut self, name: &str, value: impl Into<Value>) -> Operation {
+        self.members[name] = value.into();
+        self
+    }
+
+    /// Says in which group it stands, and what it does.
+    pub fn about(self, tag: &str, summary: &str) -> Operation {
+        self.with("tags", json!([tag])).with("summary", summary)
+    }
+
+    /// Adds a parameter.
+    pub fn parameter(mut self, parameter: Value) -> Operation {
+        match &mut self.members["parameters"] {
+            Value::Array(all) => all.push(parameter),
+            none => *none = json!([parameter]),
+        }
+        self
+    }
+
+    /// Adds parameters of `parameters.json`.
+    pub fn parameters(self, names: &[&str]) -> Operation {
+        names.iter().fold(self, |operation, name| {
+            operation.parameter(json!({"$ref": format!("#/components/parameters/{name}")}))
+        })
+    }
+
+    /// It needs a body.
+    pub fn takes(self, media: &str, schema: Value) -> Operation {
+        let body = json!({"required": true, "content": {media: {"schema": schema}}});
+        self.with("requestBody", body).problems(&[413, 415])
+    }
+
+    /// Its success is such a JSON document.
+    pub fn answers(self, schema: Value) -> Operation {
+        self.answers_as("application/json", schema).problems(&[406])
+    }
+
+    /// Its success may be of this media type.
+    pub fn answers_as(mut self, media: &str, schema: Value) -> Operation {
+        let success = &mut self.members["responses"]["200"];
+        success["description"] = "Success".into();
+        success["content"][media] = json!({"schema": schema});
+        self
+    }
+
+    /// It can be followed as server-sent events.
+    pub fn streams(self) -> Operation {
+        self.answers_as("text/event-stream", json!({"type": "string"}))
+    }
+
+    /// Its answers of a status have these headers of `parameters.json`.
+    pub fn headers(mut self, status: &str, names: &[&str]) -> Operation {
+        for name in names {
+            self.members["responses"][status]["headers"][name] =
+                json!({"$ref": format!("#/components/headers/{name}")});
+        }
+        self
+    }
+
+    /// It has an `ETag`, and answers 304 to whoever has that.
+    pub fn conditional(self) -> Operation {
+        let same = json!({"description": "It is as `If-None-Match` says"});
+        let operation = self.parameters(&["IfNoneMatch"]).response("304", same);
+        operation.headers("200", &["ETag"]).headers("304", &["ETag"])
+    }
+
+    /// Sets the answer of a status.
+    pub fn response(mut self, status: &str, response: Value) -> Operation {
+        self.members["responses"][status] = response;
+        self
+    }
+
+    /// It may be answered with problems of these statuses.
+    pub fn problems(self, statuses: &[u16]) -> Operation {
+        statuses.iter().fold(self, |operation, status| {
+            let shared = json!({"$ref": format!("#/components/responses/Problem{status}")});
+            operation.response(&status.to_string(), shared)
+        })
+    }
+}

@@ -1,0 +1,105 @@
+//! Documents of modules with awkward names and schemas.
+
+use super::{Reader, document};
+use crate::api::Declared;
+use serde_json::{Value, json};
+
+fn described(entities: Value, may_ask: &dyn Fn(&str, &str) -> bool) -> Value {
+    let declared: Declared = serde_json::from_value(json!({"entities": entities})).unwrap();
+    document(&declared, &[], &Reader { shows_token: false, may_ask })
+}
+
+/// Whether a value fits a schema of a document, as a validator sees it that knows no OpenAPI.
+fn fits(document: &Value, name: &str, value: Value) -> bool {
+    let schemas = &document["components"]["schemas"];
+    let mut whole = json!({"$ref": format!("#/$defs/{name}"), "$defs": schemas});
+    whole["$defs"]["ProblemCode"] = json!({});
+    let whole = whole.to_string().replace("#/components/schemas/", "#/$defs/");
+    jsonschema::draft202012::is_valid(&serde_json::from_str(&whole).unwrap(), &value)
+}
+
+#[test]
+fn operations_have_ids_of_their_own_whatever_the_names() {
+    let entities = json!({
+        "a": {"commands": {"b_c": {}, "open": {"is_for_new": true}, "open_with_new_id": {}}},
+        "a_b": {"commands": {"c": {}, "c_of_a": {}}},
+        "get": {"commands": {"a": {}, "events": {}}},
+    });
+    let document = described(entities, &|_, _| true);
+    let id = |method: &str, path: &str| {
+        document["paths"][format!("/v1/entities/{path}")][method]["operationId"].clone()
+    };
+    for (method, path, expected) in [
+        ("post", "a/{id}/open", "a_open"),
+        ("post", "a/{id}/open_with_new_id", "a_open_with_new_id"),
+        ("post", "a/open", "a_open_with_new_id2"),
+        ("post", "a_b/{id}/c_of_a", "a_b_c_of_a"),
+        ("post", "a/{id}/b_c", "a_b_c_of_a2"),
+        ("post", "a_b/{id}/c", "a_b_c_of_a_b"),
+        ("post", "get/{id}/a", "get_a"),
+        ("get", "a/{id}", "get_a2"),
+        ("post", "get/{id}/events", "get_events"),
+        ("get", "get/{id}/events", "get_get_history"),
+    ] {
+        assert_eq!(id(method, path), expected, "{method} {path}");
+    }
+}
+
+#[test]
+fn schemas_of_modules_mean_in_the_document_what_they_mean_alone() {
+    let of = |kind: &str| {
+        let defs = json!({"one": {"$anchor": "one", "type": kind}});
+        json!({"$id": "urn:same", "type": "array", "items": {"$ref": "#one"}, "$defs": defs})
+    };
+    let tree = json!({"$dynamicAnchor": "a", "type": "array", "items": {"$dynamicRef": "#a"}});
+    let commands = json!({"b": {"request": of("integer"), "response": of("string")}});
+    let document = described(json!({"a": {"state": tree, "commands": commands}}), &|_, _| true);
+    for (name, good, bad) in [
+        ("ABRequest", json!([1]), json!(["1"])),
+        ("ABResponse", json!(["1"]), json!([1])),
+        ("AState", json!([[[]]]), json!([[1]])),
+    ] {
+        assert!(fits(&document, name, good) && !fits(&document, name, bad), "{name}");
+    }
+}
+
+#[test]
+fn declared_rejections_are_told_with_their_details() {
+    let rejects = json!({"low": {"type": "integer"}, "closed": true});
+    let document = described(json!({"a": {"commands": {"b": {"rejects": rejects}}}}), &|_, _| true);
+    for (mut rejection, expected) in [
+        (json!({"code": "low", "details": 5}), true),
+        (json!({"code": "low", "details": "5"}), false),
+        (json!({"code": "low"}), false),
+        (json!({"code": "closed"}), true),
+        (json!({"code": "other"}), false),
+    ] {
+        rejection["message"] = "no".into();
+        let mut problem = json!({"type": "", "title": "", "status": 422, "code": "", "detail": ""});
+        problem["rejection"] = rejection.clone();
+        assert_eq!(fits(&document, "ABProblem", problem), expected, "{rejection}");
+    }
+}
+
+#[test]
+fn a_body_is_required_where_null_does_not_fit() {
+    for (request, expected) in [
+        (json!(null), false),
+        (json!({"type": "object"}), true),
+        (json!({"type": ["object", "null"], "description": 5}), false),
+        (json!({"$ref": "#/$defs/a", "$defs": {"a": {"enum": [1]}}}), true),
+    ] {
+        let entities = json!({"a": {"commands": {"b": {"request": request}}}});
+        let operation = &described(entities, &|_, _| true)["paths"]["/v1/entities/a/{id}/b"];
+        assert_eq!(operation["post"]["requestBody"]["required"], expected, "{request}");
+    }
+}
+
+#[test]
+fn nothing_is_left_of_what_the_reader_may_not_ask() {
+    let secret = json!({"title": "secret"});
+    let commands = json!({"shown": {}, "secret": {"request": secret, "rejects": {"secret": true}}});
+    let entities = json!({"a": {"state": secret, "commands": commands}, "secret": {}});
+    let text = described(entities, &|_, path| path.ends_with("/shown")).to_string().to_lowercase();
+    assert!(text.contains("a_shown") && !text.contains("secret"), "{text}");
+}
