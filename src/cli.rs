@@ -62,6 +62,12 @@ pub enum Command {
     /// Validate the configuration and the entity modules, without serving
     #[command(after_help = CHECK_EXAMPLES)]
     Check(CheckArgs),
+    /// Say what a code of errors means, and what to do
+    #[command(after_help = EXPLAIN_EXAMPLES)]
+    Explain {
+        /// Such as outcome-unknown [default: list all]
+        code: Option<String>,
+    },
     /// Wait until all documents have the shape of their modules, and try again those that did not
     /// fit
     #[command(after_help = RESHAPE_EXAMPLES)]
@@ -104,12 +110,21 @@ Examples:
   QUOKKA_COMMANDS__TIMEOUT=5s quokka serve --config quokka.toml";
 
 const CHECK_EXAMPLES: &str = "\
-Exits with 1 and prints file and line where something is wrong.
+Exits with 1 and prints file and line where something is wrong. With --url, it exits with 1 where a change breaks callers, else
+with 3 where it cannot tell.
 
 Examples:
   quokka check --entities ./entities
   quokka check --config quokka.toml
-  quokka check --config quokka.toml --documents   before new modules are served";
+  quokka check --config quokka.toml --documents   before new modules are served
+  quokka check --entities ./entities --views ./views --url https://prod:9865";
+
+const EXPLAIN_EXAMPLES: &str = "\
+A server shows the same at /problems/CODE, where the `type` of each error leads.
+
+Examples:
+  quokka explain
+  quokka explain outcome-unknown";
 
 const RESHAPE_EXAMPLES: &str = "\
 Servers reshape documents by themselves once a module has a longer list `reshape`, and go on where this command is ended.
@@ -304,6 +319,12 @@ pub struct CheckArgs {
     /// Try reshape, the schemas and unique on all stored documents; writes nothing
     #[arg(long)]
     pub documents: bool,
+    /// Compare the modules with those that this server has in force, for callers; needs no database
+    #[arg(long, value_name = "URL", conflicts_with = "documents")]
+    pub url: Option<String>,
+    /// Who asks it, and whom to trust
+    #[command(flatten)]
+    pub trust: Trust,
 }
 
 /// Where settings come from.

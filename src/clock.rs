@@ -1,4 +1,8 @@
 //! The time of day, as numbers since 1970.
+//!
+//! A throw-away server for tests can move it. That moves what is recorded and shown: `context.now`
+//! and `committed_at`. Leases, time limits and waiting count by `Instant`, and tokens of a login
+//! service and certificates expire by the system's clock, so none of them notices.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
@@ -18,7 +22,7 @@ pub fn now_micros() -> i64 {
     micros(SystemTime::now()) + AHEAD.get().map_or(0, |ahead| ahead.load(Relaxed))
 }
 
-/// Lets [`set`] work in this process.
+/// Lets [`set`] and [`advance`] work in this process.
 pub fn make_movable() {
     AHEAD.get_or_init(AtomicI64::default);
 }
@@ -32,5 +36,12 @@ pub fn is_movable() -> bool {
 pub fn set(time: i64) {
     if let Some(ahead) = AHEAD.get() {
         ahead.store(time - micros(SystemTime::now()), Relaxed);
+    }
+}
+
+/// Moves it forward by so many microseconds.
+pub fn advance(by: i64) {
+    if let Some(ahead) = AHEAD.get() {
+        ahead.fetch_add(by, Relaxed);
     }
 }

@@ -9,7 +9,7 @@ use quokka::access::token;
 use quokka::cli::{BenchArgs, CheckArgs, Cli, Command, Settings, TokenAction, TokenArgs};
 use quokka::config::{self, Config};
 use quokka::handler::js;
-use quokka::{bench, develop, logging, server};
+use quokka::{bench, develop, http, logging, server};
 use std::io::Write;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -29,7 +29,13 @@ fn main() -> ExitCode {
         Command::Types(args) => ask(develop::types(&args)),
         Command::Client(args) => ask(develop::client(&args)),
         Command::Replay(args) => ask(develop::replay(&args)),
-        Command::Check(args) => ask(check(&args)),
+        Command::Check(args) => match ask(check(&args)) {
+            Ok(code) => return code,
+            Err(error) => Err(error),
+        },
+        Command::Explain { code } => {
+            http::explain(code.as_deref()).map_err(anyhow::Error::msg).and_then(|text| print(&text))
+        }
         Command::Reshape(args) => ask(operate::reshape(&args)),
         Command::Config(settings) => print_config(&settings),
         Command::Bench(args) => run_bench(&args),
@@ -79,15 +85,18 @@ fn bound_driver_memory() {
     }
 }
 
-async fn check(args: &CheckArgs) -> anyhow::Result<()> {
+async fn check(args: &CheckArgs) -> anyhow::Result<ExitCode> {
     let config = load(&args.settings)?;
+    if let Some(url) = &args.url {
+        return operate::compare(&config, url, &args.trust).await;
+    }
     print(&server::check(config.clone()).await?)?;
     if args.documents {
         let (found, misfits) = server::check_documents(&config).await?;
         print(&found)?;
         anyhow::ensure!(misfits == 0, "documents that do not fit: {misfits}");
     }
-    Ok(())
+    Ok(ExitCode::SUCCESS)
 }
 
 fn print_config(settings: &Settings) -> anyhow::Result<()> {

@@ -1,20 +1,27 @@
-//! What operators ask of a running server: its cluster, its views, its archive, its shapes.
+//! What operators ask of a running server: its cluster, its views, its archive, its shapes,
+//! and what other modules would change for its callers.
 
 use super::print;
 use anyhow::Context;
+use quokka::api::Declared;
+use quokka::api::changes::{self, Change, Verdict};
 use quokka::archive::status::{ArchiveStatus, Files, Job};
 use quokka::cli::{ArchiveAction, ArchiveArgs, ClusterArgs, Trust, ViewAction, ViewArgs};
 use quokka::cluster::Status;
 use quokka::cluster::peer::{PeerError, Server, get, post};
+use quokka::config::Config;
 use quokka::rules::{self, TypeStatus};
+use std::process::ExitCode;
 use std::time::Duration;
 
 /// How often progress is asked for.
 const PROGRESS_EVERY: Duration = Duration::from_millis(200);
 /// How long a view may stand still before nobody waits for it.
 const STUCK_MAX: Duration = Duration::from_secs(5);
-/// How long a node is given to answer a question about its cluster.
+/// How long a node is given to answer a question about its cluster or its modules.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+/// How `quokka check --url` ends where nothing surely breaks, and not all is surely safe.
+const UNDECIDED: u8 = 3;
 
 fn server(url: &str, trust: &Trust) -> anyhow::Result<Server> {
     Ok(Server::new(url, trust.token.as_deref(), trust.ca.as_deref())?)
@@ -40,6 +47,35 @@ pub async fn cluster(args: &ClusterArgs) -> anyhow::Result<()> {
     let status =
         asked.context("the node gave no answer in time")?.map_err(|error| failed(url, error))?;
     print(if args.json { serde_json::to_string(&status)? } else { status.to_string() }.trim_end())
+}
+
+/// `quokka check --url`.
+pub async fn compare(config: &Config, url: &str, trust: &Trust) -> anyhow::Result<ExitCode> {
+    let url = &server(url, trust)?;
+    let asked = tokio::time::timeout(ANSWER_WITHIN, get::<Declared>(url, "/v1/schemas")).await;
+    let served = asked.context("the server gave no answer in time")?.map_err(|error| match error {
+        PeerError::Refused { status, .. } if status.as_u16() == 404 => anyhow::anyhow!(
+            "{url} has no /v1/schemas: it is quokka 0.3 or older, or the address of admin.listen"
+        ),
+        error => failed(url, error),
+    })?;
+    let changes = changes::between(&served, &quokka::server::declared(config, &served).await?);
+    for Change { words, verdict } in &changes {
+        print(&format!("{verdict:14}  {words}"))?;
+    }
+    let count = |wanted| changes.iter().filter(|change| change.verdict == wanted).count();
+    let [breaks, undecided, safe] = [Verdict::Breaks, Verdict::Undecided, Verdict::Safe].map(count);
+    let folder = config.entities.path.as_ref().map(|folder| folder.display().to_string());
+    let here = folder.unwrap_or_else(|| "the built-in examples".into());
+    print(&match changes.len() {
+        0 => format!("from {url} to {here}, nothing changes that is declared"),
+        _ => format!("from {url} to {here}: {breaks} breaking, {undecided} undecided, {safe} safe"),
+    })?;
+    Ok(match (breaks, undecided) {
+        (0, 0) => ExitCode::SUCCESS,
+        (0, _) => ExitCode::from(UNDECIDED),
+        _ => ExitCode::FAILURE,
+    })
 }
 
 /// `quokka view`.

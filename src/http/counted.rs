@@ -25,6 +25,7 @@ pub fn label(route: Option<&Route<'_>>, method: &Method) -> &'static str {
         Route::Views
         | Route::Reload
         | Route::Reshape
+        | Route::Clock
         | Route::DeadLetters(_)
         | Route::SettleDeadLetters(..)
         | Route::Rebuild(_)
@@ -34,7 +35,7 @@ pub fn label(route: Option<&Route<'_>>, method: &Method) -> &'static str {
         Route::Cluster => "cluster",
         Route::Heartbeat | Route::ViewQuestion | Route::ArchiveQuestion => "node",
         Route::Link => "link",
-        Route::Index => "index",
+        Route::Index | Route::OpenApi | Route::Schemas | Route::Explanation(_) => "index",
         Route::Live => "live",
         Route::Ready => "ready",
         Route::Metrics => "metrics",

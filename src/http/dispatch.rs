@@ -14,8 +14,8 @@ use super::rights::Needs;
 use super::routes::{RESOURCES, Route};
 use super::unread::Outgoing;
 use super::{
-    App, Shared, answers, archive, bulk, bundles, cluster, counted, documents, feed, listing,
-    operations, reads, views,
+    App, Shared, answers, archive, bulk, bundles, clock, cluster, counted, description, documents,
+    explanations, feed, listing, operations, reads, views,
 };
 use crate::access::{Access, Credentials, Right};
 use crate::cluster::peer::FORWARDED;
@@ -96,7 +96,7 @@ async fn dispatch(
     let path = parts.uri.path();
     let route = route.ok_or_else(|| Problem::not_found(path, RESOURCES))?;
     let needs = route.needs(&parts.method);
-    let is_here = door.leads_to(&needs);
+    let is_here = door.answers.leads_to(&needs);
     let is_audited = needs.is_audited(&parts.method);
     let is_counted = !matches!(needs, Needs::Nothing | Needs::Node);
     let admitted = admit(&shared.app, parts, needs);
@@ -113,13 +113,14 @@ async fn dispatch(
         // Before it is done: whoever goes away meanwhile has done it all the same.
         tracing::info!(target: "quokka::audit", caller = access.name(), method = %parts.method, path, request_id = request_id.as_str(), "audit");
     }
-    lead(shared, &access, &route, parts, body, request_id).await
+    lead(shared, door, &access, &route, parts, body, request_id).await
 }
 
 /// Leads a request to what answers it. Large futures are boxed: every command would pay for the
 /// largest.
 async fn lead(
     shared: &Arc<Shared>,
+    door: &Door,
     access: &Access,
     route: &Route<'_>,
     parts: &Parts,
@@ -151,6 +152,7 @@ async fn lead(
             Box::pin(documents::many(shared, access, parts, body)).await
         }
         (Route::Reshape, &Method::POST) => Box::pin(operations::reshape(app, parts)).await,
+        (Route::Clock, &Method::POST) => Box::pin(clock::change(shared, parts, body)).await,
         (Route::Reload, &Method::POST) => operations::reload(shared, query).await,
         (Route::SettleDeadLetters(view, how), &Method::POST) => {
             views::settle(app, access, view, *how, query).await
@@ -182,7 +184,7 @@ async fn lead(
             Box::pin(views::follow(shared, access, view, Some(key), parts)).await
         }
         (_, &Method::GET | &Method::HEAD) => {
-            Box::pin(read(shared, access, route, parts, request_id)).await
+            Box::pin(read(shared, door, access, route, parts, request_id)).await
         }
         _ => Err(Problem::method_not_allowed(route.allow())),
     }
@@ -202,7 +204,7 @@ fn admit(app: &App, parts: &Parts, needs: Needs<'_>) -> Result<Access, Problem> 
     let is_allowed = match needs {
         // Nodes prove themselves where they are answered.
         Needs::Nothing | Needs::Node => return Ok(known.unwrap_or_default()),
-        Needs::Caller => true,
+        Needs::Caller | Needs::Reader => true,
         Needs::Right(right) => known.as_ref().is_ok_and(|access| access.allows(right)),
         Needs::On(right, id) => known.as_ref().is_ok_and(|access| access.allows_on(right, id)),
     };
@@ -212,6 +214,7 @@ fn admit(app: &App, parts: &Parts, needs: Needs<'_>) -> Result<Access, Problem> 
 
 async fn read(
     shared: &Shared,
+    door: &Door,
     access: &Access,
     route: &Route<'_>,
     parts: &Parts,
@@ -219,10 +222,12 @@ async fn read(
 ) -> Result<Response<Body>, Problem> {
     let (app, query) = (&shared.app, parts.uri.query());
     let log = app.partitions.log();
-    // Monitors get what there is, whatever they accept.
-    let is_for_monitors =
-        matches!(route, Route::Index | Route::Live | Route::Ready | Route::Metrics);
-    if !is_for_monitors && route.allow().starts_with("GET") {
+    // Monitors and people get what there is, whatever they accept.
+    let is_for_any = matches!(
+        route,
+        Route::Index | Route::Live | Route::Ready | Route::Metrics | Route::Explanation(_)
+    );
+    if !is_for_any && route.allow().starts_with("GET") {
         request::check_accept(&parts.headers, Media::Json)?;
     }
     match route {
@@ -230,6 +235,10 @@ async fn read(
         Route::Live => Ok(operations::live()),
         Route::Ready => operations::ready(shared, access).await,
         Route::Metrics => Ok(operations::metrics(app).await),
+        Route::OpenApi => description::openapi(app, door.answers, access, parts).await,
+        Route::Schemas => description::schemas(app, access, parts),
+        Route::Explanation(code) => explanations::page(app, access, code, &parts.headers),
+        Route::Clock => clock::show(query),
         Route::Reshape => operations::reshape(app, parts).await,
         Route::Cluster => cluster::status(app, query).await,
         Route::Archive => archive::status(app, query).await,

@@ -11,7 +11,7 @@ use tokio::net::TcpListener;
 /// One address, and who is answered there.
 pub(super) struct Door {
     pub browsers: Browsers,
-    answers: Answers,
+    pub answers: Answers,
 }
 
 /// Who is answered at an address.
@@ -31,13 +31,15 @@ impl Door {
         let browsers = Browsers::new(options.origins.clone(), options.hosts.clone(), is_local);
         Ok(Door { browsers, answers })
     }
+}
 
+impl Answers {
     /// Whether a request is answered here, by what it needs.
-    pub fn leads_to(&self, needs: &Needs<'_>) -> bool {
+    pub fn leads_to(self, needs: &Needs<'_>) -> bool {
         let is_for_operators = matches!(needs, Needs::Right(Right::Admin(_) | Right::Metrics));
-        match self.answers {
+        match self {
             Answers::All => true,
-            _ if *needs == Needs::Nothing => true,
+            _ if matches!(needs, Needs::Nothing | Needs::Reader) => true,
             Answers::Clients => !is_for_operators,
             Answers::Operators => is_for_operators,
         }

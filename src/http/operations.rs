@@ -52,7 +52,7 @@ struct LoadedType {
 }
 
 /// Where `GET /` leads.
-const LINKS: &str = r#"{"entities":"/v1/entities/{type}","commands":"/v1/commands","bundles":"/v1/bundles","feed":"/v1/feed","views":"/v1/views","cluster":"/v1/cluster","ready":"/health/ready","metrics":"/metrics"}"#;
+const LINKS: &str = r#"{"entities":"/v1/entities/{type}","commands":"/v1/commands","bundles":"/v1/bundles","feed":"/v1/feed","views":"/v1/views","cluster":"/v1/cluster","ready":"/health/ready","metrics":"/metrics","openapi":"/v1/openapi.json"}"#;
 
 /// `GET /`.
 pub fn index(access: &Access) -> Response<Body> {

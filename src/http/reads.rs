@@ -59,7 +59,7 @@ pub fn when(query: Option<&str>) -> Result<When, Problem> {
 
 /// A time with its offset, as microseconds since 1970. Covers all four-digit years, as RFC 3339
 /// does.
-fn microseconds(text: &str) -> Option<i64> {
+pub fn microseconds(text: &str) -> Option<i64> {
     let pieces = Pieces::parse(text).ok()?;
     let offset = pieces.to_numeric_offset()?;
     let local = pieces.date().to_datetime(pieces.time()?);

@@ -70,8 +70,11 @@ pub fn version(text: &str) -> Option<Version> {
 /// Whether `If-None-Match` names this version, so that the caller has it already. Weak comparison,
 /// as RFC 9110 has it.
 pub fn has_already(headers: &HeaderMap, version: Version) -> bool {
-    let mut buffer = itoa::Buffer::new();
-    let version = buffer.format(version);
+    has_tag(headers, itoa::Buffer::new().format(version))
+}
+
+/// The same for any tag, given without its quotes.
+pub fn has_tag(headers: &HeaderMap, own: &str) -> bool {
     headers
         .get_all(IF_NONE_MATCH)
         .iter()
@@ -81,7 +84,7 @@ pub fn has_already(headers: &HeaderMap, version: Version) -> bool {
         .any(|tag| {
             let opaque = tag.strip_prefix("W/").unwrap_or(tag);
             tag == "*"
-                || opaque.strip_prefix('"').and_then(|tag| tag.strip_suffix('"')) == Some(version)
+                || opaque.strip_prefix('"').and_then(|tag| tag.strip_suffix('"')) == Some(own)
         })
 }
 
@@ -94,14 +97,17 @@ pub enum Media {
     Lines,
     /// `text/event-stream`.
     Events,
+    /// `text/plain`.
+    Text,
+    /// `text/html`.
+    Html,
 }
 
 impl Media {
     fn is(self, essence: &str) -> bool {
         let names: &[&str] = match self {
-            Media::Json => &["application/json"],
             Media::Lines => &["application/x-ndjson", "application/ndjson", "application/jsonl"],
-            Media::Events => &["text/event-stream"],
+            Media::Json | Media::Events | Media::Text | Media::Html => &[self.name()],
         };
         names.iter().any(|name| essence.eq_ignore_ascii_case(name))
     }
@@ -111,6 +117,8 @@ impl Media {
             Media::Json => "application/json",
             Media::Lines => "application/x-ndjson",
             Media::Events => "text/event-stream",
+            Media::Text => "text/plain",
+            Media::Html => "text/html",
         }
     }
 }
@@ -270,6 +278,11 @@ pub fn wants_events(headers: &HeaderMap) -> bool {
 /// Whether they are wanted rather than JSON. Who takes both alike has always got JSON from views.
 pub fn prefers_events(headers: &HeaderMap) -> bool {
     acceptance(headers, Media::Events).weight > acceptance(headers, Media::Json).weight
+}
+
+/// Whether a page is wanted rather than plain text, as browsers do.
+pub fn prefers_html(headers: &HeaderMap) -> bool {
+    acceptance(headers, Media::Html).weight > acceptance(headers, Media::Text).weight
 }
 
 /// The parameters of a query, in the order of `known`. Unknown, repeated and undecodable ones are

@@ -15,6 +15,8 @@ pub enum Needs<'r> {
     Node,
     /// To be known. What it may do is decided for each thing that the request names.
     Caller,
+    /// To be known. What it is told depends on what it may do, and on the address that it asks at.
+    Reader,
     /// This, on some entities at least.
     Right(Right<'r>),
     /// This, on this entity.
@@ -34,13 +36,18 @@ impl Route<'_> {
     pub fn needs(&self, method: &Method) -> Needs<'_> {
         let is_post = *method == Method::POST;
         match self {
-            Route::Index | Route::Live | Route::Ready => Needs::Nothing,
+            Route::Index | Route::Live | Route::Ready | Route::Explanation(_) => Needs::Nothing,
+            Route::OpenApi => Needs::Reader,
             Route::Heartbeat | Route::ViewQuestion | Route::ArchiveQuestion | Route::Link => {
                 Needs::Node
             }
-            Route::Commands | Route::Bundles | Route::Reads | Route::Feed => Needs::Caller,
+            Route::Commands | Route::Bundles | Route::Reads | Route::Feed | Route::Schemas => {
+                Needs::Caller
+            }
             Route::Metrics => Needs::Right(Right::Metrics),
-            Route::Reload | Route::Reshape => Needs::Right(Right::Admin(Area::Handlers)),
+            Route::Reload | Route::Reshape | Route::Clock => {
+                Needs::Right(Right::Admin(Area::Handlers))
+            }
             Route::Cluster => Needs::Right(Right::Admin(Area::Cluster)),
             Route::Views
             | Route::DeadLetters(_)

@@ -17,6 +17,14 @@ pub enum Route<'p> {
     Live,
     Ready,
     Metrics,
+    /// The description in OpenAPI.
+    OpenApi,
+    /// What the modules declare.
+    Schemas,
+    /// What a code of problems means.
+    Explanation(Cow<'p, str>),
+    /// The time of a throw-away server for tests; other servers have no such route.
+    Clock,
     Reload,
     /// How far documents are reshaped.
     Reshape,
@@ -91,11 +99,17 @@ impl<'p> Route<'p> {
                 _ => None,
             };
         }
+        if let Some(code) = path.strip_prefix("/problems/") {
+            return Some(Route::Explanation(decoded(code)));
+        }
         match path {
             "/" => Some(Route::Index),
             "/health/live" => Some(Route::Live),
             "/health/ready" => Some(Route::Ready),
             "/metrics" => Some(Route::Metrics),
+            "/v1/openapi.json" => Some(Route::OpenApi),
+            "/v1/schemas" => Some(Route::Schemas),
+            "/v1/admin/clock" if crate::clock::is_movable() => Some(Route::Clock),
             "/v1/admin/handlers/reload" => Some(Route::Reload),
             "/v1/admin/archive" => Some(Route::Archive),
             "/v1/admin/archive/files" => Some(Route::ArchivedFiles),
@@ -140,6 +154,9 @@ impl<'p> Route<'p> {
             | Route::Live
             | Route::Ready
             | Route::Metrics
+            | Route::OpenApi
+            | Route::Schemas
+            | Route::Explanation(_)
             | Route::Cluster
             | Route::Feed
             | Route::Views
@@ -150,7 +167,7 @@ impl<'p> Route<'p> {
             | Route::ArchivedFiles
             | Route::Entities(_)
             | Route::Answer(..) => "GET, HEAD",
-            Route::Reshape => "GET, HEAD, POST",
+            Route::Reshape | Route::Clock => "GET, HEAD, POST",
             Route::Entity(..) => "GET, HEAD, POST, DELETE",
             Route::Command(_, _, name) if name == "events" => "GET, HEAD, POST",
             Route::Command(..)
@@ -201,6 +218,9 @@ pub const RESOURCES: &[&str] = &[
     "/v1/admin/archive/restore",
     "/v1/admin/handlers/reload",
     "/v1/admin/reshape",
+    "/v1/openapi.json",
+    "/v1/schemas",
+    "/problems/{code}",
     "/health/live",
     "/health/ready",
     "/metrics",
@@ -303,6 +323,7 @@ mod tests {
             "/v1/admin/views/by_owner",
             "/v1/cluster/",
             "/v1/cluster/nodes",
+            "/v1/admin/clock",
             "/v1/entities/account/a1/",
             "/v1/entities/account//",
         ] {

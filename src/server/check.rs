@@ -6,9 +6,10 @@ use super::options::certificate_files;
 use super::storage::store_options;
 use super::useless_rules::useless_rules;
 use super::warnings::{lacking_privileges, warnings};
+use crate::api::Declared;
 use crate::config::Config;
 use crate::core::EntityType;
-use crate::handler::js::{LoadError, Problem};
+use crate::handler::js::{self, LoadError, Problem};
 use crate::handler::{HandlerSet, RandomKey};
 use crate::log::Log;
 use crate::program::SCHEMA;
@@ -47,14 +48,7 @@ pub async fn check(config: Config) -> Result<String, ServeError> {
     }
     let inspection = store::inspect(&store_options(&config)?).await?;
     let tables = &inspection.tables;
-    let views = load_views(&config, handlers.keys().chain(tables), &options)
-        .await
-        .map_err(|error| in_folder(config.views.path.as_deref(), error))?;
-    let problems: Vec<Problem> = views.iter().flat_map(Module::problems).collect();
-    if !problems.is_empty() {
-        let error = LoadError::Sources(problems);
-        return Err(in_folder(config.views.path.as_deref(), error).into());
-    }
+    let views = faultless_views(&config, handlers.keys().chain(tables), &options).await?;
     for view in &views {
         found.push_str(&format!(
             "\n  view {} ({}): from {}",
@@ -67,6 +61,30 @@ pub async fn check(config: Config) -> Result<String, ServeError> {
         found.push_str(&format!("\n{useless}"));
     }
     Ok(format!("{found}\n{}", check_database(&config, &handlers, &inspection).await?))
+}
+
+async fn faultless_views(
+    config: &Config,
+    types: impl Iterator<Item = &EntityType>,
+    options: &js::Options,
+) -> Result<Vec<Module>, LoadError> {
+    let failed = |error| in_folder(config.views.path.as_deref(), error);
+    let views = load_views(config, types, options).await.map_err(failed)?;
+    let problems: Vec<Problem> = views.iter().flat_map(Module::problems).collect();
+    if problems.is_empty() { Ok(views) } else { Err(failed(LoadError::Sources(problems))) }
+}
+
+/// What the modules of a configuration declare. No database is asked which types there are besides,
+/// for views to refer to: those are the ones that a server has.
+pub async fn declared(config: &Config, served: &Declared) -> Result<Declared, ServeError> {
+    let options = js_options(config, RandomKey::of(&crate::core::LogIdentity::new([0; 32])));
+    let handlers = load(config, &options)
+        .await
+        .map_err(|error| in_folder(config.entities.path.as_deref(), error))?;
+    let there: Vec<EntityType> =
+        served.entities.keys().filter_map(|name| EntityType::new(name).ok()).collect();
+    let views = faultless_views(config, handlers.keys().chain(&there), &options).await?;
+    Ok(Declared::of(&handlers, views.iter().map(|view| (&view.name, &*view.definition))))
 }
 
 /// Tries the code on all stored documents. Gives back what was found, for people, and how many do

@@ -21,7 +21,7 @@ mod useless_rules;
 mod warnings;
 
 pub use callers::Reread;
-pub use check::{check, check_documents};
+pub use check::{check, check_documents, declared};
 pub use error::ServeError;
 pub(crate) use local::Ready;
 pub(crate) use run::serve_locally;

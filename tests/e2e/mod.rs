@@ -9,6 +9,7 @@ mod bundle_parts;
 mod bundles;
 mod commands;
 mod crash;
+mod described;
 mod developing;
 mod feed;
 mod feed_faults;

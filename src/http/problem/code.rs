@@ -106,6 +106,53 @@ pub enum Code {
 }
 
 impl Code {
+    /// All of them. A test compares them with the sections of `docs/errors.md`.
+    pub const ALL: &[Code] = &[
+        Code::MalformedJson,
+        Code::InvalidRequest,
+        Code::InvalidEntityId,
+        Code::InvalidCommandId,
+        Code::InvalidToken,
+        Code::InvalidQuery,
+        Code::Unauthenticated,
+        Code::Forbidden,
+        Code::UnknownEntityType,
+        Code::EntityTypeRetired,
+        Code::UnknownCommand,
+        Code::Erased,
+        Code::EntityNotFound,
+        Code::VersionNotFound,
+        Code::CommandNotFound,
+        Code::UnknownView,
+        Code::NotInView,
+        Code::NotFound,
+        Code::MethodNotAllowed,
+        Code::NotAcceptable,
+        Code::RequestTimeout,
+        Code::MalformedHttp,
+        Code::UriTooLong,
+        Code::HeadersTooLarge,
+        Code::UnsupportedMediaType,
+        Code::EntityExists,
+        Code::VersionMismatch,
+        Code::RequestTooLarge,
+        Code::Rejected,
+        Code::CommandIdReused,
+        Code::BundleRejected,
+        Code::BundleTimeout,
+        Code::InvalidHandlers,
+        Code::HandlerFailed,
+        Code::StateInvalid,
+        Code::ResponseInvalid,
+        Code::Internal,
+        Code::RateLimited,
+        Code::Overloaded,
+        Code::ShuttingDown,
+        Code::StorageUnavailable,
+        Code::OutcomeUnknown,
+        Code::ViewBehind,
+    ];
+
     /// The status, the code as text, and the title.
     pub(in crate::http) fn entry(self) -> (StatusCode, &'static str, &'static str) {
         match self {

@@ -1,0 +1,192 @@
+//! What a server tells of its routes and modules: `/v1/openapi.json` and `/v1/schemas`.
+//!
+//! Both are made for each request from the modules in force. OpenAPI has exactly the operations
+//! that its reader is let in to, by the rights that the routes themselves ask for, so it tells
+//! nobody of a type, command or view that is hidden elsewhere.
+
+use super::App;
+use super::body::{self, Body};
+use super::door::Answers;
+use super::problem::{Code, NOT_MODIFIED, Problem};
+use super::request;
+use super::rights::Needs;
+use super::routes::Route;
+use crate::access::{Access, Reach, Right};
+use crate::api::Declared;
+use crate::api::declared::DeclaredEntity;
+use crate::api::openapi::{self, ProblemKind, Reader};
+use data_encoding::HEXLOWER;
+use hyper::header::{CACHE_CONTROL, ETAG, HeaderValue};
+use hyper::http::request::Parts;
+use hyper::{Method, Response};
+use serde::Serialize;
+use serde_json::Value;
+use sha2::{Digest, Sha256};
+
+/// A name that nothing has, so that only rules for all names allow it.
+const ANY: &str = "*";
+
+/// `GET /v1/openapi.json`.
+pub(super) async fn openapi(
+    app: &App,
+    address: Answers,
+    access: &Access,
+    parts: &Parts,
+) -> Result<Response<Body>, Problem> {
+    request::parameters(parts.uri.query(), [])?;
+    let (declared, access) = (in_force(app), access.clone());
+    // Hundreds of commands take longer than other requests should wait for this thread.
+    let made = tokio::task::spawn_blocking(move || text(&describe(&declared, address, &access)));
+    let text = made.await.map_err(|error| Problem::internal(error.to_string()))??;
+    Ok(tagged(text, parts))
+}
+
+/// `GET /v1/schemas`. All or nothing: compared with a part, what is hidden would pass for new.
+pub(super) fn schemas(
+    app: &App,
+    access: &Access,
+    parts: &Parts,
+) -> Result<Response<Body>, Problem> {
+    if !knows_all(access) {
+        let detail = "this tells of all modules, so it takes command:*, read:* and view:*";
+        return Err(Problem::new(Code::Forbidden, detail));
+    }
+    request::parameters(parts.uri.query(), [])?;
+    Ok(tagged(text(&in_force(app))?, parts))
+}
+
+fn knows_all(access: &Access) -> bool {
+    [Right::Command { entity_type: ANY, name: ANY }, Right::Read(ANY), Right::View(ANY)]
+        .into_iter()
+        .all(|right| access.allows(right))
+}
+
+/// The types, retired ones as such without commands, and the views as readers see them.
+fn in_force(app: &App) -> Declared {
+    let (handlers, views) = (app.partitions.handlers(), app.views.live());
+    let views = views.iter().map(|(name, view)| (name, &*view.definition));
+    let mut declared = Declared::of(&handlers, views);
+    for (name, retired) in handlers.iter().filter(|(_, handlers)| handlers.is_retired()) {
+        let entity = DeclaredEntity { id_max: retired.entity_id_max(), ..Default::default() };
+        declared.entities.insert(name.to_string(), entity);
+    }
+    declared
+}
+
+fn describe(declared: &Declared, address: Answers, access: &Access) -> Value {
+    let kind = |code: &Code| {
+        let (status, code, title) = code.entry();
+        ProblemKind { status: status.as_u16(), code, title }
+    };
+    let may_ask = |method: &str, path: &str| may_ask(address, access, method, path);
+    let reader = Reader { shows_token: access.caller().is_some(), may_ask: &may_ask };
+    openapi::document(declared, &Code::ALL.iter().map(kind).collect::<Vec<_>>(), &reader)
+}
+
+/// Whether a caller is let in at a path with placeholders, for some values of them at least.
+fn may_ask(address: Answers, access: &Access, method: &str, path: &str) -> bool {
+    let (Some(route), Ok(method)) = (Route::find(path), method.parse::<Method>()) else {
+        return false;
+    };
+    let needs = route.needs(&method);
+    address.leads_to(&needs)
+        && match needs {
+            Needs::Node => false,
+            Needs::Nothing | Needs::Caller | Needs::Reader => {
+                route != Route::Schemas || knows_all(access)
+            }
+            // An id that the server makes is nobody's own.
+            Needs::Right(right @ Right::Command { .. }) => access.reach(right) == Reach::Everything,
+            Needs::Right(right) | Needs::On(right, _) => access.allows(right),
+        }
+}
+
+fn text(document: &impl Serialize) -> Result<Vec<u8>, Problem> {
+    serde_json::to_vec(document).map_err(|error| Problem::internal(error.to_string()))
+}
+
+/// A document with its hash for a tag, or 304 where the caller has it.
+fn tagged(text: Vec<u8>, parts: &Parts) -> Response<Body> {
+    let tag = HEXLOWER.encode(&Sha256::digest(&text)[..16]);
+    let mut response = body::response(text);
+    if request::has_tag(&parts.headers, &tag) {
+        response = Response::new(Body::empty());
+        *response.status_mut() = NOT_MODIFIED;
+    }
+    let headers = response.headers_mut();
+    headers.extend(HeaderValue::try_from(format!("\"{tag}\"")).map(|tag| (ETAG, tag)));
+    // It is of one caller, and of the modules of this moment.
+    headers.insert(CACHE_CONTROL, HeaderValue::from_static("private, no-cache"));
+    response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::http::routes::RESOURCES;
+    use serde_json::json;
+    use std::collections::BTreeSet;
+
+    /// A type and a view whose names are the placeholders of [`RESOURCES`].
+    fn described(address: Answers) -> Value {
+        let command = json!({"is_for_new": true, "rejects": {"no": true}});
+        let entity = json!({"commands": {"{command}": command, "events": {}}});
+        let declared = json!({"entities": {"{type}": entity}, "views": {"{view}": {"a": "time"}}});
+        describe(&serde_json::from_value(declared).unwrap(), address, &Access::open())
+    }
+
+    #[test]
+    fn every_public_route_is_described() {
+        let document = described(Answers::All);
+        let mut found = BTreeSet::new();
+        for (path, methods) in document["paths"].as_object().unwrap() {
+            let route = Route::find(path).unwrap();
+            let name = format!("{route:?}").split('(').next().unwrap().to_owned();
+            for method in methods.as_object().unwrap().keys().map(|name| name.to_uppercase()) {
+                assert!(route.allow().contains(&method), "{method} {path} is not answered");
+                found.insert((name.clone(), method, route.allow()));
+            }
+        }
+        for (name, _, allow) in &found {
+            for method in allow.split(", ").filter(|method| *method != "HEAD") {
+                let wanted = (name.clone(), method.to_owned(), *allow);
+                assert!(found.contains(&wanted), "{method} of Route::{name} is not described");
+            }
+        }
+        for resource in RESOURCES {
+            assert!(document["paths"][resource].is_object(), "{resource} is not described");
+        }
+        // What nodes ask each other, and what this server does not have.
+        let others = ["Heartbeat", "ViewQuestion", "ArchiveQuestion", "Link", "Clock"];
+        let items = syn::parse_file(include_str!("routes.rs")).unwrap().items;
+        let routes = items.into_iter().find_map(|item| match item {
+            syn::Item::Enum(routes) if routes.ident == "Route" => Some(routes.variants),
+            _ => None,
+        });
+        for route in routes.unwrap().iter().map(|variant| variant.ident.to_string()) {
+            let is_described = found.iter().any(|(name, ..)| *name == route);
+            assert_eq!(is_described, !others.contains(&route.as_str()), "Route::{route}");
+        }
+    }
+
+    #[test]
+    fn every_reference_leads_somewhere() {
+        let document = described(Answers::All);
+        let text = document.to_string();
+        let references: Vec<&str> = text.split(r##""$ref":"#"##).skip(1).collect();
+        assert!(references.len() > 100);
+        for pointer in references.into_iter().filter_map(|rest| rest.split('"').next()) {
+            assert!(document.pointer(pointer).is_some(), "{pointer}");
+        }
+    }
+
+    #[test]
+    fn each_address_describes_what_it_answers() {
+        let has = |address| {
+            let document = described(address);
+            ["/v1/feed", "/metrics", "/v1/openapi.json"].map(|it| document["paths"][it].is_object())
+        };
+        assert_eq!(has(Answers::Clients), [true, false, true]);
+        assert_eq!(has(Answers::Operators), [false, true, true]);
+    }
+}

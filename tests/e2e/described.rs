@@ -1,0 +1,240 @@
+//! What a server tells of itself: OpenAPI, the pages of problems, what new modules would change for
+//! its callers, and the clock of a throw-away one.
+
+use super::access::new_token;
+use crate::support::place::Place;
+use crate::support::quokka::{Reply, Server, client, get, post, send};
+use serde_json::{Value, json};
+use std::path::Path;
+use std::process::Command;
+use tempfile::TempDir;
+
+const TILL: &str = r##"
+const amount = { $ref: "#cents", $defs: { cents: { $anchor: "cents", type: "integer", maximum: 100 } } };
+export const commands = {
+  pay: { creates: "if-missing", request: amount, rejects: { closed: true }, handle(state, request) {
+    if (request === 0) throw reject("closed", "not now");
+    state.paid = request;
+  } },
+  empty: { rejects: { locked: true }, handle(state) { state.paid = 0; } },
+  stamp: { creates: "if-missing", handle(state, request, context) { return state.at = context.now; } },
+};
+"##;
+const VAULT: &str =
+    "export const commands = { unlock: { rejects: { alarm: true }, handle() {} } };";
+const TAKINGS: &str = r#"export default {
+  from: ["till"], columns: { last: "string" },
+  map: (event) => ({ key: "all", set: { last: event.entity_id } }),
+};"#;
+
+/// A folder with modules, and a configuration that names them.
+fn project(settings: &str) -> TempDir {
+    let folder = tempfile::tempdir().unwrap();
+    let root = folder.path().display();
+    let config = format!(
+        "[entities]\npath = '{root}/entities'\n[views]\npath = '{root}/views'\n\
+         [handlers]\ntime_limit = '2s'\n{settings}"
+    );
+    for (name, text) in [
+        ("entities/till.js", TILL),
+        ("entities/vault.js", VAULT),
+        ("views/takings.js", TAKINGS),
+        ("quokka.toml", &config),
+    ] {
+        write(&folder, name, text);
+    }
+    folder
+}
+
+fn write(folder: &TempDir, name: &str, text: &str) {
+    let file = folder.path().join(name);
+    std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+    std::fs::write(file, text).unwrap();
+}
+
+fn serve(folder: &TempDir) -> (Server, Place) {
+    let place = Place::sqlite().unwrap();
+    let mut setup = place.setup();
+    setup.config = Some(folder.path().join("quokka.toml"));
+    (setup.start(), place)
+}
+
+/// The exit code of the program, and all that it printed.
+fn quokka(folder: &Path, arguments: &[&str]) -> (i32, String) {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quokka"));
+    let output = command.current_dir(folder).args(arguments).output().unwrap();
+    let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    (output.status.code().unwrap(), printed)
+}
+
+async fn get_with(server: &Server, path: &str, header: &str, value: &str) -> Reply {
+    send(client().get(format!("{}{path}", server.base)).header(header, value)).await.unwrap()
+}
+
+#[tokio::test]
+async fn the_description_follows_the_modules_in_force() {
+    let folder = project("");
+    let ((server, _place), path) = (serve(&folder), "/v1/openapi.json");
+    let first = get(&client(), &server.base, path).await.unwrap();
+    let document = first.json();
+    let pay = &document["paths"]["/v1/entities/till/{id}/pay"]["post"];
+    assert_eq!((&document["openapi"], &pay["operationId"]), (&json!("3.1.0"), &json!("till_pay")));
+    let follow = |from: &Value| document.pointer(&from["$ref"].as_str().unwrap()[1..]).unwrap();
+    let request = follow(&pay["requestBody"]["content"]["application/json"]["schema"]);
+    assert_eq!(*follow(request), json!({"type": "integer", "maximum": 100}));
+    let key = follow(&pay["parameters"][1]);
+    assert_eq!((&key["name"], &key["required"]), (&json!("Idempotency-Key"), &json!(true)));
+    assert!(document["paths"]["/v1/views/takings/{key}"].is_object());
+    assert!(!first.body.contains("bearer") && !first.body.contains("clock"));
+
+    let tag = first.header("etag").unwrap();
+    let again = get_with(&server, path, "if-none-match", tag).await;
+    assert_eq!((again.status, again.header("etag"), again.body.as_str()), (304, Some(tag), ""));
+
+    write(&folder, "entities/till.js", &TILL.replace("empty:", "clear:"));
+    std::fs::remove_file(folder.path().join("entities/vault.js")).unwrap();
+    let reload = client().post(format!("{}/v1/admin/handlers/reload", server.base));
+    assert_eq!(send(reload).await.unwrap().status, 200);
+    let later = get_with(&server, path, "if-none-match", tag).await;
+    assert_eq!(later.status, 200);
+    let ids = ["till_clear", "till_empty", "get_vault", "vault_unlock"];
+    assert_eq!(ids.map(|id| later.body.contains(id)), [true, false, true, false]);
+}
+
+#[tokio::test]
+async fn nobody_is_told_of_what_is_hidden_from_them() {
+    let ((admin, of_admin), (alice, of_alice)) =
+        (new_token("a", "admin"), new_token("alice", "own"));
+    let role = "[auth.roles.own]\nrules = ['command:till.pay']\nentity = '{sub}'\n";
+    let folder = project(&format!("{role}{of_admin}{of_alice}"));
+    let (server, _place) = serve(&folder);
+    let ask = async |token: &str, path: &str| {
+        get_with(&server, path, "authorization", &format!("Bearer {token}")).await
+    };
+    assert_eq!(ask("none", "/v1/openapi.json").await.told(), "401 unauthenticated");
+    assert_eq!(ask(&alice, "/v1/schemas").await.told(), "403 forbidden");
+    let names = ["till_pay", "till_pay_with_new_id", "till_empty", "vault", "takings", "/v1/admin"];
+    for (token, expected) in
+        [(&admin, [true; 6]), (&alice, [true, false, false, false, false, false])]
+    {
+        let reply = ask(token, "/v1/openapi.json").await;
+        assert_eq!(names.map(|name| reply.body.to_lowercase().contains(name)), expected);
+        assert_eq!(reply.json()["security"], json!([{"bearer": []}]));
+    }
+    let refusals = ["till.pay: closed", "till.empty: locked", "vault"];
+    for (token, expected) in
+        [(&*admin, [true; 3]), (&alice, [true, false, false]), ("", [false; 3])]
+    {
+        let page = ask(token, "/problems/rejected").await;
+        assert_eq!((page.status, refusals.map(|it| page.body.contains(it))), (200, expected));
+    }
+}
+
+#[tokio::test]
+async fn the_type_of_a_problem_leads_to_what_the_program_explains() {
+    let folder = project("");
+    let (server, _place) = serve(&folder);
+    let problem = post(&client(), &server.base, "till/a/empty", "1", "").await.unwrap().json();
+    let path = problem["type"].as_str().unwrap();
+    let text = get(&client(), &server.base, path).await.unwrap();
+    assert_eq!(text.header("content-type"), Some("text/plain; charset=utf-8"));
+    assert!(text.body.starts_with("404 entity-not-found: ") && text.body.contains("What to do"));
+    assert_eq!(quokka(folder.path(), &["explain", "entity-not-found"]), (0, text.body));
+    let page = get_with(&server, path, "accept", "text/html,*/*;q=0.8").await;
+    assert_eq!(page.header("content-type"), Some("text/html; charset=utf-8"));
+    assert!(page.body.contains("<h1>404 entity-not-found: "), "{}", page.body);
+
+    let unknown = get(&client(), &server.base, "/problems/rejeced").await.unwrap();
+    assert_eq!((unknown.status, &unknown.json()["nearest"]), (404, &json!("rejected")));
+    assert_eq!(quokka(folder.path(), &["explain", "rejeced"]).0, 1);
+    assert!(quokka(folder.path(), &["explain"]).1.contains("\n504 outcome-unknown: "));
+}
+
+#[test]
+fn modules_are_compared_with_those_that_are_served() {
+    // It may know of everything, and touch only entities that nobody uses.
+    let role = "[auth.roles.ci]\nrules = ['command:*', 'read:*', 'view:*']\nentity = '{sub}'\n";
+    let (token, section) = new_token("ci", "ci");
+    let folder = project(&format!("{role}{section}"));
+    let (server, _place) = serve(&folder);
+    let arguments = ["check", "--config", "quokka.toml", "--url", &server.base, "--token", &token];
+    let (code, printed) = quokka(folder.path(), &arguments[..5]);
+    assert!(code == 1 && printed.contains("401 unauthenticated"), "{printed}");
+    for (from, to, expected, line) in [
+        ("", "", 0, "nothing changes"),
+        ("100", "200", 0, "safe            till.pay: the request has maximum 200 now, had 100"),
+        ("100", "50", 1, "breaks callers  till.pay: the request has maximum 50 now, had 100"),
+        ("empty: {", "empty: { creates: 'if-missing',", 3, "cannot tell     till.empty: takes"),
+    ] {
+        write(&folder, "entities/till.js", &TILL.replace(from, to));
+        let (code, printed) = quokka(folder.path(), &arguments);
+        assert!(code == expected && printed.contains(line), "{code}: {printed}");
+    }
+    write(&folder, "views/takings.js", &TAKINGS.replace("string", "json"));
+    let (code, printed) = quokka(folder.path(), &arguments);
+    assert!(code == 1 && printed.contains("view takings, column last: is json now"), "{printed}");
+    assert!(!folder.path().join("quokka-data").exists());
+}
+
+async fn move_clock(base: &str, body: Value) -> Reply {
+    send(client().post(format!("{base}/v1/admin/clock")).json(&body)).await.unwrap()
+}
+
+#[tokio::test]
+async fn a_server_that_keeps_its_data_has_no_clock_to_move() {
+    let folder = project("");
+    let (server, _place) = serve(&folder);
+    let moved = move_clock(&server.base, json!({"advance": "1s"})).await;
+    for reply in [moved, get(&client(), &server.base, "/v1/admin/clock").await.unwrap()] {
+        assert_eq!(reply.told(), "404 not-found");
+        assert!(!reply.body.contains("clock"), "{}", reply.body);
+    }
+}
+
+#[tokio::test]
+async fn a_test_moves_the_clock_of_its_server() {
+    let folder = project("");
+    // The program waits for as long as the server is there. Killed, that leaves its data in TMPDIR.
+    let program = "echo quokka listens on $QUOKKA_URL; while kill -0 $PPID; do sleep 0.1; done";
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quokka"));
+    command.current_dir(&folder).env("TMPDIR", folder.path());
+    command.args(["test", "--", "sh", "-c", program]);
+    let server = Server::run(command).unwrap();
+    let base = &server.base;
+    let read = async |path: &str| get(&client(), base, path).await.unwrap().json();
+    let day = |time: &Value| time.as_str().unwrap()[..10].to_owned();
+    let stamp = async |id: &str, key: &str| {
+        let path = format!("till/{id}/stamp");
+        let answer = post(&client(), base, &path, key, "").await.unwrap().json();
+        let seen = jiff::Timestamp::from_millisecond(answer["response"].as_i64().unwrap()).unwrap();
+        let committed = read(&format!("/v1/entities/till/{id}")).await["committed_at"].clone();
+        ([day(&json!(seen.to_string())), day(&committed)], answer["token"].clone())
+    };
+    // Before the first event it goes back as well.
+    let set = move_clock(base, json!({"now": "2001-02-03T01:00:00+01:00"})).await;
+    assert_eq!(day(&set.json()["now"]), "2001-02-03");
+    assert_eq!(stamp("a", "1").await.0, ["2001-02-03"; 2]);
+    assert_eq!(move_clock(base, json!({"advance": "10days"})).await.status, 200);
+    assert_eq!(stamp("a", "2").await.0, ["2001-02-13"; 2]);
+    assert_eq!(read("/v1/entities/till/a?at=2001-02-10T00:00:00Z").await["version"], 1);
+    assert_eq!(move_clock(base, json!({"now": "2261-06-01T00:00:00Z"})).await.status, 200);
+    let (days, token) = stamp("b", "3").await;
+    assert_eq!(days, ["2261-06-01"; 2]);
+    let path = format!("/v1/views/takings/all?wait=25s&min={}", token.as_str().unwrap());
+    assert_eq!(read(&path).await["document"]["last"], "b");
+
+    for (body, reason) in [
+        (json!({"now": "2100-01-01T00:00:00Z"}), "behind the newest event, of 2261-06-01"),
+        (json!({"advance": "1year"}), "1971 to 2261"),
+        (json!({"now": "1960-01-01T00:00:00Z"}), "1971 to 2261"),
+        (json!({"advance": "-1m"}), "forwards"),
+        (json!({"now": "tomorrow"}), "RFC 3339"),
+        (json!({"now": "2261-07-01T00:00:00Z", "advance": "1s"}), "the body should be"),
+        (json!({}), "the body should be"),
+    ] {
+        let reply = move_clock(base, body).await;
+        assert!(reply.status == 400 && reply.body.contains(reason), "{}", reply.body);
+    }
+    assert_eq!(day(&read("/v1/admin/clock").await["now"]), "2261-06-01");
+    assert!(read("/v1/openapi.json").await["paths"]["/v1/admin/clock"]["post"].is_object());
+}
