@@ -516,7 +516,7 @@ fn documents() -> Vec<PathBuf> {
 }
 
 #[test]
-fn every_problem_is_in_the_list_of_errors() {
+fn every_problem_has_a_section_among_the_errors() {
     let (source, list) =
         (read(Path::new("src/http/problem/code.rs")), read(Path::new("docs/errors.md")));
     // Each stands behind its status.
@@ -530,8 +530,8 @@ fn every_problem_is_in_the_list_of_errors() {
     none(
         codes
             .into_iter()
-            .filter(|code| !list.contains(&format!("`{code}`")))
-            .map(|code| format!("docs/errors.md lacks `{code}`"))
+            .filter(|code| !list.contains(&format!("\n### {code}\n")))
+            .map(|code| format!("docs/errors.md lacks a section for `{code}`"))
             .collect(),
     );
 }
@@ -662,6 +662,7 @@ fn scripts_can_be_run() {
         ["tests/run", "tests/readme", ".ci/run", "deploy/entrypoint.sh"].map(PathBuf::from),
     );
     scripts.extend(["tests/deploy", "tests/types", "deploy/debian/postinst"].map(PathBuf::from));
+    scripts.push("tests/openapi".into());
     let is_executable = |path: &PathBuf| {
         std::fs::metadata(root().join(path)).unwrap().permissions().mode() & 0o111 != 0
     };
