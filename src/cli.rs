@@ -117,7 +117,7 @@ Examples:
   quokka check --entities ./entities
   quokka check --config quokka.toml
   quokka check --config quokka.toml --documents   before new modules are served
-  quokka check --entities ./entities --views ./views --url https://prod:9865";
+  quokka check --url https://prod:9865            what would ./entities and ./views break for callers?";
 
 const EXPLAIN_EXAMPLES: &str = "\
 A server shows the same at /problems/CODE, where the `type` of each error leads.

@@ -6,7 +6,7 @@ mod operate;
 
 use clap::Parser;
 use quokka::access::token;
-use quokka::cli::{BenchArgs, CheckArgs, Cli, Command, Settings, TokenAction, TokenArgs};
+use quokka::cli::{BenchArgs, CheckArgs, Cli, Command, Folders, Settings, TokenAction, TokenArgs};
 use quokka::config::{self, Config};
 use quokka::handler::js;
 use quokka::{bench, develop, http, logging, server};
@@ -65,6 +65,9 @@ fn serve(settings: &Settings) -> anyhow::Result<()> {
     let config = load(settings)?;
     bound_driver_memory();
     start_log(&config)?;
+    if let Some(warning) = develop::passed_over(&config) {
+        tracing::warn!("{warning}");
+    }
     let settings = settings.clone();
     let reread: server::Reread =
         Arc::new(move || config::load(settings.config.as_deref(), &settings.overrides()));
@@ -86,11 +89,17 @@ fn bound_driver_memory() {
 }
 
 async fn check(args: &CheckArgs) -> anyhow::Result<ExitCode> {
-    let config = load(&args.settings)?;
     if let Some(url) = &args.url {
+        let Settings { config, entities, views, .. } = args.settings.clone();
+        let config =
+            develop::find(&Folders { config, entities, views }, args.settings.overrides())?;
         return operate::compare(&config, url, &args.trust).await;
     }
+    let config = load(&args.settings)?;
     print(&server::check(config.clone()).await?)?;
+    if let Some(warning) = develop::passed_over(&config) {
+        print(&format!("warning: {warning}"))?;
+    }
     if args.documents {
         let (found, misfits) = server::check_documents(&config).await?;
         print(&found)?;

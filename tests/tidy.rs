@@ -622,7 +622,9 @@ fn links_and_paths_in_documents_lead_somewhere() {
     for path in documents() {
         let text = read(&path);
         let folder = root().join(&path).parent().unwrap().to_path_buf();
-        for link in text.split("](").skip(1).map(|rest| rest.split([')', '#', ' ']).next().unwrap())
+        let prose: String = text.split("```").step_by(2).collect();
+        for link in
+            prose.split("](").skip(1).map(|rest| rest.split([')', '#', ' ']).next().unwrap())
         {
             if !link.is_empty() && !link.contains("://") && !folder.join(link).exists() {
                 problems.push(format!("{}: the link to {link} leads nowhere", path.display()));

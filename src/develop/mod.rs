@@ -19,5 +19,6 @@ mod watch;
 pub use dev::dev;
 pub use generate::{client, types};
 pub use new::new;
+pub use project::{find, passed_over};
 pub use replay::replay;
 pub use testing::test;

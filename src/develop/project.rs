@@ -8,7 +8,7 @@ use crate::core::LogIdentity;
 use crate::handler::js::{self, LoadError};
 use crate::handler::{HandlerSet, RandomKey};
 use crate::logging;
-use crate::server::code::{in_folder, js_options, load, load_views};
+use crate::server::code::{faultless_views, in_folder, js_options, load};
 use crate::view::Module;
 use anyhow::{Context, anyhow};
 use std::path::{Path, PathBuf};
@@ -29,6 +29,13 @@ pub fn find(folders: &Folders, overrides: Overrides) -> anyhow::Result<Config> {
         config.views.path = config.views.path.or_else(|| here("views"));
     }
     Ok(config)
+}
+
+/// A warning for commands that read only what is named, where somebody seems to expect more.
+pub fn passed_over(config: &Config) -> Option<&'static str> {
+    let warning = "these are the built-in entity types: ./entities counts only where \
+                   --config quokka.toml or --entities names it";
+    (config.entities.path.is_none() && Path::new("entities").is_dir()).then_some(warning)
 }
 
 /// The folder of entity modules, for commands to which the built-in ones are of no use.
@@ -78,11 +85,7 @@ impl Code {
         let options = options(config);
         let handlers = handlers(config, &options).await?;
         let failed = |error| shown(config.views.path.as_deref(), error);
-        let views = load_views(config, handlers.keys(), &options).await.map_err(failed)?;
-        let problems: Vec<js::Problem> = views.iter().flat_map(Module::problems).collect();
-        if !problems.is_empty() {
-            return Err(failed(LoadError::Sources(problems)));
-        }
+        let views = faultless_views(config, handlers.keys(), &options).await.map_err(failed)?;
         for warning in handlers.values().flat_map(|handlers| handlers.warnings()) {
             show::say(format!("warning: {warning}"));
         }

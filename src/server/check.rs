@@ -1,6 +1,6 @@
 //! `quokka check`: everything that a start would meet, without a change.
 
-use super::code::{in_folder, js_options, load, load_views};
+use super::code::{faultless_views, in_folder, js_options, load};
 use super::error::ServeError;
 use super::options::certificate_files;
 use super::storage::store_options;
@@ -9,7 +9,6 @@ use super::warnings::{lacking_privileges, warnings};
 use crate::api::Declared;
 use crate::config::Config;
 use crate::core::EntityType;
-use crate::handler::js::{self, LoadError, Problem};
 use crate::handler::{HandlerSet, RandomKey};
 use crate::log::Log;
 use crate::program::SCHEMA;
@@ -19,7 +18,6 @@ use crate::store::format::{self, OLDEST_PROGRAM, OLDEST_SCHEMA};
 use crate::store::scan::Table;
 use crate::store::{self, Inspection, OpenError, Store, StoreError};
 use crate::tls::{Certificates, install_provider};
-use crate::view::Module;
 
 /// Loads and validates everything that [`serve`] would, looks at the database without changing it,
 /// and gives what was found back as text for people.
@@ -48,7 +46,9 @@ pub async fn check(config: Config) -> Result<String, ServeError> {
     }
     let inspection = store::inspect(&store_options(&config)?).await?;
     let tables = &inspection.tables;
-    let views = faultless_views(&config, handlers.keys().chain(tables), &options).await?;
+    let views = faultless_views(&config, handlers.keys().chain(tables), &options)
+        .await
+        .map_err(|error| in_folder(config.views.path.as_deref(), error))?;
     for view in &views {
         found.push_str(&format!(
             "\n  view {} ({}): from {}",
@@ -63,17 +63,6 @@ pub async fn check(config: Config) -> Result<String, ServeError> {
     Ok(format!("{found}\n{}", check_database(&config, &handlers, &inspection).await?))
 }
 
-async fn faultless_views(
-    config: &Config,
-    types: impl Iterator<Item = &EntityType>,
-    options: &js::Options,
-) -> Result<Vec<Module>, LoadError> {
-    let failed = |error| in_folder(config.views.path.as_deref(), error);
-    let views = load_views(config, types, options).await.map_err(failed)?;
-    let problems: Vec<Problem> = views.iter().flat_map(Module::problems).collect();
-    if problems.is_empty() { Ok(views) } else { Err(failed(LoadError::Sources(problems))) }
-}
-
 /// What the modules of a configuration declare. No database is asked which types there are besides,
 /// for views to refer to: those are the ones that a server has.
 pub async fn declared(config: &Config, served: &Declared) -> Result<Declared, ServeError> {
@@ -83,7 +72,9 @@ pub async fn declared(config: &Config, served: &Declared) -> Result<Declared, Se
         .map_err(|error| in_folder(config.entities.path.as_deref(), error))?;
     let there: Vec<EntityType> =
         served.entities.keys().filter_map(|name| EntityType::new(name).ok()).collect();
-    let views = faultless_views(config, handlers.keys().chain(&there), &options).await?;
+    let views = faultless_views(config, handlers.keys().chain(&there), &options)
+        .await
+        .map_err(|error| in_folder(config.views.path.as_deref(), error))?;
     Ok(Declared::of(&handlers, views.iter().map(|view| (&view.name, &*view.definition))))
 }
 

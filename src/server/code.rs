@@ -32,7 +32,7 @@ pub(crate) async fn load(config: &Config, options: &js::Options) -> Result<Handl
 }
 
 /// The view modules of the configuration, which may refer to these entity types.
-pub(crate) async fn load_views(
+pub(super) async fn load_views(
     config: &Config,
     types: impl Iterator<Item = &EntityType>,
     options: &js::Options,
@@ -58,6 +58,17 @@ pub(super) fn known<'t>(
         sinks: config.sinks.keys().cloned().collect(),
         caches,
     }
+}
+
+/// As [`load_views`], and fails also for what would show only once events come.
+pub(crate) async fn faultless_views(
+    config: &Config,
+    types: impl Iterator<Item = &EntityType>,
+    options: &js::Options,
+) -> Result<Vec<Module>, LoadError> {
+    let views = load_views(config, types, options).await?;
+    let problems: Vec<js::Problem> = views.iter().flat_map(Module::problems).collect();
+    if problems.is_empty() { Ok(views) } else { Err(LoadError::Sources(problems)) }
 }
 
 fn built_in() -> Sources {

@@ -41,6 +41,8 @@ async fn only_what_loads_passes_and_fits_is_put_in_force() {
     running.until("in force");
     has(&refusal(&base).await, &["third version"]);
     has(&project.read("entities/quokka.d.ts"), &["note?: string"]);
+    has(&project.run(&["check"], 0), &["warning: these are the built-in entity types"]);
+    has(&project.run(&["check", "--url", &base], 0), &["to entities, nothing changes"]);
     has(&project.run(&["dev"], 1), &["runs in this folder already"]);
 }
 
