@@ -39,6 +39,7 @@ fn run_here(
     filters: &[String],
     time_limit: Duration,
 ) -> anyhow::Result<(Report, Declared)> {
+    stay_on_this_core();
     let (world, declared) = World::load(config)?;
     let (world, folder) = (Rc::new(RefCell::new(world)), project::entities(config)?);
     let files = Sources::read(folder).map_err(LoadError::Sources)?.files;
@@ -73,6 +74,20 @@ fn run_here(
     }
     report.commands = world.borrow().commands;
     Ok((report, declared))
+}
+
+/// For this thread, and the processes that it starts. A test and its handlers take turns, and to
+/// wake another core for each command takes longer than the command. Where it fails, that is all.
+fn stay_on_this_core() {
+    #[cfg(target_os = "linux")]
+    {
+        use rustix::thread::{CpuSet, sched_getcpu, sched_setaffinity};
+        let (mut cores, core) = (CpuSet::new(), sched_getcpu());
+        if core < CpuSet::MAX_CPU {
+            cores.set(core);
+            let _ = sched_setaffinity(None, &cores);
+        }
+    }
 }
 
 fn explained(folder: &Path, Thrown { mut message, mut places }: Thrown) -> String {
