@@ -30,11 +30,14 @@ fn main() -> anyhow::Result<()> {
           alice.is({{ balance: {COMMANDS}n }});
         }});"
     );
-    let seed = |number| {
-        let command = r#""entity_type":"account","command":"deposit","request":{"amount":1}"#;
-        format!("{{{command},\"entity_id\":\"a{}\",\"command_id\":\"c{number}\"}}\n", number % 1000)
+    let seed = |bundle| {
+        let command = |number| {
+            let members = r#""entity_type":"account","command":"deposit","request":{"amount":1}"#;
+            format!(r#"{{{members},"entity_id":"a{number}","command_id":"c{bundle}"}}"#)
+        };
+        format!("{{\"commands\":[{}]}}\n", (0..1000).map(command).collect::<Vec<_>>().join(","))
     };
-    std::fs::write(bank.join("seed.jsonl"), (0..COMMANDS).map(seed).collect::<String>())?;
+    std::fs::write(bank.join("seed.jsonl"), (0..COMMANDS / 1000).map(seed).collect::<String>())?;
     saves(&bank, &bank.join("entities/account.js"))?;
     std::fs::write(bank.join("entities/tests/many.js"), test)?;
     for arguments in [&["test", "many", "--timeout", "100s"][..], &["replay"]] {

@@ -5,11 +5,15 @@ mod repeats;
 use repeats::Repeats;
 use serde::{Deserialize, Serialize};
 use std::io::IsTerminal;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::MakeWriter;
+use tracing_subscriber::fmt::writer::OptionalWriter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
+
+static HAS_ENDED: AtomicBool = AtomicBool::new(false);
 
 /// How log lines look.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -45,9 +49,15 @@ pub enum LoggingError {
 /// Takes all log lines of this process from now on.
 pub fn init(options: &Options) -> Result<(), LoggingError> {
     let (repeats, is_terminal) = (Repeats::default(), std::io::stderr().is_terminal());
-    subscriber(options, repeats.clone(), std::io::stderr, is_terminal)?.try_init()?;
+    let writer = || OptionalWriter::from((!HAS_ENDED.load(Relaxed)).then(std::io::stderr));
+    subscriber(options, repeats.clone(), writer, is_terminal)?.try_init()?;
     std::thread::spawn(move || repeats.follow());
     Ok(())
+}
+
+/// Drops all lines from now on.
+pub fn end() {
+    HAS_ENDED.store(true, Relaxed);
 }
 
 fn subscriber<W>(

@@ -4,38 +4,13 @@
 //! schemas in one document may have the same `$anchor` or `$id`. Plain pointers have neither
 //! trouble, and are the only references that all tools follow.
 
+use crate::handler::integers;
+use crate::handler::keywords::{NAMED, holds_schemas};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use url::Url;
 
-/// Keywords with a schema, or a list of them.
-pub(super) const UNNAMED: &[&str] = &[
-    "additionalProperties",
-    "allOf",
-    "anyOf",
-    "contains",
-    "contentSchema",
-    "else",
-    "if",
-    "items",
-    "not",
-    "oneOf",
-    "prefixItems",
-    "propertyNames",
-    "then",
-    "unevaluatedItems",
-    "unevaluatedProperties",
-];
-/// Keywords with schemas by names.
-pub(super) const NAMED: &[&str] = &[
-    "$defs",
-    "definitions",
-    "dependencies",
-    "dependentSchemas",
-    "patternProperties",
-    "properties",
-];
 /// What a pointer cannot hold as it is, behind the `#` of a URI.
 const ESCAPED: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'/').remove(b'$').remove(b'~').remove(b'_').remove(b'-').remove(b'.');
@@ -64,12 +39,12 @@ impl Parts {
         }
         for (keyword, value) in keywords {
             match value {
-                Value::Array(list) if UNNAMED.contains(&keyword.as_str()) => {
+                Value::Array(list) if holds_schemas(keyword) => {
                     for (index, part) in list.iter().enumerate() {
                         self.add(part, format!("{pointer}/{keyword}/{index}"), &base)?;
                     }
                 }
-                part if UNNAMED.contains(&keyword.as_str()) => {
+                part if holds_schemas(keyword) => {
                     self.add(part, format!("{pointer}/{keyword}"), &base)?;
                 }
                 Value::Object(named) if NAMED.contains(&keyword.as_str()) => {
@@ -134,7 +109,7 @@ pub(super) fn at(schema: &Value, root: &str, each: impl Fn(&mut Value)) -> Optio
 
 /// What a reference means in a schema that [`at`] has made for `#`.
 pub(super) fn follow<'s>(whole: &'s Value, reference: &Value) -> Option<&'s Value> {
-    whole.pointer(&percent_decode_str(reference.as_str()?.strip_prefix('#')?).decode_utf8().ok()?)
+    integers::follow(whole, reference.as_str()?)
 }
 
 #[cfg(test)]

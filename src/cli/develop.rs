@@ -19,7 +19,7 @@ Examples:
   quokka dev --fresh --listen 127.0.0.1:9000";
 
 pub const TEST_EXAMPLES: &str = "\
-Runs the files in the folder `tests` among the entity modules, and exits with 1 where a test fails.
+Runs the files in the folder `tests` among the entity modules (entities/tests), and exits with 1 where a test fails.
 
 Examples:
   quokka test
@@ -108,7 +108,7 @@ pub struct TestArgs {
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = humantime_serde::re::humantime::parse_duration)]
     pub timeout: Duration,
     /// Send ./seed.jsonl to the throw-away server first
-    #[arg(long, requires = "program")]
+    #[arg(long)]
     pub seed: bool,
     /// Run this instead, beside a throw-away server, and exit as it does
     #[arg(last = true, value_name = "PROGRAM", conflicts_with_all = ["filters", "watch", "junit", "timeout"])]

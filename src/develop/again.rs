@@ -5,7 +5,7 @@ use crate::core::batch::SchemaError;
 use crate::core::{AfterRefusal, EventOutcome, Failure, Json, LoadedEntity, Outcome, Task, Work};
 use crate::handler::{Handlers, HandlersUnavailable, js};
 
-/// How many times its limit a command may take: large states are read whole here.
+/// How many times its limit a command may take where only its result matters.
 const PATIENCE: u32 = 20;
 
 /// A command, and what came of it.
@@ -21,8 +21,12 @@ pub struct Happened {
 
 /// For handlers that run commands again. They keep no states: one batch has an entity many times.
 pub fn options(options: js::Options) -> js::Options {
-    let time_limit = options.time_limit * PATIENCE;
-    js::Options { resident_min: usize::MAX, is_quiet: true, time_limit, ..options }
+    js::Options { resident_min: usize::MAX, is_quiet: true, ..options }
+}
+
+/// The same, with more time.
+pub fn patient(plain: js::Options) -> js::Options {
+    js::Options { time_limit: plain.time_limit * PATIENCE, ..options(plain) }
 }
 
 /// A batch in which each command has a state of its own.

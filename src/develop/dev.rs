@@ -13,15 +13,22 @@ use anyhow::{Context, anyhow, ensure};
 use rustix::fs::{FlockOperation, flock};
 use std::fs::File;
 use std::io::ErrorKind;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-const BEGIN_ANEW: &str = "`quokka dev --fresh` begins without the stored documents";
+const BEGIN_ANEW: &str = "mend the code, or the documents and then save again; \
+                          `quokka dev --fresh` begins without the stored documents";
 
 /// Serves until the process is told to stop.
 pub async fn dev(args: &DevArgs) -> anyhow::Result<()> {
     let overrides = Overrides { listen: args.listen.clone(), ..Overrides::default() };
-    let config = project::find(&args.folders, overrides)?;
+    let mut config = project::find(&args.folders, overrides)?;
+    // That of the configuration may be for production.
+    let is_local = config.listen.parse().is_ok_and(|listen: SocketAddr| listen.ip().is_loopback());
+    if args.listen.is_none() && !is_local {
+        config.listen = Config::default().listen;
+    }
     project::entities(&config)?;
     project::start_log(&config)?;
     let _lock = take_data(args)?;
@@ -102,12 +109,16 @@ impl Dev<'_> {
     async fn follow(&mut self, server: &Server, mut is_sown: bool) -> ! {
         let mut since = time_of_day();
         loop {
-            let saved = self.watch.saved().await;
+            let mut saved = self.watch.saved().await;
             let (began, heading) = (Instant::now(), heading(&saved));
-            if saved.contains(&self.settings) {
+            if saved.remove(&self.settings) {
                 say(format!("{} takes effect at the next start", self.settings.display()));
             }
-            is_sown &= !saved.contains(Path::new(seeds::FILE));
+            is_sown &= !saved.remove(Path::new(seeds::FILE));
+            if saved.is_empty() {
+                is_sown = is_sown || sow(server).await;
+                continue;
+            }
             match self.put_in_force(server).await {
                 Ok(report) => {
                     since = time_of_day();

@@ -9,9 +9,6 @@ use futures_util::future::LocalBoxFuture;
 use std::path::Path;
 use tokio::sync::oneshot;
 
-/// Few shards make a start and a reload quick.
-const SHARDS: u16 = 8;
-
 /// Serves for as long as it is awaited, and until the process is told to stop.
 pub type Serving = LocalBoxFuture<'static, Result<(), ServeError>>;
 
@@ -43,7 +40,8 @@ pub fn config(wanted: &Config, folder: &Path) -> Config {
         ..Config::default()
     };
     config.storage.url = StorageUrl::new(format!("sqlite:{}/quokka.sqlite", folder.display()));
-    config.storage.shards = SHARDS;
+    // So that other commands can be pointed at these data.
+    config.storage.shards = wanted.storage.shards;
     config.handlers.dev = true;
     config
 }

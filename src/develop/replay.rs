@@ -47,7 +47,8 @@ pub async fn replay(args: &ReplayArgs) -> anyhow::Result<()> {
     let store = open(&mut config).await?;
     let options =
         js::Options { dev: false, ..js_options(&config, RandomKey::of(store.identity())) };
-    let handlers = project::handlers(&config, &again::options(options)).await?;
+    let handlers = project::handlers(&config, &again::options(options.clone())).await?;
+    let patient = project::handlers(&config, &again::patient(options.clone())).await?;
     let mut tables = store.tables().await?;
     for name in &args.types {
         ensure!(handlers.contains_key(name.as_str()), "there is no module of {name} here");
@@ -68,11 +69,12 @@ pub async fn replay(args: &ReplayArgs) -> anyhow::Result<()> {
     say(format!("the commands of {}, through {}", config.storage.url, code.display()));
     let (mut commands, mut differing) = (0, 0);
     for name in tables {
-        let Some(handlers) = handlers.get(&name) else {
+        let Some((handlers, patient)) = handlers.get(&name).zip(patient.get(&name)) else {
             say(format!("{name}: left out, since it has no module here"));
             continue;
         };
-        let found = Replay { log: &log, handlers: &**handlers, args }.run().await?;
+        let (handlers, patient, large) = (&**handlers, &**patient, options.resident_min);
+        let found = Replay { log: &log, handlers, patient, large, args }.run().await?;
         say(format!("{name}: {found}"));
         (commands, differing) = (commands + found.commands, differing + found.differing());
     }
@@ -124,6 +126,9 @@ type Remembered = HashMap<EntityId, Arc<Entry>>;
 struct Replay<'r> {
     log: &'r Log,
     handlers: &'r dyn Handlers,
+    /// For states of `large` bytes and more, which a server would not read and write whole.
+    patient: &'r dyn Handlers,
+    large: usize,
     args: &'r ReplayArgs,
 }
 
@@ -151,7 +156,12 @@ impl Replay<'_> {
                 let commands = self.commands(&page, &mut remembered).await?;
                 found.commands += commands.len() as u64;
                 found.left_out += (page.len() - commands.len()) as u64;
-                for (one, lines) in again::run(self.handlers, &commands, ROW_BYTES_MAX).await? {
+                let (small, large): (Vec<_>, _) = commands
+                    .into_iter()
+                    .partition(|one| one.before.state.as_ref().map_or(0, State::len) < self.large);
+                let mut differing = again::run(self.handlers, &small, ROW_BYTES_MAX).await?;
+                differing.extend(again::run(self.patient, &large, ROW_BYTES_MAX).await?);
+                for (one, lines) in differing {
                     if found.differing() < self.args.show {
                         bar.suspend(|| say(self.heading(one) + &lines));
                     }

@@ -1,10 +1,10 @@
-//! Notices saved files. Their texts are compared, which works on every file system.
+//! Notices saved files. Their texts and times are compared, which works on every file system.
 
 use crate::config::Config;
 use crate::handler::js::Sources;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 use tokio::time::sleep;
 
 const LOOK_EVERY: Duration = Duration::from_millis(50);
@@ -13,11 +13,14 @@ const SETTLED_AFTER: Duration = Duration::from_millis(10);
 /// Large folders are looked at less often: for this part of the time at most.
 const BUSY_ONE_IN: u32 = 20;
 
+/// Of each file its text, or what is wrong with it, and when it was written.
+type Seen = BTreeMap<PathBuf, (Vec<u8>, Option<SystemTime>)>;
+
 /// The modules of a configuration and some other files, as they were last seen.
 pub struct Watch {
     folders: Vec<PathBuf>,
     others: Vec<PathBuf>,
-    seen: BTreeMap<PathBuf, Vec<u8>>,
+    seen: Seen,
 }
 
 impl Watch {
@@ -27,19 +30,27 @@ impl Watch {
         Watch { seen: watch.read(), ..watch }
     }
 
-    fn read(&self) -> BTreeMap<PathBuf, Vec<u8>> {
-        let mut texts = BTreeMap::new();
+    fn read(&self) -> Seen {
+        let (mut texts, mut seen) = (Vec::new(), Seen::new());
         for folder in &self.folders {
-            let files = match Sources::read(folder) {
-                Ok(sources) => sources.files,
-                Err(problems) => problems.into_iter().map(|one| (one.file, one.message)).collect(),
-            };
+            let files =
+                Sources::read(folder).map(|sources| sources.files).unwrap_or_else(|problems| {
+                    // The others cannot be read meanwhile, and have not gone.
+                    seen.extend(
+                        self.seen.clone().into_iter().filter(|(file, _)| file.starts_with(folder)),
+                    );
+                    problems.into_iter().map(|one| (one.file, one.message)).collect()
+                });
             texts.extend(files.into_iter().map(|(file, text)| (folder.join(file), text.into())));
         }
         for file in &self.others {
             texts.extend(std::fs::read(file).map(|text| (file.clone(), text)));
         }
-        texts
+        for (file, text) in texts {
+            let written = file.metadata().and_then(|metadata| metadata.modified()).ok();
+            seen.insert(file, (text, written));
+        }
+        seen
     }
 
     pub fn has_changed(&self) -> bool {

@@ -21,7 +21,7 @@ const ONE: &[&str] = &[
 /// Keywords with a list of schemas.
 const LIST: &[&str] = &["allOf", "anyOf", "oneOf", "prefixItems"];
 /// Keywords with schemas by names.
-const NAMED: &[&str] = &[
+pub const NAMED: &[&str] = &[
     "$defs",
     "definitions",
     "dependencies",
@@ -30,7 +30,7 @@ const NAMED: &[&str] = &[
     "properties",
 ];
 /// All others, of the vocabularies of 2020-12 and the two that it took over from before.
-const OTHER: &[&str] = &[
+pub const OTHER: &[&str] = &[
     "$anchor",
     "$dynamicAnchor",
     "$dynamicRef",
@@ -95,6 +95,11 @@ const DESCRIBING: &[&str] = &[
 ];
 /// How alike two names must be, from 0 to 1, for one to be taken for a misspelling of the other.
 const LIKENESS_MIN: f64 = 0.6;
+
+/// Whether a keyword has a schema, or a list of them.
+pub fn holds_schemas(keyword: &str) -> bool {
+    ONE.contains(&keyword) || LIST.contains(&keyword)
+}
 
 /// The first keyword that does not exist, with its place. Names that start with `x-` are left to
 /// whoever writes schemas.

@@ -4,7 +4,7 @@ pub mod chores;
 mod contract;
 pub(crate) mod integers;
 pub mod js;
-mod keywords;
+pub(crate) mod keywords;
 pub mod native;
 mod path;
 pub mod random;

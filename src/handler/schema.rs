@@ -61,7 +61,15 @@ impl Schema {
                 message: format!("{draft} is not supported; only {DRAFT} is"),
             });
         }
-        let whole = options().build(&value).map_err(|error| schema_error(&error))?;
+        let whole = options().build(&value).map_err(|error| {
+            let mut error = schema_error(&error);
+            if error.pointer.ends_with("/type") && error.message.ends_with("'anyOf' keyword") {
+                error.message = "must be object, array, string, integer, number, boolean or null, \
+                                 or a list of them"
+                    .into();
+            }
+            error
+        })?;
         if let Some(unknown) = keywords::unknown(&value) {
             return Err(unknown);
         }

@@ -34,6 +34,7 @@ pub fn explain(code: Option<&str>) -> Result<String, String> {
     };
     // The `type` of a problem will do as well.
     let found = find(name.rsplit('/').next().unwrap_or(name));
+    let found = found.or((name == "not-unique").then_some(Code::Rejected));
     found.map(|code| Page::of(code).text()).ok_or_else(|| {
         format!(
             "there is no code {name:?}; `quokka explain` lists all. \

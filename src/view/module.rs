@@ -156,7 +156,7 @@ pub async fn load_sources(
         };
         let version = handlers.version().0.to_string();
         let map = Arc::new(JsMap { handlers, definition: definition.clone() });
-        modules.push(Module { name, definition, version, code: Some(own.files.clone()), map });
+        modules.push(Module { name, definition, version, code: Some(own.needed()), map });
     }
     if problems.is_empty() { Ok(modules) } else { Err(LoadError::Sources(problems)) }
 }

@@ -41,6 +41,13 @@ async fn only_what_loads_passes_and_fits_is_put_in_force() {
     running.until("in force");
     has(&refusal(&base).await, &["third version"]);
     has(&project.read("entities/quokka.d.ts"), &["note?: string"]);
+    project.write("entities/badName.js", "");
+    has(&running.until("goes on serving"), &["entities/badName.js saved", "bad_name would do"]);
+    std::fs::remove_file(project.path().join("entities/badName.js")).unwrap();
+    running.until("in force");
+    // After documents were mended, a save without a change has to do.
+    project.write(ACCOUNT, &project.read(ACCOUNT));
+    running.until("account.js saved");
     has(&project.run(&["check"], 0), &["warning: these are the built-in entity types"]);
     has(&project.run(&["check", "--url", &base], 0), &["to entities, nothing changes"]);
     has(&project.run(&["dev"], 1), &["runs in this folder already"]);
@@ -56,15 +63,20 @@ async fn seeds_happen_once_and_data_stay_until_they_are_thrown_away() {
     let seeds = project.read("seed.jsonl");
     let seed = r#"{"entity_type":"account","entity_id":"carl","command":"open","command_id":"s"}"#;
     project.write("seed.jsonl", &format!("{seeds}\n{seed}"));
-    has(&running.until("in force"), &["3 seeds, 1 new"]);
+    running.until("3 seeds, 1 new");
     project.write("seed.jsonl", &seeds.replace("Bob", "Robert"));
-    has(&running.until("in force"), &["seed.jsonl:2: its command_id was used"]);
+    running.until("seed.jsonl:2: its command_id was used");
     drop(running);
     project.write("seed.jsonl", &seeds);
     let (running, base, printed) = dev(&project, &[]);
     has(&printed, &["2 seeds, 0 new"]);
     assert_eq!(carl(&base).await, 200);
     drop(running);
+    let data = "--storage=sqlite:.quokka/quokka.sqlite";
+    has(&project.run(&["check", "--config=quokka.toml", "--documents", data], 0), &["3 documents"]);
+    // Only writers have to know the number of shards.
+    let settings = project.read("quokka.toml");
+    project.write("quokka.toml", &format!("{settings}[storage]\nshards = 2"));
     has(&project.run(&["replay"], 0), &["account: 3 commands, 0 would differ"]);
     let (_running, base, _) = dev(&project, &["--fresh"]);
     assert_eq!(carl(&base).await, 404);

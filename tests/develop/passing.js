@@ -14,9 +14,10 @@ test("each test begins with nothing", () => {
 });
 
 test("a command id is answered as at first, also with a refusal", () => {
-  equal([a.add(1, { id: "x" }), a.add(5, { id: "x" }), b.add(5, { id: "x" })], [1, 1, 5]);
+  equal([a.add(1, { id: "x" }), a.add(1, { id: "x" }), b.add(5, { id: "x" })], [1, 1, 5]);
   refuses(() => a.add(-1, { id: "y" }), "negative");
-  refuses(() => a.add(1, { id: "y" }), "negative");
+  refuses(() => a.add(-1, { id: "y" }), "negative");
+  refuses(() => a.add(1, { id: "y" }), "command-id-reused");
   a.is({ count: 1 }, { version: 2 });
 });
 
@@ -25,6 +26,8 @@ test("what fails, and what only reads, makes no version", () => {
   a.look();
   refuses(() => a.add(1, { ifVersion: 0 }), "version-mismatch");
   refuses(() => a.put({ text: "x".repeat(5 << 20) }), "request-too-large");
+  const part = () => b.put({ text: "x".repeat(400_000) });
+  refuses(() => together(() => [part(), part(), part()]), "request-too-large");
   equal(a.add(1, { ifVersion: 1 }), 2);
 });
 
@@ -44,7 +47,7 @@ test("a refused bundle leaves neither states, ids, values nor documents", () => 
   entity("thing", "c").put({ name: "n" });
   entity("thing", "c").remove();
   equal(together(bundle(2)), [null, 2]);
-  equal(together(bundle(3)), [null, 2]);
+  equal(together(bundle(2)), [null, 2]);
 });
 
 test("a unique value has one holder", () => {

@@ -50,6 +50,10 @@ async fn differences(place: Place) {
     has(&replay(&["other"], 1), &["there is no module of other"]);
 
     project.write(FILE, include_str!("thing.js"));
+    project.replace(FILE, "if (by < 0)", "while (by === 5);\nif (by < 0)");
+    has(&replay(&[], 1), &["now handler-failed", "1 command of 10 would differ"]);
+
+    project.write(FILE, include_str!("thing.js"));
     let erased = send(client().delete(format!("{}/v1/entities/thing/erased", server.base))).await;
     assert!(erased.unwrap().status < 300);
     has(&replay(&[], 0), &["thing: 9 commands, 0 would differ", "left out"]);

@@ -27,7 +27,8 @@ fn each_template_passes_its_tests_and_takes_its_seeds() {
     for (name, _) in TEMPLATES {
         let project = Project::from_template(name);
         has(&project.run(&["test"], 0), &["tests passed"]);
-        project.run(&["test", "--seed", "--", "true"], 0);
+        let printed = project.run(&["test", "--seed", "--", "true"], 0);
+        assert!(!printed.contains("database"), "{printed}");
     }
 }
 
@@ -53,6 +54,8 @@ const FAILING: &[(&str, &str)] = &[
     ("refuses(() => a.add(1), 'negative')", "nothing was refused"),
     ("refuses(() => a.add('x'), 'negative')", "was refused with invalid-request"),
     ("refuses(() => a.add(-1), 'negative', { by: -2 })", "/by: wanted -2, got -1"),
+    ("ok(view('counts'))", "wanted something true, got []"),
+    ("a.tell({ id: 'x' })", "options come second: tell(null, { id })"),
     ("a.ad(1)", "thing has no command ad"),
     ("entity('thinq', 'a')", "there is no entity type thinq; there are: thing"),
     ("a.given({ count: 'x' })", "state-invalid"),
@@ -91,7 +94,9 @@ fn a_failure_shows_its_line_and_goes_into_the_report() {
         &[r#"<testsuites tests="2" failures="1""#, r#"name="a &lt;b&gt;""#, "<failure message="],
     );
     has(&project.run(&["test", "good"], 0), &["1 test passed"]);
-    has(&project.run(&["test", "nothing"], 1), &["there is no such test"]);
+    has(&project.run(&["test", "good", "npm", "test"], 1), &["there is no such test: npm"]);
+    has(&project.run(&["test", "--seed", "good"], 1), &["behind `--`"]);
+    has(&project.run(&["test", "./entities/tests/thing.js"], 1), &["1 test passed, 1 failed"]);
     project.write("entities/thing.js", "export const commands = {\n  a b\n};");
     has(&project.run(&["test", "--junit", "out/report.xml"], 1), &["entities/thing.js:2:", "^"]);
     has(&project.read("out/report.xml"), &[r#"<testsuites tests="1" failures="1""#]);
@@ -101,8 +106,10 @@ fn a_failure_shows_its_line_and_goes_into_the_report() {
 fn a_test_without_end_and_a_broken_file_fail_alone() {
     let project = with_tests("test('endless', () => { for (;;); });");
     project.write("entities/tests/broken.js", "import { nothing } from 'quokka:test';");
+    project.write("entities/astray.test.ts", &format!("{HEAD}test('astray', () => ok(0));"));
+    std::fs::write(project.path().join("entities/tests/latin.ts"), b"// \xe4").unwrap();
     let printed = project.run(&["test", "--timeout", "2s"], 1);
-    has(&printed, &["the test took more than 2s", "broken.js: loading", "2 failed"]);
+    has(&printed, &["more than 2s", "broken.js: loading", "astray", "as UTF-8", "4 failed"]);
 }
 
 #[test]
@@ -112,6 +119,29 @@ fn watching_runs_the_tests_at_each_save() {
     watching.until("1 test passed");
     project.replace("entities/thing.js", "+ by;", "+ 2 * by;");
     has(&watching.until("1 failed"), &["entities/thing.js saved", "wanted 1, got 2"]);
+}
+
+#[test]
+fn seeds_happen_in_their_order_and_may_be_bundles() {
+    let project = with_tests("");
+    let put = |id: usize, name: usize| {
+        let command = r#""entity_type":"thing","command":"put""#;
+        format!(
+            r#"{{{command},"entity_id":"t{id}","command_id":"c{name}","request":{{"name":{name}}}}}"#
+        )
+    };
+    // Each takes the unique value that the one before has just given up.
+    let seeds: String =
+        (0..20).map(|id| format!("{}\n{}\n", put(id, 0), put(id, id + 1))).collect();
+    let with_bundle =
+        |name| format!(r#"{seeds}{{"commands":[{},{}]}}"#, put(30, 30), put(31, name));
+    project.write("seed.jsonl", &with_bundle(31));
+    project.run(&["test", "--seed", "--", "true"], 0);
+    project.write("seed.jsonl", &with_bundle(1));
+    has(
+        &project.run(&["test", "--seed", "--", "true"], 1),
+        &["seed.jsonl:41: command 1: rejected"],
+    );
 }
 
 #[test]

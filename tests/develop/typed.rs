@@ -48,6 +48,11 @@ async fn typescript_is_served_with_errors_at_its_own_places() {
             assert_eq!(format!("{} {}", fault["file"], fault["line"]), "\"thing.ts\" 6", "{fault}");
         }
     }
+    project.write(
+        "entities/other.ts",
+        "import { Size } from './lib/twice';\nexport const commands = {};",
+    );
+    has(&project.run(&["types"], 1), &["other.ts:1:10", "import type { Size }"]);
     project.replace("entities/thing.ts", "interface Größe { count: number }", "/* ö */ enum A {}");
     has(
         &project.run(&["check", "--entities", "entities"], 1),
@@ -61,10 +66,15 @@ fn typescript_that_somebody_compiles_is_left_alone() {
         ("entities/thing.js", include_str!("thing.js")),
         ("entities/thing.ts", "export const commands = {}; enum A {}"),
         ("entities/vite.config.ts", "export default {};"),
-        ("entities/Helpers.ts", "export enum B {}"),
+        ("entities/Helpers.ts", "export enum B {} // was: export const commands"),
+        ("entities/missed.ts", "export const a = 1, commands = {};"),
+        ("entities/src/deep.ts", &"(".repeat(100_000)),
     ]);
     let printed = project.run(&["check", "--entities", "entities"], 0);
-    has(&printed, &["thing.ts: is not served, since there is thing.js"]);
+    has(
+        &printed,
+        &["thing.ts: is not served, since there is thing.js", "missed.ts: is not served"],
+    );
 }
 
 #[test]

@@ -95,6 +95,10 @@ async fn a_folder_without_modules_says_so() {
 const BROKEN: &[(&str, &[&str])] = &[
     ("", &["the module exports nothing"]),
     ("export const state = {};", &["the module exports no `commands`"]),
+    (
+        "export const state = { type: 'int' }; export const commands = { a: { handle() {} } };",
+        &["must be object, array, string, integer"],
+    ),
     ("export const commands = {};", &["1:14: commands: there is no command"]),
     ("export const commands = [];", &["1:14: commands: must be an object of commands"]),
     ("export default {};", &["1:8: default: unknown export", "the module exports no `commands`"]),

@@ -20,6 +20,7 @@ export const state = {
 /** @type {(to: Order.State["status"]) => Order.Commands["pay"]} */
 function move(to) {
   return {
+    request: { type: ["object", "null"], additionalProperties: false },
     response: { type: "object", properties: { category, seats, total }, required: ["category", "seats", "total"] },
     rejects: { not_reserved: { type: "object", properties: { status }, required: ["status"] } },
     handle(state) {

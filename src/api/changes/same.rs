@@ -1,46 +1,22 @@
 //! Whether two schemas demand the same in the same words, whatever they describe and wherever their
 //! references lead through.
 
-use crate::api::references::{NAMED, UNNAMED, follow};
+use crate::api::references::follow;
+use crate::handler::keywords::{NAMED, OTHER, holds_schemas};
 use serde_json::Value;
 use std::collections::{BTreeSet, HashSet};
 use std::ptr;
 
-/// The keywords that demand something and hold no schema.
-const PLAIN: &[&str] = &[
-    "$ref",
-    "const",
-    "contentEncoding",
-    "contentMediaType",
-    "dependentRequired",
-    "enum",
-    "exclusiveMaximum",
-    "exclusiveMinimum",
-    "format",
-    "maxContains",
-    "maxItems",
-    "maxLength",
-    "maxProperties",
-    "maximum",
-    "minContains",
-    "minItems",
-    "minLength",
-    "minProperties",
-    "minimum",
-    "multipleOf",
-    "pattern",
-    "required",
-    "type",
-    "uniqueItems",
-];
 /// A chain of references that is longer goes round in circles.
 const CHAIN_MAX: usize = 32;
 
 /// The keywords of a schema that demand something.
 pub fn demands(schema: &Value) -> BTreeSet<&str> {
     let all = schema.as_object().into_iter().flat_map(|all| all.keys().map(String::as_str));
-    let is_known = |name: &&str| [PLAIN, UNNAMED, NAMED].iter().any(|known| known.contains(name));
-    all.filter(is_known).filter(|name| !["$defs", "definitions"].contains(name)).collect()
+    let is_known =
+        |name: &&str| holds_schemas(name) || NAMED.contains(name) || OTHER.contains(name);
+    let only_names = |name: &str| name.starts_with('$') && name != "$ref" || name == "definitions";
+    all.filter(is_known).filter(|name| !only_names(name) && *name != "default").collect()
 }
 
 /// Whether all values fit.
@@ -103,10 +79,10 @@ impl Wholes<'_> {
                 (Some(old), Some(new)) => self.same(old, new, met),
                 _ => old == new,
             },
-            (Value::Array(old), Value::Array(new)) if UNNAMED.contains(&keyword) => {
+            (Value::Array(old), Value::Array(new)) if holds_schemas(keyword) => {
                 old.len() == new.len() && old.iter().zip(new).all(|(a, b)| self.same(a, b, met))
             }
-            _ if UNNAMED.contains(&keyword) => self.same(old, new, met),
+            _ if holds_schemas(keyword) => self.same(old, new, met),
             (Value::Object(old), Value::Object(new)) if NAMED.contains(&keyword) => {
                 old.len() == new.len()
                     && old

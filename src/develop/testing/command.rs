@@ -9,6 +9,7 @@ use crate::develop::{local, project, seeds};
 use anyhow::{Context, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 use std::os::unix::process::ExitStatusExt;
+use std::path::Path;
 use std::process::{ExitCode, ExitStatus};
 use std::time::{Duration, Instant};
 use tokio::process::{Child, Command};
@@ -25,6 +26,7 @@ pub async fn test(args: &TestArgs) -> anyhow::Result<ExitCode> {
     if !args.program.is_empty() {
         return beside_server(&config, args).await;
     }
+    ensure!(!args.seed, "--seed is for a program, which stands behind `--`");
     project::entities(&config)?;
     if !args.watch {
         return once(&config, args).await;
@@ -51,8 +53,7 @@ async fn once(config: &Config, args: &TestArgs) -> anyhow::Result<ExitCode> {
         written.with_context(|| format!("{} cannot be written", file.display()))?;
     }
     let ((report, _), folder) = (ran?, project::entities(config)?.join(runner::FOLDER));
-    let such = if args.filters.is_empty() { "" } else { "such " };
-    ensure!(!report.cases.is_empty(), "there is no {such}test in {}", folder.display());
+    ensure!(!report.cases.is_empty(), "there is no test in {}", folder.display());
     let (commands, time) = (counted(report.commands, "command"), began.elapsed().as_millis());
     say(format!("{}{report} ({commands}, {time} ms)", report.failures()));
     Ok(if report.failed() == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
@@ -64,7 +65,14 @@ async fn beside_server(config: &Config, args: &TestArgs) -> anyhow::Result<ExitC
     }
     let folder = tempfile::Builder::new().prefix("quokka-test-").tempdir()?;
     crate::clock::make_movable();
-    let (server, mut serving) = local::start(config, folder.path()).await?;
+    let ended = run_program(config, args, folder.path()).await;
+    // What is left of the server would complain that its database goes.
+    crate::logging::end();
+    ended
+}
+
+async fn run_program(config: &Config, args: &TestArgs, folder: &Path) -> anyhow::Result<ExitCode> {
+    let (server, mut serving) = local::start(config, folder).await?;
     if args.seed {
         tokio::select! {
             sent = seeds::send(&server) => drop(sent?),

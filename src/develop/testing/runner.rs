@@ -7,8 +7,9 @@ use crate::config::Config;
 use crate::develop::{project, show};
 use crate::handler::js::test_file::{Library, MODULE, TestFile, Thrown};
 use crate::handler::js::{LoadError, Sources};
-use anyhow::Context;
+use anyhow::{Context, bail};
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -44,17 +45,23 @@ fn run_here(
     let (world, folder) = (Rc::new(RefCell::new(world)), project::entities(config)?);
     let files = Sources::read(folder).map_err(LoadError::Sources)?.files;
     let (library, mut report) = (Library::new(files.clone()), Report::default());
-    let is_wanted = |name: &str| filters.is_empty() || filters.iter().any(|one| name.contains(one));
+    let mut unmet: BTreeSet<&String> = filters.iter().collect();
+    let mut is_wanted = |matches: &dyn Fn(&str) -> bool| {
+        unmet.retain(|filter| !matches(filter));
+        filters.is_empty() || filters.iter().any(|filter| matches(filter))
+    };
     for (file, text) in &files {
-        let below = file.strip_prefix(FOLDER);
-        if !below.is_some_and(|below| !below.contains('/') || text.contains(MODULE)) {
+        let short = file.strip_prefix(FOLDER).unwrap_or(file);
+        let is_in_folder = file.starts_with(FOLDER) && !short.contains('/');
+        if !is_in_folder && !imports_tests(text) {
             continue;
         }
         let path = folder.join(file).display().to_string();
         // The folders above are in the path of every test.
-        let is_named =
-            |filter: &String| Path::new(filter.trim_start_matches("./")) == Path::new(&path);
-        let is_file_wanted = is_wanted(file) || filters.iter().any(is_named);
+        let is_file_wanted = is_wanted(&|filter| {
+            let whole = filter.trim_start_matches("./");
+            short.contains(filter) || whole == file || whole == path.trim_start_matches("./")
+        });
         let case = |name: &str, began: Instant, thrown: Option<Thrown>| Case {
             file: path.clone(),
             name: name.to_owned(),
@@ -65,15 +72,22 @@ fn run_here(
             Err(thrown) => report.cases.push(case("loading", Instant::now(), Some(thrown))),
             Ok(tests) => {
                 for (place, name) in tests.names.iter().enumerate() {
-                    if is_file_wanted || is_wanted(name) {
+                    if is_wanted(&|filter| name.contains(filter)) || is_file_wanted {
                         report.cases.push(case(name, Instant::now(), tests.run(place).err()));
                     }
                 }
             }
         }
     }
+    if let Some(filter) = unmet.first().filter(|_| report.failed() == 0) {
+        bail!("there is no such test: {filter}. A program to run stands behind `--`");
+    }
     report.commands = world.borrow().commands;
     Ok((report, declared))
+}
+
+fn imports_tests(text: &str) -> bool {
+    text.split(['"', '\'']).any(|quoted| quoted == MODULE)
 }
 
 /// For this thread, and the processes that it starts. A test and its handlers take turns, and to

@@ -5,7 +5,7 @@ use super::entities::Entities;
 use super::views::Views;
 use crate::api::Declared;
 use crate::api::declared::document_schema;
-use crate::config::{Config, Reuse};
+use crate::config::Config;
 use crate::core::{
     BundleId, Chore, CommandId, CommandName, EntityId, EntityKey, EntityType, EventOutcome,
     Failure, Json, LoadedEntity, Outcome, Precondition, State, Task,
@@ -57,6 +57,7 @@ struct Test {
 struct Bundle {
     now: i64,
     size: usize,
+    request_bytes: usize,
     /// Of the commands that write: whether they were given ids, and whether those were used.
     ids: Option<(bool, bool)>,
     /// The first one, which the test may have caught.
@@ -110,7 +111,7 @@ impl Stage for World {
 impl World {
     pub fn load(config: &Config) -> anyhow::Result<(World, Declared)> {
         let runtime = Rc::new(tokio::runtime::Builder::new_current_thread().enable_all().build()?);
-        let options = again::options(project::options(config));
+        let options = again::patient(project::options(config));
         let both =
             async { tokio::try_join!(Code::load(config), project::handlers(config, &options)) };
         let (code, repeaters) = runtime.block_on(both)?;
@@ -206,7 +207,9 @@ impl World {
         let (entity, code) = (self.test.entities.get(key), self.handlers[&key.entity_type].clone());
         let reply = match (question, documents) {
             ("commands", []) => {
-                return Ok(plain(json!(code.commands().keys().collect::<Vec<_>>())));
+                let all = code.description().schemas.commands.iter();
+                let all = all.map(|(name, one)| (name.to_string(), one.request.is_some().into()));
+                return Ok(plain(Value::Object(all.collect())));
             }
             ("version", []) => return Ok(plain(entity.version.into())),
             ("state", []) => {
@@ -266,6 +269,7 @@ impl World {
         let Some(bundle) = &mut self.test.bundle else { return Ok(()) };
         let most = self.config.commands.bundle_max;
         (task.now, bundle.size) = (bundle.now, bundle.size + 1);
+        bundle.request_bytes += task.request.len();
         ensure!(bundle.size <= most, "a bundle has at most {most} commands (commands.bundle_max)");
         if !self.handlers[&key.entity_type].description().reads.contains(&task.command) {
             let is_used = self.test.entities.recorded(key, &task.command_id).is_some();
@@ -279,7 +283,8 @@ impl World {
     /// The answer to a request that is too large, or whose id was used.
     fn without_handler(&self, key: &EntityKey, task: &Task) -> anyhow::Result<Option<Reply>> {
         let most = self.config.limits.body_max;
-        if task.request.len() > most.as_usize() {
+        let of_bundle = self.test.bundle.as_ref().map(|bundle| bundle.request_bytes);
+        if of_bundle.unwrap_or(task.request.len()) > most.as_usize() {
             let message = format!("a request takes at most {most} (limits.body_max)");
             return Ok(Some(refusal("request-too-large", message, Value::Null)));
         }
@@ -287,7 +292,8 @@ impl World {
             return Ok(None);
         };
         let is_same = first.command == task.command && first.request == task.request;
-        if !is_same && self.config.commands.reuse == Reuse::Refuse {
+        // As the clients tell it, whatever `commands.reuse` says.
+        if !is_same {
             let message = "the id was used for another request";
             return Ok(Some(refusal("command-id-reused", message, Value::Null)));
         }

@@ -41,9 +41,11 @@ pub async fn load_sources(
     label: &str,
     options: &Options,
 ) -> Result<HandlerSet, LoadError> {
+    let needed = sources.needed();
+    let mut passed_over = passed_over(sources, &needed);
     let message = Message::Load(Load {
         parent: std::process::id(),
-        files: sources.files.clone(),
+        files: needed,
         modules: sources.modules.clone(),
         time_limit: options.time_limit,
         memory_limit: options.memory_limit,
@@ -114,11 +116,7 @@ pub async fn load_sources(
                 ..
             } = manifest;
             imports.insert(module_file(&sources.files, entity_type.as_str()));
-            let file = format!("{entity_type}.ts");
-            if sources.files.contains_key(&file) && !imports.contains(&file) {
-                let message = format!("is not served, since there is {entity_type}.js");
-                mistakes.push(Problem { file, place: None, message });
-            }
+            mistakes.append(&mut passed_over);
             let files = imports.iter().filter_map(|file| sources.files.get_key_value(file));
             let files = files.map(|(file, text)| (file.clone(), text.clone())).collect();
             let folder = label.trim_end_matches('/');
@@ -141,6 +139,20 @@ pub async fn load_sources(
         },
     );
     Ok(modules.collect())
+}
+
+/// The files of TypeScript that lie where modules do, and are not served.
+fn passed_over(sources: &Sources, needed: &BTreeMap<String, String>) -> Vec<Problem> {
+    let mut found = Vec::new();
+    for file in sources.files.keys().filter(|file| !needed.contains_key(*file)) {
+        let Ok(name) = EntityType::new(file.trim_end_matches(".ts")) else { continue };
+        let message = match sources.modules.contains(&name) {
+            true => format!("is not served, since there is {name}.js"),
+            false => "is not served, since it has no `export const commands`".into(),
+        };
+        found.push(Problem { file: file.clone(), place: None, message });
+    }
+    found
 }
 
 /// The handlers of one entity type.

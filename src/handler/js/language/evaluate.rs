@@ -6,7 +6,7 @@ use super::fault::{Explained, explain};
 use super::fresh::Forms;
 use super::imports::Imports;
 use super::prelude::Prelude;
-use super::sources::module_file;
+use super::sources::{locate, module_file};
 use crate::core::{CommandName, EntityType};
 use crate::handler::js::process::protocol::Problem;
 use rquickjs::context::EvalOptions;
@@ -112,6 +112,9 @@ pub fn evaluate<'js>(
             return vec![problem];
         }
         let Explained { place, message, .. } = explain(error, &thrown, &imports.files);
+        if let Some(problem) = type_imported_as_value(&message, &imports.files, file) {
+            return vec![problem];
+        }
         vec![match place {
             Some((file, line, column)) => Problem { file, place: Some((line, column)), message },
             None => Problem { file: file.to_owned(), place: None, message },
@@ -145,6 +148,19 @@ pub fn evaluate<'js>(
         }
     }
     Ok(Evaluated { namespace, names, has_waited })
+}
+
+/// The engine tells of that as of a missing export, and without a place.
+fn type_imported_as_value(
+    message: &str,
+    files: &BTreeMap<String, String>,
+    file: &str,
+) -> Option<Problem> {
+    let missing = message.strip_prefix("SyntaxError: Could not find export '")?;
+    let (name, _) = missing.strip_suffix(".ts'")?.split_once('\'')?;
+    let place = locate(files.get(file)?, &["import", name]);
+    let message = format!("{message}; a type is imported by `import type {{ {name} }}`");
+    Some(Problem { file: file.to_owned(), place, message })
 }
 
 /// The names that a module exports.

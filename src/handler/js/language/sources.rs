@@ -7,6 +7,7 @@
 
 use crate::core::EntityType;
 use crate::handler::js::process::protocol::Problem;
+use heck::ToSnakeCase;
 use regex::Regex;
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,9 +19,13 @@ const BYTES_MAX: u64 = 8 << 20;
 /// How deep folders with helpers may nest.
 const FOLDERS_MAX: usize = 16;
 
-/// What the module of an entity type or a view exports.
+/// How the module of an entity type or a view exports. No parser is asked: this runs in the server,
+/// whose stack a file could exhaust.
 static EXPORT: LazyLock<Option<Regex>> = LazyLock::new(|| {
-    Regex::new(r"(?-u)export\s*(default|(const|let|var)\s+(commands|state)|\{[\w\s,]*\b(commands|default))\b").ok()
+    let declared = r"(const|let|var)\s*(\{|(commands|state)(?-u:\b))";
+    let listed = r"\{[^}]*(?-u:\b)(commands|default)(?-u:\b)";
+    Regex::new(&format!(r"(?m)(^|;|\*/)[\s\u{{feff}}]*export\s*(default|\*|{declared}|{listed})"))
+        .ok()
 });
 
 /// The sources of a folder. Two are equal where loading them would give the same handlers.
@@ -58,10 +63,13 @@ impl Sources {
             }
             match EntityType::new(name) {
                 Ok(entity_type) => sources.modules.push(entity_type),
-                Err(error) => problems.push(problem(
-                    file,
-                    format!("the file is named after its entity type, and {error}"),
-                )),
+                Err(error) => {
+                    let better = EntityType::new(&name.to_snake_case());
+                    let advice =
+                        better.map(|name| format!("; {name} would do")).unwrap_or_default();
+                    let message = format!("the file is named after its entity type, and {error}");
+                    problems.push(problem(file, message + &advice));
+                }
             }
         }
         if sources.modules.is_empty() && problems.is_empty() {
@@ -71,6 +79,24 @@ impl Sources {
             ));
         }
         if problems.is_empty() { Ok(sources) } else { Err(problems) }
+    }
+
+    /// The files, without those of TypeScript that no module can reach. Each process would have to
+    /// take their types out, and they may be all of somebody's service.
+    pub fn needed(&self) -> BTreeMap<String, String> {
+        let mut needed = self.files.clone();
+        needed.retain(|file, _| !file.ends_with(".ts"));
+        let own = self.modules.iter().map(|name| module_file(&self.files, name.as_str()));
+        let (mut open, mut reached): (Vec<String>, _) = (own.collect(), BTreeSet::new());
+        while let Some(file) = open.pop() {
+            let Some(text) = self.files.get(&file).filter(|_| reached.insert(file.clone())) else {
+                continue;
+            };
+            let paths = text.split(['"', '\'']).filter(|quoted| quoted.starts_with('.'));
+            open.extend(paths.filter_map(|path| resolve(&self.files, &file, path).ok()));
+            needed.insert(file, text.clone());
+        }
+        needed
     }
 
     /// Names the code of a module: the first 16 hexadecimal digits of a hash over it and all it
@@ -148,7 +174,7 @@ impl Reading {
         }
     }
 
-    /// Reads them last, the nearest first. A helper that cannot be read is missed where it is imported.
+    /// Reads them last, the nearest first. A helper that cannot be read says so when it is run.
     fn typescript(&mut self) {
         let mut typed = std::mem::take(&mut self.typed);
         typed.retain(|(_, path)| !path.contains("node_modules/"));
@@ -157,9 +183,10 @@ impl Reading {
             let compiled = format!("{}js", path.trim_end_matches("ts"));
             let may_be_module = !path.contains('/') && !self.sources.files.contains_key(&compiled);
             let before = self.problems.len();
-            self.file(&file, path);
-            if !may_be_module {
-                self.problems.truncate(before);
+            self.file(&file, path.clone());
+            if !may_be_module && let Some(problem) = self.problems.drain(before..).next() {
+                let message = serde_json::Value::from(problem.message);
+                self.sources.files.insert(path, format!("throw new Error({message});"));
             }
         }
     }
@@ -181,7 +208,8 @@ impl Reading {
             Err(error) => Err(format!("the file cannot be read: {error}")),
         };
         let text = text.and_then(|bytes| {
-            String::from_utf8(bytes).map_err(|error| error.utf8_error().to_string())
+            String::from_utf8(bytes)
+                .map_err(|error| format!("save it as UTF-8: {}", error.utf8_error()))
         });
         match text {
             Ok(text) if text.contains('\0') => {
@@ -280,6 +308,35 @@ mod tests {
 
     fn files(names: &[&str]) -> BTreeMap<String, String> {
         names.iter().map(|name| ((*name).to_owned(), String::new())).collect()
+    }
+
+    #[test]
+    fn typescript_is_a_module_where_it_exports_like_one() {
+        let is_module = |text| EXPORT.as_ref().unwrap().is_match(text);
+        for text in [
+            "\u{feff}export const commands: A = {}",
+            "import a from './a'; export let state = a",
+            "/** a */ export default {}",
+            "a\r\n  export * from './lib/a'",
+            "export const { commands } = make()",
+            "export { // ä\n a as commands }",
+        ] {
+            assert!(is_module(text), "{text}");
+        }
+        for text in ["// was: export const commands", "export const stateless = (state) => 1"] {
+            assert!(!is_module(text), "{text}");
+        }
+    }
+
+    #[test]
+    fn typescript_is_needed_where_a_module_can_reach_it() {
+        let mut files = files(&["b.js", "b.ts", "lib/ring.ts", "lib/unused.js", "lib/unused.ts"]);
+        files.insert("a.ts".into(), "// it's\nimport \"./lib/one\"".into());
+        files.insert("lib/one.ts".into(), "import './two.js'; import '../a.ts'".into());
+        files.insert("lib/two.js".into(), "import './ring.js'".into());
+        let modules = vec![EntityType::trusted("a"), EntityType::trusted("b")];
+        let needed = Sources { files, modules }.needed().into_keys().collect::<Vec<_>>().join(" ");
+        assert_eq!(needed, "a.ts b.js lib/one.ts lib/ring.ts lib/two.js lib/unused.js");
     }
 
     #[test]

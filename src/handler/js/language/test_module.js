@@ -3,6 +3,7 @@ const runner = globalThis["quokka:test"];
 const { ask } = runner;
 
 const BEGINNING = Date.parse("2026-01-01T00:00:00Z");
+const OPTIONS = ["id", "ifVersion"];
 const tests = [];
 // What commands are sent with.
 const circumstances = { now: BEGINNING, caller: null };
@@ -67,7 +68,9 @@ export function test(name, body) {
 }
 
 export function entity(type, id) {
-  const [commands] = ask("commands", type, id);
+  // For each command, whether it has a schema of requests.
+  const [checked] = ask("commands", type, id);
+  const commands = Object.keys(checked);
   const name = `${type}/${id}`;
   const send = (question, of, ...rest) => {
     if (!isRunning) throw new Error(`${of} is sent outside of a test; each one begins with nothing`);
@@ -101,8 +104,12 @@ export function entity(type, id) {
     },
   };
   for (const command of commands) {
-    const value = (request, options = {}) => {
-      const { id, ifVersion } = only(options, ["id", "ifVersion"]);
+    const value = (request, options) => {
+      const names = isRecord(request) && !options && !checked[command] ? Object.keys(request) : [];
+      if (names.length > 0 && names.every((name) => OPTIONS.includes(name))) {
+        throw new TypeError(`options come second: ${command}(null, { ${names} })`);
+      }
+      const { id, ifVersion } = only(options ?? {}, OPTIONS);
       const { caller } = circumstances;
       return send("command", `${name} ${command}`, command, request, id, ifVersion, caller);
     };
@@ -165,7 +172,8 @@ export function equal(got, wanted) {
 }
 
 export function ok(value, message = `wanted something true, got ${show(value)}`) {
-  if (!value) throw new Error(message);
+  // An empty list is true to JavaScript, and hardly to whoever asks a view.
+  if (!value || (Array.isArray(value) && value.length === 0)) throw new Error(message);
 }
 
 // What files of handlers find there, which tests may import as well.
