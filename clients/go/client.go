@@ -2,7 +2,7 @@
 //
 // A call is tried until there is an answer or its deadline has come, always with the same command
 // ids. Its error is a [*Rejected], [*Refused], [*Unavailable] or [*Unknown]; any other one is of a
-// wrong argument, and nothing was sent then.
+// wrong argument, and nothing was sent then, or of what a view holds and the types cannot.
 package quokka
 
 import (

@@ -40,6 +40,10 @@ type Refused struct {
 	// Code is like "invalid-request". It is empty where the answer had none.
 	Code   string
 	Detail string
+	// Index and InnerCode tell of "bundle-rejected" which command it was, from 0, and why, such as
+	// "entity-not-found". Else they are -1 and empty.
+	Index     int
+	InnerCode string
 	// Problem is the whole answer, where that is a JSON object.
 	Problem json.RawMessage
 }
@@ -49,6 +53,11 @@ func (e *Refused) Error() string {
 }
 
 func (e *Refused) summary() string {
+	if e.InnerCode != "" && e.Index >= 0 && e.Index < len(e.Commands) {
+		culprit := e.Commands[e.Index]
+		return fmt.Sprintf("command %d of the bundle, %s/%s %s: %s: %s",
+			e.Index, culprit.EntityType, culprit.EntityID, culprit.Name, e.InnerCode, e.Detail)
+	}
 	return fmt.Sprintf("%s: %s", strings.TrimSpace(fmt.Sprint(e.Status, " ", e.Code)), e.Detail)
 }
 
@@ -125,8 +134,8 @@ func (c *call) take(got reply) bool {
 	case got.broken != nil:
 		c.err = got.broken
 	case got.isMismatch && (got.status == 200 || got.status == 422):
-		detail := "the command id was used for something else"
-		c.finish(&Refused{Sent: c.sent, Status: 422, Code: "command-id-reused", Detail: detail})
+		code, detail := "command-id-reused", "the command id was used for something else"
+		c.finish(&Refused{Sent: c.sent, Status: 422, Code: code, Detail: detail, Index: -1})
 	case got.status == 200:
 		if err := c.read(got); err != nil {
 			c.doubt(fmt.Errorf("the answer cannot be read: %w", err))
@@ -141,12 +150,14 @@ func (c *call) take(got reply) bool {
 
 func (c *call) takeProblem(got reply) {
 	var told problem
-	refused := &Refused{Sent: c.sent, Status: got.status, Detail: http.StatusText(got.status)}
+	refused := &Refused{Sent: c.sent, Status: got.status, Index: -1}
+	refused.Detail = http.StatusText(got.status)
 	if json.Unmarshal(got.body, &told) == nil {
 		refused.Code, refused.Detail, refused.Problem = told.Code, told.Detail, got.body
 	}
 	if told.Problem != nil {
-		refused.Detail += ": " + told.Problem.Detail
+		refused.Index, refused.InnerCode = told.Index, told.Problem.Code
+		refused.Detail = told.Problem.Detail
 	}
 	// A mere text, since errors.As must not find a Refused inside an Unknown.
 	cause := errors.New(refused.summary())

@@ -60,6 +60,7 @@ type Parameter struct {
 	name, value string
 	// No document can fit, which the server has no words for.
 	excludesAll bool
+	isForGroups bool
 }
 
 // Min waits until the view holds what happened up to the token of an answer, a bundle or a page.
@@ -174,60 +175,71 @@ func (v view[Document]) Document(
 	return find(ctx, v.client, path, "not-in-view", read)
 }
 
-// A Query finds documents of a view. It turns its own pages, each with a deadline of its own.
-type Query[Document any] struct {
-	of         view[Document]
+// A Query finds documents or groups. It turns its own pages, each with a deadline of its own.
+type Query[Item any] struct {
+	client     *Client
+	view       string
+	isGrouped  bool
 	parameters []Parameter
 }
 
 // Query asks for the documents that fit all parameters. It sends nothing yet.
 func (v view[Document]) Query(parameters ...Parameter) Query[Document] {
-	return Query[Document]{v, parameters}
+	return Query[Document]{v.client, v.name, false, parameters}
 }
 
-type documentPage[Document any] struct {
-	Documents []Document
-	Next      string
-}
-
-// Each hands over one document after another. It stops at an error of take, and returns that.
-func (q Query[Document]) Each(ctx context.Context, take func(Document) error) error {
+// Each hands over one after another. It stops at an error of take, and returns that.
+func (q Query[Item]) Each(ctx context.Context, take func(Item) error) error {
 	for _, parameter := range q.parameters {
+		if parameter.isForGroups && !q.isGrouped {
+			return fmt.Errorf("quokka: %s=%s is for Groups", parameter.name, parameter.value)
+		}
 		if parameter.excludesAll {
 			return nil
 		}
 	}
 	for cursor := (Parameter{}); ; {
-		var told documentPage[Document]
+		var items []json.RawMessage
+		var next string
 		read := func(got reply) error {
-			told = documentPage[Document]{}
+			var told struct {
+				Documents, Groups []json.RawMessage
+				Next              string
+			}
 			err := decode(got.body, &told)
-			if err == nil && told.Documents == nil {
-				return errors.New("it has no documents")
+			if items, next = told.Documents, told.Next; q.isGrouped {
+				items = told.Groups
+			}
+			if err == nil && items == nil {
+				return errors.New("it is no page")
 			}
 			return err
 		}
-		path := "/v1/views/" + q.of.name + queryOf(append([]Parameter{cursor}, q.parameters...))
-		if err := q.of.client.run(ctx, request{path: path}, &call{read: read}); err != nil {
+		path := "/v1/views/" + q.view + queryOf(append([]Parameter{cursor}, q.parameters...))
+		if err := q.client.run(ctx, request{path: path}, &call{read: read}); err != nil {
 			return err
 		}
-		for _, document := range told.Documents {
-			if err := take(document); err != nil {
+		for _, text := range items {
+			var item Item
+			if err := decode(text, &item); err != nil {
+				return fmt.Errorf("quokka: the answer does not fit the types: %w", err)
+			}
+			if err := take(item); err != nil {
 				return err
 			}
 		}
-		if told.Next == "" {
+		if next == "" {
 			return nil
 		}
-		cursor = Parameter{name: "cursor", value: told.Next}
+		cursor = Parameter{name: "cursor", value: next}
 	}
 }
 
-// All gives the documents of all pages.
-func (q Query[Document]) All(ctx context.Context) ([]Document, error) {
-	all := []Document{}
-	err := q.Each(ctx, func(document Document) error {
-		all = append(all, document)
+// All gives those of all pages.
+func (q Query[Item]) All(ctx context.Context) ([]Item, error) {
+	all := []Item{}
+	err := q.Each(ctx, func(item Item) error {
+		all = append(all, item)
 		return nil
 	})
 	if err != nil {
@@ -250,14 +262,14 @@ type Feed struct {
 	Rejected bool
 }
 
-// A Page of the feed. Store Next together with what you made of the events.
-type Page struct {
-	Events []Event `json:"events"`
-	Next   string  `json:"next_batch"`
+// A FeedPage of the feed. Store Next together with what you made of the events.
+type FeedPage struct {
+	Events []FeedEvent `json:"events"`
+	Next   string      `json:"next_batch"`
 }
 
-// An Event is a command that an entity has recorded. What is JSON in it is read with [As].
-type Event struct {
+// A FeedEvent is a command that an entity has recorded. What is JSON in it is read with [As].
+type FeedEvent struct {
 	EntityType string          `json:"entity_type"`
 	EntityID   string          `json:"entity_id"`
 	Version    int64           `json:"version"`
@@ -281,11 +293,11 @@ type Event struct {
 
 // Follow hands over page after page, and waits for more, through all outages. A page has no events
 // where only its token is new. It returns the error of take, that of the context, or a [*Refused].
-func (c *Client) Follow(ctx context.Context, feed Feed, take func(Page) error) error {
+func (c *Client) Follow(ctx context.Context, feed Feed, take func(FeedPage) error) error {
 	for {
-		var page Page
+		var page FeedPage
 		one := call{read: func(got reply) error {
-			page = Page{}
+			page = FeedPage{}
 			err := json.Unmarshal(got.body, &page)
 			if err == nil && (page.Events == nil || page.Next == "") {
 				return errors.New("it is no page")

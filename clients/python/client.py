@@ -28,15 +28,17 @@ MEMBERS = {"entity_type", "entity_id", "command", "command_id", "request", "if_v
 # Columns with these names must be told from the parameters of a query.
 PARAMETERS = {"limit", "cursor", "wait", "q", "order", "by", "count", "sum", "avg", "min", "max"}
 
+# The default of an id and a version. A None may be a value that got lost, and must not pass for it.
+LEFT_OUT: Any = object()
+
+#: For a place in the request, an earlier command of the bundle and a place in its response.
+Taking = Mapping[str, tuple[int, str]]
+
 encode = json.JSONEncoder(separators=(",", ":"), allow_nan=False).encode
 
 
 class Command(dict[str, Any], Generic[T_co]):
     """A command that is not sent yet, as JSON. It has its id: sent twice, it happens once."""
-
-    def taking(self, to: str, index: int, at: str) -> Self:
-        """For bundles: a copy whose request gets, at `to`, what command `index` answers at `at`."""
-        return type(self)({**self, "from": {**self.get("from", {}), to: [index, at]}})
 
 
 @dataclass(slots=True)
@@ -60,7 +62,7 @@ class Bundle:
 
 
 @dataclass(slots=True)
-class Document(Generic[T]):
+class Snapshot(Generic[T]):
     """An entity as it is."""
 
     version: int
@@ -86,11 +88,23 @@ class FeedEvent(TypedDict, Generic[Name, T]):
 
 
 @dataclass(slots=True)
-class Page(Generic[T]):
+class FeedPage(Generic[T]):
     """Events of the feed. Store `next` with what you made of them: it is the next `since`."""
 
     events: list[T]
     next: str
+
+
+@dataclass(slots=True)
+class ViewGroup(Generic[T]):
+    """Figures of documents. Each part has just the columns that were asked for."""
+
+    by: T
+    count: int
+    sum: T
+    avg: dict[str, float | None]
+    min: T
+    max: T
 
 
 class Comparison(TypedDict, Generic[T], total=False):
@@ -193,14 +207,16 @@ class BaseClient(Generic[T]):
         entity: str | None = None,
         since: str | None = None,
         limit: int | None = None,
-    ) -> Iterator[Page[T]]:
+    ) -> Iterator[FeedPage[T]]:
         """The feed, for ever: of some types, of one entity (`account/alice`), or of all.
 
         It starts after the token `since`, at `"now"`, or else at the oldest event. A page has no
         events where only its token has moved on.
         """
         if types is not None and not isinstance(types, str):
-            types = ",".join(types) or None
+            types = ",".join(types)
+        if types == "":
+            raise ValueError("types is empty: leave it out to follow all")
 
         def is_page(body: Object) -> bool:
             has_token = isinstance(body.get("next_batch"), str)
@@ -214,7 +230,7 @@ class BaseClient(Generic[T]):
             body = tries.ask(Request("GET", f"/v1/feed{query}"), Question([], is_page))
             if body["events"] or body["next_batch"] != since:
                 since = body["next_batch"]
-                yield Page(body["events"], body["next_batch"])
+                yield FeedPage(body["events"], body["next_batch"])
             else:
                 # A node that is stopping answers so without waiting.
                 time.sleep(FIRST_WAIT)
@@ -264,27 +280,40 @@ class BaseCommands:
         self._client, self._type, self._id = client, entity_type, entity_id
 
     def _make(
-        self, name: str, request: object, id: str | None, if_version: int | None
+        self, name: str, request: object, id: str, if_version: int, taking: Taking | None
     ) -> Command[Any]:
-        command = {"entity_type": self._type, "entity_id": self._id, "command": name}
-        rest = {"command_id": id, "request": request, "if_version": if_version}
-        return Command(self._client._ready({**command, **rest}))
+        command: Object = {"entity_type": self._type, "entity_id": self._id, "command": name}
+        if id is not LEFT_OUT:
+            command["command_id"] = checked(id, str, "id")
+        if if_version is not LEFT_OUT:
+            command["if_version"] = checked(if_version, int, "if_version")
+        if taking:
+            command["from"] = {place: list(source) for place, source in taking.items()}
+        return Command(self._client._ready({**command, "request": request}))
+
+    def _check(self, method: str, request: object, id: str) -> None:
+        """Where any request will do, no type tells that options stand in its place."""
+        if id is LEFT_OUT and isinstance(request, Mapping) and request:
+            if request.keys() <= {"id", "if_version"}:
+                options = ", ".join(f"{name}=..." for name in request)
+                raise TypeError(f"write {method}({options}); where this is the request, add id=")
 
 
 class BaseEntity(Generic[T]):
     """One entity, which need not exist; `T` is its state."""
 
     def __init__(self, client: BaseClient[Any], entity_type: str, entity_id: str) -> None:
-        self._client, self._type, self._id = client, entity_type, entity_id
+        self._client, self._type = client, entity_type
+        self._id = checked(entity_id, str, f"the id of {entity_type}")
 
-    def get(self) -> Document[T] | None:
+    def get(self) -> Snapshot[T] | None:
         """Its newest state; None where it does not exist."""
 
         def is_answer(body: Object) -> bool:
             return "version" in body and "state" in body
 
         body = self._client._find(entity_path(self._type, self._id), is_answer, "entity-not-found")
-        return None if body is None else Document(body["version"], body["state"])
+        return None if body is None else Snapshot(body["version"], body["state"])
 
     def _run(self, command: Command[Response]) -> Response:
         return self._client.send(command).response
@@ -319,15 +348,42 @@ class BaseView(Generic[T, Filter]):
 
         `order` is like `"owner,-balance"`. Each page has a deadline of its own.
         """
+        return self._all("documents", where, {"q": q, "order": order, "limit": limit, "min": min})
 
+    def groups(
+        self,
+        where: Filter | None = None,
+        *,
+        by: str | Sequence[str] = (),
+        sum: str | Sequence[str] = (),
+        avg: str | Sequence[str] = (),
+        min_of: str | Sequence[str] = (),
+        max_of: str | Sequence[str] = (),
+        q: str | None = None,
+        order: str | None = None,
+        limit: int | None = None,
+        min: str | None = None,
+    ) -> Iterator[ViewGroup[T]]:
+        """The groups of what `query` finds; without `by`, one. `order` also takes `-sum.price`."""
+        figures = {"sum": sum, "avg": avg, "min": min_of, "max": max_of}
+        parameters: Object = {"count": "true", "q": q, "order": order, "limit": limit}
+        for name, columns in {"by": by, **figures}.items():
+            parameters[name] = (columns if isinstance(columns, str) else ",".join(columns)) or None
+        # The server tells a token from columns.
+        parameters["min"] = [one for one in (parameters["min"], min) if one is not None] or None
+        for group in self._all("groups", where, parameters):
+            parts = {name: group.pop(name, {}) for name in figures}
+            yield ViewGroup(count=group.pop("count"), by=group, **parts)
+
+    def _all(self, member: str, where: Filter | None, parameters: Object) -> Iterator[Any]:
         def is_page(body: Object) -> bool:
-            return is_list_of_objects(body.get("documents"))
+            return is_list_of_objects(body.get(member))
 
         tests, cursor = dict(comparisons(where or {})), None
-        while True:
-            query = query_of(**tests, q=q, order=order, limit=limit, min=min, cursor=cursor)
+        while None not in tests.values():
+            query = query_of(**tests, **parameters, cursor=cursor)
             body = self._client._read(self._path + query, is_page)
-            yield from body["documents"]
+            yield from body[member]
             cursor = body.get("next")
             if cursor is None:
                 return
@@ -346,9 +402,15 @@ def answer_of(body: Object) -> Answer[Any]:
     return Answer(body.get("response"), body.get("version"), body.get("token"), replayed)
 
 
+def checked(value: object, kind: type[T], what: str) -> T:
+    if not isinstance(value, kind):
+        raise TypeError(f"{what} must be of the type {kind.__name__}, and is {value!r}")
+    return value
+
+
 def segment(name: str) -> str:
     # Without it, the path would be that of something else.
-    if not name:
+    if not checked(name, str, "a name, id or key"):
         raise ValueError("a name, id or key must not be empty")
     return quote(name, safe="")
 
@@ -359,27 +421,30 @@ def entity_path(entity_type: str, entity_id: str) -> str:
 
 def query_of(**parameters: object) -> str:
     given = [(name, value) for name, value in parameters.items() if value is not None]
-    return f"?{urlencode(given, quote_via=quote)}" if given else ""
+    return f"?{urlencode(given, doseq=True, quote_via=quote)}" if given else ""
 
 
-def comparisons(where: Mapping[str, object]) -> Iterator[tuple[str, str]]:
-    """The parameters that say a filter."""
+def comparisons(where: Mapping[str, object]) -> Iterator[tuple[str, str | None]]:
+    """The parameters that say a filter. One that nothing can fit has no value."""
     for column, wanted in where.items():
         if wanted is None:
             yield f"{column}[is]", "null"
-        elif not isinstance(wanted, Mapping):
-            yield f"{column}[eq]" if column in PARAMETERS else column, text_of(wanted)
+        elif not (isinstance(wanted, Mapping) and wanted):
+            yield f"{column}[eq]" if column in PARAMETERS else column, text_of(column, wanted)
         else:
             for test, value in wanted.items():
-                if test == "one_of":
-                    yield f"{column}[in]", ",".join(map(listed, value))
+                if test != "one_of":
+                    yield f"{column}[{test}]", text_of(column, value)
+                elif isinstance(value, str) or not isinstance(value, Iterable):
+                    raise TypeError(f"{column}: one_of takes a list, not {value!r}")
                 else:
-                    yield f"{column}[{test}]", text_of(value)
+                    texts = (text_of(column, one).replace('"', '""') for one in value)
+                    yield f"{column}[in]", ",".join(f'"{text}"' for text in texts) or None
 
 
-def text_of(value: object) -> str:
-    return value if isinstance(value, str) else encode(value)
-
-
-def listed(value: object) -> str:
-    return '"' + value.replace('"', '""') + '"' if isinstance(value, str) else encode(value)
+def text_of(column: str, value: object) -> str:
+    """Anything but a text, a number or a truth would be compared as its JSON, and find nothing."""
+    if isinstance(value, (str, int, float)):
+        return value if isinstance(value, str) else encode(value)
+    hint = ': write {"one_of": [...]}' if isinstance(value, (list, tuple, set)) else ""
+    raise TypeError(f"{column} cannot be compared with {value!r}{hint}")

@@ -53,6 +53,9 @@ class Refused(QuokkaError):
     code: str | None
     #: All that the server said.
     problem: dict[str, Any]
+    #: Of `bundle-rejected`: which command, counted from 0, and why, such as `entity-not-found`.
+    index: int | None = None
+    inner_code: str | None = None
 
 
 class Unavailable(QuokkaError):

@@ -119,7 +119,13 @@ class Question:
     def refuse(self, status: int, problem: Object) -> None:
         problem.pop("replayed", None)
         message, code = describe(status, problem), problem.get("code")
-        self.outcome = Refused(message, deepcopy(self.commands), status, code, problem)
+        self.outcome = refused = Refused(message, deepcopy(self.commands), status, code, problem)
+        inner, index = as_object(problem.get("problem")), problem.get("index")
+        if "code" in inner and isinstance(index, int) and 0 <= index < len(self.commands):
+            culprit = "{entity_type}/{entity_id} {command}".format_map(self.commands[index])
+            reason = f"{inner['code']}: {inner.get('detail', '')}"
+            refused.message = f"command {index} of the bundle, {culprit}: {reason}"
+            refused.index, refused.inner_code = index, inner["code"]
 
     def give_up(self) -> QuokkaError:
         kind = Unknown if self.is_in_doubt else Unavailable

@@ -59,6 +59,10 @@ pub struct Refused {
     pub status: u16,
     /// Such as `version-mismatch`; empty where something else than quokka answered.
     pub code: String,
+    /// Of `bundle-rejected`: which command it was, from 0.
+    pub index: Option<usize>,
+    /// Of `bundle-rejected`: why that command was refused, such as `entity-not-found`.
+    pub inner_code: Option<String>,
     /// The whole answer, with `detail` and the members that help with this code.
     pub problem: Value,
     /// What was sent.
@@ -133,7 +137,9 @@ impl Error {
             _ => None,
         };
         other.unwrap_or_else(|| {
-            Error::Refused(Box::new(Refused { status, code, problem, commands: Vec::new() }))
+            let inner_code = problem["problem"]["code"].as_str().map(str::to_owned);
+            let commands = Vec::new();
+            Error::Refused(Box::new(Refused { status, code, index, inner_code, problem, commands }))
         })
     }
 
@@ -189,6 +195,14 @@ impl fmt::Display for Error {
         match self {
             Error::Rejected(no) => write!(out, "rejected as {}: {}", no.code, no.message),
             Error::Refused(no) => {
+                if let (Some(index), Some(code)) = (no.index, &no.inner_code) {
+                    write!(out, "command {index} of the bundle")?;
+                    if let Some(one) = no.commands.get(index) {
+                        write!(out, ", {}/{} {}", one.entity_type, one.entity_id, one.command)?;
+                    }
+                    let detail = no.problem["problem"]["detail"].as_str().unwrap_or_default();
+                    return write!(out, ": {code}: {detail}");
+                }
                 let detail = no.problem["detail"].as_str().unwrap_or("no reason given");
                 write!(out, "refused with {} {}: {detail}", no.status, no.code)
             }

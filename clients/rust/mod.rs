@@ -18,4 +18,4 @@ pub use error::{Error, Failure, Refused, Rejected};
 pub use feed::{BundlePart, FeedEvent, FeedPage, Follower};
 pub use options::{Addresses, Options};
 pub use types::*;
-pub use view::{Column, ViewFilter, ViewOrder, ViewQuery, ViewReader};
+pub use view::{Column, ViewFilter, ViewGroup, ViewOrder, ViewQuery, ViewReader};

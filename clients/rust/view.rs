@@ -1,11 +1,11 @@
-//! Documents of views: by key, and by what they hold.
+//! Documents of views: by key, by what they hold, and in groups.
 
 use super::client::Client;
 use super::error::{Error, typed};
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use serde_json::{Map, Value};
-use std::collections::VecDeque;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use std::collections::{BTreeMap, VecDeque};
 use std::marker::PhantomData;
 
 /// Columns of these names need `[eq]`.
@@ -102,8 +102,9 @@ struct Found {
     document: Map<String, Value>,
 }
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 struct Page {
+    #[serde(alias = "groups")]
     documents: VecDeque<Value>,
     next: Option<String>,
 }
@@ -134,30 +135,111 @@ impl<Document: DeserializeOwned> ViewReader<Document> {
 
     /// All documents, until filters narrow it.
     pub fn query(self) -> ViewQuery<Document> {
-        ViewQuery { view: self, order: Vec::new(), page: None }
+        ViewQuery { view: self, order: Vec::new(), page: None, read: typed }
+    }
+
+    /// Figures of all documents, until `by` parts them and filters narrow them.
+    pub fn groups(self) -> ViewQuery<Document, ViewGroup<Document>>
+    where
+        Document: Default + Serialize,
+    {
+        ViewQuery { view: self, order: Vec::new(), page: None, read: group }.with("count", "true")
     }
 }
 
-/// Documents that are asked for page by page, as they are needed.
+/// Figures of documents. Its parts have just the columns that were asked for.
+#[derive(Debug, Clone, PartialEq)]
+pub struct ViewGroup<Document> {
+    /// What its documents have in common.
+    pub by: Document,
+    /// How many they are.
+    pub count: u64,
+    /// The sums.
+    pub sum: Document,
+    /// By the names of columns, since the average of integers has a fraction.
+    pub avg: BTreeMap<String, Option<f64>>,
+    /// The smallest values.
+    pub min: Document,
+    /// The largest values.
+    pub max: Document,
+}
+
+fn group<Document>(json: &Value) -> Result<ViewGroup<Document>, Error>
+where
+    Document: Default + Serialize + DeserializeOwned,
+{
+    let mut common: Map<String, Value> = typed(json)?;
+    let [count, sum, avg, min, max] = ["count", "sum", "avg", "min", "max"]
+        .map(|name| common.remove(name).unwrap_or_else(|| json!({})));
+    let part = |columns: Value| {
+        let mut all: Map<String, Value> = typed(&json!(Document::default()))?;
+        all.extend(typed::<Map<String, Value>>(&columns)?);
+        typed(&all.into())
+    };
+    let (by, sum, min, max) = (part(common.into())?, part(sum)?, part(min)?, part(max)?);
+    Ok(ViewGroup { by, count: typed(&count)?, sum, avg: typed(&avg)?, min, max })
+}
+
+/// Documents or groups that are asked for page by page, as they are needed.
 #[must_use]
-pub struct ViewQuery<Document> {
+pub struct ViewQuery<Document, Item = Document> {
     view: ViewReader<Document>,
     order: Vec<String>,
     /// What is left of the latest page.
     page: Option<Page>,
+    read: fn(&Value) -> Result<Item, Error>,
 }
 
-impl<Document: DeserializeOwned> ViewQuery<Document> {
-    /// Only those of which this is true as well.
-    pub fn filter(mut self, filter: ViewFilter<Document>) -> Self {
-        self.view.parameters.push(filter.0);
+impl<Document> ViewQuery<Document, ViewGroup<Document>> {
+    /// A group for each value of this column.
+    pub fn by<T>(self, column: Column<Document, T>) -> Self {
+        self.with("by", column.0)
+    }
+
+    /// With the sum of this column.
+    pub fn sum<T>(self, column: Column<Document, T>) -> Self {
+        self.with("sum", column.0)
+    }
+
+    /// With its average.
+    pub fn avg<T>(self, column: Column<Document, T>) -> Self {
+        self.with("avg", column.0)
+    }
+
+    /// With its smallest value.
+    pub fn min_of<T>(self, column: Column<Document, T>) -> Self {
+        self.with("min", column.0)
+    }
+
+    /// With its largest value.
+    pub fn max_of<T>(self, column: Column<Document, T>) -> Self {
+        self.with("max", column.0)
+    }
+
+    /// As `order`, by a figure such as `count` or `-sum.price`; with `-`, the largest first.
+    pub fn order_by_figure(self, figure: &str) -> Self {
+        self.order(ViewOrder(figure.to_owned(), PhantomData))
+    }
+}
+
+impl<Document, Item> ViewQuery<Document, Item> {
+    fn with(mut self, name: &str, value: impl Into<String>) -> Self {
+        self.view.parameters.push((name.to_owned(), value.into()));
         self
     }
 
+    /// Only those of which this is true as well.
+    pub fn filter(mut self, ViewFilter((name, value), _): ViewFilter<Document>) -> Self {
+        // Nothing is in an empty list, which the server would take for one of the empty text.
+        if name.ends_with("[in]") && value.is_empty() {
+            self.page = Some(Page::default());
+        }
+        self.with(&name, value)
+    }
+
     /// Only those that have all of these words in the columns of `search`.
-    pub fn search(mut self, words: impl Into<String>) -> Self {
-        self.view.parameters.push(("q".to_owned(), words.into()));
-        self
+    pub fn search(self, words: impl Into<String>) -> Self {
+        self.with("q", words)
     }
 
     /// In this order, where earlier ones do not decide.
@@ -167,18 +249,17 @@ impl<Document: DeserializeOwned> ViewQuery<Document> {
     }
 
     /// How many documents one request asks for, up to 1,000; else 100.
-    pub fn page_size(mut self, limit: usize) -> Self {
-        self.view.parameters.push(("limit".to_owned(), limit.to_string()));
-        self
+    pub fn page_size(self, limit: usize) -> Self {
+        self.with("limit", limit.to_string())
     }
 
-    /// The next document, or none after the last. Each page has a deadline of its own.
-    pub async fn next(&mut self) -> Result<Option<Document>, Error> {
+    /// The next one, or none after the last. Each page has a deadline of its own.
+    pub async fn next(&mut self) -> Result<Option<Item>, Error> {
         loop {
             let mut cursor = None;
             if let Some(page) = &mut self.page {
                 if let Some(document) = page.documents.pop_front() {
-                    return typed(&document).map(Some);
+                    return (self.read)(&document).map(Some);
                 }
                 let Some(next) = &page.next else { return Ok(None) };
                 cursor = Some(("cursor".to_owned(), next.clone()));
@@ -192,8 +273,8 @@ impl<Document: DeserializeOwned> ViewQuery<Document> {
         }
     }
 
-    /// The documents of all pages.
-    pub async fn all(mut self) -> Result<Vec<Document>, Error> {
+    /// Those of all pages.
+    pub async fn all(mut self) -> Result<Vec<Item>, Error> {
         let mut documents = Vec::new();
         while let Some(document) = self.next().await? {
             documents.push(document);

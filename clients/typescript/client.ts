@@ -33,8 +33,8 @@ export interface FeedEvent<Name extends string, Value> {
 }
 
 /** A page of the feed. Store `next` together with what you made of the events. */
-export interface FeedPage<Item> {
-  readonly events: Item[];
+export interface FeedPage<Happened> {
+  readonly events: Happened[];
   readonly next: string;
 }
 
@@ -92,6 +92,7 @@ export class BaseClient<EventsByType> {
     options: FollowOptions<Name> = {},
   ): AsyncGenerator<FeedPage<EventsByType[Name]>, void> {
     const { types, limit, signal } = options;
+    if (types?.length === 0) throw new TypeError("types is empty: leave it out to follow all");
     const inquiry = { writes: false, read: (heard: Heard) => this.#page(heard) };
     for (let { since } = options; ;) {
       // "now" is made a token at once: asked again after a break, it would leave events out.

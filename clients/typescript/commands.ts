@@ -25,20 +25,44 @@ export interface CommandSchemas {
 /** What a command that only reads takes. */
 export interface VersionOptions {
   /** Only if the entity is at this version; 0 is one that has none yet. */
-  readonly ifVersion?: number | bigint | undefined;
+  readonly ifVersion?: number | bigint;
 }
 
 /** What any other command takes. */
 export interface CommandOptions extends VersionOptions {
   /** It happens once for each id: name what is wanted, as in `pay-31`. A UUID by default. */
-  readonly id?: string | undefined;
+  readonly id?: string;
 }
 
 /** What a command in a bundle takes besides. */
-export interface BundleOptions {
-  /** `{ "/amount": [0, "/balance"] }` replaces `amount` by `balance` of the first response. */
-  readonly from?: Command["from"];
+export interface BundleOptions<Pointers extends string = string> {
+  /** `{ "/amount": [0, "/balance"] }` puts `balance` of the first response into `amount`. */
+  readonly from?: { readonly [Pointer in Pointers]: readonly [number, string] };
 }
+
+/** A request that may lack the members which `from` fills in, and no others. */
+export type Lacking<Whole, Pointers extends string> = [Pointers] extends [never]
+  ? Whole
+  : string extends Pointers
+    ? Whole
+    : Whole extends readonly unknown[]
+      ? Whole
+      : Whole extends object
+        ? LackingMembers<Whole, Pointers>
+        : Whole;
+
+type LackingMembers<Whole, Pointers extends string> = {
+  [Name in keyof Whole as PointerTo<Name> extends Pointers ? Name : never]?: Whole[Name];
+} & {
+  [Name in keyof Whole as PointerTo<Name> extends Pointers ? never : Name]: Lacking<
+    Whole[Name],
+    PointersWithin<Pointers, PointerTo<Name>>
+  >;
+};
+type PointerTo<Name> = `/${Name & string}`;
+type PointersWithin<Pointers, Outer extends string> = Pointers extends `${Outer}/${infer Inner}`
+  ? `/${Inner}`
+  : never;
 
 /** All that a command was answered. */
 export interface Answer<Result = unknown> {
@@ -205,21 +229,44 @@ export class CommandMaker {
     this.#entity = { entity_type: type, entity_id: id };
   }
 
+  /** Where any request will do, no type tells that options stand in its place. */
+  protected checkRequest(method: string, request: unknown, options: unknown, reads: boolean): void {
+    if (options !== undefined) return;
+    const names = Object.keys(membersOf(request));
+    const isOption = (name: string) => OPTIONS.test(name) || (name === "id" && !reads);
+    if (names.length === 0 || !names.every(isOption)) return;
+    const given = `{ ${names.join(", ")} }`;
+    throw new TypeError(
+      `options are the second argument: write ${method}(null, ${given}), ` +
+        `or ${method}(${given}, {}) where this is the request`,
+    );
+  }
+
   protected makeReading<Result>(
     command: string,
     request: unknown,
-    { ifVersion, from }: VersionOptions & BundleOptions = {},
+    options: VersionOptions & BundleOptions<never> = {},
   ): Command<Result> {
-    return { ...this.#entity, command, request, if_version: ifVersion, from };
+    const if_version = unlessLost(options, "ifVersion");
+    return { ...this.#entity, command, request, if_version, from: options.from };
   }
 
   /** It has its id at once, so that it happens once however often it is sent. */
   protected makeWriting<Result>(
     command: string,
     request: unknown,
-    options: CommandOptions & BundleOptions = {},
+    options: CommandOptions & BundleOptions<never> = {},
   ): Command<Result> {
-    const command_id = options.id ?? crypto.randomUUID();
+    const command_id = unlessLost(options, "id") ?? crypto.randomUUID();
     return { ...this.makeReading<Result>(command, request, options), command_id };
   }
+}
+
+const OPTIONS = /^(ifVersion|deadline|signal|from)$/;
+
+/** A value that got lost must not pass for none: the command would happen twice, or unchecked. */
+function unlessLost<Name extends keyof CommandOptions>(options: CommandOptions, name: Name) {
+  const value = options[name];
+  if (!(name in options) || (value !== undefined && value !== null)) return value;
+  throw new TypeError(`${name} is ${value}: give one, or leave it out`);
 }

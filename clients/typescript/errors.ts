@@ -1,6 +1,6 @@
 // Commands as data, and the four ways in which a call ends without an answer.
 
-import type { Table } from "./json.js";
+import { membersOf, type Table } from "./json.js";
 
 /** A command as it is sent. Keep it with `stringify`, and read it again with `parse`. */
 export interface Command<Result = unknown> {
@@ -60,12 +60,23 @@ export class Refused extends QuokkaError {
   readonly status: number;
   /** Such as `version-mismatch`; none where something else than quokka answered. */
   readonly code: string | undefined;
+  /** Of `bundle-rejected`: why the command at `index` was refused, such as `entity-not-found`. */
+  readonly innerCode: string | undefined;
   /** All that the server said. */
   readonly problem: Table<unknown>;
 
   constructor(status: number, problem: Table<unknown>, circumstances?: Circumstances) {
-    const { code, detail = "no reason was given" } = problem;
-    super(`${status} ${code ?? "refused"}: ${detail}`, circumstances);
+    const { code } = problem;
+    const inner = membersOf(problem["problem"]);
+    const { commands, index = -1 } = circumstances ?? {};
+    const culprit = commands?.[index];
+    const { detail = "no reason was given" } = { ...problem, ...inner };
+    const what = culprit
+      ? `command ${index} of the bundle, ${culprit.entity_type}/${culprit.entity_id} ` +
+        `${culprit.command}: ${inner["code"] ?? code}`
+      : `${status} ${code ?? "refused"}`;
+    super(`${what}: ${detail}`, circumstances);
+    this.innerCode = typeof inner["code"] === "string" ? inner["code"] : undefined;
     this.status = status;
     this.code = typeof code === "string" ? code : undefined;
     this.problem = problem;

@@ -1,4 +1,4 @@
-// Views: one document, and queries.
+// Views: one document, queries, and groups.
 
 import { segment, type Sender } from "./commands.js";
 import { Refused } from "./errors.js";
@@ -10,15 +10,14 @@ import type { CallOptions } from "./transport.js";
 export type Comparison<Value> =
   | Value
   | null
-  | undefined
   | {
-      readonly eq?: Value | null | undefined;
-      readonly gt?: Value | undefined;
-      readonly gte?: Value | undefined;
-      readonly lt?: Value | undefined;
-      readonly lte?: Value | undefined;
-      readonly in?: readonly Value[] | undefined;
-      readonly prefix?: (Value & string) | undefined;
+      readonly eq?: Value | null;
+      readonly gt?: Value;
+      readonly gte?: Value;
+      readonly lt?: Value;
+      readonly lte?: Value;
+      readonly in?: readonly Value[];
+      readonly prefix?: Value & string;
     };
 
 /** What reads of a view take. */
@@ -38,15 +37,40 @@ export interface QueryOptions<Columns, Sorting> extends ViewOptions {
   readonly limit?: number | undefined;
 }
 
+/** The columns that groups are made by, and those of their figures. */
+export interface GroupOptions<By, Summed, Averaged, Least, Most> {
+  /** Without any, all that is found is one group. */
+  readonly by?: readonly By[] | undefined;
+  readonly sum?: readonly Summed[] | undefined;
+  readonly avg?: readonly Averaged[] | undefined;
+  /** Not `min`, which is the token to wait for. */
+  readonly minOf?: readonly Least[] | undefined;
+  readonly maxOf?: readonly Most[] | undefined;
+}
+
+/** The figures of a group. One is null where no document has a value. */
+export interface GroupFigures<Sums, Averaged extends PropertyKey, Least, Most> {
+  readonly count: number;
+  readonly sum: Sums;
+  readonly avg: { readonly [Name in Averaged]: number | null };
+  readonly min: Least;
+  readonly max: Most;
+}
+
+type NumberColumn<Found> = keyof Found &
+  { [Name in keyof Found]: Found[Name] extends number | bigint | null ? Name : never }[keyof Found];
+type FigureOrder<Columns> =
+  `${"" | "-"}${"count" | `${"sum" | "avg" | "min" | "max"}.${keyof Columns & string}`}`;
+
 /** Columns of these names need `[eq]`. */
 const PARAMETERS = /^(limit|cursor|wait|q|order|by|count|sum|avg|min|max)$/;
 
 /** The path with those parameters that have a value. */
-export function withQuery(path: string, parameters: Table<unknown>): string {
+export function withQuery(path: string, parameters: Table<unknown>, more: string[][] = []): string {
   const pairs: string[] = [];
-  for (const [name, value] of Object.entries(parameters)) {
+  for (const [name, value] of [...Object.entries(parameters), ...more]) {
     if (value === undefined) continue;
-    pairs.push(`${encodeURIComponent(name)}=${encodeURIComponent(String(value))}`);
+    pairs.push(`${encodeURIComponent(String(name))}=${encodeURIComponent(String(value))}`);
   }
   return pairs.length === 0 ? path : `${path}?${pairs.join("&")}`;
 }
@@ -64,23 +88,35 @@ export async function unlessMissing<Value>(
   }
 }
 
+/** Anything else would drop the comparison, or be compared as some text. */
+function compared(column: string, value: unknown): string {
+  if (/^(string|number|bigint|boolean)$/.test(typeof value)) return String(value);
+  if (value instanceof Date) throw new TypeError(`${column}: write a time with toISOString()`);
+  if (Array.isArray(value)) throw new TypeError(`${column}: for one of several, write { in: […] }`);
+  throw new TypeError(`${column} cannot be compared with ${value}: give a value, or leave it out`);
+}
+
 /** The parameters for comparisons; none where nothing can fit them. */
 function comparisons(where: unknown): Table<unknown> | undefined {
-  const parameters: [string, unknown][] = [];
+  const parameters: [string, string][] = [];
+  let canFit = true;
   for (const [column, given] of Object.entries(membersOf(where))) {
-    const tests = typeof given === "object" && given !== null ? given : { eq: given };
-    if (tests instanceof Date) throw new TypeError(`${column}: write a time with toISOString()`);
-    for (const [test, value] of Object.entries<unknown>({ ...tests })) {
-      if (Array.isArray(value)) {
-        if (value.length === 0) return undefined;
-        const quoted = value.map((one) => `"${String(one).replaceAll('"', '""')}"`);
-        parameters.push([`${column}[${test}]`, quoted.join(",")]);
+    const tests = Array.isArray(given) ? [] : Object.entries(membersOf(given));
+    if (tests.length === 0) tests.push(["eq", given]);
+    for (const [test, value] of tests) {
+      if (test === "in") {
+        if (!Array.isArray(value)) throw new TypeError(`${column}: \`in\` takes a list`);
+        canFit &&= value.length > 0;
+        const quoted = value.map((one) => `"${compared(column, one).replaceAll('"', '""')}"`);
+        parameters.push([`${column}[in]`, quoted.join(",")]);
       } else if (test === "eq" && value === null) parameters.push([`${column}[is]`, "null"]);
-      else if (test === "eq" && !PARAMETERS.test(column)) parameters.push([column, value]);
-      else parameters.push([`${column}[${test}]`, value]);
+      else {
+        const isPlain = test === "eq" && !PARAMETERS.test(column);
+        parameters.push([isPlain ? column : `${column}[${test}]`, compared(column, value)]);
+      }
     }
   }
-  return Object.fromEntries(parameters);
+  return canFit ? Object.fromEntries(parameters) : undefined;
 }
 
 /** A view. */
@@ -112,6 +148,37 @@ export class ViewReader<Found, Columns, Sorting extends string> {
 
   /** All documents that fit, over all pages. */
   async *query(options: QueryOptions<Columns, Sorting> = {}): AsyncGenerator<Found, void> {
+    for await (const document of this.#all("documents", options, [])) yield this.#exact(document);
+  }
+
+  /** The groups of the documents that fit, over all pages. `order` also takes `-sum.price`. */
+  async *groups<
+    By extends keyof Found & keyof Columns = never,
+    Summed extends NumberColumn<Found> = never,
+    Averaged extends NumberColumn<Found> = never,
+    Least extends keyof Found & keyof Columns = never,
+    Most extends keyof Found & keyof Columns = never,
+  >(
+    options: QueryOptions<Columns, Sorting | FigureOrder<Columns>> &
+      GroupOptions<By, Summed, Averaged, Least, Most> = {},
+  ): AsyncGenerator<
+    Pick<Found, By> &
+      GroupFigures<Pick<Found, Summed>, Averaged, Pick<Found, Least>, Pick<Found, Most>>,
+    void
+  > {
+    const { by, sum, avg, minOf, maxOf } = options;
+    const figures = [["count", "true"]];
+    for (const [name, columns] of Object.entries({ by, sum, avg, min: minOf, max: maxOf })) {
+      if (columns?.length) figures.push([name, String(columns)]);
+    }
+    for await (const group of this.#all("groups", options, figures)) {
+      const { count, sum = {}, avg = {}, min = {}, max = {}, ...common } = membersOf(group);
+      for (const columns of [common, sum, min, max]) this.#exact(columns);
+      yield { ...common, count, sum, avg, min, max } as never;
+    }
+  }
+
+  async *#all(list: string, options: QueryOptions<Columns, string>, figures: string[][]) {
     const { q, order = [], limit, min } = options;
     const tests = comparisons(options.where);
     if (tests === undefined) return;
@@ -120,14 +187,14 @@ export class ViewReader<Found, Columns, Sorting extends string> {
     do {
       const page = await ask(
         this.#sender.servers.begin(options),
-        { path: withQuery(this.#path, { ...parameters, cursor }) },
+        { path: withQuery(this.#path, { ...parameters, cursor }, figures) },
         {
           writes: false,
-          read: ({ body: { documents, next } }) =>
-            Array.isArray(documents) ? { documents, next } : undefined,
+          read: ({ body: { [list]: items, next } }) =>
+            Array.isArray(items) ? { items: items as unknown[], next } : undefined,
         },
       );
-      for (const document of page.documents) yield this.#exact(document);
+      yield* page.items;
       cursor = page.next;
     } while (typeof cursor === "string");
   }

@@ -20,13 +20,13 @@ const IMPORTS: &str = r#""""A client for your entity types and views. Begin with
 import typing as _t
 
 from . import client as _base
-from .client import Answer, Bundle, Command, Comparison, Document, FeedEvent, Page
+from .client import Answer, Bundle, Command, Comparison, FeedEvent, FeedPage, Snapshot, ViewGroup
 from .errors import QuokkaError, Refused, Rejected, Unavailable, Unknown
 "#;
 
 /// What every such package exports.
-const EXPORTS: &str = "Answer Bundle Client Command Comparison Document Event FeedEvent Page \
-    QuokkaError Refused Rejected Unavailable Unknown Views connect";
+const EXPORTS: &str = "Answer AnyEvent Bundle Client Command Comparison FeedEvent FeedPage \
+    QuokkaError Refused Rejected Snapshot Unavailable Unknown ViewGroup Views connect";
 
 const KEYWORDS: &str = "False None True and as assert async await break class continue def del \
     elif else except finally for from global if import in is lambda nonlocal not or pass raise \
@@ -58,7 +58,7 @@ fn package(declared: &Declared) -> String {
         printer.record(record);
     }
     for entity in &api.entities {
-        printer.entity(entity);
+        printer.entity(entity, &api.records);
     }
     printer.views(&api);
     printer.client(&api.entities);
@@ -111,7 +111,45 @@ impl Printer {
         })
     }
 
-    fn entity(&mut self, entity: &Entity) {
+    /// Defines a request whose members may all be left out; none where that is the request itself.
+    fn part(&mut self, request: &Type, records: &[Record]) -> Option<Type> {
+        let mut options = request.options().to_vec();
+        for option in &mut options {
+            let Type::Record(name) = option else { continue };
+            let Some(whole) = records.iter().find(|record| record.name == *name) else { continue };
+            if whole.others.is_none() && whole.members.iter().any(|member| member.is_required) {
+                *name = self.scope.take(&format!("{name}Part"));
+                let description = Some("For `taking`, which fills in the rest.".to_owned());
+                let mut part = Record { name: name.clone(), description, ..whole.clone() };
+                part.members.iter_mut().for_each(|member| member.is_required = false);
+                self.record(&part);
+            }
+        }
+        (options != request.options()).then(|| Type::choice(options))
+    }
+
+    /// The method that makes a command.
+    fn maker(&mut self, method: &str, command: &Command, records: &[Record]) -> String {
+        let returns = format!("Command[{}]", annotation(&command.response));
+        let head = |request, taking| signature(method, command, request, taking, &returns);
+        let (mut text, taking) = (String::new(), " taking: _base.Taking | None = None,");
+        if let Some(part) = self.part(&command.request, records) {
+            for head in [head(&command.request, taking), head(&part, " taking: _base.Taking,")] {
+                text += &format!("\n    @_t.overload{} ...", head.trim_end());
+            }
+            text += &head(&Type::Any, taking);
+        } else {
+            text += &head(&command.request, taking);
+        }
+        if command.request == Type::Any && !command.reads {
+            text += &format!("        self._check({}, request, id)\n", quoted(method));
+        }
+        let id = if command.reads { "_base.LEFT_OUT" } else { "id" };
+        let name = quoted(&command.name);
+        text + &format!("        return self._make({name}, request, {id}, if_version, taking)\n")
+    }
+
+    fn entity(&mut self, entity: &Entity, records: &[Record]) {
         let Entity { name, type_name, state, commands } = entity;
         let maker = self.scope.take(&format!("{type_name}Commands"));
         let mut makes = format!(
@@ -130,13 +168,9 @@ impl Printer {
         let methods = methods(commands.iter().map(|command| &*command.name), "get commands");
         for (command, method) in commands.iter().zip(methods) {
             let response = annotation(&command.response);
-            let (id, passed) = if command.reads { ("None", "") } else { ("id", "id=id, ") };
-            makes += &signature(&method, command, &format!("Command[{response}]"));
-            makes += &format!(
-                "        return self._make({}, request, {id}, if_version)\n",
-                quoted(&command.name)
-            );
-            runs += &signature(&method, command, &response);
+            let passed = if command.reads { "" } else { "id=id, " };
+            makes += &self.maker(&method, command, records);
+            runs += &signature(&method, command, &command.request, "", &response);
             runs += &format!(
                 "{}        return self._run(\
                  self.commands.{method}(request, {passed}if_version=if_version))\n",
@@ -204,9 +238,10 @@ impl Printer {
         if !reads.is_empty() {
             reads = format!("\n    _READS = ({reads}\n    )\n");
         }
-        self.parts.push(format!("Event: _t.TypeAlias = (\n    {}\n)\n", events.join("\n    | ")));
+        self.parts
+            .push(format!("AnyEvent: _t.TypeAlias = (\n    {}\n)\n", events.join("\n    | ")));
         self.parts.push(format!(
-            "class Client(_base.BaseClient[Event]):\n    \
+            "class Client(_base.BaseClient[AnyEvent]):\n    \
              \"\"\"One quokka, with a method for each entity type.\"\"\"\n{reads}\n    \
              @property\n    \
              def views(self) -> Views:\n        \
@@ -262,14 +297,15 @@ fn typed_dict(name: &str, members: &[(&str, String, String)]) -> String {
     format!("class {name}(_t.TypedDict):\n{}", if lines.is_empty() { "    pass\n" } else { &lines })
 }
 
-fn signature(method: &str, command: &Command, returns: &str) -> String {
+fn signature(method: &str, command: &Command, request: &Type, more: &str, returns: &str) -> String {
     let default = if command.request.allows_null() { " = None" } else { "" };
-    let id = if command.reads { "" } else { "id: str | None = None, " };
+    let id = if command.reads { "" } else { "id: str = _base.LEFT_OUT, " };
     format!(
         "\n    def {method}(\n        \
-         self, request: {}{default}, *, {id}if_version: int | None = None\n    \
+         self, request: {}{default}, *,\n        \
+         {id}if_version: int = _base.LEFT_OUT,{more}\n    \
          ) -> {returns}:\n",
-        annotation(&command.request),
+        annotation(request),
     )
 }
 

@@ -35,8 +35,8 @@ use std::collections::BTreeMap;
 /// What `mod.rs` hands on, and what `types.rs` names.
 const RESERVED: &str = "Addresses Answer BTreeMap Box BundleAnswer BundlePart Call Client Column \
     Command Default Deserialize Error Failure FeedEvent FeedPage Follower Into Option Options \
-    Refused Rejected Result Self Serialize String Target Value Vec Versioned ViewFilter ViewOrder \
-    ViewQuery ViewReader Views";
+    Refused Rejected Result Self Serialize String Target Value Vec Versioned ViewFilter ViewGroup \
+    ViewOrder ViewQuery ViewReader Views";
 
 /// Those of all editions, also the ones that are kept for later.
 const KEYWORDS: &str = "abstract as async await become box break const continue crate do dyn else \

@@ -81,14 +81,22 @@ fn entity(entity: &Entity, names: &mut Scope) -> String {
             ("CommandOptions", "makeWriting")
         };
         let (request, response) = (type_of(&command.request), type_of(&command.response));
-        let head = format!("  {method}(\n    request{mark}: {request},\n    options?: {options}");
+        let check = if command.request == Type::Any {
+            let (method, reads) = (quoted(method.trim_matches('"')), command.reads);
+            format!("this.checkRequest({method}, request, options, {reads});\n    ")
+        } else {
+            String::new()
+        };
         made.push(format!(
-            "{head} & BundleOptions,\n  ): Command<{response}> {{\n    \
-             return this.{make}({}, request, options);\n  }}\n",
+            "  {method}<Pointers extends string = never>(\n    \
+             request{mark}: Lacking<{request}, Pointers>,\n    \
+             options?: {options} & BundleOptions<Pointers>,\n  ): Command<{response}> {{\n    \
+             {check}return this.{make}({}, request, options);\n  }}\n",
             quoted(&command.name)
         ));
         sent += &format!(
-            "\n{}{head} & CallOptions,\n  ): Promise<{response}> {{\n    \
+            "\n{}  {method}(\n    request{mark}: {request},\n    \
+             options?: {options} & CallOptions,\n  ): Promise<{response}> {{\n    \
              return this.responseOf(this.commands{access}(request, options), options);\n  }}\n",
             comment(rejections(command).as_deref(), "  ")
         );

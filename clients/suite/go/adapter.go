@@ -30,6 +30,7 @@ type step struct {
 	Owner                                      *string
 
 	BalanceGte    *int64         `json:"balance_gte"`
+	OwnerIn       []string       `json:"owner_in"`
 	CaFile        string         `json:"ca_file"`
 	EntityID      string         `json:"entity_id"`
 	DeadlineMs    time.Duration  `json:"deadline_ms"`
@@ -72,7 +73,10 @@ func seen(returns any, err error) object {
 		}
 		return failed("Rejected", rejected.Sent, line)
 	case errors.As(err, &refused):
-		line := object{"status": refused.Status}
+		line := object{"status": refused.Status, "message": err.Error()}
+		if refused.Index >= 0 {
+			line["index"], line["inner_code"] = refused.Index, refused.InnerCode
+		}
 		if refused.Code != "" {
 			line["code"] = refused.Code
 		}
@@ -122,7 +126,7 @@ func do(s step) (any, error) {
 			return nil, err
 		}
 		return object{"owner": found.Owner, "balance": found.Balance}, err
-	case "query":
+	case "query", "groups":
 		return query(ctx, s)
 	case "follow":
 		return follow(ctx, s)
@@ -208,22 +212,40 @@ func query(ctx context.Context, s step) (any, error) {
 	if s.Owner != nil {
 		parameters = append(parameters, accounts.Owner.Equal(*s.Owner))
 	}
+	if s.OwnerIn != nil {
+		parameters = append(parameters, accounts.Owner.In(s.OwnerIn...))
+	}
 	if s.BalanceGte != nil {
 		parameters = append(parameters, accounts.Balance.AtLeast(*s.BalanceGte))
 	}
 	if s.Order == "-balance" {
 		parameters = append(parameters, accounts.Balance.Descending())
+	} else if s.Order != "" {
+		parameters = append(parameters, quokka.OrderGroups(s.Order))
 	}
 	if s.Limit != 0 {
 		parameters = append(parameters, quokka.PageSize(s.Limit))
 	}
-	return accounts.Query(parameters...).All(ctx)
+	if s.Do == "query" {
+		return accounts.Query(parameters...).All(ctx)
+	}
+	of := accounts.Balance
+	parameters = append(parameters, accounts.Owner.By(), of.Sum(), of.Avg(), of.Min(), of.Max())
+	groups, err := accounts.Groups(parameters...).All(ctx)
+	lines := []object{}
+	for _, group := range groups {
+		lines = append(lines, object{
+			"owner": group.By.Owner, "count": group.Count, "avg": group.Avg["balance"],
+			"sum": group.Sum.Balance, "min": group.Min.Balance, "max": group.Max.Balance,
+		})
+	}
+	return lines, err
 }
 
 func follow(ctx context.Context, s step) (any, error) {
 	events, next, enough := []object{}, "", errors.New("enough")
 	feed := quokka.Feed{Types: s.Types, Since: s.Since}
-	err := client.Follow(ctx, feed, func(page quokka.Page) error {
+	err := client.Follow(ctx, feed, func(page quokka.FeedPage) error {
 		for _, event := range page.Events {
 			state, err := quokka.As[*quokka.AccountState](event.State)
 			if err != nil {

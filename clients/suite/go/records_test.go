@@ -65,3 +65,14 @@ func TestACommandOfWrongArgumentsCannotBeStored(t *testing.T) {
 		t.Errorf("a request that is no JSON: %v", err)
 	}
 }
+
+// The client's own types leave these names to entity types.
+var _ = []any{awkward.Event{}.PutCommand, awkward.Page{}.Touch, awkward.Document{}.Touch}
+
+func TestASumBeyond64BitsIsAnError(t *testing.T) {
+	var group quokka.ViewGroup[quokka.AccountByOwnerDocument]
+	err := json.Unmarshal([]byte(`{"count":2,"sum":{"balance":9223372036854775808}}`), &group)
+	if err == nil {
+		t.Errorf("it became %v", group.Sum.Balance)
+	}
+}

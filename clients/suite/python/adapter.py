@@ -26,26 +26,19 @@ def connected(step: Object) -> Client:
     return connect(step["addresses"], **options)
 
 
+def options_of(command: Object) -> Object:
+    names = {"command_id": "id", "if_version": "if_version", "from": "taking"}
+    return {names[name]: command[name] for name in names if command.get(name) is not None}
+
+
 def call(quokka: Client, command: Object) -> object:
     account = quokka.account(command["entity_id"])
-    if command["command"] == "peek":
-        return account.peek(if_version=command.get("if_version"))
-    run = account.deposit if command["command"] == "deposit" else account.charge
-    request: Any = command.get("request")
-    return run(request, id=command.get("command_id"), if_version=command.get("if_version"))
+    return getattr(account, command["command"])(command.get("request"), **options_of(command))
 
 
 def typed(quokka: Client, command: Object) -> Command[object]:
-    commands = quokka.account(command["entity_id"]).commands
-    made: Command[object]
-    if command["command"] == "peek":
-        made = commands.peek(if_version=command.get("if_version"))
-    else:
-        make = commands.deposit if command["command"] == "deposit" else commands.charge
-        request: Any = command.get("request")
-        made = make(request, id=command.get("command_id"), if_version=command.get("if_version"))
-    for to, (index, at) in command.get("from", {}).items():
-        made = made.taking(to, index, at)
+    make = getattr(quokka.account(command["entity_id"]).commands, command["command"])
+    made: Command[object] = make(command.get("request"), **options_of(command))
     return made
 
 
@@ -53,10 +46,19 @@ def query(quokka: Client, step: Object) -> object:
     where: AccountByOwnerFilter = {}
     if "owner" in step:
         where["owner"] = step["owner"]
+    if "owner_in" in step:
+        where["owner"] = {"one_of": step["owner_in"]}
     if "balance_gte" in step:
         where["balance"] = {"gte": step["balance_gte"]}
-    options = {name: step.get(name) for name in ("order", "limit", "min")}
-    return list(quokka.views.account_by_owner.query(where, **options))
+    options: Object = {name: step.get(name) for name in ("order", "limit", "min")}
+    if step["do"] == "query":
+        return list(quokka.views.account_by_owner.query(where, **options))
+    options |= dict.fromkeys(("sum", "avg", "min_of", "max_of"), "balance")
+    return [
+        {"owner": group.by["owner"], "count": group.count}
+        | {name: getattr(group, name)["balance"] for name in ("sum", "avg", "min", "max")}
+        for group in quokka.views.account_by_owner.groups(where, by=["owner"], **options)
+    ]
 
 
 def follow(quokka: Client, step: Object) -> object:
@@ -109,8 +111,10 @@ def do(quokka: Client, step: Object) -> object:
             return quokka.account(step["entity_id"]).get()
         case "document":
             return quokka.views.account_by_owner.document(step["key"], min=step.get("min"))
+        case "query" | "groups":
+            return query(quokka, step)
         case other:
-            steps = {"query": query, "follow": follow, "many": many, "measure": measure}
+            steps = {"follow": follow, "many": many, "measure": measure}
             return steps[other](quokka, step)
 
 

@@ -53,6 +53,9 @@ class Matcher:
         """The first one, in words."""
         if wanted == "*":
             return f"{place} is missing" if seen is None else None
+        if isinstance(wanted, str) and wanted.startswith("~"):
+            is_there = isinstance(seen, str) and wanted[1:] in seen
+            return None if is_there else f"{place} should hold {shown(wanted[1:])}"
         if isinstance(wanted, str) and wanted.startswith("?") and wanted not in self.ids:
             if not (isinstance(seen, str) and UUID.fullmatch(seen)) or seen in self.ids.values():
                 return f"{place} should be a new UUID, and is {shown(seen)}"

@@ -14,9 +14,13 @@ CHUNK_BYTES = 23
 
 @cache
 def statuses() -> dict[str, int]:
-    """The status of each code, from the list that the server's own tests keep complete."""
-    rows = re.findall(r"^\| (\d{3}) \|(.*?)\|", (REPOSITORY / "docs/errors.md").read_text(), re.M)
-    return {code: int(status) for status, codes in rows for code in re.findall("`(.*?)`", codes)}
+    """The status of each code, from the headings that the server's own tests keep complete."""
+    parts = re.split(r"^## (\d{3}) ", (REPOSITORY / "docs/errors.md").read_text(), flags=re.M)
+    return {
+        code: int(status)
+        for status, section in zip(parts[1::2], parts[2::2], strict=True)
+        for code in re.findall(r"^### (\S+)$", section, re.M)
+    }
 
 
 def problem(given: dict[str, Any]) -> dict[str, Any]:

@@ -9,7 +9,7 @@ from contextlib import AsyncExitStack, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
-from urllib.parse import parse_qsl, quote, unquote
+from urllib.parse import parse_qs, quote, unquote
 
 from . import replies
 from .patterns import Matcher
@@ -45,11 +45,12 @@ class Certificates:
 def described(request: Message, at: int) -> dict[str, Any]:
     """A request as the `asks` of scenarios see it. All ways to escape the same are alike here."""
     path, _, query = request.words[1].partition("?")
+    parameters = parse_qs(query, keep_blank_values=True)
     seen: dict[str, Any] = {
         "at": at,
         "method": request.words[0],
         "path": "/".join(quote(unquote(part), safe="") for part in path.split("/")),
-        "query": dict(parse_qsl(query, keep_blank_values=True)),
+        "query": {name: "&".join(sorted(values)) for name, values in parameters.items()},
         "headers": dict(request.headers),
     }
     if media := request.headers.get("content-type"):

@@ -3,8 +3,8 @@
 mod quokka;
 
 use quokka::{
-    Account, AccountByOwnerDocument, AccountChargeRejection, AccountDeposit, AccountState, Call,
-    Client, Command, Error, Options,
+    Account, AccountByOwnerDocument as Document, AccountChargeRejection, AccountDeposit,
+    AccountState, Call, Client, Command, Error, Options, ViewQuery,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -47,7 +47,8 @@ fn shown<T: Serialize>(outcome: Outcome<T>) -> Value {
                    "details": details, "index": no.index})
         }
         Some(Error::Refused(no)) => {
-            json!({"error": "Refused", "status": no.status, "code": no.code})
+            json!({"error": "Refused", "status": no.status, "code": no.code, "index": no.index,
+                   "inner_code": no.inner_code, "message": error.to_string()})
         }
         Some(Error::Unavailable(_)) => json!({"error": "Unavailable"}),
         Some(Error::Unknown(_)) => json!({"error": "Unknown"}),
@@ -145,27 +146,47 @@ async fn perform(client: &Client, step: &Value) -> Outcome {
         "bundle" => json!(client.bundle(built(client, step)?).await?),
         "get" => json!(client.account(text("entity_id")?).get().await?),
         "document" => json!(view.document(text("key")?).await?),
-        "query" => {
-            let mut query = view.query();
-            if let Ok(owner) = text("owner") {
-                query = query.filter(AccountByOwnerDocument::OWNER.is(owner));
+        "query" => json!(narrowed(view.query(), step)?.all().await?),
+        "groups" => {
+            let mut query = view.groups().by(Document::OWNER);
+            query = query.sum(Document::BALANCE).avg(Document::BALANCE);
+            query = query.min_of(Document::BALANCE).max_of(Document::BALANCE);
+            if let Ok(figure) = text("order") {
+                query = query.order_by_figure(figure);
             }
-            if let Some(balance) = step["balance_gte"].as_i64() {
-                query = query.filter(AccountByOwnerDocument::BALANCE.gte(balance));
+            let mut seen = Vec::new();
+            for one in narrowed(query, step)?.all().await? {
+                seen.push(
+                    json!({"owner": one.by.owner, "count": one.count, "sum": one.sum.balance,
+                    "avg": one.avg["balance"], "min": one.min.balance, "max": one.max.balance}),
+                );
             }
-            if step["order"] == "-balance" {
-                query = query.order(AccountByOwnerDocument::BALANCE.descending());
-            }
-            if let Some(limit) = member(step, "limit")? {
-                query = query.page_size(limit);
-            }
-            json!(query.all().await?)
+            json!(seen)
         }
         "follow" => follow(client, step).await?,
         "many" => many(client, member(step, "commands")?, member(step, "workers")?).await?,
         "measure" => measure(client, text("address")?, member(step, "count")?).await?,
         other => return Err(format!("there is no step {other}").into()),
     })
+}
+
+fn narrowed<T>(mut query: ViewQuery<Document, T>, step: &Value) -> Outcome<ViewQuery<Document, T>> {
+    if let Some(owner) = step["owner"].as_str() {
+        query = query.filter(Document::OWNER.is(owner));
+    }
+    if let Some(owners) = member::<Option<Vec<String>>>(step, "owner_in")? {
+        query = query.filter(Document::OWNER.is_in(owners));
+    }
+    if let Some(balance) = step["balance_gte"].as_i64() {
+        query = query.filter(Document::BALANCE.gte(balance));
+    }
+    if step["order"] == "-balance" {
+        query = query.order(Document::BALANCE.descending());
+    }
+    if let Some(limit) = member(step, "limit")? {
+        query = query.page_size(limit);
+    }
+    Ok(query)
 }
 
 async fn follow(client: &Client, step: &Value) -> Outcome {

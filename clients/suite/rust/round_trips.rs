@@ -35,6 +35,8 @@ pub fn check() {
     let client = crate::awkward::connect("http://127.0.0.1:9865").expect("it is an address");
     let event: Event = client.event("e");
     assert_eq!(event.put(kept(state.clone())).command().request, state);
+    let _: (crate::awkward::Page, crate::awkward::Document) =
+        (client.page("p"), client.document("d"));
     let named_alike = client.client("c");
     assert_eq!(named_alike.get2(Default::default()).command().command, "get");
     assert_eq!(named_alike.clone2(Default::default()).command().command, "clone");

@@ -22,15 +22,24 @@ function inTurn(tokens: string[]): () => Promise<string> {
 }
 
 function optionsOf({ command_id, if_version, from }: Given) {
-  return { id: command_id, ifVersion: if_version, from };
+  return present({ id: command_id, ifVersion: if_version, from });
 }
 
-/** Where `from` gives the amount, any will do. */
+function present(members: Given): Given {
+  return Object.fromEntries(Object.entries(members).filter(([, one]) => (one ?? null) !== null));
+}
+
+function queryOf({ owner, owner_in, balance_gte, order, limit, min }: Given) {
+  const balance = balance_gte === undefined ? undefined : { gte: BigInt(balance_gte) };
+  const where = present({ owner: owner_in ? { in: owner_in } : owner, balance });
+  return { where, order, limit, min };
+}
+
 function requestOf({ request }: Given) {
-  const { amount = 0, serial, ...others } = request ?? {};
+  const { amount, serial, ...others } = request ?? {};
   return {
     ...others,
-    amount: BigInt(amount),
+    ...(amount !== undefined && { amount: BigInt(amount) }),
     ...(serial !== undefined && { serial: BigInt(serial) }),
   };
 }
@@ -56,7 +65,9 @@ function failure(error: unknown): object {
   if (!(error instanceof QuokkaError)) return { error: "Other", message: String(error) };
   const { name, message, commands, index } = error;
   const told = { error: name, message, commands, index };
-  if (error instanceof Refused) return { ...told, status: error.status, code: error.code };
+  if (error instanceof Refused) {
+    return { ...told, status: error.status, code: error.code, inner_code: error.innerCode };
+  }
   if (!(error instanceof Rejected)) return told;
   if (error.code === "insufficient_funds") big(error.details?.balance);
   return { ...told, code: error.code, details: error.details };
@@ -100,11 +111,21 @@ const steps: { [name: string]: (step: Given) => Promise<unknown> } = {
     return withBig(await quokka.views.account_by_owner.document(key, { min }));
   },
 
-  async query({ owner, balance_gte, order, limit, min }) {
-    const balance = balance_gte === undefined ? undefined : { gte: BigInt(balance_gte) };
-    const query = { where: { owner, balance }, order, limit, min };
+  async query(step) {
     const found = [];
-    for await (const one of quokka.views.account_by_owner.query(query)) found.push(withBig(one));
+    const query = quokka.views.account_by_owner.query(queryOf(step));
+    for await (const one of query) found.push(withBig(one));
+    return found;
+  },
+
+  async groups(step) {
+    const [found, of] = [[] as object[], ["balance"] as const];
+    const query = { ...queryOf(step), by: ["owner"] as const, sum: of, avg: of };
+    const groups = quokka.views.account_by_owner.groups({ ...query, minOf: of, maxOf: of });
+    for await (const { owner, count, sum, avg, min, max } of groups) {
+      const exact = { sum: big(sum.balance), min: big(min.balance), max: big(max.balance) };
+      found.push({ owner, count, avg: avg.balance, ...exact });
+    }
     return found;
   },
 

@@ -40,3 +40,42 @@ export async function awkwardNames(quokka: awkward.Quokka): Promise<bigint | und
   }
   return undefined;
 }
+
+export function taking(quokka: awkward.Quokka): void {
+  const { commands } = connect("http://127.0.0.1:9865").account("alice");
+  commands.deposit({}, { id: "move-1", from: { "/amount": [0, "/balance"] } });
+  // @ts-expect-error: nothing gives the amount.
+  commands.deposit({}, { id: "move-1" });
+  // @ts-expect-error: nor does this.
+  commands.deposit({}, { from: { "/serial": [0, "/serial"] } });
+  // @ts-expect-error: the other members keep their types.
+  commands.deposit({ owner: 5 }, { from: { "/amount": [0, "/balance"] } });
+  const trees = quokka.view("one").commands;
+  trees.tree({ left: { right: {} } }, { from: { "/left/right/left": [0, "/left"] } });
+  // @ts-expect-error: another place is filled.
+  trees.tree({ left: { right: {} } }, { from: { "/left/size": [0, "/size"] } });
+}
+
+export async function views(owner: string | undefined): Promise<bigint | null> {
+  const accounts = connect("http://127.0.0.1:9865").views.account_by_owner;
+  // @ts-expect-error: that would be everybody's.
+  accounts.query({ where: { owner } });
+  // @ts-expect-error: also inside a comparison.
+  accounts.query({ where: { owner: { gte: owner } } });
+  // @ts-expect-error: texts have no sum.
+  accounts.groups({ sum: ["owner"] });
+  for await (const group of accounts.groups({ sum: ["balance"], order: "-sum.balance" })) {
+    // @ts-expect-error: it was not asked for.
+    group.max.balance;
+    // @ts-expect-error: nor was this.
+    group.owner;
+    return group.sum.balance;
+  }
+  return null;
+}
+
+export function plainNames(
+  q: awkward.Quokka,
+): [awkward.Event, awkward.Page, awkward.Document, awkward.Item] {
+  return [q.event("a"), q.page("a"), q.document("a"), q.item("a")];
+}

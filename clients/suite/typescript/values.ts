@@ -67,3 +67,23 @@ const cutOff = served(() => {
 const error = await cutOff.pay(request, { signal: controller.signal }).catch((error) => error);
 assert.ok(error instanceof Unknown);
 assert.deepEqual(error.command?.request, { count: 1 });
+
+// Options in the place of a request that has no schema would leave the command without its id.
+const bare = served(() => assert.fail("nothing is sent")).page("one");
+const hint = { name: "TypeError", message: /touch\(null, \{ id \}\)/ };
+assert.throws(() => bare.touch({ id: "pay-1" }), hint);
+assert.throws(() => bare.commands.touch({ id: "pay-1" }), hint);
+assert.deepEqual(bare.commands.touch({ id: "a" }, {}).request, { id: "a" });
+for (const meant of [{}, [], "id", { id: "a", seat: 1 }]) {
+  assert.deepEqual(bare.commands.touch(meant).request, meant);
+}
+
+// A value that got lost does not pass for one that was left out.
+const lost = undefined as never;
+assert.throws(() => bare.commands.touch(null, { id: lost }), TypeError);
+assert.throws(() => bare.commands.touch(null, { ifVersion: lost }), TypeError);
+await assert.rejects(urls.follow({ types: [] }).next(), TypeError);
+for (const type of [lost, {}, ["a"], { gte: lost }, { gte: null }, { in: [lost] }, { in: "a" }]) {
+  const query = urls.views.event.query({ where: { type: type as never } });
+  await assert.rejects(query.next(), TypeError);
+}

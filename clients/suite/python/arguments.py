@@ -1,0 +1,32 @@
+"""Wrong arguments that no checker saw are told before anything is sent."""
+
+from typing import Any
+from unittest import TestCase
+
+from clients.awkward import connect
+
+quokka: Any = connect("http://127.0.0.1:1", deadline=0.1)
+raises = TestCase().assertRaisesRegex
+page = quokka.page("one")
+
+with raises(TypeError, "the id of page must be of the type str, and is 5"):
+    quokka.page(5)
+with raises(TypeError, "of the type str"):
+    quokka.views.event.document(5)
+for touch in (page.touch, page.commands.touch):
+    with raises(TypeError, r"touch\(id=\.\.\.\)"):
+        touch({"id": "pay-1"})
+    for lost in ("id", "if_version"):
+        with raises(TypeError, f"{lost} must be"):
+            touch(**{lost: None})
+assert page.commands.touch({"id": "a"}, id="pay-1")["request"] == {"id": "a"}
+assert page.commands.touch({"id": "a", "seat": 1})["request"] == {"id": "a", "seat": 1}
+
+for wanted in (["ann", "bob"], {"one_of": "ann"}):
+    with raises(TypeError, "one_of"):
+        next(quokka.views.event.query({"type": wanted}))
+for empty in (dict[str, str](), {"gte": None}, {"one_of": [None]}):
+    with raises(TypeError, "type cannot be compared"):
+        next(quokka.views.event.query({"type": empty}))
+with raises(ValueError, "types is empty"):
+    next(quokka.follow(types=[]))
