@@ -1,8 +1,8 @@
 // Package quokka is a client of quokka, with the types of your entities and views.
 //
 // A call is tried until there is an answer or its deadline has come, always with the same command
-// ids. Its error is a [*Rejected], [*Refused], [*Unavailable] or [*Unknown]; any other one is of a
-// wrong argument, and nothing was sent then, or of what a view holds and the types cannot.
+// ids. Its error is a [*Rejected], [*Refused], [*Unavailable], [*Unknown] or [*Unreadable]; after
+// any other one, nothing has happened.
 package quokka
 
 import (

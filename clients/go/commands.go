@@ -148,7 +148,9 @@ func callOf[Response any](command Command, answer *Answer[Response]) *call {
 			return errors.New("it has no version")
 		}
 		var response Response
-		if err := decode(told.Response, &response); err != nil {
+		if err := decode(told.Response, &response); err != nil && told.Response != nil {
+			return &Unreadable{Sent: one.sent, Cause: err}
+		} else if err != nil {
 			return err
 		}
 		*answer = Answer[Response]{told.Version, told.Token, got.isReplayed, response}

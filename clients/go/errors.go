@@ -87,6 +87,19 @@ func (e *Unknown) Error() string {
 
 func (e *Unknown) Unwrap() error { return e.Cause }
 
+// Unreadable says that it happened, and that the response does not fit the types: write the client
+// anew, or get the response from [Client.Send].
+type Unreadable struct {
+	Sent
+	Cause error
+}
+
+func (e *Unreadable) Error() string {
+	return fmt.Sprintf("quokka: it happened, but the response cannot be read: %v", e.Cause)
+}
+
+func (e *Unreadable) Unwrap() error { return e.Cause }
+
 type problem struct {
 	Code      string
 	Detail    string
@@ -137,10 +150,11 @@ func (c *call) take(got reply) bool {
 		code, detail := "command-id-reused", "the command id was used for something else"
 		c.finish(&Refused{Sent: c.sent, Status: 422, Code: code, Detail: detail, Index: -1})
 	case got.status == 200:
-		if err := c.read(got); err != nil {
-			c.doubt(fmt.Errorf("the answer cannot be read: %w", err))
+		var unreadable *Unreadable
+		if err := c.read(got); err == nil || errors.As(err, &unreadable) {
+			c.finish(err)
 		} else {
-			c.finish(nil)
+			c.doubt(fmt.Errorf("the answer cannot be read: %w", err))
 		}
 	default:
 		c.takeProblem(got)

@@ -11,6 +11,7 @@ import (
 	"math"
 	"reflect"
 	"strconv"
+	"strings"
 )
 
 // As reads JSON as a type: details of a rejection, a response in a bulk, the state of an event, or
@@ -109,8 +110,7 @@ func unmarshalRecord(text []byte, record any) error {
 	for index := 0; index < fields.NumField(); index++ {
 		field, target := fields.Type().Field(index), fields.Field(index).Addr().Interface()
 		if field.Tag == "" {
-			unmarshalOthers(members, fields.Field(index))
-			break
+			return unmarshalOthers(members, fields.Field(index))
 		}
 		name, isOptional := memberOf(field)
 		if member, isThere := members[name]; isThere || !isOptional {
@@ -123,13 +123,18 @@ func unmarshalRecord(text []byte, record any) error {
 	return nil
 }
 
-// unmarshalOthers passes over members that do not fit: a newer schema may have named them.
-func unmarshalOthers(members map[string]json.RawMessage, others reflect.Value) {
+// unmarshalOthers passes over members of another kind: a newer schema may have named them.
+func unmarshalOthers(members map[string]json.RawMessage, others reflect.Value) error {
 	others.Set(reflect.MakeMap(others.Type()))
 	for name, member := range members {
 		value := reflect.New(others.Type().Elem())
-		if decode(member, value.Interface()) == nil {
+		var misfit *json.UnmarshalTypeError
+		if err := decode(member, value.Interface()); err == nil {
 			others.SetMapIndex(reflect.ValueOf(name), value.Elem())
+		} else if errors.As(err, &misfit) && strings.HasPrefix(misfit.Value, "number ") {
+			// It names the number where that is of the right kind, and out of range.
+			return fmt.Errorf("%s: %w", name, err)
 		}
 	}
+	return nil
 }

@@ -20,7 +20,7 @@ const COMMON: [(&str, &str); 6] = [
 /// What those files export.
 const RESERVED: &str = "Answer As BundleAnswer Client Column Command Connect Feed FeedEvent \
     FeedPage From ID IfVersion Min Option Options OrderGroups Outcome PageSize Parameter Ptr Query \
-    Refused Rejected Search Sent Snapshot Unavailable Unknown ViewGroup";
+    Refused Rejected Search Sent Snapshot Unavailable Unknown Unreadable ViewGroup";
 
 /// Methods of which `go vet` demands the signature that the standard library gives them.
 const VETTED: &str = "GobDecode GobEncode MarshalJSON MarshalXML ReadByte ReadRune UnmarshalJSON \

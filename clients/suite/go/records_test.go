@@ -2,9 +2,12 @@
 package main
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"math"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 
@@ -45,6 +48,26 @@ func TestRecordsKeepWhatTheyAreGiven(t *testing.T) {
 		if got := row.through(row.text); got != row.want {
 			t.Errorf("%s became %s, not %s", row.text, got, row.want)
 		}
+	}
+}
+
+func TestANumberOutOfRangeIsNotDropped(t *testing.T) {
+	var state awkward.ViewState
+	if json.Unmarshal([]byte(`{"open":{"big":10000000000000000000}}`), &state) == nil {
+		t.Errorf("it became %v", state.Open)
+	}
+}
+
+func TestWhatHappenedIsNotCalledUnknown(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(out http.ResponseWriter, _ *http.Request) {
+		out.Write([]byte(`{"version":2,"response":{"balance":"much"}}`))
+	}))
+	defer server.Close()
+	client, _ := quokka.Connect([]string{server.URL}, quokka.Options{})
+	_, err := client.Account("a").Charge(context.Background(), quokka.AccountCharge{Amount: 1})
+	var unreadable *quokka.Unreadable
+	if !errors.As(err, &unreadable) || unreadable.Command.ID == "" {
+		t.Errorf("it is told as %v", err)
 	}
 }
 
