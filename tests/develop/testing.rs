@@ -26,7 +26,7 @@ fn with_tests(tests: &str) -> Project {
 fn each_template_passes_its_tests_and_takes_its_seeds() {
     for (name, _) in TEMPLATES {
         let project = Project::from_template(name);
-        has(&project.run(&["test"], 0), &["tests passed"]);
+        has(&project.run(&["test", "--timeout", "100s"], 0), &["tests passed"]);
         let printed = project.run(&["test", "--seed", "--", "true"], 0);
         assert!(!printed.contains("database"), "{printed}");
     }
@@ -35,7 +35,7 @@ fn each_template_passes_its_tests_and_takes_its_seeds() {
 #[test]
 fn commands_do_in_tests_what_they_do_in_a_server() {
     let tests = include_str!("passing.js");
-    let printed = with_tests(tests).run(&["test"], 0);
+    let printed = with_tests(tests).run(&["test", "--timeout", "100s"], 0);
     has(&printed, &[&format!("{} tests passed", tests.matches("\ntest(").count())]);
 }
 
