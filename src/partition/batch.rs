@@ -16,7 +16,7 @@ pub(super) enum Verdict {
     Failed(CommandError),
     /// The command has to wait for the next batch.
     Later,
-    /// The caller gave up before the command was claimed, so nobody waits for an answer.
+    /// The caller gave up before the command was claimed or run again: nobody waits for an answer.
     Abandoned,
     /// The command may be recorded in an archived file, which is looked up beside the worker.
     Archived,
@@ -145,6 +145,18 @@ impl Batch {
             }
         }
         any
+    }
+
+    /// Between two attempts, gives up the commands that nobody waits for. A node that has passed
+    /// one on and lost its link goes on with later commands of that client, which it must not follow.
+    pub fn drop_unwanted(&mut self) {
+        for index in self.undecided() {
+            if self.leaders[index].is_unwanted()
+                && !self.followers.iter().any(|(leader, _)| *leader == index)
+            {
+                self.decide(index, Verdict::Abandoned);
+            }
+        }
     }
 
     /// When the last caller stops waiting.

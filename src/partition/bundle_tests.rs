@@ -120,6 +120,23 @@ impl Handlers for Slow {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_command_that_nobody_waits_for_is_not_run_again_behind_later_ones() {
+    for (is_awaited, expected) in [(true, &["later", "first"][..]), (false, &["later"])] {
+        let (store, runs) = (MemoryStore::simulated(1, 1, NO_FAULTS), Arc::default());
+        let owner = node_with(&store, Slow::with(&runs, Duration::from_secs(1)), |_| {});
+        let first = owner.submit(&account(), command("a", "first", "add 1"), WhenFull::Wait).await;
+        tokio::time::sleep(STEP).await;
+        assert_eq!(runs.load(Ordering::Relaxed), 1, "it is claimed");
+        let _awaited = is_awaited.then_some(first.unwrap());
+        tell(&node(&store), "a", "later", "add 1").await;
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        let rows = store.rows();
+        let ids: Vec<&str> = rows.iter().map(|row| row.event.command_id.as_str()).collect();
+        assert_eq!(ids, expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_bundle_stops_at_its_first_refusal() {
     let runs = Arc::new(AtomicUsize::new(0));
     let store = MemoryStore::simulated(1, 1, NO_FAULTS);

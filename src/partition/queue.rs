@@ -90,6 +90,11 @@ impl Envelope {
         self.ticket.place.load(Ordering::Acquire) == ABANDONED
     }
 
+    /// Whether its caller has gone, also after it was claimed.
+    pub fn is_unwanted(&self) -> bool {
+        self.reply.is_closed()
+    }
+
     /// Takes the claim back. Allowed only while nothing of the command was sent to the database.
     pub fn release(&self) {
         self.ticket.place.store(QUEUED, Ordering::Release);

@@ -154,6 +154,7 @@ impl Worker {
     async fn decide(&mut self, batch: &mut Batch) {
         loop {
             batch.expire(Instant::now());
+            batch.drop_unwanted();
             if !batch.has_undecided() {
                 return;
             }
