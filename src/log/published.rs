@@ -120,6 +120,11 @@ impl Published {
             .collect()
     }
 
+    /// All partitions of which an event is known.
+    pub fn all(&self) -> Vec<Partition> {
+        self.heads.lock().durable.keys().cloned().collect()
+    }
+
     /// Whether a partition has new events since then, as far as this node knows.
     pub fn has_grown_within(&self, partition: &Partition, time: Duration) -> bool {
         self.heads.lock().durable.get(partition).is_some_and(|known| known.since.elapsed() < time)

@@ -222,7 +222,12 @@ impl Log {
     /// Looks for the newest events that this node knows.
     pub async fn look(&self) -> Result<(), StoreError> {
         let lost = self.store().table().connections_lost();
-        self.heads_of(&self.published().newest()).await?;
+        let partitions = if self.store().table().has_one_commit_order() {
+            self.published().newest()
+        } else {
+            self.published().all()
+        };
+        self.heads_of(&partitions).await?;
         self.0.memory.seen_at.store(lost, Ordering::Release);
         self.0.memory.looked.set();
         Ok(())

@@ -218,7 +218,8 @@ impl Worker {
                 }
                 Commit::Taken { was_unknown } => {
                     batch.may_still_land |= was_unknown && run.guards.is_some();
-                    let own: &[Event] = if was_unknown { &events } else { &[] };
+                    let may_be_own = was_unknown || self.context.shared.store.may_repeat_appends();
+                    let own: &[Event] = if may_be_own { &events } else { &[] };
                     if !self.still_holds(batch, &run, own).await? {
                         return Ok(());
                     }

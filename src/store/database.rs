@@ -4,7 +4,7 @@ use super::error::{OpenError, StoreError};
 use super::events::EventStore;
 use super::lease::Lease;
 use super::sql::{Cells, Dialect, Sql};
-use crate::core::{EntityType, ShardCount};
+use crate::core::{EntityId, EntityType, ShardCount, ShardId};
 use async_trait::async_trait;
 use std::time::Duration;
 
@@ -72,6 +72,16 @@ pub trait LeaseStore: Send + Sync + 'static {
     async fn swap_lease(&self, seen: Option<&Lease>, next: &Lease) -> Result<bool, StoreError>;
 }
 
+/// Whose rows a statement is about. A database of several servers keeps the events of a shard, and
+/// the list of its archived files, on one of them.
+#[derive(Debug, Clone, Copy)]
+pub enum Whereabouts<'w> {
+    /// Those of a shard.
+    Shard(ShardId),
+    /// Those of the shard of this entity.
+    Entity(&'w EntityId),
+}
+
 /// Runs SQL of others: on tables beside the log, whose statements their owners write, and on tables
 /// of events only from within this folder.
 #[async_trait]
@@ -88,6 +98,45 @@ pub trait SqlStore: Send + Sync + 'static {
 
     /// Reads rows, up to the one that reaches `bytes_max`.
     async fn select(&self, statement: Sql, bytes_max: usize) -> Result<Vec<Cells>, StoreError>;
+
+    /// As [`SqlStore::execute`], on tables of events and the list of archived files.
+    async fn execute_at(
+        &self,
+        _whereabouts: Whereabouts<'_>,
+        statements: Vec<Sql>,
+    ) -> Result<u64, StoreError> {
+        self.execute(statements).await
+    }
+
+    /// As [`SqlStore::select`], on those.
+    async fn select_at(
+        &self,
+        _whereabouts: Whereabouts<'_>,
+        statement: Sql,
+        bytes_max: usize,
+    ) -> Result<Vec<Cells>, StoreError> {
+        self.select(statement, bytes_max).await
+    }
+
+    /// The same for all shards: what each server of the database answers.
+    async fn select_everywhere(
+        &self,
+        statement: Sql,
+        bytes_max: usize,
+    ) -> Result<Vec<Vec<Cells>>, StoreError> {
+        Ok(vec![self.select(statement, bytes_max).await?])
+    }
+
+    /// As [`SqlStore::execute`], for statements that put another edition into `quokka_log`. Returns
+    /// once no server of the database takes appends under one before it.
+    async fn change_edition(&self, statements: Vec<Sql>) -> Result<u64, StoreError> {
+        self.execute(statements).await
+    }
+
+    /// Makes sure of the same, for whoever is about to rely on what came with an edition.
+    async fn spread_edition(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
 
     /// Has the table of a type refuse what programs of table format 2 append, for good. One of
     /// them may still run, and would take a command whose row is gone for a new one. Their INSERT

@@ -138,6 +138,18 @@ pub trait EventStore: Send + Sync + 'static {
     /// The number of shards that the database was first used with.
     fn shards(&self) -> ShardCount;
 
+    /// Whether all partitions are on one server, which loses its newest commits first where it
+    /// loses any.
+    fn has_one_commit_order(&self) -> bool {
+        true
+    }
+
+    /// Whether something on the way to the database may send an [`EventStore::append`] twice, so
+    /// that a key which is found taken was taken by the append itself.
+    fn may_repeat_appends(&self) -> bool {
+        false
+    }
+
     /// The most bytes of events (by [`Event::weight`]) that one [`EventStore::append`] may take
     /// with certainty, escaping left aside.
     fn append_bytes_max(&self) -> usize;

@@ -31,8 +31,9 @@ pub mod sql;
 pub mod sqlite;
 pub mod table;
 pub mod unique;
+mod vitess_error;
 
-pub use database::{Findings, Inspection, LeaseStore, Options, SqlStore, Store};
+pub use database::{Findings, Inspection, LeaseStore, Options, SqlStore, Store, Whereabouts};
 pub use error::{AppendError, OpenError, StoreError};
 pub(crate) use events::{ADDED_COLUMNS, EVENT_COLUMNS, FIRST_READ, next_read};
 pub use events::{Content, End, EventStore, Heads, KeptState, Listing, LogNow};

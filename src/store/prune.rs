@@ -2,7 +2,7 @@
 //! an erased entity.
 
 use super::table::{name, of_events};
-use super::{Cells, Dialect, SqlStore, Store, StoreError};
+use super::{Cells, Dialect, SqlStore, Store, StoreError, Whereabouts};
 use crate::core::event::ERASED;
 use crate::core::{EntityId, EntityType, Version};
 use sea_query::{Condition, Expr, ExprTrait, Query, Value};
@@ -23,6 +23,7 @@ pub struct Versions {
 }
 
 /// From which version on the newest state of each entity needs its rows, and whether it was erased.
+/// They are of one partition.
 pub async fn needed(
     store: &dyn Store,
     entity_type: &EntityType,
@@ -52,7 +53,8 @@ pub async fn needed(
             .from(name(&of_events(store.dialect(), entity_type)))
             .columns(["entity_id", "version", "state_base", "command_name"].map(name))
             .cond_where(any);
-        for cells in store.select(store.dialect().query(&select), BYTES_MAX).await? {
+        let select = store.dialect().query(&select);
+        for cells in store.select_at(Whereabouts::Entity(&ids[0]), select, BYTES_MAX).await? {
             let unreadable =
                 || StoreError::Corrupt(format!("a row of {entity_type} cannot be read"));
             let (id, version, base, is_erased) = read(cells).ok_or_else(unreadable)?;
@@ -74,13 +76,15 @@ fn read(cells: Cells) -> Option<(EntityId, Version, Option<Version>, bool)> {
     Some((EntityId::trusted(&id?), version?.parse().ok()?, base, command? == ERASED))
 }
 
-/// Deletes the events of these versions, as long as `condition` holds in the database.
+/// Deletes the events of these versions, which are of one partition, as long as `condition` holds
+/// in the database.
 pub async fn delete(
     store: &dyn SqlStore,
     entity_type: &EntityType,
     versions: &[Versions],
     condition: Expr,
 ) -> Result<(), StoreError> {
+    let Some(first) = versions.first() else { return Ok(()) };
     let mut any = Condition::any();
     for Versions { id, from, to } in versions {
         let of_entity = Expr::col(name("entity_id")).eq(id.as_str());
@@ -95,7 +99,8 @@ pub async fn delete(
         .from_table(name(&of_events(store.dialect(), entity_type)))
         .cond_where(any)
         .and_where(condition);
-    store.execute(vec![store.dialect().query(&delete)]).await.map(|_| ())
+    let delete = store.dialect().query(&delete);
+    store.execute_at(Whereabouts::Entity(&first.id), vec![delete]).await.map(drop)
 }
 
 /// Erases versions of an entity, except their places, as [`crate::core::Event::erased`] does.
@@ -121,5 +126,5 @@ pub async fn erase(
     for column in ["request", "state", "state_base", "caller", "shape", "tasks"] {
         update.value(name(column), Value::String(None));
     }
-    store.execute(vec![store.dialect().query(&update)]).await.map(|_| ())
+    store.execute_at(Whereabouts::Entity(id), vec![store.dialect().query(&update)]).await.map(drop)
 }

@@ -4,7 +4,7 @@
 //! there already is the same event, left by a call that was cut off.
 
 use super::table::{self, IfExists, number, text};
-use super::{ADDED_COLUMNS, Dialect, EVENT_COLUMNS, SqlStore, StoreError};
+use super::{ADDED_COLUMNS, Dialect, EVENT_COLUMNS, SqlStore, StoreError, Whereabouts};
 use crate::core::{EventOutcome, Json, Partition, StoredEvent};
 use jiff::Timestamp;
 use sea_query::{Expr, ExprTrait, Query, SelectStatement, Value};
@@ -26,15 +26,10 @@ pub async fn insert(
         rows.push(row(store.dialect(), partition, stored)?);
         bytes += stored.event.weight();
         if bytes >= BYTES_MAX || at == 0 {
-            table::insert(
-                store,
-                &table::of_events(store.dialect(), &partition.entity_type),
-                keys,
-                &others,
-                std::mem::take(&mut rows),
-                IfExists::Keep,
-            )
-            .await?;
+            let (dialect, rows) = (store.dialect(), std::mem::take(&mut rows));
+            let table = table::of_events(dialect, &partition.entity_type);
+            let inserts = table::inserts(dialect, &table, keys, &others, &rows, IfExists::Keep);
+            store.execute_at(Whereabouts::Shard(partition.shard), inserts).await?;
             bytes = 0;
         }
     }
@@ -57,7 +52,8 @@ pub async fn make_whole(
         .and_where(Expr::col(table::name("event_id")).eq(event_id))
         // It may have been erased since it was read.
         .and_where(Expr::col(table::name("state_base")).is_not_null());
-    store.execute(vec![store.dialect().query(&update)]).await.map(drop)
+    let update = store.dialect().query(&update);
+    store.execute_at(Whereabouts::Shard(partition.shard), vec![update]).await.map(drop)
 }
 
 /// Counts the rows of some events of a partition, as part of another statement.

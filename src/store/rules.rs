@@ -83,6 +83,8 @@ pub async fn read(store: &dyn SqlStore) -> Result<BTreeMap<EntityType, Rules>, S
         };
         all.insert(entity_type, rules);
     }
+    // Whoever put them in force may have died before all servers of the database had heard of it.
+    store.spread_edition().await?;
     Ok(all)
 }
 
@@ -132,7 +134,7 @@ pub async fn swap(
             vec![Sql { text, values }]
         }
     };
-    Ok(store.execute(statements).await? > 0)
+    Ok(store.change_edition(statements).await? > 0)
 }
 
 /// Notes how far documents were reshaped, unless somebody else has since it was `seen`.

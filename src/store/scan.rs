@@ -1,7 +1,9 @@
 //! Reads a table of events as it is: of any format, and on behind rows that cannot be read.
 
 use super::table::of_events;
-use super::{ADDED_COLUMNS, Cells, Dialect, EVENT_COLUMNS, KeptState, Sql, SqlStore, StoreError};
+use super::{
+    ADDED_COLUMNS, Cells, Dialect, EVENT_COLUMNS, KeptState, Sql, SqlStore, StoreError, Whereabouts,
+};
 use crate::core::{
     BundlePart, CommandId, CommandName, EntityId, EntityType, Event, EventOutcome, HandlerVersion,
     Json, Needs, Partition, ShardCount, ShardId, StoredEvent,
@@ -60,7 +62,9 @@ impl Table {
             "SELECT {columns} FROM `{name}` WHERE shard = {shard} \
              AND event_id BETWEEN {first} AND {last} ORDER BY event_id LIMIT {limit}"
         );
-        store.select(Sql::plain(select), BYTES_MAX).await?.into_iter().map(row).collect()
+        let rows =
+            store.select_at(Whereabouts::Shard(shard), Sql::plain(select), BYTES_MAX).await?;
+        rows.into_iter().map(row).collect()
     }
 
     /// The shard and event id of some rows that are in no partition.
@@ -74,7 +78,7 @@ impl Table {
             self.name,
             shards.get()
         );
-        store.select(Sql::plain(select), BYTES_MAX).await
+        Ok(store.select_everywhere(Sql::plain(select), BYTES_MAX).await?.concat())
     }
 }
 
@@ -92,8 +96,15 @@ pub async fn ids_after(
         "SELECT DISTINCT entity_id FROM (SELECT entity_id FROM `{name}` {by} WHERE entity_id > ? \
          ORDER BY entity_id LIMIT {rows}) AS part ORDER BY entity_id LIMIT {limit}"
     );
-    let rows = store.select(Sql { text, values: vec![after.as_str().into()] }, usize::MAX).await?;
-    Ok(rows.iter().flatten().flatten().map(|id| EntityId::trusted(id)).collect())
+    let select = Sql { text, values: vec![after.as_str().into()] };
+    let pages = store.select_everywhere(select, usize::MAX).await?;
+    // Behind the last id that a server has named, it may have more.
+    let end = pages.iter().filter_map(|page| page.last()).min();
+    let rows = pages.iter().flatten().filter(|row| Some(*row) <= end);
+    let mut ids: Vec<EntityId> = rows.flatten().flatten().map(|id| EntityId::trusted(id)).collect();
+    ids.sort();
+    ids.truncate(limit);
+    Ok(ids)
 }
 
 /// The entities that have rows of these event ids, each with the time of its last one there.
@@ -111,7 +122,7 @@ pub async fn changed(
          GROUP BY entity_id"
     );
     let mut changed = Vec::new();
-    for cells in store.select(Sql::plain(select), usize::MAX).await? {
+    for cells in store.select_at(Whereabouts::Shard(shard), Sql::plain(select), usize::MAX).await? {
         let mut cells = Reader(cells.into_iter());
         changed.push((cells.number("handled_at")?, EntityId::trusted(&cells.text("entity_id")?)));
     }

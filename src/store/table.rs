@@ -47,6 +47,22 @@ pub async fn insert(
     rows: Vec<Vec<Value>>,
     if_exists: IfExists,
 ) -> Result<(), StoreError> {
+    let statements = inserts(store.dialect(), table, keys, others, &rows, if_exists);
+    if !statements.is_empty() {
+        store.execute(statements).await?;
+    }
+    Ok(())
+}
+
+/// The statements of [`insert`].
+pub(super) fn inserts(
+    dialect: Dialect,
+    table: &str,
+    keys: &[&str],
+    others: &[&str],
+    rows: &[Vec<Value>],
+    if_exists: IfExists,
+) -> Vec<Sql> {
     let mut on_conflict = OnConflict::columns(keys.iter().copied().map(name));
     match if_exists {
         IfExists::Update => on_conflict.update_columns(others.iter().copied().map(name)),
@@ -61,13 +77,9 @@ pub async fn insert(
         for row in rows {
             insert.values_panic(row.iter().cloned().map(Expr::val));
         }
-        store.dialect().query(&insert)
+        dialect.query(&insert)
     };
-    let statements: Vec<Sql> = rows.chunks(ROWS_MAX).map(statement).collect();
-    if !statements.is_empty() {
-        store.execute(statements).await?;
-    }
-    Ok(())
+    rows.chunks(ROWS_MAX).map(statement).collect()
 }
 
 /// Whether there is a table of this name.

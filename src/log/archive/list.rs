@@ -3,7 +3,7 @@
 use super::file::Filter;
 use crate::core::{EntityType, Partition, ShardId};
 use crate::store::table::{name, number, text};
-use crate::store::{Cells, Dialect, Sql, SqlStore, StoreError, restore};
+use crate::store::{Cells, Dialect, Sql, SqlStore, StoreError, Whereabouts, restore};
 use sea_query::{Expr, ExprTrait, OnConflict, Order, Query, SelectStatement, Value};
 use std::sync::{Arc, OnceLock};
 
@@ -127,8 +127,20 @@ impl List {
         List(store)
     }
 
-    async fn select(&self, select: &SelectStatement) -> Result<Vec<Cells>, StoreError> {
-        self.0.select(self.0.dialect().query(select), BYTES_MAX).await
+    /// One cell of the entry of a file.
+    async fn cell(
+        &self,
+        file: &File,
+        select: &SelectStatement,
+    ) -> Result<Option<String>, StoreError> {
+        let (at, select) =
+            (Whereabouts::Shard(file.partition.shard), self.0.dialect().query(select));
+        Ok(self.0.select_at(at, select, BYTES_MAX).await?.into_iter().flatten().flatten().next())
+    }
+
+    /// Changes the entry of a file; how many rows that touched.
+    async fn change(&self, file: &File, statement: Sql) -> Result<u64, StoreError> {
+        self.0.execute_at(Whereabouts::Shard(file.partition.shard), vec![statement]).await
     }
 
     /// Which edition is in force, and how many entities were erased.
@@ -158,10 +170,8 @@ impl List {
         // A number that was never in force: a database that was restored may go on from an older
         // list.
         let edition = rand::random_range(1..=i64::MAX as u64);
-        self.0
-            .execute(vec![Sql::plain(format!("UPDATE {LOG} SET edition = {edition} WHERE id = 1"))])
-            .await?;
-        Ok(())
+        let renew = Sql::plain(format!("UPDATE {LOG} SET edition = {edition} WHERE id = 1"));
+        self.0.change_edition(vec![renew]).await.map(drop)
     }
 
     /// All files, those of each partition in their order.
@@ -217,11 +227,16 @@ impl List {
                 filter: OnceLock::new(),
             })
         };
-        self.select(&select)
-            .await?
-            .into_iter()
-            .map(|cells| read(cells).ok_or_else(unreadable))
-            .collect()
+        let pages = self.0.select_everywhere(self.0.dialect().query(&select), BYTES_MAX).await?;
+        let mut files = Vec::new();
+        for cells in pages.into_iter().flatten() {
+            files.push(read(cells).ok_or_else(unreadable)?);
+        }
+        files.sort_by(|one, other| {
+            (&one.partition, one.first).cmp(&(&other.partition, other.first))
+        });
+        files.truncate(PAGE);
+        Ok(files)
     }
 
     /// What is surely not in a file. None where the list does not name it any more: then its events
@@ -232,9 +247,7 @@ impl List {
         }
         let mut select = Query::select();
         select.from(name(FILES)).column(name("filter")).and_where(is_named(file));
-        let Some(text) = self.select(&select).await?.into_iter().flatten().flatten().next() else {
-            return Ok(None);
-        };
+        let Some(text) = self.cell(file, &select).await? else { return Ok(None) };
         let filter = Filter::decode(&text).ok_or_else(unreadable)?;
         Ok(Some(file.filter.get_or_init(|| filter)))
     }
@@ -257,9 +270,10 @@ impl List {
         ];
         let columns = ["last_event", "name", "bytes", "is_cleared", "filter"];
         let mut row = Query::select();
+        let one_row = Query::select().expr_as(Expr::cust("1"), name("one")).to_owned();
         row.exprs(keys.into_iter().chain(others).map(Expr::val))
-            .from(name(LOG))
-            .and_where(Expr::col(name("id")).eq(1));
+            .from_subquery(one_row, name("one_row"))
+            .and_where(Expr::col(name("one")).eq(1));
         if file.first > 1 {
             row.and_where(is_listed(
                 self.0.dialect(),
@@ -272,19 +286,17 @@ impl List {
             OnConflict::columns(KEY.map(name)).do_nothing_on(KEY.map(name)).to_owned(),
         );
         insert.select_from(row).map_err(|error| StoreError::Corrupt(error.to_string()))?;
-        self.0.execute(vec![self.0.dialect().query(&insert)]).await?;
+        self.change(file, self.0.dialect().query(&insert)).await?;
         let mut select = Query::select();
         select.from(name(FILES)).column(name("name")).and_where(is(file));
-        Ok(self.select(&select).await?.into_iter().flatten().flatten().next().as_deref()
-            == Some(&file.name))
+        Ok(self.cell(file, &select).await?.as_deref() == Some(&file.name))
     }
 
     /// Notes which events of a file are in their table.
     pub async fn set(&self, file: &File, table_rows: TableRows) -> Result<(), StoreError> {
         let mut update = Query::update();
         update.table(name(FILES)).value(name("is_cleared"), table_rows).and_where(is_named(file));
-        self.0.execute(vec![self.0.dialect().query(&update)]).await?;
-        Ok(())
+        self.change(file, self.0.dialect().query(&update)).await.map(drop)
     }
 
     /// Takes a file out of the list that is [`TableRows::Restoring`], unless one of its events is
@@ -307,6 +319,6 @@ impl List {
         delete
             .and_where(Expr::exists(is_next).not())
             .and_where(Expr::val(file.events()).eq(Expr::SubQuery(None, Box::new(events.into()))));
-        Ok(self.0.execute(vec![self.0.dialect().query(&delete)]).await? > 0)
+        Ok(self.change(file, self.0.dialect().query(&delete)).await? > 0)
     }
 }

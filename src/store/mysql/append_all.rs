@@ -6,10 +6,10 @@
 //! MariaDB takes such a text as it is. MySQL needs a procedure for it, which is made when it is
 //! first missed.
 
+use super::failures::{append_error, append_error_by, read_error};
 use super::guards;
 use super::pool::{Failure, LockWait, Pool};
-use super::statement::{self, Rows, Statement};
-use super::{append_error, read_error};
+use super::statement::{self, Edition, Rows, Statement};
 use crate::core::{EntityType, Event, Guards, Partition};
 use crate::store::error::{
     AppendError, mysql_call_error, mysql_is_denied, mysql_is_read_only, mysql_is_unknown_procedure,
@@ -43,20 +43,34 @@ pub(super) async fn append_all(
         appends.iter().all(|(partition, _)| partition.entity_type == appends[0].0.entity_type);
     // What happens together has one time, and each INSERT would have its own.
     let time = if is_of_one { statement::NOW } else { statement::SET_TIME };
+    let edition = Edition::InLog(appends.first().map_or(0, |(_, events)| archive_of(events)));
+    let mut statements: Vec<Statement> =
+        (!is_of_one).then(statement::set_time).into_iter().collect();
+    statements.extend(inserts(appends.iter(), time, edition));
+    statements.extend(guards::statements(guards_of(appends).as_slice()));
+    send(pool, is_checked, &statements, statement_max, LockWait::Short).await
+}
+
+/// One INSERT for each entity type, of which the first looks at the edition.
+pub(super) fn inserts<'a>(
+    appends: impl Iterator<Item = &'a (Partition, Vec<Event>)>,
+    time: &str,
+    edition: Edition,
+) -> Vec<Statement> {
     let mut tables: BTreeMap<&EntityType, Vec<Rows>> = BTreeMap::new();
     for (partition, events) in appends {
         tables.entry(&partition.entity_type).or_default().push(Rows::new(partition, events, time));
     }
-    let archive = appends.first().map(|(_, events)| archive_of(events));
     let inserts = tables.into_iter().enumerate().map(|(number, (entity_type, rows))| {
         let rows: Vec<&Rows> = rows.iter().collect();
-        statement::insert(entity_type, &rows, time, archive.filter(|_| number == 0))
+        statement::insert(entity_type, &rows, time, (number == 0).then_some(edition))
     });
-    let guards = appends.first().and_then(|(_, events)| Guards::of(events));
-    let guards = guards::statements(guards.into_iter().map(|guards| &**guards));
-    let statements: Vec<Statement> =
-        (!is_of_one).then(statement::set_time).into_iter().chain(inserts).chain(guards).collect();
-    send(pool, is_checked, &statements, statement_max, LockWait::Short).await
+    inserts.collect()
+}
+
+/// The first event bears those of all.
+pub(super) fn guards_of(appends: &[(Partition, Vec<Event>)]) -> Option<&Guards> {
+    appends.first().and_then(|(_, events)| Guards::of(events)).map(|guards| &**guards)
 }
 
 /// The list of archived files that the writer of these events knows.
@@ -134,8 +148,5 @@ async fn set_up(pool: &Pool, statement: &str, denied: &str) -> Result<(), Append
 }
 
 fn call_error(failure: Failure) -> AppendError {
-    match failure {
-        Failure::Sent(error) => mysql_call_error(&error),
-        failure @ (Failure::NotSent(_) | Failure::TimedOut) => append_error(failure),
-    }
+    append_error_by(failure, mysql_call_error)
 }

@@ -24,11 +24,12 @@ pub(super) struct Barrier {
 
 impl Barrier {
     pub(super) fn new() -> Barrier {
-        Barrier {
-            slot: rand::random_range(0..SLOTS),
-            started: AtomicU64::new(0),
-            last: Mutex::new((0, Ok(()))),
-        }
+        Barrier::at(rand::random_range(0..SLOTS))
+    }
+
+    /// One that writes this row.
+    pub(super) fn at(slot: u16) -> Barrier {
+        Barrier { slot, started: AtomicU64::new(0), last: Mutex::new((0, Ok(()))) }
     }
 
     /// The row that this process writes.

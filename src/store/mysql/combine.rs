@@ -13,10 +13,10 @@
 //! killed: it may be committing.
 
 use super::append_all::{self, archive_of};
-use super::append_error;
-use super::guards;
+use super::failures::append_error;
 use super::pool::{LockWait, Pool};
-use super::statement::{self, Rows};
+use super::statement::{self, Edition, Rows};
+use super::{guards, over_shards};
 use crate::core::{EntityType, Event, Guards, Partition};
 use crate::store::error::AppendError;
 use futures_util::future::join_all;
@@ -277,11 +277,15 @@ impl Inner {
     async fn send(&self, appends: &[&Append], lock_wait: LockWait) -> Outcome {
         let rows: Vec<&Rows> = appends.iter().map(|append| &append.rows).collect();
         let (entity_type, first) = (&rows[0].partition().entity_type, appends[0]);
-        let insert = statement::insert(entity_type, &rows, statement::NOW, Some(first.archive));
-        let mut statements =
-            guards::statements(appends.iter().filter_map(|append| append.guards.as_deref()));
+        let edition = Edition::at(self.pool.shard(), first.archive);
+        let insert = statement::insert(entity_type, &rows, statement::NOW, Some(edition));
+        let guards: Vec<&Guards> =
+            appends.iter().filter_map(|append| append.guards.as_deref()).collect();
+        let mut statements = guards::statements(&guards);
         let sent = Instant::now();
-        let outcome = if statements.is_empty() {
+        let outcome = if let Some(shard) = self.pool.shard() {
+            over_shards::send_one(&self.pool, shard, insert, &guards, first.statement_max).await
+        } else if statements.is_empty() {
             self.pool.append(insert.as_bytes(), lock_wait).await.map_err(append_error)
         } else {
             statements.insert(0, insert);

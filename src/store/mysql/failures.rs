@@ -22,9 +22,17 @@ pub(super) fn setup_error(failure: Failure) -> StoreError {
 }
 
 pub(super) fn append_error(failure: Failure) -> AppendError {
+    append_error_by(failure, mysql_append_error)
+}
+
+/// The same on an engine whose errors have this meaning.
+pub(super) fn append_error_by(
+    failure: Failure,
+    meaning: fn(&mysql_async::Error) -> AppendError,
+) -> AppendError {
     match failure {
         Failure::NotSent(reason) => AppendError::Unavailable(reason.to_string()),
-        Failure::Sent(error) => mysql_append_error(&error),
+        Failure::Sent(error) => meaning(&error),
         Failure::TimedOut => AppendError::Unknown("no answer in time".into()),
     }
 }

@@ -17,19 +17,17 @@ use std::collections::BTreeMap;
 const NO_SHARD: ShardId = ShardId(u16::MAX);
 
 /// For the guards of appends that share a transaction, and so know the same rules.
-pub(super) fn statements<'g>(all: impl Iterator<Item = &'g Guards>) -> Vec<Statement> {
-    let mut claims: BTreeMap<&EntityType, Vec<_>> = BTreeMap::new();
+pub(super) fn statements(all: &[&Guards]) -> Vec<Statement> {
+    let mut statements = for_unchanged(all.iter().flat_map(|guards| &guards.unchanged));
+    statements.extend(for_claims(all));
+    statements
+}
+
+/// Those on tables of events.
+pub(super) fn for_unchanged<'g>(all: impl Iterator<Item = &'g Unchanged>) -> Vec<Statement> {
     let mut placeholders: BTreeMap<&EntityType, Vec<Event>> = BTreeMap::new();
-    for guards in all {
-        for of_type in &guards.claims {
-            claims.entry(&of_type.index.entity_type).or_default().push(of_type);
-        }
-        for unchanged in &guards.unchanged {
-            placeholders
-                .entry(&unchanged.entity.entity_type)
-                .or_default()
-                .push(placeholder(unchanged));
-        }
+    for unchanged in all {
+        placeholders.entry(&unchanged.entity.entity_type).or_default().push(placeholder(unchanged));
     }
     let mut statements = Vec::new();
     for (entity_type, mut events) in placeholders {
@@ -48,6 +46,16 @@ pub(super) fn statements<'g>(all: impl Iterator<Item = &'g Guards>) -> Vec<State
             .sql(")");
         statements.push(delete);
     }
+    statements
+}
+
+/// Those on the table of unique values.
+pub(super) fn for_claims(all: &[&Guards]) -> Vec<Statement> {
+    let mut claims: BTreeMap<&EntityType, Vec<_>> = BTreeMap::new();
+    for of_type in all.iter().flat_map(|guards| &guards.claims) {
+        claims.entry(&of_type.index.entity_type).or_default().push(of_type);
+    }
+    let mut statements = Vec::new();
     for claims in claims.values() {
         statements.extend(
             unique::statements(Dialect::MySql, claims).iter().map(|text| Statement::new(text)),

@@ -1,4 +1,5 @@
-//! The store on MySQL (8.4 or newer) and MariaDB (10.11 or newer).
+//! The store on MySQL (8.4 or newer) and MariaDB (10.11 or newer); and on several MySQL servers
+//! behind Vitess (`vitess`).
 //!
 //! An append is one multi-row INSERT in autocommit: one round trip, and no lock is ever held across
 //! one. Appends that wait at the same time may share a statement (`combine`). Only a bundle of
@@ -14,20 +15,23 @@ mod address;
 mod append_all;
 mod barrier;
 mod combine;
+mod connect;
+mod database_shard;
+mod dialect;
 mod failures;
 mod fence;
 mod findings;
 mod guards;
 mod migrate;
 mod open;
+mod over_shards;
 mod pool;
 mod privileges;
 mod rows;
 mod server;
 mod statement;
 mod store;
+mod vitess;
 
-pub(in crate::store) use store::inspect;
+pub(in crate::store) use connect::{inspect, open, open_as_it_is};
 pub use store::{MysqlStore, check_url};
-
-use failures::{append_error, read_error};

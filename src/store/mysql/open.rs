@@ -24,36 +24,68 @@ const LEASE: &str = include_str!("../../../schema/mysql/quokka_lease.sql");
 const LOG: &str = include_str!("../../../schema/mysql/quokka_log.sql");
 const ARCHIVE_FILES: &str = include_str!("../../../schema/mysql/quokka_archive_files.sql");
 
-/// Connects and prepares the database; returns what makes its log itself.
-pub(super) async fn open(options: &Options) -> Result<(Pool, LogIdentity), OpenError> {
-    let pool = Pool::new(Address::parse(&options.url)?, options.pool, options.statement_timeout);
-    match pool.query(b"DO 0").await {
-        Ok(_) => {}
-        Err(Failure::NotSent(NotConnected::UnknownDatabase)) => {
-            create_database(&pool.address(), options).await?;
-            query(&pool, b"DO 0").await?;
-        }
-        Err(failure) => return Err(unavailable(failure)),
-    }
-    check_server(&pool)?;
-    for warning in findings::warnings(&pool) {
-        tracing::warn!("{warning}");
-    }
-    let identity = naming_privileges(&pool, prepare(&pool, options).await).await?;
-    Ok((pool, identity))
+/// Whether opening may make and change tables.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Changes {
+    Allowed,
+    /// The database was used by quokka before, and may take no writes.
+    None,
 }
 
-async fn prepare(pool: &Pool, options: &Options) -> Result<LogIdentity, OpenError> {
+/// Connections to what the URL names; none where the database does not exist.
+pub(super) async fn connect(options: &Options) -> Result<Option<Pool>, OpenError> {
+    let pool = Pool::new(Address::parse(&options.url)?, options.pool, options.statement_timeout);
+    match pool.connect_once().await {
+        Ok(()) => Ok(Some(pool)),
+        Err(NotConnected::UnknownDatabase) => Ok(None),
+        Err(reason) => Err(unavailable(Failure::NotSent(reason))),
+    }
+}
+
+/// The same where it has to exist.
+pub(super) async fn connect_or_create(
+    options: &Options,
+    changes: Changes,
+) -> Result<Pool, OpenError> {
+    let mut pool = connect(options).await?;
+    if pool.is_none() && changes == Changes::Allowed {
+        create_database(&Address::parse(&options.url)?, options).await?;
+        pool = connect(options).await?;
+    }
+    pool.ok_or_else(|| unavailable(Failure::NotSent(NotConnected::UnknownDatabase)))
+}
+
+/// Afterwards [`Pool::server`] knows its settings.
+pub(super) async fn connect_to(pool: &Pool) -> Result<(), OpenError> {
+    pool.connect_once().await.map_err(|reason| unavailable(Failure::NotSent(reason)))
+}
+
+/// Prepares the database of a single server; returns what makes its log itself.
+pub(super) async fn prepare(pool: &Pool, options: &Options) -> Result<LogIdentity, OpenError> {
+    check_server(pool).await?;
+    warn_of_risks(pool);
+    let prepared = async {
+        create_tables(pool).await?;
+        agree_on_settings(pool, options).await
+    };
+    naming_privileges(pool, prepared.await).await
+}
+
+pub(super) fn warn_of_risks(pool: &Pool) {
+    for warning in findings::warnings(pool) {
+        tracing::warn!(shard = pool.shard().map(ToString::to_string), "{warning}");
+    }
+}
+
+pub(super) async fn create_tables(pool: &Pool) -> Result<(), OpenError> {
     create_table(pool, META, "quokka_meta").await.map_err(unavailable)?;
     create_table(pool, BARRIER, "quokka_barrier").await.map_err(unavailable)?;
     create_table(pool, LEASE, "quokka_lease").await.map_err(unavailable)?;
     create_table(pool, LOG, "quokka_log").await.map_err(unavailable)?;
     create_table(pool, ARCHIVE_FILES, "quokka_archive_files").await.map_err(unavailable)?;
-    insert_once(pool, &statement::insert_log()).await?;
     // Change nothing, and fail at once for a user who lacks the privileges to write.
     query(pool, b"UPDATE quokka_barrier SET writes = writes WHERE FALSE").await?;
-    query(pool, b"UPDATE quokka_lease SET beat = beat WHERE FALSE").await?;
-    agree_on_settings(pool, options).await
+    query(pool, b"UPDATE quokka_lease SET beat = beat WHERE FALSE").await.map(drop)
 }
 
 /// The server names one privilege at a time, and each would cost the operator another start.
@@ -66,11 +98,9 @@ async fn naming_privileges<T>(pool: &Pool, outcome: Result<T, OpenError>) -> Res
     Err(OpenError::Unsuitable(reason))
 }
 
-/// Connects to a database that quokka has used, also on a server that takes no writes.
-pub(super) async fn open_as_it_is(options: &Options) -> Result<(Pool, LogIdentity), OpenError> {
-    let pool = Pool::new(Address::parse(&options.url)?, options.pool, options.statement_timeout);
-    let (_, secret) = compare(&pool, options).await?;
-    Ok((pool, LogIdentity::new(secret)))
+/// Of a database that quokka has used, also on a server that takes no writes.
+pub(super) async fn identity(pool: &Pool, options: &Options) -> Result<LogIdentity, OpenError> {
+    Ok(LogIdentity::new(compare(pool, options).await?.1))
 }
 
 /// Takes user, password and TLS of another URL of the same database.
@@ -82,24 +112,19 @@ pub(super) async fn log_in_again(pool: &Pool, url: &str) -> Result<(), OpenError
     pool.log_in_again(address).await.map_err(|reason| unavailable(Failure::NotSent(reason)))
 }
 
-/// Connects as [`open`] does, and changes nothing. None where the database does not exist yet.
-pub(super) async fn open_existing(options: &Options) -> Result<Option<Pool>, OpenError> {
-    let pool = Pool::new(Address::parse(&options.url)?, 1, options.statement_timeout);
-    match pool.query(b"DO 0").await {
-        Ok(_) => {}
-        Err(Failure::NotSent(NotConnected::UnknownDatabase)) => return Ok(None),
-        Err(failure) => return Err(unavailable(failure)),
-    }
-    check_server(&pool)?;
+/// Whether [`prepare`] would take the database. Changes nothing.
+pub(super) async fn check(pool: &Pool, options: &Options) -> Result<(), OpenError> {
+    check_server(pool).await?;
     let meta = b"SELECT 1 FROM information_schema.TABLES WHERE TABLE_SCHEMA = DATABASE() AND TABLE_NAME = 'quokka_meta'";
-    if !query(&pool, meta).await?.is_empty() {
-        naming_privileges(&pool, compare(&pool, options).await).await?;
+    if !query(pool, meta).await?.is_empty() {
+        naming_privileges(pool, compare(pool, options).await).await?;
     }
-    Ok(Some(pool))
+    Ok(())
 }
 
-/// Whether the server that was connected to suits.
-fn check_server(pool: &Pool) -> Result<(), OpenError> {
+/// Whether the server suits.
+pub(super) async fn check_server(pool: &Pool) -> Result<(), OpenError> {
+    connect_to(pool).await?;
     let server = pool
         .server()
         .ok_or_else(|| OpenError::Unavailable("the server shows no settings".into()))?;
@@ -125,9 +150,24 @@ pub(super) async fn create_table(pool: &Pool, file: &str, table: &str) -> Result
     pool.query(statement::insert_nothing(table).as_bytes()).await.map(|_| ())
 }
 
-async fn create_database(address: &Address, options: &Options) -> Result<(), OpenError> {
+/// Connections to the server of a database that does not exist, where quokka can make it there.
+pub(super) async fn server_without(
+    address: &Address,
+    options: &Options,
+) -> Result<Pool, OpenError> {
     let server = Pool::new(address.of_server()?, 1, options.statement_timeout);
-    let database = &address.database;
+    connect_to(&server).await?;
+    if server.is_vitess() {
+        return Err(OpenError::Unsuitable(format!(
+            "Vitess has no keyspace {}, and quokka cannot make one",
+            address.database
+        )));
+    }
+    Ok(server)
+}
+
+async fn create_database(address: &Address, options: &Options) -> Result<(), OpenError> {
+    let (server, database) = (server_without(address, options).await?, &address.database);
     let quoted = database.replace('`', "``");
     let sql = format!(
         "CREATE DATABASE IF NOT EXISTS `{quoted}` CHARACTER SET utf8mb4 COLLATE utf8mb4_bin"
@@ -148,7 +188,11 @@ async fn insert_once(pool: &Pool, entry: &Statement) -> Result<(), OpenError> {
 }
 
 /// Enters this program's settings where the database has none, then compares.
-async fn agree_on_settings(pool: &Pool, options: &Options) -> Result<LogIdentity, OpenError> {
+pub(super) async fn agree_on_settings(
+    pool: &Pool,
+    options: &Options,
+) -> Result<LogIdentity, OpenError> {
+    insert_once(pool, &statement::insert_log()).await?;
     let entry = statement::insert_meta(OLDEST_SCHEMA, options.shards.get(), &rand::random());
     insert_once(pool, &entry).await?;
     let (stored, secret) = compare(pool, options).await?;
@@ -198,8 +242,9 @@ async fn query(pool: &Pool, sql: &[u8]) -> Result<Vec<Row>, OpenError> {
 
 /// Nothing that opening sends holds a user's data or a password, so the server's own words are of
 /// use.
-fn unavailable(failure: Failure) -> OpenError {
+pub(super) fn unavailable(failure: Failure) -> OpenError {
     match failure {
+        Failure::NotSent(NotConnected::Unsuitable(reason)) => OpenError::Unsuitable(reason),
         Failure::NotSent(reason) => OpenError::Unavailable(reason.to_string()),
         Failure::Sent(error) if mysql_is_denied(&error) => {
             OpenError::Unsuitable(mysql_setup_text(&error))

@@ -1,4 +1,4 @@
-//! Connections to MySQL or MariaDB: owns all of them, and the settings of their sessions.
+//! Connections to one server, or through vtgate to one database shard: owns all of them.
 //!
 //! A connection is used for one statement at a time and goes back only after an answer that left it
 //! as it was; after an error, a timeout, or where the caller's future was dropped, it is closed. So
@@ -11,6 +11,8 @@
 //! here.
 
 use super::address::Address;
+use super::database_shard::DatabaseShard;
+use super::dialect::{Dialect, select_for_vitess};
 use super::server::Server;
 use crate::store::error::{
     mysql_connect_text, mysql_is_duplicate_key, mysql_is_full, mysql_is_login_refused,
@@ -21,10 +23,10 @@ use arc_swap::ArcSwap;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Row, Value};
 use parking_lot::Mutex;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use tokio::time::{timeout, timeout_at};
 
 /// How long a connection may lie idle and still be used again; well below the session's
@@ -40,26 +42,6 @@ const WITHHELD_FOR: Duration = Duration::from_secs(2);
 /// How long saying goodbye may take.
 const DISCONNECT_MAX: Duration = Duration::from_secs(1);
 
-/// Sent once on every connection, so that the server's defaults, which an operator may change at
-/// any time, change nothing here:
-/// - values are refused rather than changed, a backslash escapes, and messages are in the language
-///   in which the name of a key stands last;
-/// - unique keys are always checked, and a read returns all rows that were asked for;
-/// - COMMIT neither begins another transaction, in which later appends would be lost, nor closes
-///   the connection;
-/// - statements have no time limits of the server's;
-/// - a frozen client loses its session.
-///
-/// The time that a statement waits for locks follows: see [`lock_wait`].
-const SESSION: &str = "SET NAMES utf8mb4, \
-    sql_mode = 'STRICT_TRANS_TABLES,STRICT_ALL_TABLES,NO_ZERO_IN_DATE,NO_ZERO_DATE,ERROR_FOR_DIVISION_BY_ZERO,NO_ENGINE_SUBSTITUTION', \
-    time_zone = '+00:00', lc_messages = 'en_US', \
-    /*!80000 transaction_isolation = 'READ-COMMITTED', transaction_read_only = 0, max_execution_time = 0, */ \
-    /*M! tx_isolation = 'READ-COMMITTED', tx_read_only = 0, max_statement_time = 0, */ \
-    unique_checks = 1, foreign_key_checks = 1, completion_type = 'NO_CHAIN', \
-    sql_select_limit = 18446744073709551615, sql_big_selects = 1, sql_safe_updates = 0, group_concat_max_len = 65536, \
-    wait_timeout = 60, net_read_timeout = 30, autocommit = 1";
-
 /// How long a statement waits at most for a lock: of rows, or of the whole server, such as a backup
 /// takes.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -74,6 +56,14 @@ pub(super) enum LockWait {
     Long,
     /// As short as the engines allow: for statements that hold up others meanwhile.
     Short,
+}
+
+/// What a session is set up for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    Waits(LockWait),
+    /// On Vitess: rows come in a stream, which has no limit of rows or bytes. It takes no writes.
+    Streams,
 }
 
 impl LockWait {
@@ -109,6 +99,8 @@ pub(super) enum NotConnected {
     UnknownDatabase,
     /// The server allows no further one.
     TooMany(mysql_async::Error),
+    /// The engine is none that quokka works on, in words.
+    Unsuitable(String),
     /// Anything else, in words.
     Other(String),
 }
@@ -118,7 +110,7 @@ impl std::fmt::Display for NotConnected {
         match self {
             NotConnected::UnknownDatabase => f.write_str("the database does not exist"),
             NotConnected::TooMany(error) => f.write_str(&mysql_connect_text(error)),
-            NotConnected::Other(text) => f.write_str(text),
+            NotConnected::Unsuitable(text) | NotConnected::Other(text) => f.write_str(text),
         }
     }
 }
@@ -171,10 +163,14 @@ async fn run_up_to(
 pub(super) struct Pool(Arc<Inner>);
 
 struct Inner {
-    address: ArcSwap<Address>,
+    address: Arc<ArcSwap<Address>>,
+    /// Where vtgate is to send the statements.
+    shard: Option<DatabaseShard>,
+    /// What the first connection met.
+    dialect: OnceLock<Dialect>,
+    size: usize,
     /// How many connections there may be: fewer than configured while the server refuses more.
     allowed: AtomicUsize,
-    session: String,
     permits: Arc<Semaphore>,
     /// Fewer than the connections: appends that wait for a lock leave some for reads.
     write_permits: Semaphore,
@@ -183,7 +179,7 @@ struct Inner {
     /// back.
     generation: AtomicU64,
     /// How often a connection was lost, or closed after it had lain idle.
-    losses: AtomicU64,
+    losses: Arc<AtomicU64>,
     statement_timeout: Duration,
     server: Mutex<Option<Arc<Server>>>,
     /// When the server last said that its disk is full.
@@ -192,51 +188,85 @@ struct Inner {
 
 struct Idle {
     conn: Conn,
-    lock_wait: LockWait,
+    mode: Mode,
     since: Instant,
 }
 
 /// A connection in use. Dropping it closes the connection; only [`Borrowed::give_back`] keeps it.
 struct Borrowed {
     conn: Option<Conn>,
-    lock_wait: LockWait,
+    mode: Mode,
     permit: Option<OwnedSemaphorePermit>,
     generation: u64,
     pool: Arc<Inner>,
 }
 
-impl Pool {
-    /// Connects when first needed.
-    pub(super) fn new(address: Address, size: usize, statement_timeout: Duration) -> Pool {
-        let wait = lock_wait(statement_timeout);
-        Pool(Arc::new(Inner {
-            address: ArcSwap::from_pointee(address),
+impl Inner {
+    fn new(address: Arc<ArcSwap<Address>>, size: usize, statement_timeout: Duration) -> Inner {
+        Inner {
+            address,
+            shard: None,
+            dialect: OnceLock::new(),
+            size,
             allowed: AtomicUsize::new(size.max(1)),
-            session: format!(
-                "{SESSION}, lock_wait_timeout = {wait}, innodb_lock_wait_timeout = {wait}"
-            ),
             permits: Arc::new(Semaphore::new(size.max(1))),
             write_permits: Semaphore::new((size - size / 4).max(1)),
             idle: Mutex::default(),
             generation: AtomicU64::new(0),
-            losses: AtomicU64::new(0),
+            losses: Arc::default(),
             statement_timeout,
             server: Mutex::default(),
             full_at: Mutex::default(),
+        }
+    }
+}
+
+impl Pool {
+    /// Connects when first needed.
+    pub(super) fn new(address: Address, size: usize, statement_timeout: Duration) -> Pool {
+        Pool(Arc::new(Inner::new(
+            Arc::new(ArcSwap::from_pointee(address)),
+            size,
+            statement_timeout,
+        )))
+    }
+
+    /// As many connections again, to a shard behind this vtgate. Both log in alike, and count
+    /// their losses together.
+    pub(super) fn of_shard(&self, shard: &DatabaseShard) -> Pool {
+        let gateway = &self.0;
+        Pool(Arc::new(Inner {
+            shard: Some(shard.clone()),
+            dialect: gateway.dialect.clone(),
+            losses: gateway.losses.clone(),
+            ..Inner::new(gateway.address.clone(), gateway.size, gateway.statement_timeout)
         }))
+    }
+
+    /// The database shard that it leads to.
+    pub(super) fn shard(&self) -> Option<&DatabaseShard> {
+        self.0.shard.as_ref()
+    }
+
+    /// Whether its connections have met a vtgate.
+    pub(super) fn is_vitess(&self) -> bool {
+        self.0.dialect.get().is_some_and(Dialect::is_vitess)
+    }
+
+    /// Makes sure that there is a connection.
+    pub(super) async fn connect_once(&self) -> Result<(), NotConnected> {
+        self.borrow(None).await.map(Borrowed::give_back)
     }
 
     /// Runs one statement in the text protocol and returns its rows, in one round trip.
     pub(super) async fn query(&self, statement: &[u8]) -> Result<Vec<Row>, Failure> {
-        self.run(self.borrow(None).await, statement, None, usize::MAX)
-            .await
-            .map(|answer| answer.rows)
+        self.read(statement, None, usize::MAX).await.map(|answer| answer.rows)
     }
 
     /// Runs one statement that changes rows beside the log; returns how many it changed, as the
     /// server counts. Waits only shortly for locks: others may wait behind it.
     pub(super) async fn execute(&self, statement: &[u8]) -> Result<u64, Failure> {
-        self.run(self.borrow(Some(LockWait::Short)).await, statement, None, usize::MAX)
+        self.run(self.borrow_to_write(LockWait::Short).await, statement, None, usize::MAX)
             .await
             .map(|answer| answer.touched)
     }
@@ -248,9 +278,7 @@ impl Pool {
         statement: &[u8],
         bytes_max: usize,
     ) -> Result<(Vec<Row>, bool), Failure> {
-        self.run(self.borrow(None).await, statement, None, bytes_max)
-            .await
-            .map(|answer| (answer.rows, answer.is_all))
+        self.read(statement, None, bytes_max).await.map(|answer| (answer.rows, answer.is_all))
     }
 
     /// As [`Pool::query_up_to`], for a statement that may look at very much: where it takes too
@@ -261,9 +289,7 @@ impl Pool {
         bytes_max: usize,
     ) -> Result<Vec<Row>, Failure> {
         let patience = Patience::Time(self.0.statement_timeout * 3 / 4);
-        self.run(self.borrow(None).await, statement, Some(patience), bytes_max)
-            .await
-            .map(|answer| answer.rows)
+        self.read(statement, Some(patience), bytes_max).await.map(|answer| answer.rows)
     }
 
     /// As [`Pool::query`], but asks the server after `patience` to abort the statement where it
@@ -274,6 +300,11 @@ impl Pool {
         statement: &[u8],
         patience: Patience,
     ) -> Result<Vec<Row>, Failure> {
+        if self.shard().is_some() {
+            // Vitess lets nobody abort a statement, or say how long it waits for a table.
+            let Patience::Time(time) = patience else { return self.query(statement).await };
+            return timeout(time, self.query(statement)).await.map_err(|_| Failure::TimedOut)?;
+        }
         let mut borrowed = self.borrow(None).await.map_err(Failure::NotSent)?;
         if let (Patience::Locks(_), Some(conn)) = (patience, &mut borrowed.conn) {
             // There may be no second connection to ask by. This one does not go back.
@@ -293,13 +324,75 @@ impl Pool {
         statement: &[u8],
         lock_wait: LockWait,
     ) -> Result<(), Failure> {
-        let permit = timeout(self.0.statement_timeout, self.0.write_permits.acquire()).await;
-        let Ok(Ok(_permit)) = permit else {
-            return Err(Failure::NotSent(NotConnected::Other(
-                "all connections for writing are busy".into(),
-            )));
+        let _permit = self.write_permit().await?;
+        self.run(self.borrow_to_write(lock_wait).await, statement, None, usize::MAX).await.map(drop)
+    }
+
+    /// The same for several statements in one text, of which vtgate runs none after one that fails.
+    /// With a failure comes how many have succeeded, or one fewer.
+    pub(super) async fn append_in_steps(&self, text: &[u8]) -> Result<(), (usize, Failure)> {
+        let _permit = self.write_permit().await.map_err(|failure| (0, failure))?;
+        let borrowed = self.borrow_to_write(LockWait::Long).await;
+        let mut borrowed = borrowed.map_err(|reason| (0, Failure::NotSent(reason)))?;
+        let Some(conn) = &mut borrowed.conn else {
+            unreachable!("a connection is taken out only at its end")
         };
-        self.run(self.borrow(Some(lock_wait)).await, statement, None, usize::MAX).await.map(|_| ())
+        let mut done = 0;
+        let steps = async {
+            let mut results = conn.query_iter(text).await?;
+            while !results.is_empty() {
+                results.for_each(drop).await?;
+                done += 1;
+            }
+            results.drop_result().await
+        };
+        // After a failure the connection is closed, which ends its transaction.
+        let failure = match timeout(self.0.statement_timeout, steps).await {
+            Ok(Ok(())) => {
+                borrowed.give_back();
+                return Ok(());
+            }
+            Ok(Err(error)) if !error.is_fatal() => return Err((done, Failure::Sent(error))),
+            Ok(Err(error)) => Failure::Sent(error),
+            Err(_) => Failure::TimedOut,
+        };
+        self.drop_idle();
+        Err((done, failure))
+    }
+
+    async fn write_permit(&self) -> Result<SemaphorePermit<'_>, Failure> {
+        let permit = timeout(self.0.statement_timeout, self.0.write_permits.acquire()).await;
+        permit.ok().and_then(Result::ok).ok_or_else(|| {
+            Failure::NotSent(NotConnected::Other("all connections for writing are busy".into()))
+        })
+    }
+
+    /// On Vitess, a session that changes its settings while it names a shard keeps a connection of
+    /// that server to itself, and cannot take part in a two-phase commit.
+    async fn borrow_to_write(&self, lock_wait: LockWait) -> Result<Borrowed, NotConnected> {
+        let lock_wait = if self.shard().is_some() { LockWait::Long } else { lock_wait };
+        self.borrow(Some(Mode::Waits(lock_wait))).await
+    }
+
+    /// Runs a statement that is likely to read.
+    async fn read(
+        &self,
+        statement: &[u8],
+        patience: Option<Patience>,
+        bytes_max: usize,
+    ) -> Result<Answer, Failure> {
+        if self.shard().is_none() {
+            return self.run(self.borrow(None).await, statement, patience, bytes_max).await;
+        }
+        match select_for_vitess(statement, self.0.statement_timeout * 3 / 4) {
+            Some(select) => {
+                self.run(self.borrow(Some(Mode::Streams)).await, &select, None, bytes_max).await
+            }
+            None => {
+                self.run(self.borrow_to_write(LockWait::Long).await, statement, None, bytes_max)
+                    .await
+            }
+        }
     }
 
     async fn run(
@@ -423,7 +516,8 @@ impl Pool {
         let mut stack = self.0.idle.lock();
         let stale = stack.partition_point(|idle| idle.since.elapsed() >= IDLE_MAX);
         for idle in stack.drain(..stale) {
-            if idle.since.elapsed() >= IDLE_MAX + FOUND_LATE {
+            // Connections to a vtgate outlive the servers behind it anyway.
+            if idle.since.elapsed() >= IDLE_MAX + FOUND_LATE && !self.is_vitess() {
                 self.0.losses.fetch_add(1, Ordering::Release);
             }
             close(idle.conn, None);
@@ -432,7 +526,7 @@ impl Pool {
 
     /// Closes every connection as soon as it is idle: the server went away or changed its role, so
     /// the other pooled connections are stale as well.
-    fn drop_idle(&self) {
+    pub(super) fn drop_idle(&self) {
         self.0.generation.fetch_add(1, Ordering::Relaxed);
         self.0.losses.fetch_add(1, Ordering::Release);
         for idle in self.0.idle.lock().drain(..) {
@@ -440,21 +534,21 @@ impl Pool {
         }
     }
 
-    /// A connection; where `wanted` is given, one whose statements wait so long for locks.
-    async fn borrow(&self, wanted: Option<LockWait>) -> Result<Borrowed, NotConnected> {
+    /// A connection; where `wanted` is given, one that is set up for that.
+    async fn borrow(&self, wanted: Option<Mode>) -> Result<Borrowed, NotConnected> {
         let pool = Arc::clone(&self.0);
         let deadline = tokio::time::Instant::now() + pool.statement_timeout;
-        let (permit, generation, mut conn, mut lock_wait) = loop {
+        let (permit, generation, mut conn, mut mode) = loop {
             let permit = timeout_at(deadline, Arc::clone(&pool.permits).acquire_owned()).await;
             let Ok(Ok(permit)) = permit else {
                 return Err(NotConnected::Other("all connections are busy".into()));
             };
             let generation = pool.generation.load(Ordering::Relaxed);
-            if let Some(Idle { conn, lock_wait, .. }) = self.take_idle(wanted) {
-                break (permit, generation, conn, lock_wait);
+            if let Some(Idle { conn, mode, .. }) = self.take_idle(wanted) {
+                break (permit, generation, conn, mode);
             }
             match self.connect(&self.address()).await {
-                Ok(conn) => break (permit, generation, conn, LockWait::Long),
+                Ok(conn) => break (permit, generation, conn, Mode::Waits(LockWait::Long)),
                 Err(refused @ NotConnected::TooMany(_)) => {
                     let can_wait = self.withhold(permit) || !pool.idle.lock().is_empty();
                     if !can_wait || tokio::time::Instant::now() >= deadline {
@@ -464,11 +558,15 @@ impl Pool {
                 Err(refused) => return Err(refused),
             }
         };
-        if let Some(wanted) = wanted.filter(|wanted| *wanted != lock_wait) {
-            let change = format!(
-                "SET innodb_lock_wait_timeout = {}",
-                wanted.seconds(pool.statement_timeout)
-            );
+        if let Some(wanted) = wanted.filter(|wanted| *wanted != mode) {
+            let change = match (mode, wanted) {
+                (_, Mode::Streams) => "SET workload = 'olap'".into(),
+                (Mode::Streams, _) => "SET workload = 'oltp'".into(),
+                (_, Mode::Waits(wanted)) => {
+                    let seconds = wanted.seconds(pool.statement_timeout);
+                    format!("SET innodb_lock_wait_timeout = {seconds}")
+                }
+            };
             let changed = timeout(pool.statement_timeout, conn.query_drop(change)).await;
             let failed = match changed {
                 Ok(Ok(())) => None,
@@ -479,9 +577,9 @@ impl Pool {
                 self.drop_idle();
                 return Err(NotConnected::Other(reason));
             }
-            lock_wait = wanted;
+            mode = wanted;
         }
-        Ok(Borrowed { conn: Some(conn), lock_wait, permit: Some(permit), generation, pool })
+        Ok(Borrowed { conn: Some(conn), mode, permit: Some(permit), generation, pool })
     }
 
     /// Does without one connection for a while, so that callers wait for those that there are.
@@ -500,13 +598,11 @@ impl Pool {
         true
     }
 
-    /// The connection that was used last, of those that wait for locks as is wanted where there is
-    /// one.
-    fn take_idle(&self, wanted: Option<LockWait>) -> Option<Idle> {
+    /// The connection that was used last, of those that are set up as is wanted where there is one.
+    fn take_idle(&self, wanted: Option<Mode>) -> Option<Idle> {
         self.close_stale();
         let mut stack = self.0.idle.lock();
-        let fitting =
-            wanted.and_then(|wanted| stack.iter().rposition(|idle| idle.lock_wait == wanted));
+        let fitting = wanted.and_then(|wanted| stack.iter().rposition(|idle| idle.mode == wanted));
         let place = fitting.or_else(|| stack.len().checked_sub(1))?;
         Some(stack.remove(place))
     }
@@ -514,15 +610,25 @@ impl Pool {
     async fn connect(&self, address: &Address) -> Result<Conn, NotConnected> {
         let connecting = async {
             let mut conn = address.connect().await?;
-            conn.query_drop(&self.0.session).await?;
-            let server = Server::read(&mut conn).await?;
-            Ok((conn, server))
+            let dialect = match Dialect::of(&mut conn).await? {
+                Ok(dialect) => dialect,
+                Err(reason) => return Ok(Err(reason)),
+            };
+            if self.0.dialect.get_or_init(|| dialect.clone()).is_vitess() != dialect.is_vitess() {
+                return Ok(Err("a change to Vitess, or from it, takes a new start".into()));
+            }
+            // vtgate itself has to be asked which shards there are while some of them are away.
+            if self.shard().is_some() || !dialect.is_vitess() {
+                conn.query_drop(dialect.session(lock_wait(self.0.statement_timeout))).await?;
+                if let Some(shard) = self.shard() {
+                    conn.query_drop(shard.enter()).await?;
+                }
+                self.remember_server(Server::read(&mut conn, dialect).await?);
+            }
+            Ok(Ok(conn))
         };
         match timeout(CONNECT_MAX.min(self.0.statement_timeout), connecting).await {
-            Ok(Ok((conn, server))) => {
-                self.remember_server(server);
-                Ok(conn)
-            }
+            Ok(Ok(connected)) => connected.map_err(NotConnected::Unsuitable),
             Ok(Err(error)) if mysql_is_unknown_database(&error) => {
                 Err(NotConnected::UnknownDatabase)
             }
@@ -556,11 +662,7 @@ impl Borrowed {
     fn give_back(mut self) {
         let is_current = self.generation == self.pool.generation.load(Ordering::Relaxed);
         if is_current && let Some(conn) = self.conn.take() {
-            self.pool.idle.lock().push(Idle {
-                conn,
-                lock_wait: self.lock_wait,
-                since: Instant::now(),
-            });
+            self.pool.idle.lock().push(Idle { conn, mode: self.mode, since: Instant::now() });
         }
     }
 }

@@ -21,8 +21,11 @@ const USED: [&str; 10] = [
     "CREATE ROUTINE",
 ];
 
-/// None where the server does not tell.
+/// None where the server does not tell. Vitess would show those of its own user.
 pub(super) async fn lacking(pool: &Pool) -> Vec<&'static str> {
+    if pool.is_vitess() {
+        return Vec::new();
+    }
     let Ok(rows) = pool.query(b"SHOW GRANTS").await else { return Vec::new() };
     let lines: Vec<_> = rows.into_iter().flat_map(|row| Cells::new(row).text("grant")).collect();
     let is_mariadb = pool.server().is_some_and(|server| server.is_mariadb());

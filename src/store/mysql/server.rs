@@ -1,18 +1,14 @@
 //! What a server says about itself, and what quokka makes of it.
 
+use super::dialect::Dialect;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Row};
-
-/// The two families of servers, with the oldest version of each that quokka stands on.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Family {
-    MySql,
-    MariaDb,
-}
 
 /// Settings of a server that bear on quokka's promises.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Server {
+    dialect: Dialect,
+    /// Behind Vitess, that of MySQL.
     version: String,
     max_allowed_packet: usize,
     is_read_only: bool,
@@ -24,13 +20,19 @@ pub(super) struct Server {
     user_connections_max: usize,
 }
 
+/// Vitess passes on messages of 16 MiB, with its own words around a statement.
+pub(super) const VITESS_PACKET_MAX: usize = 12 << 20;
+
 const SETTINGS: &str = "SELECT VERSION(), @@max_allowed_packet, @@global.read_only, @@innodb_read_only, \
     @@global.innodb_flush_log_at_trx_commit, @@global.log_bin, @@global.sync_binlog, @@max_user_connections";
 /// From 12.3 on, MariaDB can keep its binary log in InnoDB, which then syncs once for both.
 const BINLOG_ENGINE: &str = "SHOW GLOBAL VARIABLES LIKE 'binlog_storage_engine'";
 
 impl Server {
-    pub(super) async fn read(conn: &mut Conn) -> Result<Server, mysql_async::Error> {
+    pub(super) async fn read(
+        conn: &mut Conn,
+        dialect: Dialect,
+    ) -> Result<Server, mysql_async::Error> {
         let row: Option<Row> = conn.query_first(SETTINGS).await?;
         let mut row =
             row.ok_or_else(|| mysql_async::Error::Other("the server shows no settings".into()))?;
@@ -38,6 +40,7 @@ impl Server {
             (0..).map(|at| row.take_opt::<String, _>(at).and_then(Result::ok).unwrap_or_default());
         let mut text = || next.next().unwrap_or_default();
         let mut server = Server {
+            dialect,
             version: text(),
             max_allowed_packet: text().parse().unwrap_or(0),
             is_read_only: is_on(&text()) | is_on(&text()),
@@ -61,20 +64,22 @@ impl Server {
 
     /// What people call it.
     pub(super) fn name(&self) -> String {
-        match self.family() {
-            Family::MySql => format!("MySQL {}", self.version),
-            Family::MariaDb => format!("MariaDB {}", self.version.replace("-MariaDB", "")),
+        match &self.dialect {
+            Dialect::MySql => format!("MySQL {}", self.version),
+            Dialect::MariaDb => format!("MariaDB {}", self.version.replace("-MariaDB", "")),
+            Dialect::Vitess(version) => format!("Vitess {version} over MySQL {}", self.version),
         }
     }
 
     /// Whether it is of the family of MariaDB.
     pub(super) fn is_mariadb(&self) -> bool {
-        self.family() == Family::MariaDb
+        self.dialect == Dialect::MariaDb
     }
 
     /// The longest statement it takes, in bytes.
     pub(super) fn max_allowed_packet(&self) -> usize {
-        self.max_allowed_packet
+        let of_gateway = if self.dialect.is_vitess() { VITESS_PACKET_MAX } else { usize::MAX };
+        self.max_allowed_packet.min(of_gateway)
     }
 
     /// Whether it takes no writes.
@@ -90,10 +95,7 @@ impl Server {
 
     /// Why quokka cannot use it.
     pub(super) fn unsuitable(&self) -> Option<String> {
-        let oldest = match self.family() {
-            Family::MySql => (8, 4),
-            Family::MariaDb => (10, 11),
-        };
+        let oldest = if self.is_mariadb() { (10, 11) } else { (8, 4) };
         let mut numbers = self
             .version
             .split(|character: char| !character.is_ascii_digit())
@@ -124,10 +126,6 @@ impl Server {
         }
         risks
     }
-
-    fn family(&self) -> Family {
-        if self.version.contains("MariaDB") { Family::MariaDb } else { Family::MySql }
-    }
 }
 
 /// Some versions show a switch as a number, others as a word.
@@ -141,6 +139,7 @@ mod tests {
 
     fn server(version: &str) -> Server {
         Server {
+            dialect: if version.contains("MariaDB") { Dialect::MariaDb } else { Dialect::MySql },
             version: version.into(),
             max_allowed_packet: 1,
             is_read_only: false,

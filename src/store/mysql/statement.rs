@@ -10,7 +10,9 @@ mod text;
 
 use crate::core::{CommandId, EntityId, EntityType, Partition, Version};
 use crate::store::{Content, Lease};
-pub(super) use insert::{NOW, Rows, SET_TIME, call_append_all, insert, set_time, transaction};
+pub(super) use insert::{
+    Edition, NOW, Rows, SET_TIME, call_append_all, insert, set_time, transaction,
+};
 use std::io::Write;
 use std::ops::RangeInclusive;
 pub(super) use text::{Statement, table, with_values};
@@ -19,13 +21,32 @@ pub(super) use text::{Statement, table, with_values};
 const COLUMNS: &str = "event_id, entity_id, version, command_id, command_name, outcome, handler_version, request, response, handled_at, \
     TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', committed_at), bundle_id, bundle_size, bundle_index, caller, shape, tasks";
 
+/// Whether a read waits for the commits that are under way.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Sight {
+    AtOnce,
+    /// A two-phase commit shows on one server before the other, where its rows are written and
+    /// locked by then. So who has seen a part of it and then reads in this way sees all of it.
+    AfterCommits,
+}
+
+impl Sight {
+    fn lock(self) -> &'static str {
+        match self {
+            Sight::AtOnce => "",
+            Sight::AfterCommits => " LOCK IN SHARE MODE",
+        }
+    }
+}
+
 /// The largest event id of a partition.
-pub(super) fn head(partition: &Partition) -> Statement {
+pub(super) fn head(partition: &Partition, sight: Sight) -> Statement {
     let mut statement = Statement::new("SELECT COALESCE(MAX(event_id), 0) FROM ");
     statement
         .sql(&table(&partition.entity_type))
         .sql(" WHERE shard = ")
-        .number(partition.shard.0.into());
+        .number(partition.shard.0.into())
+        .sql(sight.lock());
     statement
 }
 
@@ -116,11 +137,11 @@ fn select(entity_type: &EntityType, content: Content) -> Statement {
 /// `(entity_id, version)` is the newest one of each id. Each MAX is one dive into the index, done
 /// before the rows are read, which are then a few ranges of the same index: the fastest way on both
 /// servers that never walks an entity's versions.
-fn are_newest(statement: &mut Statement, entity_type: &EntityType, ids: &[EntityId]) {
+fn are_newest(statement: &mut Statement, entity_type: &EntityType, ids: &[EntityId], sight: Sight) {
     let table = table(entity_type);
     statement.sql("(entity_id, version) IN (").list(ids, |statement, id| {
         statement.sql("(").text(id.as_str()).sql(",(SELECT MAX(version) FROM ").sql(&table);
-        statement.sql(" WHERE entity_id = ").text(id.as_str()).sql("))");
+        statement.sql(" WHERE entity_id = ").text(id.as_str()).sql(sight.lock()).sql("))");
     });
     statement.sql(")");
 }
@@ -128,7 +149,7 @@ fn are_newest(statement: &mut Statement, entity_type: &EntityType, ids: &[Entity
 /// The newest event of each id.
 pub(super) fn newest(entity_type: &EntityType, ids: &[EntityId]) -> Statement {
     let mut statement = select(entity_type, Content::Whole);
-    are_newest(&mut statement, entity_type, ids);
+    are_newest(&mut statement, entity_type, ids, Sight::AtOnce);
     statement
 }
 
@@ -136,10 +157,11 @@ pub(super) fn newest(entity_type: &EntityType, ids: &[EntityId]) -> Statement {
 const PLACE: &str = "SELECT entity_id, version, event_id, TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', committed_at) FROM ";
 
 /// Where the newest event of each id stands.
-pub(super) fn newest_places(entity_type: &EntityType, ids: &[EntityId]) -> Statement {
+pub(super) fn newest_places(entity_type: &EntityType, ids: &[EntityId], sight: Sight) -> Statement {
     let mut statement = Statement::new(PLACE);
     statement.sql(&table(entity_type)).sql(" FORCE INDEX (unique_version) WHERE ");
-    are_newest(&mut statement, entity_type, ids);
+    are_newest(&mut statement, entity_type, ids, sight);
+    statement.sql(sight.lock());
     statement
 }
 
@@ -167,7 +189,11 @@ pub(super) fn places(entity_type: &EntityType, id: &EntityId, versions: &[Versio
 }
 
 /// The events of commands, without their states.
-pub(super) fn find(entity_type: &EntityType, commands: &[(EntityId, CommandId)]) -> Statement {
+pub(super) fn find(
+    entity_type: &EntityType,
+    commands: &[(EntityId, CommandId)],
+    sight: Sight,
+) -> Statement {
     let mut statement = Statement::new("SELECT ");
     statement.sql(COLUMNS).sql(", NULL, NULL FROM ").sql(&table(entity_type));
     statement.sql(" FORCE INDEX (unique_command) WHERE (entity_id, command_id) IN (").list(
@@ -176,7 +202,7 @@ pub(super) fn find(entity_type: &EntityType, commands: &[(EntityId, CommandId)])
             statement.sql("(").text(id.as_str()).sql(",").text(command_id.as_str()).sql(")");
         },
     );
-    statement.sql(")");
+    statement.sql(")").sql(sight.lock());
     statement
 }
 
@@ -316,7 +342,7 @@ pub(super) fn next_existing(entity_type: &EntityType, after: &str, entries: usiz
 pub(super) fn existing(entity_type: &EntityType, ids: &[EntityId]) -> Statement {
     let mut statement = Statement::new("SELECT entity_id, version FROM ");
     statement.sql(&table(entity_type)).sql(" FORCE INDEX (unique_version) WHERE ");
-    are_newest(&mut statement, entity_type, ids);
+    are_newest(&mut statement, entity_type, ids, Sight::AtOnce);
     statement.sql(" AND state IS NOT NULL ORDER BY entity_id");
     statement
 }

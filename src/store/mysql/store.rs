@@ -1,19 +1,18 @@
 //! The store on a server.
 
 use super::address::Address;
-
 use super::barrier::Barrier;
 use super::combine::Combiner;
 use super::failures::{read_error, setup_error};
 use super::fence::{fence, fence_shapeless};
 use super::findings::{clock_offset, findings};
 use super::migrate::migrate;
-use super::open;
+use super::open::{self, Changes};
 use super::pool::{Failure, Patience, Pool};
 use super::rows::Cells;
 use super::server;
 use super::statement;
-use super::statement::Statement;
+use super::statement::{Sight, Statement};
 use crate::core::{
     CommandId, EntityId, EntityType, Event, LogIdentity, Partition, Place, ShardCount, ShardId,
     StoredEvent, Term, Version,
@@ -24,11 +23,11 @@ use crate::store::error::{
 use crate::store::lease::{read_member, write_member};
 use crate::store::{
     Cells as TextCells, Content, Dialect, EVENT_COLUMNS, End, EventStore, FIRST_READ, Findings,
-    Heads, Inspection, KeptState, Lease, LeaseStore, Listing, LogNow, Options, Sql, SqlStore,
-    Store, next_read,
+    Heads, KeptState, Lease, LeaseStore, Listing, LogNow, Options, Sql, SqlStore, Store, next_read,
 };
 use async_trait::async_trait;
 use mysql_async::Row;
+use rand::seq::IndexedRandom;
 use std::collections::{HashMap, HashSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -59,34 +58,20 @@ pub fn check_url(url: &str) -> Result<(), OpenError> {
 
 const EVENTS: &str = include_str!("../../../schema/mysql/events.sql");
 
-/// A store on a MySQL or MariaDB server.
+/// A store on a MySQL or MariaDB server, or the part of one that is on a database shard of Vitess.
 pub struct MysqlStore {
-    pool: Pool,
+    pub(super) pool: Pool,
     shards: ShardCount,
+    /// Those whose events are here.
+    held: Vec<ShardId>,
     identity: LogIdentity,
     barrier: Barrier,
     combiner: Combiner,
 }
 
-/// Looks whether a database can be used, and changes nothing.
-pub(in crate::store) async fn inspect(options: &Options) -> Result<Inspection, OpenError> {
-    let Some(pool) = open::open_existing(options).await? else {
-        let server = Address::parse(&options.url)?.of_server()?;
-        let findings = findings(&Pool::new(server, 1, options.statement_timeout)).await;
-        return Ok(Inspection { findings, ..Inspection::default() });
-    };
-    let engine = pool.server().map_or_else(String::new, |server| server.name());
-    let rows = pool
-        .query(statement::tables(EVENT_COLUMNS).as_bytes())
-        .await
-        .map_err(|failure| OpenError::Unavailable(read_error(failure).to_string()))?;
-    let tables = entity_types(rows).map_err(|error| OpenError::Unavailable(error.to_string()))?;
-    Ok(Inspection { engine, exists: true, tables, findings: findings(&pool).await })
-}
-
 /// The entity types whose tables have these names. A table whose name no entity type can have
 /// belongs to another program.
-fn entity_types(rows: Vec<Row>) -> Result<Vec<EntityType>, StoreError> {
+pub(super) fn entity_types(rows: Vec<Row>) -> Result<Vec<EntityType>, StoreError> {
     let mut found = Vec::new();
     for row in rows {
         found.extend(EntityType::new(&Cells::new(row).text("name")?).ok());
@@ -96,22 +81,32 @@ fn entity_types(rows: Vec<Row>) -> Result<Vec<EntityType>, StoreError> {
 }
 
 impl MysqlStore {
-    /// Connects, makes the database and quokka's own tables where they are missing, and checks that
-    /// they fit this program and its options.
+    /// Connects to a single server, makes the database and quokka's own tables where they are
+    /// missing, and checks that they fit this program and its options.
     pub async fn open(options: &Options) -> Result<MysqlStore, OpenError> {
-        Ok(MysqlStore::on(open::open(options).await?, options))
+        let pool = open::connect_or_create(options, Changes::Allowed).await?;
+        if pool.is_vitess() {
+            return Err(OpenError::Unsuitable("it is Vitess, which store::open opens".into()));
+        }
+        let identity = open::prepare(&pool, options).await?;
+        Ok(MysqlStore::on(pool, identity, options.shards))
     }
 
-    /// Connects to a database that quokka has used, and changes nothing.
-    pub(in crate::store) async fn open_as_it_is(
-        options: &Options,
-    ) -> Result<MysqlStore, OpenError> {
-        Ok(MysqlStore::on(open::open_as_it_is(options).await?, options))
+    pub(super) fn on(pool: Pool, identity: LogIdentity, shards: ShardCount) -> MysqlStore {
+        let is_here = |shard: &ShardId| pool.shard().is_none_or(|here| here.holds(*shard));
+        let held: Vec<ShardId> = (0..shards.get()).map(ShardId).filter(is_here).collect();
+        // Behind Vitess, the row of a slot belongs where the shard of that number is.
+        let slot = held.choose(&mut rand::rng()).filter(|_| pool.shard().is_some());
+        let barrier = slot.map_or_else(Barrier::new, |slot| Barrier::at(slot.0));
+        MysqlStore { combiner: Combiner::new(pool.clone()), pool, shards, held, identity, barrier }
     }
 
-    fn on((pool, identity): (Pool, LogIdentity), options: &Options) -> MysqlStore {
-        let combiner = Combiner::new(pool.clone());
-        MysqlStore { pool, shards: options.shards, identity, barrier: Barrier::new(), combiner }
+    /// How what decides about a bundle is read.
+    fn sight(&self) -> Sight {
+        match self.pool.shard() {
+            Some(shard) if !shard.is_alone() => Sight::AfterCommits,
+            Some(_) | None => Sight::AtOnce,
+        }
     }
 
     async fn rows(&self, statement: Statement) -> Result<Vec<Row>, StoreError> {
@@ -182,13 +177,14 @@ impl MysqlStore {
         Ok(())
     }
 
+    /// Only a database shard is used before it has told its settings.
     fn max_allowed_packet(&self) -> usize {
-        self.pool.server().map_or(0, |server| server.max_allowed_packet())
+        self.pool.server().map_or(server::VITESS_PACKET_MAX, |server| server.max_allowed_packet())
     }
 
     /// The most bytes that an INSERT may take. Escaping may double what is appended, hence the
     /// factor.
-    fn statement_max(&self) -> usize {
+    pub(super) fn statement_max(&self) -> usize {
         self.max_allowed_packet().min(2 * APPEND_BYTES_MAX).saturating_sub(PACKET_OVERHEAD)
     }
 }
@@ -240,7 +236,7 @@ impl EventStore for MysqlStore {
     }
 
     async fn head(&self, partition: &Partition) -> Result<u64, StoreError> {
-        let rows = self.rows(statement::head(partition)).await?;
+        let rows = self.rows(statement::head(partition, self.sight())).await?;
         let row = rows.into_iter().next().ok_or_else(|| StoreError::unreadable("event_id"))?;
         Cells::new(row).number("event_id")
     }
@@ -286,7 +282,8 @@ impl EventStore for MysqlStore {
     ) -> Result<Vec<Option<Place>>, StoreError> {
         let mut found = HashMap::with_capacity(ids.len());
         for chunk in each_once(ids).chunks(CHUNK) {
-            for row in self.rows(statement::newest_places(entity_type, chunk)).await? {
+            for row in self.rows(statement::newest_places(entity_type, chunk, self.sight())).await?
+            {
                 let (id, place) = Cells::new(row).place()?;
                 found.insert(id, place);
             }
@@ -331,7 +328,7 @@ impl EventStore for MysqlStore {
     ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
         let mut found = HashMap::with_capacity(commands.len());
         for chunk in commands.chunks(CHUNK) {
-            for row in self.rows(statement::find(entity_type, chunk)).await? {
+            for row in self.rows(statement::find(entity_type, chunk, self.sight())).await? {
                 let stored = Cells::new(row).event()?;
                 found.insert(
                     (stored.event.entity_id.clone(), stored.event.command_id.clone()),
@@ -435,13 +432,11 @@ impl EventStore for MysqlStore {
     }
 
     async fn heads(&self, entity_types: &[EntityType]) -> Result<Heads, StoreError> {
-        let partition = |entity_type: &EntityType, shard| Partition {
-            entity_type: entity_type.clone(),
-            shard: ShardId(shard),
-        };
+        let partition =
+            |entity_type: &EntityType, shard| Partition { entity_type: entity_type.clone(), shard };
         let partitions: Vec<Partition> = entity_types
             .iter()
-            .flat_map(|name| (0..self.shards.get()).map(|shard| partition(name, shard)))
+            .flat_map(|name| self.held.iter().map(|shard| partition(name, *shard)))
             .collect();
         let (mut heads, mut log) = (Heads::default(), LogNow::default());
         for partitions in partitions.chunks(HEADS_CHUNK) {

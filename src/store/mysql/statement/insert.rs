@@ -4,13 +4,8 @@ use super::text::{Statement, table};
 use crate::core::{
     EntityId, EntityType, Event, EventOutcome, Head, Json, Partition, Version, erased_id,
 };
+use crate::store::mysql::database_shard::DatabaseShard;
 
-/// What comes before the time of the first row of an INSERT. Where another list of archived files
-/// is in force than its writer knows, the time is NULL, and the statement fails, since that column
-/// takes none. The lock keeps the list as it is until the rows are committed; whoever changes it
-/// waits for them.
-const IF_ARCHIVE_IS: &str =
-    "IF((SELECT edition FROM quokka_log WHERE id = 1 LOCK IN SHARE MODE) = ";
 /// About what the look at an event before an append takes, besides names that callers choose.
 const LOOK_LEN: usize = 400;
 /// The most that the look at a version takes.
@@ -30,6 +25,50 @@ pub(in crate::store::mysql) const SET_TIME: &str = "@quokka_time";
 /// Has all later statements of the session use one time.
 pub(in crate::store::mysql) fn set_time() -> Statement {
     Statement::new(&format!("SET {SET_TIME} = {NOW}"))
+}
+
+/// The edition that the writer of an INSERT knows, and where that finds the one in force. Where
+/// they differ, the time of the first row is NULL, and the statement fails, since that column takes
+/// none. A lock keeps the edition as it is until the rows are committed; whoever changes it waits
+/// for them.
+#[derive(Clone, Copy)]
+pub(in crate::store::mysql) enum Edition {
+    InLog(u64),
+    /// Among its copies, in a database shard that does not have the row of the log.
+    Copied(u64),
+}
+
+impl Edition {
+    /// For an INSERT that goes to this database shard, or to a single server.
+    pub(in crate::store::mysql) fn at(shard: Option<&DatabaseShard>, known: u64) -> Edition {
+        if shard.is_none_or(DatabaseShard::is_first) {
+            Edition::InLog(known)
+        } else {
+            Edition::Copied(known)
+        }
+    }
+
+    fn write_time<'s>(
+        self,
+        statement: &'s mut Statement,
+        rows: &Rows,
+        time: &str,
+    ) -> &'s mut Statement {
+        statement.sql("IF((SELECT edition FROM ");
+        let known = match self {
+            Edition::InLog(known) => {
+                statement.sql("quokka_log WHERE id = 1");
+                known
+            }
+            Edition::Copied(known) => {
+                statement
+                    .sql("quokka_editions WHERE shard = ")
+                    .number(rows.partition.shard.0.into());
+                known
+            }
+        };
+        statement.sql(" LOCK IN SHARE MODE) = ").number(known).sql(", ").sql(time).sql(", NULL)")
+    }
 }
 
 /// The rows of an append, as one part of an INSERT.
@@ -99,22 +138,19 @@ impl Rows {
 }
 
 /// All appends in one INSERT, in autocommit, so that it holds no lock across a round trip.
-/// `archive` is the list of archived files that the writer knows; none where an INSERT before it in
-/// the same transaction has looked.
+/// `edition` is none where an INSERT before it in the same transaction has looked.
 pub(in crate::store::mysql) fn insert(
     entity_type: &EntityType,
     appends: &[&Rows],
     time: &str,
-    archive: Option<u64>,
+    edition: Option<Edition>,
 ) -> Statement {
     let mut statement = Statement(Vec::with_capacity(appends.iter().map(|rows| rows.len()).sum()));
     statement.sql("INSERT INTO ").sql(&table(entity_type)).sql(WRITTEN);
     for (number, rows) in appends.iter().enumerate() {
         statement.sql(if number > 0 { ",(" } else { "(" });
-        match archive.filter(|_| number == 0) {
-            Some(archive) => {
-                statement.sql(IF_ARCHIVE_IS).number(archive).sql(", ").sql(time).sql(", NULL)")
-            }
+        match edition.filter(|_| number == 0) {
+            Some(edition) => edition.write_time(&mut statement, rows, time),
             None => statement.sql(time),
         };
         statement.sql(",").number(rows.partition.shard.0.into()).sql(",");

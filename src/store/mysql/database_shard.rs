@@ -1,0 +1,92 @@
+//! A shard of a Vitess keyspace: one MySQL server, with its replicas, that holds some of quokka's
+//! shards of every entity type.
+//!
+//! Its name is the range of keyspace ids that it holds. So a statement that names it reaches the
+//! right rows or, after a split, nobody: an old list of shards costs time and puts no row in a wrong
+//! place.
+
+use crate::core::ShardId;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct DatabaseShard {
+    keyspace: String,
+    name: String,
+    /// The lowest keyspace id that it holds.
+    pub start: u64,
+    /// The lowest one above those; none for the last shard.
+    pub end: Option<u64>,
+}
+
+impl DatabaseShard {
+    /// None where the name is no range, such as `40-80`.
+    pub(super) fn named(keyspace: &str, name: &str) -> Option<DatabaseShard> {
+        let (start, end) = if name == "0" { ("", "") } else { name.split_once('-')? };
+        let bound = |digits: &str| {
+            let fits = digits.len() <= 16 && digits.chars().all(|digit| digit.is_ascii_hexdigit());
+            u64::from_str_radix(&format!("{digits:0<16}"), 16).ok().filter(|_| fits)
+        };
+        let end = if end.is_empty() { None } else { Some(bound(end)?) };
+        let (keyspace, name) = (keyspace.to_owned(), name.to_owned());
+        Some(DatabaseShard { keyspace, name, start: bound(start)?, end })
+    }
+
+    /// As the vindex `reverse_bits` decides, which spreads 0, 1, 2 … evenly.
+    pub(super) fn holds(&self, shard: ShardId) -> bool {
+        let keyspace_id = u64::from(shard.0).reverse_bits();
+        self.start <= keyspace_id && self.end.is_none_or(|end| keyspace_id < end)
+    }
+
+    /// Whether it holds the tables beside the log.
+    pub(super) fn is_first(&self) -> bool {
+        self.start == 0
+    }
+
+    /// Whether the keyspace has no other one.
+    pub(super) fn is_alone(&self) -> bool {
+        self.is_first() && self.end.is_none()
+    }
+
+    /// Has later statements of the session go to it as they are.
+    pub(super) fn enter(&self) -> String {
+        enter(&self.keyspace, &format!(":{}", self.name))
+    }
+
+    /// The same for the first shard of its keyspace, whatever that is called by now.
+    pub(super) fn enter_first(&self) -> String {
+        enter(&self.keyspace, "[00]")
+    }
+}
+
+fn enter(keyspace: &str, target: &str) -> String {
+    format!("USE `{}{target}`", keyspace.replace('`', "``"))
+}
+
+impl std::fmt::Display for DatabaseShard {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}/{}", self.keyspace, self.name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shards_are_spread_as_the_vindex_spreads_them() {
+        for (name, expected) in [
+            ("0", &[0, 1, 2, 3, 4, 5, 6, 7][..]),
+            ("-", &[0, 1, 2, 3, 4, 5, 6, 7]),
+            ("-80", &[0, 2, 4, 6]),
+            ("80-c0", &[1, 5]),
+            ("C000-", &[3, 7]),
+            ("01-02", &[]),
+        ] {
+            let shard = DatabaseShard::named("shop", name).unwrap();
+            let held: Vec<u16> = (0..8).filter(|number| shard.holds(ShardId(*number))).collect();
+            assert_eq!(held, expected, "{name}");
+        }
+        for name in ["1", "east", "+1-", "-80-", "00000000000000000-"] {
+            assert_eq!(DatabaseShard::named("shop", name), None, "{name}");
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! Appends through vtgate.
+//!
+//! What is more than one INSERT is one text from BEGIN to COMMIT, which vtgate runs to its end
+//! without waiting for the sender. It goes from one database shard to the next in the order of their
+//! ranges, so that no two wait for each other on different servers, where nobody would see the
+//! deadlock. With more than one of them, the commit has two phases.
+
+use super::append_all::{archive_of, guards_of, inserts};
+use super::database_shard::DatabaseShard;
+use super::failures::append_error_by;
+use super::guards;
+use super::pool::{Failure, LockWait, Pool};
+use super::statement::{self, Edition, Statement};
+use crate::core::{Event, Guards, Partition, ShardCount, Unchanged};
+use crate::store::error::AppendError;
+use crate::store::vitess_error::{commit_error, insert_error, transaction_error};
+
+/// Appends an INSERT to the shard of the pool. Its guards are about no other entities than its own.
+pub(super) async fn send_one(
+    pool: &Pool,
+    shard: &DatabaseShard,
+    insert: Statement,
+    guards: &[&Guards],
+    statement_max: usize,
+) -> Result<(), AppendError> {
+    let claims = guards::for_claims(guards);
+    let unchanged = guards::for_unchanged(guards.iter().flat_map(|guards| &guards.unchanged));
+    if claims.is_empty() && unchanged.is_empty() {
+        let outcome = pool.append(insert.as_bytes(), LockWait::Long).await;
+        return outcome.map_err(|failure| append_error_by(failure, insert_error));
+    }
+    let mut steps = vec![Statement::new(&shard.enter_first())];
+    steps.extend(claims);
+    steps.extend([Statement::new(&shard.enter()), insert]);
+    steps.extend(unchanged);
+    send(pool, &steps, statement_max).await
+}
+
+/// What is between BEGIN and COMMIT for appends that happen together.
+pub(super) fn steps(
+    appends: &[(Partition, Vec<Event>)],
+    shards: &[DatabaseShard],
+    count: ShardCount,
+) -> Vec<Statement> {
+    let guards = guards_of(appends);
+    let known = appends.first().map_or(0, |(_, events)| archive_of(events));
+    let unchanged: Vec<(_, &Unchanged)> = (guards.iter().flat_map(|guards| &guards.unchanged))
+        .map(|unchanged| (count.shard_of(&unchanged.entity.entity_id), unchanged))
+        .collect();
+    let mut steps = vec![statement::set_time()];
+    for shard in shards {
+        let mut here = Vec::new();
+        if shard.is_first() {
+            here.extend(guards::for_claims(guards.as_slice()));
+        }
+        let own = appends.iter().filter(|(partition, _)| shard.holds(partition.shard));
+        here.extend(inserts(own, statement::SET_TIME, Edition::at(Some(shard), known)));
+        let own = unchanged.iter().filter(|(of, _)| shard.holds(*of));
+        here.extend(guards::for_unchanged(own.map(|(_, unchanged)| *unchanged)));
+        if !here.is_empty() {
+            steps.push(Statement::new(&shard.enter()));
+            steps.append(&mut here);
+        }
+    }
+    steps
+}
+
+/// Runs all steps or none, in one round trip, on a connection of any database shard.
+pub(super) async fn send(
+    pool: &Pool,
+    steps: &[Statement],
+    statement_max: usize,
+) -> Result<(), AppendError> {
+    let mut text = Statement::new("BEGIN; ");
+    for step in steps {
+        text.0.extend_from_slice(step.as_bytes());
+        text.sql("; ");
+    }
+    text.sql(&pool.shard().map(DatabaseShard::enter).unwrap_or_default()).sql("; COMMIT");
+    if text.as_bytes().len() > statement_max {
+        return Err(AppendError::TooLarge);
+    }
+    match pool.append_in_steps(text.as_bytes()).await {
+        Ok(()) => Ok(()),
+        // At most BEGIN and all steps but the last have succeeded, so the COMMIT was not reached.
+        // Where it was, those and the way back to the pool's shard have.
+        Err((done, Failure::Sent(error @ mysql_async::Error::Server(_))))
+            if done <= steps.len() =>
+        {
+            Err(transaction_error(&error))
+        }
+        Err((_, failure)) => Err(append_error_by(failure, commit_error)),
+    }
+}

@@ -1,0 +1,56 @@
+//! Opens a keyspace.
+
+use super::shards::{self, Shards};
+use super::store::VitessStore;
+use super::{editions, vindexes};
+use crate::store::Options;
+use crate::store::error::{OpenError, StoreError};
+use crate::store::mysql::open::{self, Changes};
+use crate::store::mysql::pool::Pool;
+use futures_util::future::try_join_all;
+
+const EDITIONS: &str = include_str!("../../../../schema/mysql/quokka_editions.sql");
+
+/// Connections to the database shard that has the tables beside the log.
+pub(in crate::store::mysql) async fn first_shard(gateway: &Pool) -> Result<Pool, OpenError> {
+    Ok(gateway.of_shard(&shards::read(gateway).await.map_err(open_error)?[0]))
+}
+
+/// Where changes are allowed, all database shards have to answer.
+pub(in crate::store::mysql) async fn open(
+    gateway: Pool,
+    options: &Options,
+    changes: Changes,
+) -> Result<VitessStore, OpenError> {
+    let names = shards::read(&gateway).await.map_err(open_error)?;
+    if changes == Changes::Allowed {
+        let prepare = async |pool: Pool| {
+            open::check_server(&pool).await?;
+            open::warn_of_risks(&pool);
+            open::create_tables(&pool).await?;
+            open::create_table(&pool, EDITIONS, "quokka_editions").await.map_err(open::unavailable)
+        };
+        try_join_all(names.iter().map(|name| prepare(gateway.of_shard(name)))).await?;
+    }
+    let first = gateway.of_shard(&names[0]);
+    let identity = match changes {
+        Changes::Allowed => open::agree_on_settings(&first, options).await?,
+        Changes::None => open::identity(&first, options).await?,
+    };
+    let shards = Shards::new(gateway, names, identity, options.shards);
+    let layout = shards.now();
+    open::connect_to(&layout.first().pool).await?;
+    if changes == Changes::Allowed {
+        editions::spread(&layout).await.map_err(open_error)?;
+        vindexes::keep(&shards.gateway, &first).await.map_err(open_error)?;
+    }
+    Ok(VitessStore::new(shards, changes == Changes::None))
+}
+
+fn open_error(error: StoreError) -> OpenError {
+    match error {
+        StoreError::Unavailable(reason) => OpenError::Unavailable(reason),
+        StoreError::Corrupt(reason) => OpenError::Unsuitable(reason),
+        StoreError::TooLarge => OpenError::Unavailable(error.to_string()),
+    }
+}

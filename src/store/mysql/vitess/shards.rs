@@ -1,0 +1,230 @@
+//! Which database shards there are, as vtgate says. That changes while commands run.
+
+use crate::core::{EntityId, LogIdentity, ShardCount, ShardId};
+use crate::store::error::StoreError;
+use crate::store::mysql::database_shard::DatabaseShard;
+use crate::store::mysql::failures::setup_error;
+use crate::store::mysql::pool::Pool;
+use crate::store::mysql::rows::Cells;
+use crate::store::mysql::store::MysqlStore;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Mutex, watch};
+use tokio::time::Instant;
+
+/// How often vtgate is asked; and how often at most while statements fail.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+const LOOK_AFTER_FAILURE_EVERY: Duration = Duration::from_millis(50);
+
+/// The database shards at one moment, in the order of their ranges.
+pub(super) struct Layout {
+    pub names: Vec<DatabaseShard>,
+    pub stores: Vec<Arc<MysqlStore>>,
+    /// For each of quokka's shards, the place of the one that holds it.
+    places: Vec<usize>,
+    pub count: ShardCount,
+}
+
+impl Layout {
+    /// The one with the tables beside the log.
+    pub fn first(&self) -> &MysqlStore {
+        &self.stores[0]
+    }
+
+    /// What is beyond all shards is looked for in the first one.
+    pub fn place_of(&self, shard: ShardId) -> usize {
+        self.places.get(usize::from(shard.0)).copied().unwrap_or(0)
+    }
+
+    pub fn place_of_entity(&self, id: &EntityId) -> usize {
+        self.place_of(self.count.shard_of(id))
+    }
+
+    pub fn of(&self, shard: ShardId) -> &MysqlStore {
+        &self.stores[self.place_of(shard)]
+    }
+
+    pub fn of_entity(&self, id: &EntityId) -> &MysqlStore {
+        &self.stores[self.place_of_entity(id)]
+    }
+
+    /// Those of quokka's shards that the one at this place holds.
+    pub fn held_by(&self, place: usize) -> impl Iterator<Item = ShardId> {
+        (0..self.count.get()).map(ShardId).filter(move |shard| self.place_of(*shard) == place)
+    }
+}
+
+/// The places of items in their list, by the places of their database shards.
+pub(super) fn grouped<T>(
+    items: &[T],
+    place_of: impl Fn(&T) -> usize,
+) -> BTreeMap<usize, Vec<usize>> {
+    let mut groups: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
+    for (at, item) in items.iter().enumerate() {
+        groups.entry(place_of(item)).or_default().push(at);
+    }
+    groups
+}
+
+/// Keeps up with the layout.
+pub(super) struct Shards {
+    /// Connections that name no shard.
+    pub gateway: Pool,
+    pub identity: LogIdentity,
+    pub count: ShardCount,
+    layout: watch::Sender<Arc<Layout>>,
+    looked: Mutex<Instant>,
+}
+
+impl Shards {
+    pub fn new(
+        gateway: Pool,
+        names: Vec<DatabaseShard>,
+        identity: LogIdentity,
+        count: ShardCount,
+    ) -> Shards {
+        let open = |name: &DatabaseShard| {
+            Arc::new(MysqlStore::on(gateway.of_shard(name), identity.clone(), count))
+        };
+        let layout = watch::channel(layout(names, count, open)).0;
+        Shards { gateway, identity, count, layout, looked: Mutex::new(Instant::now()) }
+    }
+
+    pub fn now(&self) -> Arc<Layout> {
+        self.layout.borrow().clone()
+    }
+
+    /// Runs for ever.
+    pub async fn watch(&self) {
+        loop {
+            tokio::time::sleep(LOOK_EVERY).await;
+            self.look().await;
+        }
+    }
+
+    /// Asks vtgate, unless somebody has just done so. Without an answer, the layout stays.
+    async fn look(&self) {
+        let Ok(mut looked) = self.looked.try_lock() else { return };
+        if looked.elapsed() < LOOK_AFTER_FAILURE_EVERY {
+            return;
+        }
+        *looked = Instant::now();
+        let known = self.now();
+        let Ok(Ok(names)) = tokio::time::timeout(LOOK_EVERY, read(&self.gateway)).await else {
+            return;
+        };
+        if names == known.names {
+            return;
+        }
+        tracing::info!(before = known.names.len(), now = names.len(), "the database was resharded");
+        let open = |name: &DatabaseShard| match known.names.iter().position(|known| known == name) {
+            Some(place) => known.stores[place].clone(),
+            None => {
+                let pool = self.gateway.of_shard(name);
+                Arc::new(MysqlStore::on(pool, self.identity.clone(), self.count))
+            }
+        };
+        self.layout.send_replace(layout(names, self.count, open));
+    }
+
+    /// Does something on a layout; none where that has changed meanwhile: vtgate may keep what is
+    /// sent to a former shard waiting.
+    pub async fn on<T, E>(
+        &self,
+        layout: &Arc<Layout>,
+        work: impl Future<Output = Result<T, E>>,
+    ) -> Option<Result<T, E>> {
+        let mut layouts = self.layout.subscribe();
+        let outcome = tokio::select! {
+            biased;
+            outcome = work => outcome,
+            _ = layouts.wait_for(|now| !Arc::ptr_eq(now, layout)) => return None,
+        };
+        if outcome.is_err() {
+            self.look().await;
+        }
+        Some(outcome)
+    }
+
+    /// Does what may be repeated, and once more for each new layout that may be why it failed.
+    pub async fn repeating<T, F: Future<Output = Result<T, StoreError>>>(
+        &self,
+        work: impl Fn(Arc<Layout>) -> F,
+    ) -> Result<T, StoreError> {
+        loop {
+            let layout = self.now();
+            match self.on(&layout, work(layout.clone())).await {
+                None => {}
+                Some(Err(_)) if !Arc::ptr_eq(&layout, &self.now()) => {}
+                Some(outcome) => return outcome,
+            }
+        }
+    }
+}
+
+fn layout(
+    names: Vec<DatabaseShard>,
+    count: ShardCount,
+    open: impl Fn(&DatabaseShard) -> Arc<MysqlStore>,
+) -> Arc<Layout> {
+    let place = |shard| names.iter().position(|name| name.holds(ShardId(shard))).unwrap_or(0);
+    let places = (0..count.get()).map(place).collect();
+    Arc::new(Layout { stores: names.iter().map(open).collect(), names, places, count })
+}
+
+/// The shards that serve the keyspace; at least one.
+pub(super) async fn read(gateway: &Pool) -> Result<Vec<DatabaseShard>, StoreError> {
+    let mut lines = Vec::new();
+    for row in gateway.query(b"SHOW VITESS_SHARDS").await.map_err(setup_error)? {
+        lines.push(Cells::new(row).text("shard")?.to_string());
+    }
+    of_keyspace(&gateway.address().database, &lines).map_err(StoreError::Unavailable)
+}
+
+fn of_keyspace(keyspace: &str, lines: &[String]) -> Result<Vec<DatabaseShard>, String> {
+    let mut shards = Vec::new();
+    for name in lines.iter().filter_map(|line| line.strip_prefix(keyspace)?.strip_prefix('/')) {
+        let shard = DatabaseShard::named(keyspace, name);
+        shards.push(shard.ok_or_else(|| format!("the name of shard {name} is no range"))?);
+    }
+    shards.sort_by_key(|shard| shard.start);
+    let mut next = Some(0);
+    for shard in &shards {
+        if next != Some(shard.start) {
+            return Err(format!("no shard of Vitess ends where {shard} begins"));
+        }
+        next = shard.end;
+    }
+    match next {
+        None => Ok(shards),
+        Some(_) => Err(format!(
+            "not all of keyspace {keyspace} is served; storage.url has to name it without a shard \
+             or a type of tablet"
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_shards_of_a_keyspace_have_to_hold_everything_once() {
+        for (lines, expected) in [
+            ("shop/80- shop2/0 shop/-80 other/east", Some("shop/-80 shop/80-")),
+            ("shop/0", Some("shop/0")),
+            ("shop/-40 shop/80-", None),
+            ("shop/-80", None),
+            ("shop/- shop/-80 shop/80-", None),
+            ("shop/east", None),
+            ("other/0", None),
+        ] {
+            let lines: Vec<String> = lines.split(' ').map(str::to_owned).collect();
+            let found = of_keyspace("shop", &lines).ok().map(|shards| {
+                shards.iter().map(DatabaseShard::to_string).collect::<Vec<_>>().join(" ")
+            });
+            assert_eq!(found.as_deref(), expected, "{lines:?}");
+        }
+    }
+}

@@ -1,0 +1,396 @@
+//! Events on Vitess: each statement goes to the database shard of its entities, and what several
+//! of them answer is put together.
+
+use super::shards::{Layout, Shards, grouped};
+use super::{editions, vindexes};
+use crate::core::{
+    CommandId, EntityId, EntityType, Event, LogIdentity, Partition, Place, ShardCount, StoredEvent,
+    Version,
+};
+use crate::store::error::{AppendError, StoreError};
+use crate::store::mysql::append_all::archive_of;
+use crate::store::mysql::over_shards;
+use crate::store::mysql::store::MysqlStore;
+use crate::store::{Content, End, EventStore, Heads, KeptState, Listing, LogNow};
+use async_trait::async_trait;
+use futures_util::future::try_join_all;
+use futures_util::{StreamExt, stream};
+use parking_lot::Mutex;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use tokio_util::task::AbortOnDropHandle;
+
+/// How many database shards are asked at once for what may be large.
+const AT_ONCE: usize = 8;
+
+/// A store on a keyspace of Vitess.
+pub(in crate::store::mysql) struct VitessStore {
+    pub(super) shards: Arc<Shards>,
+    /// An edition that all database shards were seen to have, or a later one.
+    pub(super) spread_edition: Mutex<Option<u64>>,
+    /// Whether it was opened to be read as it is.
+    pub(super) changes_nothing: bool,
+    _watching: AbortOnDropHandle<()>,
+}
+
+impl VitessStore {
+    pub(super) fn new(shards: Shards, changes_nothing: bool) -> VitessStore {
+        let shards = Arc::new(shards);
+        let watched = shards.clone();
+        let watching = AbortOnDropHandle::new(tokio::spawn(async move { watched.watch().await }));
+        VitessStore {
+            shards,
+            spread_edition: Mutex::default(),
+            changes_nothing,
+            _watching: watching,
+        }
+    }
+
+    /// Asks the database shard of each item; the answers in the order of the items. Fails where
+    /// those of several weigh more than `bytes_max` together.
+    async fn gather<I, A, F>(
+        &self,
+        items: &[I],
+        id: fn(&I) -> &EntityId,
+        (weight, bytes_max): (fn(&A) -> usize, usize),
+        ask: impl Fn(Arc<MysqlStore>, Vec<I>) -> F + Sync,
+    ) -> Result<Vec<A>, StoreError>
+    where
+        I: Clone + Send + Sync,
+        A: Send,
+        F: Future<Output = Result<Vec<A>, StoreError>> + Send,
+    {
+        let ask = &ask;
+        let gather = |layout: Arc<Layout>| async move {
+            let groups = grouped(items, |item| layout.place_of_entity(id(item)));
+            let are_several = groups.len() > 1;
+            let mut asked = Vec::with_capacity(groups.len());
+            for (place, members) in groups {
+                let own = members.iter().map(|at| items[*at].clone()).collect();
+                let answers = ask(layout.stores[place].clone(), own);
+                asked
+                    .push(async move { answers.await.map(|found| members.into_iter().zip(found)) });
+            }
+            let mut answered = stream::iter(asked).buffer_unordered(AT_ONCE);
+            let (mut answers, mut bytes) = (Vec::with_capacity(items.len()), 0);
+            while let Some(found) = answered.next().await {
+                answers.extend(found?.inspect(|(_, answer)| bytes += weight(answer)));
+                if are_several && bytes > bytes_max {
+                    return Err(StoreError::TooLarge);
+                }
+            }
+            answers.sort_unstable_by_key(|(at, _)| *at);
+            Ok(answers.into_iter().map(|(_, answer)| answer).collect())
+        };
+        self.shards.repeating(gather).await
+    }
+
+    /// The outcome of an append under the edition of these events, to these database shards.
+    async fn outcome(
+        &self,
+        layout: &Arc<Layout>,
+        (events, places): (&[Event], &[usize]),
+        append: impl Future<Output = Result<(), AppendError>>,
+    ) -> Result<(), AppendError> {
+        let outcome = self.shards.on(layout, append).await;
+        match outcome.unwrap_or_else(|| Err(AppendError::Unknown("the shards have changed".into())))
+        {
+            Err(AppendError::Outdated) => {
+                if !editions::in_force(layout).await.is_ok_and(|now| now == archive_of(events)) {
+                    return Err(AppendError::Outdated);
+                }
+                // The writer is right. A copy is behind, or what its events build on is gone.
+                let _ = try_join_all(places.iter().map(|at| editions::follow(layout, *at))).await;
+                Err(AppendError::KeyTaken)
+            }
+            outcome => outcome,
+        }
+    }
+}
+
+/// For answers that are small.
+fn unweighed<A>() -> (fn(&A) -> usize, usize) {
+    (|_| 0, 0)
+}
+
+/// One page of the pages of all database shards. It ends where the first of them stopped looking.
+fn merged(pages: Vec<Listing>, limit: usize) -> Listing {
+    let stop = |page: &Listing| {
+        let last = page.entities.last().filter(|_| page.entities.len() >= limit);
+        page.next.clone().or_else(|| last.map(|(id, _)| id.clone()))
+    };
+    let stop = pages.iter().filter_map(stop).min();
+    let mut entities: Vec<_> = pages.into_iter().flat_map(|page| page.entities).collect();
+    entities.retain(|(id, _)| stop.as_ref().is_none_or(|stop| id <= stop));
+    entities.sort();
+    entities.truncate(limit);
+    Listing { next: stop.filter(|_| entities.len() < limit), entities }
+}
+
+#[async_trait]
+impl EventStore for VitessStore {
+    fn identity(&self) -> &LogIdentity {
+        &self.shards.identity
+    }
+
+    fn shards(&self) -> ShardCount {
+        self.shards.count
+    }
+
+    fn has_one_commit_order(&self) -> bool {
+        self.shards.now().stores.len() == 1
+    }
+
+    fn may_repeat_appends(&self) -> bool {
+        true
+    }
+
+    fn append_bytes_max(&self) -> usize {
+        self.shards.now().first().append_bytes_max()
+    }
+
+    async fn create_type(&self, entity_type: &EntityType) -> Result<(), StoreError> {
+        let create = |layout: Arc<Layout>| async move {
+            // The first one last: it is the one that is asked which tables there are.
+            let others = layout.stores[1..].iter();
+            try_join_all(others.map(|store| store.create_type(entity_type))).await?;
+            layout.first().create_type(entity_type).await?;
+            vindexes::keep(&self.shards.gateway, &layout.first().pool).await
+        };
+        self.shards.repeating(create).await
+    }
+
+    async fn tables(&self) -> Result<Vec<EntityType>, StoreError> {
+        self.shards.repeating(|layout| async move { layout.first().tables().await }).await
+    }
+
+    async fn head(&self, partition: &Partition) -> Result<u64, StoreError> {
+        let read =
+            |layout: Arc<Layout>| async move { layout.of(partition.shard).head(partition).await };
+        self.shards.repeating(read).await
+    }
+
+    async fn append(&self, partition: &Partition, events: &[Event]) -> Result<(), AppendError> {
+        let layout = self.shards.now();
+        let place = layout.place_of(partition.shard);
+        let append = layout.stores[place].append(partition, events);
+        self.outcome(&layout, (events, &[place]), append).await
+    }
+
+    async fn append_all(&self, appends: &[(Partition, Vec<Event>)]) -> Result<(), AppendError> {
+        let Some((partition, events)) = appends.first() else { return Ok(()) };
+        let layout = self.shards.now();
+        let groups = grouped(appends, |(partition, _)| layout.place_of(partition.shard));
+        let places: Vec<usize> = groups.into_keys().collect();
+        let steps = over_shards::steps(appends, &layout.names, layout.count);
+        let store = layout.of(partition.shard);
+        let append = over_shards::send(&store.pool, &steps, store.statement_max());
+        self.outcome(&layout, (events, &places), append).await
+    }
+
+    async fn newest(
+        &self,
+        entity_type: &EntityType,
+        ids: &[EntityId],
+        bytes_max: usize,
+    ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
+        let weight =
+            |found: &Option<StoredEvent>| found.as_ref().map_or(0, |one| one.event.weight());
+        self.gather(
+            ids,
+            |id| id,
+            (weight, bytes_max),
+            |store, ids| async move { store.newest(entity_type, &ids, bytes_max).await },
+        )
+        .await
+    }
+
+    async fn newest_places(
+        &self,
+        entity_type: &EntityType,
+        ids: &[EntityId],
+    ) -> Result<Vec<Option<Place>>, StoreError> {
+        self.gather(
+            ids,
+            |id| id,
+            unweighed(),
+            |store, ids| async move { store.newest_places(entity_type, &ids).await },
+        )
+        .await
+    }
+
+    async fn have_begun(
+        &self,
+        entity_type: &EntityType,
+        ids: &[EntityId],
+    ) -> Result<Vec<bool>, StoreError> {
+        self.gather(
+            ids,
+            |id| id,
+            unweighed(),
+            |store, ids| async move { store.have_begun(entity_type, &ids).await },
+        )
+        .await
+    }
+
+    async fn places(
+        &self,
+        entity_type: &EntityType,
+        id: &EntityId,
+        versions: &[Version],
+    ) -> Result<Vec<Place>, StoreError> {
+        let read = |layout: Arc<Layout>| async move {
+            layout.of_entity(id).places(entity_type, id, versions).await
+        };
+        self.shards.repeating(read).await
+    }
+
+    async fn find(
+        &self,
+        entity_type: &EntityType,
+        commands: &[(EntityId, CommandId)],
+    ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
+        self.gather(
+            commands,
+            |(id, _)| id,
+            unweighed(),
+            |store, commands| async move { store.find(entity_type, &commands).await },
+        )
+        .await
+    }
+
+    async fn versions(
+        &self,
+        entity_type: &EntityType,
+        id: &EntityId,
+        after: Version,
+        limit: usize,
+        bytes_max: usize,
+        content: Content,
+    ) -> Result<Vec<StoredEvent>, StoreError> {
+        let read = |layout: Arc<Layout>| async move {
+            layout.of_entity(id).versions(entity_type, id, after, limit, bytes_max, content).await
+        };
+        self.shards.repeating(read).await
+    }
+
+    async fn states(
+        &self,
+        entity_type: &EntityType,
+        wanted: &[(EntityId, RangeInclusive<Version>)],
+        bytes_max: usize,
+    ) -> Result<Vec<Vec<KeptState>>, StoreError> {
+        let weight = |kept: &Vec<KeptState>| kept.iter().map(KeptState::bytes).sum();
+        self.gather(
+            wanted,
+            |(id, _)| id,
+            (weight, bytes_max),
+            |store, wanted| async move { store.states(entity_type, &wanted, bytes_max).await },
+        )
+        .await
+    }
+
+    async fn list(
+        &self,
+        entity_type: &EntityType,
+        after: Option<&EntityId>,
+        limit: usize,
+    ) -> Result<Listing, StoreError> {
+        let read = |layout: Arc<Layout>| async move {
+            let pages = layout.stores.iter().map(|store| store.list(entity_type, after, limit));
+            Ok(merged(try_join_all(pages).await?, limit))
+        };
+        self.shards.repeating(read).await
+    }
+
+    async fn heads(&self, entity_types: &[EntityType]) -> Result<Heads, StoreError> {
+        let read = |layout: Arc<Layout>| async move {
+            let found = layout.stores.iter().map(|store| store.heads(entity_types));
+            let found = try_join_all(found).await?;
+            let log = found[0].log;
+            let mut partitions: Vec<_> = found.into_iter().flat_map(|of| of.partitions).collect();
+            partitions.sort();
+            Ok(Heads { partitions, log })
+        };
+        self.shards.repeating(read).await
+    }
+
+    async fn ends(&self, wanted: &[(Partition, u64)]) -> Result<(Vec<End>, LogNow), StoreError> {
+        let read = |layout: Arc<Layout>| async move {
+            let mut groups = grouped(wanted, |(partition, _)| layout.place_of(partition.shard));
+            // For the log itself.
+            groups.entry(0).or_default();
+            let mut asked = Vec::with_capacity(groups.len());
+            for (place, members) in &groups {
+                let own: Vec<_> = members.iter().map(|at| wanted[*at].clone()).collect();
+                let store = &layout.stores[*place];
+                asked.push(async move { store.ends(&own).await });
+            }
+            let found = try_join_all(asked).await?;
+            let (log, mut ends) = (found[0].1, vec![End::default(); wanted.len()]);
+            for (members, (own, _)) in groups.values().zip(found) {
+                members.iter().zip(own).for_each(|(at, end)| ends[*at] = end);
+            }
+            Ok((ends, log))
+        };
+        self.shards.repeating(read).await
+    }
+
+    async fn raise_restored(&self, seen: u64, next: u64) -> Result<u64, StoreError> {
+        let raise =
+            |layout: Arc<Layout>| async move { layout.first().raise_restored(seen, next).await };
+        self.shards.repeating(raise).await
+    }
+
+    async fn read(
+        &self,
+        partition: &Partition,
+        after: u64,
+        limit: usize,
+        bytes_max: usize,
+    ) -> Result<Vec<StoredEvent>, StoreError> {
+        let read = |layout: Arc<Layout>| async move {
+            layout.of(partition.shard).read(partition, after, limit, bytes_max).await
+        };
+        self.shards.repeating(read).await
+    }
+
+    fn connections_lost(&self) -> u64 {
+        self.shards.gateway.losses()
+    }
+
+    async fn barrier(&self) -> Result<(), StoreError> {
+        let pass = |layout: Arc<Layout>| async move {
+            // Nothing was read from one that was never reached.
+            let needs_one = |store: &&Arc<MysqlStore>| {
+                store.pool.server().is_some_and(|server| !server.shows_only_durable_rows())
+            };
+            let stores = layout.stores.iter().filter(needs_one);
+            try_join_all(stores.map(|store| store.barrier())).await.map(drop)
+        };
+        self.shards.repeating(pass).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn page(ids: &str, next: Option<&str>) -> Listing {
+        let entities = ids.split_whitespace().map(|id| (EntityId::trusted(id), 1)).collect();
+        Listing { entities, next: next.map(EntityId::trusted) }
+    }
+
+    #[test]
+    fn a_listing_passes_no_id_that_a_shard_has_not_looked_at() {
+        for (pages, expected) in [
+            (vec![page("a c", None), page("b", None)], page("a b c", None)),
+            (vec![page("a c e", None), page("b d f", None)], page("a b c", None)),
+            (vec![page("a", Some("c")), page("b d f", None)], page("a b", Some("c"))),
+            (vec![page("", Some("m")), page("", Some("k")), page("l", None)], page("", Some("k"))),
+            (vec![page("", None), page("", None)], page("", None)),
+        ] {
+            assert_eq!(merged(pages, 3), expected);
+        }
+    }
+}

@@ -1,0 +1,201 @@
+//! All but events on Vitess: the lease and the tables beside the log, which are in the first
+//! database shard. Every table exists in all of them, since a split copies those of its shard.
+
+use super::shards::Layout;
+use super::store::VitessStore;
+use super::{editions, vindexes};
+use crate::core::EntityType;
+use crate::store::error::{OpenError, StoreError};
+use crate::store::mysql::open;
+use crate::store::{
+    Cells, Dialect, EventStore, Findings, Lease, LeaseStore, Sql, SqlStore, Store, Whereabouts,
+};
+use async_trait::async_trait;
+use futures_util::future::try_join_all;
+use std::sync::Arc;
+
+/// Whether it makes or drops a table or a view. Comments may come first.
+fn changes_schema(sql: &Sql) -> bool {
+    let first = sql.text.lines().find(|line| !line.starts_with("--")).unwrap_or_default();
+    first.starts_with("CREATE ") || first.starts_with("DROP ")
+}
+
+fn place_of(layout: &Layout, whereabouts: Whereabouts<'_>) -> usize {
+    match whereabouts {
+        Whereabouts::Shard(shard) => layout.place_of(shard),
+        Whereabouts::Entity(id) => layout.place_of_entity(id),
+    }
+}
+
+impl VitessStore {
+    /// For what must not be repeated.
+    async fn once<T>(
+        &self,
+        layout: &Arc<Layout>,
+        work: impl Future<Output = Result<T, StoreError>>,
+    ) -> Result<T, StoreError> {
+        let outcome = self.shards.on(layout, work).await;
+        outcome.unwrap_or_else(|| Err(StoreError::Unavailable("the shards have changed".into())))
+    }
+
+    async fn change_schema(&self, layout: &Layout, sql: Sql) -> Result<u64, StoreError> {
+        // The first one last: it is the one that is asked which tables there are.
+        let others = layout.stores[1..].iter();
+        try_join_all(others.map(|store| store.execute(vec![sql.clone()]))).await?;
+        let touched = layout.first().execute(vec![sql]).await?;
+        vindexes::keep(&self.shards.gateway, &layout.first().pool).await?;
+        Ok(touched)
+    }
+}
+
+#[async_trait]
+impl LeaseStore for VitessStore {
+    async fn lease(&self) -> Result<Option<Lease>, StoreError> {
+        self.shards.repeating(|layout| async move { layout.first().lease().await }).await
+    }
+
+    async fn swap_lease(&self, seen: Option<&Lease>, next: &Lease) -> Result<bool, StoreError> {
+        let layout = self.shards.now();
+        self.once(&layout, layout.first().swap_lease(seen, next)).await
+    }
+}
+
+#[async_trait]
+impl SqlStore for VitessStore {
+    fn dialect(&self) -> Dialect {
+        Dialect::MySql
+    }
+
+    fn write_bytes_max(&self) -> usize {
+        self.append_bytes_max()
+    }
+
+    async fn execute(&self, statements: Vec<Sql>) -> Result<u64, StoreError> {
+        let (layout, mut touched) = (self.shards.now(), 0);
+        for sql in statements {
+            touched += if changes_schema(&sql) {
+                self.once(&layout, self.change_schema(&layout, sql)).await?
+            } else {
+                self.once(&layout, layout.first().execute(vec![sql])).await?
+            };
+        }
+        Ok(touched)
+    }
+
+    async fn select(&self, sql: Sql, bytes_max: usize) -> Result<Vec<Cells>, StoreError> {
+        let sql = &sql;
+        let read = |layout: Arc<Layout>| async move {
+            layout.first().select(sql.clone(), bytes_max).await
+        };
+        self.shards.repeating(read).await
+    }
+
+    async fn execute_at(
+        &self,
+        whereabouts: Whereabouts<'_>,
+        statements: Vec<Sql>,
+    ) -> Result<u64, StoreError> {
+        let layout = self.shards.now();
+        self.once(&layout, layout.stores[place_of(&layout, whereabouts)].execute(statements)).await
+    }
+
+    async fn select_at(
+        &self,
+        whereabouts: Whereabouts<'_>,
+        sql: Sql,
+        bytes_max: usize,
+    ) -> Result<Vec<Cells>, StoreError> {
+        let sql = &sql;
+        let read = |layout: Arc<Layout>| async move {
+            layout.stores[place_of(&layout, whereabouts)].select(sql.clone(), bytes_max).await
+        };
+        self.shards.repeating(read).await
+    }
+
+    async fn select_everywhere(
+        &self,
+        sql: Sql,
+        bytes_max: usize,
+    ) -> Result<Vec<Vec<Cells>>, StoreError> {
+        let sql = &sql;
+        let read = |layout: Arc<Layout>| async move {
+            let stores = layout.stores.iter();
+            try_join_all(stores.map(|store| store.select(sql.clone(), bytes_max))).await
+        };
+        self.shards.repeating(read).await
+    }
+
+    async fn change_edition(&self, statements: Vec<Sql>) -> Result<u64, StoreError> {
+        // Nobody could go on to the new one while a database shard is away.
+        self.shards.repeating(|layout| async move { editions::spread(&layout).await }).await?;
+        let touched = self.execute(statements).await?;
+        self.spread_edition().await?;
+        Ok(touched)
+    }
+
+    async fn spread_edition(&self) -> Result<(), StoreError> {
+        let spread = |layout: Arc<Layout>| async move {
+            let edition = editions::in_force(&layout).await?;
+            if *self.spread_edition.lock() != Some(edition) {
+                editions::spread(&layout).await?;
+                *self.spread_edition.lock() = Some(edition);
+            }
+            Ok(())
+        };
+        if self.changes_nothing { Ok(()) } else { self.shards.repeating(spread).await }
+    }
+
+    async fn fence_old_writers(&self, entity_type: &EntityType) -> Result<(), StoreError> {
+        let fence = |layout: Arc<Layout>| async move {
+            let stores = layout.stores.iter();
+            try_join_all(stores.map(|store| store.fence_old_writers(entity_type))).await.map(drop)
+        };
+        self.shards.repeating(fence).await
+    }
+
+    async fn fence_shapeless_writers(&self, entity_type: &EntityType) -> Result<(), StoreError> {
+        let fence = |layout: Arc<Layout>| async move {
+            let fences =
+                layout.stores.iter().map(|store| store.fence_shapeless_writers(entity_type));
+            try_join_all(fences).await.map(drop)
+        };
+        self.shards.repeating(fence).await
+    }
+}
+
+#[async_trait]
+impl Store for VitessStore {
+    /// Of the first database shard, which all commands need. Another one that is away is so for all
+    /// nodes alike, and a balancer should go on sending them the commands of the rest.
+    async fn ready(&self) -> Result<(), StoreError> {
+        self.shards.repeating(|layout| async move { layout.first().ready().await }).await
+    }
+
+    fn engine(&self) -> String {
+        let layout = self.shards.now();
+        match layout.stores.len() {
+            1 => layout.first().engine(),
+            count => format!("{}, in {count} shards", layout.first().engine()),
+        }
+    }
+
+    async fn findings(&self) -> Findings {
+        self.shards.now().first().findings().await
+    }
+
+    fn connections(&self) -> (usize, usize) {
+        let layout = self.shards.now();
+        let each = layout.stores.iter().map(|store| store.connections());
+        each.fold((0, 0), |(used, allowed), one| (used + one.0, allowed + one.1))
+    }
+
+    async fn clock_offset(&self) -> Option<f64> {
+        self.shards.now().first().clock_offset().await
+    }
+
+    async fn log_in_again(&self, url: &str) -> Result<(), OpenError> {
+        open::log_in_again(&self.shards.gateway, url).await?;
+        self.shards.now().stores.iter().for_each(|store| store.pool.drop_idle());
+        Ok(())
+    }
+}

@@ -1,0 +1,135 @@
+//! What the errors of Vitess say about whether an append happened.
+//!
+//! Less than those of MySQL. vtgate sends a statement outside of a transaction again where a tablet
+//! seemed to be away, so an error may be that of a second try while the first one still commits. And
+//! it gives the numbers of MySQL to errors of its own: 1317 also stands for a commit that was not
+//! waited for. So outside of a transaction, only what the first try would have met as well counts.
+
+use super::error::{AppendError, mysql_append_error};
+use mysql_async::{Error, ServerError};
+
+const DUPLICATE_KEY: u16 = 1062;
+const NULL: u16 = 1048;
+/// Begins what a tablet says where it does not take part in a two-phase commit. That comes before
+/// the decision.
+const NO_TWO_PHASES: &str = "VT10002: ";
+
+/// What a tablet said: the text of MySQL, if any, then its number, then the statement.
+fn of_tablet(error: &Error) -> Option<&str> {
+    let Error::Server(ServerError { message, .. }) = error else { return None };
+    let (before, said) = message.strip_prefix("target: ")?.split_once(" desc = ")?;
+    before.contains(": vttablet: rpc error: code = ").then_some(said)
+}
+
+/// The error of the MySQL server behind the tablet. The statement that is quoted after it holds
+/// documents, which may look like errors.
+fn of_mysql(error: &Error) -> Option<ServerError> {
+    let (said, _statement) = of_tablet(error)?.split_once(": Sql: \"")?;
+    let (message, numbers) = said.split_once("(errno ")?;
+    let (code, state) = numbers.split_once(") (sqlstate ")?;
+    let (message, state) = (message.trim_end().to_owned(), state.get(..5)?.to_owned());
+    Some(ServerError { code: code.parse().ok()?, message, state })
+}
+
+/// As on MySQL. With `--queryserver-config-terse-errors` no text names the column that was NULL,
+/// and the store looks whether the writer is outdated indeed.
+fn as_on_mysql(error: ServerError) -> AppendError {
+    match mysql_append_error(&Error::Server(error.clone())) {
+        AppendError::Refused(_) if error.code == NULL && error.message.is_empty() => {
+            AppendError::Outdated
+        }
+        meaning => meaning,
+    }
+}
+
+/// Without its text, which quotes user data.
+fn in_words(error: &Error) -> String {
+    match error {
+        Error::Server(error) => format!("server error {} ({})", error.code, error.state),
+        _ => "connection lost".into(),
+    }
+}
+
+/// What it means where an INSERT has failed that commits by itself.
+pub(super) fn insert_error(error: &Error) -> AppendError {
+    let Some(of_mysql) = of_mysql(error) else { return AppendError::Unknown(in_words(error)) };
+    let code = of_mysql.code;
+    match as_on_mysql(of_mysql) {
+        refused @ AppendError::Refused(_) => refused,
+        taken if code == DUPLICATE_KEY || code == NULL => taken,
+        _ => AppendError::Unknown(in_words(error)),
+    }
+}
+
+/// What it means where a transaction has failed before its COMMIT, which vtgate then does not run.
+pub(super) fn transaction_error(error: &Error) -> AppendError {
+    match of_mysql(error).map(as_on_mysql) {
+        None | Some(AppendError::Unknown(_)) => AppendError::Unavailable(in_words(error)),
+        Some(meaning) => meaning,
+    }
+}
+
+/// What it means where that COMMIT has failed.
+pub(super) fn commit_error(error: &Error) -> AppendError {
+    match of_tablet(error).and_then(|said| said.strip_prefix(NO_TWO_PHASES)) {
+        Some(reason) => AppendError::Unavailable(format!(
+            "bundles and unique values over several database shards need two-phase commit: {}",
+            reason.split(" (CallerID").next().unwrap_or_default()
+        )),
+        None => AppendError::Unknown(in_words(error)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn error(code: u16, said: &str) -> Error {
+        let message =
+            format!("target: shop.-80.primary: vttablet: rpc error: code = X desc = {said}");
+        Error::Server(ServerError { code, message, state: "HY000".into() })
+    }
+
+    fn of_statement(code: u16, text: &str) -> Error {
+        let forged = r#"Sql: "insert …", BindVars: {"x (errno 1062) (sqlstate 23000): Sql: \""}"#;
+        error(code, &format!("{text}(errno {code}) (sqlstate HY000) (CallerID: u): {forged}"))
+    }
+
+    fn name(error: &AppendError) -> String {
+        format!("{error:?}").split('(').next().unwrap().to_owned()
+    }
+
+    #[test]
+    fn only_what_a_first_try_would_have_met_too_is_definite_outside_of_a_transaction() {
+        let position = "Duplicate entry '7-1' for key 'account.PRIMARY' ";
+        let version = "Duplicate entry 'a-1' for key 'account.unique_version' ";
+        for (error, alone, in_transaction) in [
+            (of_statement(1062, position), "PositionTaken", "PositionTaken"),
+            (of_statement(1062, version), "KeyTaken", "KeyTaken"),
+            (of_statement(1062, ""), "KeyTaken", "KeyTaken"),
+            (of_statement(1048, "Column 'event_id' cannot be null "), "KeyTaken", "KeyTaken"),
+            (of_statement(1048, "Column 'committed_at' cannot be null "), "Outdated", "Outdated"),
+            (of_statement(1048, ""), "Outdated", "Outdated"),
+            (of_statement(1406, ""), "Refused", "Refused"),
+            (of_statement(1205, "Lock wait timeout exceeded "), "Unknown", "Interrupted"),
+            (of_statement(1213, ""), "Unknown", "Interrupted"),
+            (of_statement(1290, ""), "Unknown", "Unavailable"),
+            (of_statement(1317, ""), "Unknown", "Interrupted"),
+            (of_statement(2013, ""), "Unknown", "Unavailable"),
+            (error(1317, "context canceled"), "Unknown", "Unavailable"),
+            (error(1062, "something of its own"), "Unknown", "Unavailable"),
+        ] {
+            assert_eq!(name(&insert_error(&error)), alone, "{error}");
+            assert_eq!(name(&transaction_error(&error)), in_transaction, "{error}");
+            assert_eq!(name(&commit_error(&error)), "Unknown", "{error}");
+        }
+    }
+
+    #[test]
+    fn a_commit_is_definite_only_where_two_phases_are_refused() {
+        let refused = error(1317, "VT10002: not allowed: semi-sync is not (CallerID: u)");
+        assert!(commit_error(&refused).to_string().ends_with("not allowed: semi-sync is not"));
+        assert_eq!(name(&commit_error(&refused)), "Unavailable");
+        assert_eq!(name(&commit_error(&of_statement(1105, "x VT10002: "))), "Unknown");
+    }
+}
