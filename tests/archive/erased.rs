@@ -208,7 +208,7 @@ async fn nothing_is_left(place: Place) {
     }
 }
 
-on_each_engine!(erased, nothing_is_left);
+on_each_engine!(erased, nothing_is_left, on_vitess);
 
 /// Whoever sends a bundle again must not hear that nothing of it happened, when nobody can tell any
 /// more, or cannot now.

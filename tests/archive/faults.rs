@@ -111,13 +111,11 @@ async fn times_in_the_future_are_passed(place: Place) {
                     rusqlite::Connection::open(folder.path().join("quokka.sqlite")).unwrap();
                 connection.execute(&format!("UPDATE account SET committed_at = committed_at + 31536000000000 WHERE {versions}"), []).unwrap();
             }
-            Place::Server(database) => {
+            Place::Server(_) | Place::Vitess(_) => {
                 let update = format!(
                     "UPDATE account SET committed_at = committed_at + INTERVAL 1 YEAR WHERE {versions}"
                 );
-                mysql_async::prelude::Queryable::query_drop(&mut database.admin().await, update)
-                    .await
-                    .unwrap();
+                super::execute(&place, &update).await;
             }
         }
     }

@@ -128,4 +128,4 @@ async fn all_events_come_back(place: Place) {
     compare(&before, &answers(&server, &[]).await);
 }
 
-on_each_engine!(left, all_events_come_back);
+on_each_engine!(left, all_events_come_back, on_vitess);

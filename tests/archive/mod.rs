@@ -8,6 +8,7 @@ mod restored;
 
 use crate::support::place::{Place, on_each_engine};
 use crate::support::quokka::{Reply, Server, Setup, client, get, post, send};
+use mysql_async::prelude::Queryable;
 use serde_json::{Value, json};
 use std::path::Path;
 
@@ -54,11 +55,12 @@ async fn rows(place: &Place, table: &str) -> u64 {
                 rusqlite::Connection::open(folder.path().join("quokka.sqlite")).unwrap();
             connection.query_row(&count, [], |row| row.get::<_, u32>(0)).unwrap().into()
         }
-        Place::Server(database) => {
-            mysql_async::prelude::Queryable::query_first(&mut database.admin().await, count)
-                .await
-                .unwrap()
-                .unwrap()
+        Place::Server(_) | Place::Vitess(_) => {
+            let mut rows = 0;
+            for mut server in place.servers().await {
+                rows += server.query_first::<u64, _>(&count).await.unwrap().unwrap();
+            }
+            rows
         }
     }
 }
@@ -71,10 +73,13 @@ pub async fn execute(place: &Place, statement: &str) -> u64 {
                 rusqlite::Connection::open(folder.path().join("quokka.sqlite")).unwrap();
             connection.execute(statement, []).unwrap() as u64
         }
-        Place::Server(database) => {
-            let mut admin = database.admin().await;
-            mysql_async::prelude::Queryable::query_drop(&mut admin, statement).await.unwrap();
-            admin.affected_rows()
+        Place::Server(_) | Place::Vitess(_) => {
+            let mut changed = 0;
+            for mut server in place.servers().await {
+                server.query_drop(statement).await.unwrap();
+                changed += server.affected_rows();
+            }
+            changed
         }
     }
 }
@@ -265,7 +270,7 @@ async fn nobody_notices(place: Place) {
     assert_eq!(get(&client(), &server.base, "/v1/entities/account/b3").await.unwrap().status, 404);
 }
 
-on_each_engine!(history, nobody_notices);
+on_each_engine!(history, nobody_notices, on_vitess);
 
 /// A node that has not heard of the archive knows heads and states whose rows are gone. It must
 /// neither take their places nor handle an old command again.
@@ -322,4 +327,4 @@ async fn a_node_that_was_away_is_not_fooled(place: Place) {
     }
 }
 
-on_each_engine!(stale, a_node_that_was_away_is_not_fooled);
+on_each_engine!(stale, a_node_that_was_away_is_not_fooled, on_vitess);

@@ -22,6 +22,7 @@ fn back_up(place: &Place) -> Box<dyn FnOnce()> {
                 std::fs::copy(copy.path().join("copy"), &file).unwrap();
             })
         }
+        Place::Vitess(_) => unreachable!("it has backups of its own"),
         Place::Server(database) => {
             let url = url::Url::parse(database.url()).unwrap();
             let (port, name) =

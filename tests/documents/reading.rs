@@ -47,7 +47,7 @@ async fn many_documents_come_in_the_order_asked_and_in_pages() {
     assert_eq!(got, names);
 }
 
-on_each_engine!(what_only_reads_sees_the_newest_state_and_leaves_no_event, newest);
+on_each_engine!(what_only_reads_sees_the_newest_state_and_leaves_no_event, newest, on_vitess);
 async fn newest(place: Place) {
     let code = Code::new("");
     let servers = [code.on(&place).start(), code.on(&place).start()];

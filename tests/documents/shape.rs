@@ -3,7 +3,7 @@
 use super::*;
 use crate::support::place::on_each_engine;
 
-on_each_engine!(old_and_new_nodes_reshape_each_document_once, side_by_side);
+on_each_engine!(old_and_new_nodes_reshape_each_document_once, side_by_side, on_vitess);
 async fn side_by_side(place: Place) {
     let (old_code, new_code) = (Code::new(""), Code::new(""));
     let (old_server, new_server) = (old_code.on(&place).start(), new_code.on(&place).start());

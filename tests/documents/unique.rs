@@ -56,7 +56,7 @@ async fn rush(place: Place) {
     check_index(&place, &nodes[0]).await;
 }
 
-on_each_engine!(one_holder_in_batches_and_bundles, in_order);
+on_each_engine!(one_holder_in_batches_and_bundles, in_order, on_vitess);
 async fn in_order(place: Place) {
     let code = Code::new(UNIQUE);
     let server = code.on(&place).start();
@@ -89,7 +89,7 @@ async fn in_order(place: Place) {
     check_index(&place, &node).await;
 }
 
-on_each_engine!(one_holder_from_the_moment_it_is_in_force, under_load);
+on_each_engine!(one_holder_from_the_moment_it_is_in_force, under_load, on_vitess);
 async fn under_load(place: Place) {
     let codes = [Code::new(""), Code::new("")];
     let servers = codes.each_ref().map(|code| code.on(&place).start());

@@ -104,4 +104,4 @@ async fn follow(place: Place) {
     assert_eq!(sizes, HashSet::from([Some(4), Some(2), None]));
 }
 
-on_each_engine!(a_follower_can_tell_when_it_has_the_whole_of_a_bundle, follow);
+on_each_engine!(a_follower_can_tell_when_it_has_the_whole_of_a_bundle, follow, on_vitess);

@@ -199,7 +199,7 @@ async fn all_or_nothing(place: Place) {
     );
 }
 
-on_each_engine!(bundles_happen_as_a_whole_or_not_at_all, all_or_nothing);
+on_each_engine!(bundles_happen_as_a_whole_or_not_at_all, all_or_nothing, on_vitess);
 
 /// Money that moves in bundles between a few accounts, beside single commands on the same ones,
 /// through two servers: nobody hears an error, and none is lost or made.
@@ -259,7 +259,7 @@ async fn transfers(place: Place) {
     assert_eq!(sum, 5000 + deposited.load(Ordering::Relaxed) as i64);
 }
 
-on_each_engine!(bundles_and_single_commands_share_entities_without_an_error, transfers);
+on_each_engine!(bundles_and_single_commands_share_entities_without_an_error, transfers, on_vitess);
 
 /// Clients that move money in bundles and send each again until it is answered.
 struct Movers {
@@ -391,7 +391,7 @@ async fn kill_the_server(place: Place) {
     movers.finish(&server.base).await;
 }
 
-on_each_engine!(a_killed_server_leaves_bundles_whole, kill_the_server);
+on_each_engine!(a_killed_server_leaves_bundles_whole, kill_the_server, on_vitess);
 
 async fn kill_the_database(database: Database) {
     let server = Setup::on(database.url()).start();
@@ -519,7 +519,7 @@ async fn beside_a_hot_entity(place: Place) {
     );
 }
 
-on_each_engine!(a_bundle_with_a_hot_entity_gets_through, beside_a_hot_entity);
+on_each_engine!(a_bundle_with_a_hot_entity_gets_through, beside_a_hot_entity, on_vitess);
 
 /// A stranger's transaction that holds one partition makes a bundle wait that needs it; the other
 /// partitions of that bundle hardly notice.

@@ -164,7 +164,7 @@ async fn reads(client: &Client, server: &Server) -> Vec<(String, String)> {
     all
 }
 
-on_each_engine!(first_answer_a_journey_reads_the_same_everywhere_and_for_ever, journey);
+on_each_engine!(first_answer_a_journey_reads_the_same_everywhere_and_for_ever, journey, on_vitess);
 
 /// Ids, keys, numbers and texts that stores are known to confuse.
 async fn odd_data(place: Place) {
@@ -230,7 +230,7 @@ async fn odd_data(place: Place) {
     }
 }
 
-on_each_engine!(odd_data_comes_back_to_the_byte, odd_data);
+on_each_engine!(odd_data_comes_back_to_the_byte, odd_data, on_vitess);
 
 /// Fifty tries of one id at once, through two servers that both think the entity is theirs.
 async fn duplicates(place: Place) {
@@ -255,7 +255,7 @@ async fn duplicates(place: Place) {
     assert_eq!((&state["version"], &state["state"]["balance"]), (&json!(1), &json!(5)));
 }
 
-on_each_engine!(duplicates_at_once_are_one_command, duplicates);
+on_each_engine!(duplicates_at_once_are_one_command, duplicates, on_vitess);
 
 /// One bad command of each kind among a hundred good ones, all sent at once.
 async fn neighbours(place: Place) {

@@ -114,7 +114,7 @@ async fn sale(place: Place) {
     assert!(is_same && printed.contains(&format!("order: {SEATS} commands")), "{printed}");
 }
 
-on_each_engine!(each_seat_is_sold_once_however_many_want_it, sale);
+on_each_engine!(each_seat_is_sold_once_however_many_want_it, sale, on_vitess);
 
 async fn references(place: Place) {
     let server = place.setup().start();

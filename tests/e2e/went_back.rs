@@ -4,8 +4,9 @@
 use super::load::history;
 use crate::support::place::{Place, on_each_engine};
 use crate::support::quokka::{Reply, Server, client, get, post};
+use quokka::core::ShardId;
 use quokka::store::conformance::options;
-use quokka::store::{Sql, Store, open};
+use quokka::store::{Sql, Store, Whereabouts, open};
 use reqwest::Client;
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,9 +35,13 @@ impl Copy {
     async fn of(place: &Place) -> Copy {
         let store = open(&options(&place.url())).await.unwrap();
         let heads = store
-            .select(Sql::plain("SELECT shard, MAX(event_id) FROM note GROUP BY shard"), usize::MAX)
+            .select_everywhere(
+                Sql::plain("SELECT shard, MAX(event_id) FROM note GROUP BY shard"),
+                usize::MAX,
+            )
             .await
-            .unwrap();
+            .unwrap()
+            .concat();
         Copy { store, heads }
     }
 
@@ -51,7 +56,11 @@ impl Copy {
         });
         let lost =
             format!("DELETE FROM note WHERE NOT ({})", kept.collect::<Vec<_>>().join(" OR "));
-        self.store.execute(vec![Sql::plain(lost)]).await.unwrap();
+        // Once on each server: on Vitess, odd shards are on a second one.
+        let servers = if self.store.has_one_commit_order() { 1 } else { 2 };
+        for shard in (0..servers).map(ShardId).map(Whereabouts::Shard) {
+            self.store.execute_at(shard, vec![Sql::plain(&lost)]).await.unwrap();
+        }
     }
 }
 
@@ -136,7 +145,11 @@ async fn lose_the_newest_events(place: Place) {
     }
 }
 
-on_each_engine!(shorter_but_whole_new_commands_go_on_from_what_is_there, lose_the_newest_events);
+on_each_engine!(
+    shorter_but_whole_new_commands_go_on_from_what_is_there,
+    lose_the_newest_events,
+    on_vitess
+);
 
 /// Nobody sends anything, and a server behind a living connection is changed: it is noticed all the
 /// same, and a follower that waits hears it.
@@ -163,7 +176,7 @@ async fn notice_while_idle(place: Place) {
     server.has_logged("the log went back").await;
 }
 
-on_each_engine!(a_log_that_went_back_is_noticed_while_nobody_writes, notice_while_idle);
+on_each_engine!(a_log_that_went_back_is_noticed_while_nobody_writes, notice_while_idle, on_vitess);
 
 /// A server that was started since knows nothing of what was lost. The token of a follower does,
 /// also where the log has grown past it.

@@ -10,8 +10,8 @@ use serde_json::json;
 use std::ops::RangeInclusive;
 
 on_each_engine!(each_kind_of_damage_is_named_with_its_place, damage);
-on_each_engine!(an_earlier_log_is_known_again_wherever_its_events_are, earlier_log);
-on_each_engine!(holes_are_closed_after_showing_what_is_lost, holes);
+on_each_engine!(an_earlier_log_is_known_again_wherever_its_events_are, earlier_log, on_vitess);
+on_each_engine!(holes_are_closed_after_showing_what_is_lost, holes, on_vitess);
 
 /// These versions of `a` and `b`, in turns: version 3 of them are the events 5 and 6.
 async fn write(server: &Server, versions: RangeInclusive<u32>) {

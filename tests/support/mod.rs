@@ -12,4 +12,5 @@ pub mod proxy;
 pub mod quokka;
 pub mod server;
 pub mod sinks;
+pub mod vitess;
 pub mod wire;

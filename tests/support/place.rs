@@ -3,11 +3,13 @@
 
 use super::quokka::Setup;
 use super::server::{Database, Engine, Settings};
+use super::vitess::Keyspace;
 
 /// A fresh database, gone when the test ends.
 pub enum Place {
     Sqlite(tempfile::TempDir),
     Server(Database),
+    Vitess(Keyspace),
 }
 
 impl Place {
@@ -32,6 +34,16 @@ impl Place {
                 format!("sqlite:{}", folder.path().join("quokka.sqlite").display())
             }
             Place::Server(database) => database.url().to_owned(),
+            Place::Vitess(keyspace) => keyspace.url().to_owned(),
+        }
+    }
+
+    /// A connection of the administrator to each of its servers.
+    pub async fn servers(&self) -> Vec<mysql_async::Conn> {
+        match self {
+            Place::Sqlite(_) => Vec::new(),
+            Place::Server(database) => vec![database.admin().await],
+            Place::Vitess(keyspace) => keyspace.servers().await,
         }
     }
 
@@ -41,9 +53,10 @@ impl Place {
     }
 }
 
-/// Makes one test an engine of an `async fn(Place)`.
+/// Makes one test an engine of an `async fn(Place)`; with `on_vitess` behind it, one more on two
+/// shards of Vitess.
 macro_rules! on_each_engine {
-    ($name:ident, $test:path) => {
+    ($name:ident, $test:path $(, $on_vitess:ident)?) => {
         mod $name {
             use super::*;
             use crate::support::place::Place;
@@ -69,6 +82,15 @@ macro_rules! on_each_engine {
                     $test(place).await;
                 }
             }
+
+            $(
+                #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+                async fn $on_vitess() {
+                    if let Some(keyspace) = crate::support::vitess::Keyspace::of_two_shards().await {
+                        $test(Place::Vitess(keyspace)).await;
+                    }
+                }
+            )?
         }
     };
 }

@@ -145,7 +145,7 @@ impl Engine {
     }
 }
 
-fn missing<T>(engine: Engine, why: &str) -> Option<T> {
+pub fn missing<T>(engine: impl std::fmt::Debug, why: &str) -> Option<T> {
     assert!(
         std::env::var_os("TEST_REQUIRE_SERVERS").is_none_or(|value| value != "1"),
         "{engine:?} {why}, and TEST_REQUIRE_SERVERS=1"

@@ -178,7 +178,7 @@ async fn the_example_views_answer(place: Place) {
     assert_eq!(server.stop().code(), Some(0));
 }
 
-on_each_engine!(examples, the_example_views_answer);
+on_each_engine!(examples, the_example_views_answer, on_vitess);
 
 fn module(folder: &Path, text: &str) {
     std::fs::write(folder.join("by_owner.js"), text).unwrap();
@@ -434,7 +434,7 @@ async fn a_changed_view_is_built_beside_the_old_one(place: Place) {
     );
 }
 
-on_each_engine!(rebuild, a_changed_view_is_built_beside_the_old_one);
+on_each_engine!(rebuild, a_changed_view_is_built_beside_the_old_one, on_vitess);
 
 async fn a_sync_view_holds_what_was_answered(place: Place) {
     let folder = tempfile::tempdir().unwrap();

@@ -1,0 +1,166 @@
+//! The bank on two nodes, with transfers, a follower of the feed and a view, while the database
+//! changes under it.
+
+use crate::e2e::load::{Load, check};
+use crate::store::until;
+use crate::support::quokka::{Reply, Setup, client, get, post, send};
+use crate::support::vitess::Vitess;
+use futures_util::future::join_all;
+use serde_json::json;
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
+
+/// Accounts between which money is moved, and what each begins with.
+const ACCOUNTS: usize = 12;
+const OPENING: i64 = 1_000_000;
+
+/// Sends until the answer is not one of those that ask for another try.
+async fn patiently(request: impl Fn() -> reqwest::RequestBuilder) -> Reply {
+    let mut answered = None;
+    until("a request is answered", async || {
+        answered = Some(send(request()).await.unwrap());
+        answered.as_ref().is_some_and(|reply| !matches!(reply.status, 503 | 504))
+    })
+    .await;
+    let reply = answered.unwrap();
+    assert_eq!(reply.status, 200, "{}", reply.body);
+    reply
+}
+
+/// Moves 1 from one account to another until told to stop; from where to where each went.
+async fn transfer(
+    base: &str,
+    number: usize,
+    stop: &AtomicBool,
+    count: &AtomicUsize,
+) -> Vec<[usize; 2]> {
+    let (client, mut done) = (client(), Vec::new());
+    while !stop.load(Ordering::Relaxed) {
+        let from = (number + done.len()) % ACCOUNTS;
+        let to = (from + 1 + done.len() % 5) % ACCOUNTS;
+        let part = |account, command| {
+            json!({
+                "entity_type": "account", "entity_id": format!("t{account}"), "command": command,
+                "command_id": format!("t{number}-{}", done.len()), "request": { "amount": 1 },
+            })
+        };
+        let body = json!({ "commands": [part(from, "charge"), part(to, "deposit")] }).to_string();
+        let request =
+            || client.post(format!("{base}/v1/bundles")).header("content-type", "application/json");
+        patiently(|| request().body(body.clone())).await;
+        done.push([from, to]);
+        count.fetch_add(1, Ordering::Relaxed);
+    }
+    done
+}
+
+/// Follows the feed until its end after `stop`; the last version and balance of each account.
+async fn follow(base: &str, stop: &AtomicBool) -> HashMap<String, (u64, i64)> {
+    let (client, mut since, mut accounts) = (client(), String::new(), HashMap::new());
+    loop {
+        let is_last = stop.load(Ordering::Relaxed);
+        let url = format!("{base}/v1/feed?types=account&limit=1000{since}");
+        let page = patiently(|| client.get(&url)).await.json();
+        let events = page["events"].as_array().unwrap();
+        for event in events {
+            let now =
+                (event["version"].as_u64().unwrap(), event["state"]["balance"].as_i64().unwrap());
+            let before = accounts.insert(event["entity_id"].as_str().unwrap().to_owned(), now);
+            assert_eq!(before.map_or(0, |(version, _)| version) + 1, now.0, "{event}");
+        }
+        if is_last && events.is_empty() {
+            return accounts;
+        }
+        since = format!("&since={}", page["next_batch"].as_str().unwrap());
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
+
+/// Nothing is lost or doubled while these commands of the tool run, one after the other.
+async fn bank_goes_on(vitess: &Vitess, changes: &[(&str, &[&str])]) {
+    let views = tempfile::tempdir().unwrap();
+    std::fs::copy("examples/views/account_by_owner.js", views.path().join("account_by_owner.js"))
+        .unwrap();
+    let setup = Setup::on(vitess.url()).set("views.path", views.path().to_str().unwrap());
+    let nodes = [setup.start(), setup.start()];
+    let bases = Arc::new(nodes.iter().map(|node| node.base.clone()).collect::<Vec<_>>());
+    let client = client();
+    for account in 0..ACCOUNTS {
+        let (path, opening) = (format!("account/t{account}/open"), json!({ "amount": OPENING }));
+        assert_eq!(
+            post(&client, &bases[0], &path, "open", &opening.to_string()).await.unwrap().status,
+            200
+        );
+    }
+    let (stops_moving, stops_following) = (AtomicBool::new(false), AtomicBool::new(false));
+    let transfers = AtomicUsize::new(0);
+    let load = Load::start("d", &bases, 2, 16);
+    let change = async {
+        let goes_on = async || {
+            let before = transfers.load(Ordering::Relaxed);
+            load.until(load.answered.load(Ordering::Relaxed) + 50).await;
+            until("transfers go on", async || transfers.load(Ordering::Relaxed) > before + 20)
+                .await;
+        };
+        for (command, arguments) in changes {
+            goes_on().await;
+            vitess.tool(command, arguments).await;
+        }
+        goes_on().await;
+        stops_moving.store(true, Ordering::Relaxed);
+        load.finish().await
+    };
+    let work = async {
+        let moving =
+            (0..2).map(|number| transfer(&bases[number], number, &stops_moving, &transfers));
+        let done = tokio::join!(change, join_all(moving));
+        stops_following.store(true, Ordering::Relaxed);
+        done
+    };
+    let ((deposits, moved), followed) = tokio::join!(work, follow(&bases[1], &stops_following));
+
+    check(&bases[0], &deposits).await;
+    let mut expected: HashMap<String, (u64, i64)> =
+        (0..ACCOUNTS).map(|account| (format!("t{account}"), (1, OPENING))).collect();
+    let moved = moved
+        .into_iter()
+        .flatten()
+        .flat_map(|[from, to]| [(format!("t{from}"), -1), (format!("t{to}"), 1)]);
+    for (account, amount) in
+        moved.chain(deposits.into_iter().map(|deposit| (deposit.entity, deposit.amount)))
+    {
+        let (version, balance) = expected.entry(account).or_default();
+        (*version, *balance) = (*version + 1, *balance + amount);
+    }
+    assert_eq!(followed, expected);
+    for (account, (_, balance)) in &expected {
+        let path = format!("/v1/views/account_by_owner/{account}");
+        until("the view has caught up", async || {
+            get(&client, &bases[0], &path).await.unwrap().json()["document"]["balance"] == *balance
+        })
+        .await;
+    }
+    let (is_whole, report) = setup.run(&["verify"]);
+    assert!(is_whole, "{report}");
+    for node in nodes {
+        assert!(!node.log().contains("went back"), "{}", node.log());
+    }
+}
+
+/// The one server of a small database becomes two, and the second of those two again.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nothing_is_lost_or_doubled_while_shards_are_split() {
+    let Some(vitess) = Vitess::start(&["-"], "") else { return };
+    let splits: [(&str, &[&str]); 2] =
+        [("split", &["-", "-80", "80-"]), ("split", &["80-", "80-c0", "c0-"])];
+    bank_goes_on(&vitess, &splits).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nothing_is_lost_or_doubled_where_the_primary_of_a_shard_is_killed() {
+    let Some(vitess) = Vitess::start(&["-80", "80-"], "") else { return };
+    vitess.tool("replicate", &["80-"]).await;
+    bank_goes_on(&vitess, &[("fail-over", &["80-"])]).await;
+}

@@ -1,0 +1,210 @@
+//! The store over two database shards.
+
+use crate::store::until;
+use crate::support::vitess::Keyspace;
+use futures_util::future::join_all;
+use mysql_async::prelude::Queryable;
+use quokka::core::{EntityId, EntityType, Event, Json, Partition};
+use quokka::log::archive::list::List;
+use quokka::store::conformance::{account, command, event, id, options, partition, store};
+use quokka::store::{AppendError, Store, open};
+
+fn partition_of(name: &str) -> Partition {
+    partition(options("").shards.shard_of(&id(name)).0)
+}
+
+/// The name of an entity in the first database shard, and of one in the second.
+fn one_in_each() -> [String; 2] {
+    [0, 1].map(|place| {
+        let mut names = (0..).map(|number| format!("e{number}"));
+        names.find(|name| partition_of(name).shard.0 % 2 == place).unwrap()
+    })
+}
+
+fn appends(names: &[String], versions: [u64; 2]) -> Vec<(Partition, Vec<Event>)> {
+    let append = |(name, version): (&String, u64)| {
+        (partition_of(name), vec![event(version, name, version, &format!("k{version}"))])
+    };
+    let mut appends: Vec<_> = names.iter().zip(versions).map(append).collect();
+    appends.sort_by(|one, other| one.0.cmp(&other.0));
+    appends
+}
+
+async fn versions(store: &dyn Store, names: &[String]) -> Vec<u64> {
+    let ids: Vec<EntityId> = names.iter().map(|name| id(name)).collect();
+    let places = store.newest_places(&account(), &ids).await.unwrap();
+    places.into_iter().map(|place| place.map_or(0, |place| place.version)).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn entities_are_where_their_vindex_says_and_are_read_as_from_one_server() {
+    let Some(keyspace) = Keyspace::of_two_shards().await else { return };
+    let store = store(keyspace.url()).await;
+    let names: Vec<String> = (0..100).map(|number| format!("e{number:02}")).collect();
+    for name in &names {
+        let partition = partition_of(name);
+        let next = store.head(&partition).await.unwrap() + 1;
+        store.append(&partition, &[event(next, name, 1, "k")]).await.unwrap();
+    }
+    // vtgate plans these itself, and refuses what would ask all shards.
+    let mut gateway = keyspace.gateway().await;
+    for name in &names {
+        let shard = partition_of(name).shard;
+        let select =
+            format!("SELECT 1 FROM account WHERE shard = {shard} AND entity_id = '{name}'");
+        assert_eq!(gateway.query_first(select).await.unwrap(), Some(1), "{name}");
+        let select = format!("SELECT edition FROM quokka_editions WHERE shard = {shard}");
+        assert_eq!(gateway.query_first(select).await.unwrap(), Some(0), "{name}");
+    }
+    assert!(gateway.query_drop("SELECT 1 FROM account").await.is_err());
+
+    let ids: Vec<EntityId> = names.iter().rev().map(|name| id(name)).collect();
+    let newest = store.newest(&account(), &ids, usize::MAX).await.unwrap();
+    assert!(newest.into_iter().map(|stored| stored.unwrap().event.entity_id).eq(ids.clone()));
+    let (mut listed, mut after) = (Vec::new(), None);
+    for _ in 0..names.len().div_ceil(7) {
+        let page = store.list(&account(), after.as_ref(), 7).await.unwrap();
+        listed.extend(page.entities.into_iter().map(|(id, _)| id));
+        after = listed.last().cloned();
+    }
+    assert!(listed.iter().eq(ids.iter().rev()));
+    let heads = store.heads(&[account()]).await.unwrap().partitions;
+    assert_eq!(heads.iter().map(|(_, head)| head).sum::<u64>(), 100);
+    let (ends, _) = store.ends(&heads).await.unwrap();
+    for ((partition, head), end) in heads.iter().zip(ends) {
+        let known = end.known.unwrap();
+        assert_eq!((&partition_of(known.entity_id.as_str()), known.event_id), (partition, *head));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn appends_over_two_shards_happen_together_or_not_at_all() {
+    let Some(keyspace) = Keyspace::of_two_shards().await else { return };
+    let (store, names) = (store(keyspace.url()).await, one_in_each());
+    store.append_all(&appends(&names, [1, 1])).await.unwrap();
+    for taken in [[1, 2], [2, 1]] {
+        let outcome = store.append_all(&appends(&names, taken)).await;
+        assert!(matches!(outcome, Err(AppendError::KeyTaken)), "{taken:?}: {outcome:?}");
+        assert_eq!(versions(&*store, &names).await, [1, 1]);
+    }
+    let next = appends(&names, [2, 2]);
+    let outcomes = join_all((0..6).map(|_| store.append_all(&next))).await;
+    assert_eq!(outcomes.iter().filter(|outcome| outcome.is_ok()).count(), 1, "{outcomes:?}");
+    assert_eq!(versions(&*store, &names).await, [2, 2]);
+}
+
+/// The decision is written in the first shard, and the second one fails to prepare.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_commit_that_fails_is_not_said_to_have_left_nothing() {
+    let Some(keyspace) = Keyspace::of_two_shards().await else { return };
+    let (store, names) = (store(keyspace.url()).await, one_in_each());
+    let mut server = keyspace.server("80-").await;
+    server.query_drop("RENAME TABLE _vt.redo_state TO _vt.away").await.unwrap();
+    let outcome = store.append_all(&appends(&names, [1, 1])).await;
+    server.query_drop("RENAME TABLE _vt.away TO _vt.redo_state").await.unwrap();
+    assert!(matches!(outcome, Err(AppendError::Unknown(_))), "{outcome:?}");
+    assert_eq!(versions(&*store, &names).await, [0, 0]);
+    store.append_all(&appends(&names, [1, 1])).await.unwrap();
+}
+
+/// A transaction that is left open stands for one that is prepared.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_decides_about_a_bundle_waits_for_the_second_half_of_a_commit() {
+    let Some(keyspace) = Keyspace::of_two_shards().await else { return };
+    let (store, [_, name]) = (store(keyspace.url()).await, one_in_each());
+    let partition = partition_of(&name);
+    let (mut writer, mut watcher) = (keyspace.server("80-").await, keyspace.server("80-").await);
+    for version in 1..=2 {
+        let insert = format!(
+            "BEGIN; INSERT INTO account (shard, event_id, entity_id, version, command_id, command_name, \
+             outcome, handler_version, response, handled_at, committed_at) \
+             VALUES ({}, {version}, '{name}', {version}, 'k{version}', 'c', 'accepted', '', '1', 0, NOW())",
+            partition.shard
+        );
+        writer.query_drop(insert).await.unwrap();
+        let commit = async {
+            let waits = "SELECT COUNT(*) FROM performance_schema.data_lock_waits \
+                WHERE BLOCKING_ENGINE_TRANSACTION_ID < 1 << 40";
+            until("all three wait", async || watcher.query_first(waits).await.unwrap() == Some(3))
+                .await;
+            writer.query_drop("COMMIT").await.unwrap();
+        };
+        let (entity_type, commands) = (account(), [(id(&name), command(&format!("k{version}")))]);
+        let (found, newest, head, ()) = tokio::join!(
+            store.find(&entity_type, &commands),
+            versions(&*store, std::slice::from_ref(&name)),
+            store.head(&partition),
+            commit
+        );
+        assert!(found.unwrap()[0].is_some());
+        assert_eq!((newest[0], head.unwrap()), (version, version));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nobody_notices_that_each_shard_has_its_own_copy_of_the_edition() {
+    let Some(keyspace) = Keyspace::of_two_shards().await else { return };
+    let (store, names) = (store(keyspace.url()).await, one_in_each());
+    let append = async |name: &str, version, edition| {
+        let mut event = event(version, name, version, &format!("k{version}"));
+        event.needs.archive = edition;
+        store.append(&partition_of(name), &[event]).await
+    };
+    let list = List::new(store.clone());
+    list.renew().await.unwrap();
+    let (edition, _) = list.edition().await.unwrap();
+    for name in &names {
+        assert!(matches!(append(name, 1, 0).await, Err(AppendError::Outdated)), "{name}");
+        append(name, 1, edition).await.unwrap();
+    }
+    assert!(matches!(store.append_all(&appends(&names, [2, 2])).await, Err(AppendError::Outdated)));
+
+    // Whoever changed it has died before the copies followed. Who reads the rules has them follow.
+    let mut first = keyspace.server("-80").await;
+    first.query_drop("UPDATE quokka_log SET edition = 7").await.unwrap();
+    quokka::store::rules::prepare(&*store, &account()).await.unwrap();
+    quokka::store::rules::read(&*store).await.unwrap();
+    assert!(matches!(append(&names[1], 2, edition).await, Err(AppendError::Outdated)));
+
+    // A shard that has lost its copies gets them back from the first writer who misses them.
+    keyspace.server("80-").await.query_drop("DELETE FROM quokka_editions").await.unwrap();
+    assert!(matches!(append(&names[1], 2, 7).await, Err(AppendError::KeyTaken)));
+    append(&names[1], 2, 7).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn more_is_read_than_one_message_of_vitess_holds() {
+    let Some(keyspace) = Keyspace::of_two_shards().await else { return };
+    let (store, [_, name]) = (store(keyspace.url()).await, one_in_each());
+    let state = Some(Json::trusted(format!("\"{}\"", "x".repeat(3 << 20))));
+    for version in 1..=6 {
+        let event =
+            Event { state: state.clone(), ..event(version, &name, version, &version.to_string()) };
+        store.append(&partition_of(&name), &[event]).await.unwrap();
+    }
+    assert_eq!(store.read(&partition_of(&name), 0, 9, usize::MAX).await.unwrap().len(), 6);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_cannot_work_is_refused_in_words() {
+    let Some(keyspace) = Keyspace::of_two_shards().await else { return };
+    for (end, expected) in [
+        ("_other", "Vitess has no keyspace quokka_other"),
+        (":-80", "has to name it without a shard"),
+        ("@primary", "has to name it without a shard"),
+    ] {
+        let refusal = open(&options(&format!("{}{end}", keyspace.url()))).await.err().unwrap();
+        assert!(refusal.to_string().contains(expected), "{refusal}");
+    }
+    let store = store(keyspace.url()).await;
+    assert!(store.engine().starts_with("Vitess 24."), "{}", store.engine());
+    let other = "ALTER VSCHEMA ON hashed ADD VINDEX by_hash (entity_id) USING xxhash";
+    let mut gateway = keyspace.gateway().await;
+    gateway.query_drop(other).await.unwrap();
+    until("vtgate knows it", async || {
+        gateway.query_drop("SHOW VSCHEMA VINDEXES ON hashed").await.is_ok()
+    })
+    .await;
+    let refusal = store.create_type(&EntityType::new("hashed").unwrap()).await.unwrap_err();
+    assert!(refusal.to_string().contains("it has to be reverse_bits on shard"), "{refusal}");
+}
