@@ -4,7 +4,7 @@
 
 use super::declared::{Declared, DeclaredEntity, document_schema};
 use super::model::{Api, Command, Entity, Member, Record, Type, View};
-use super::names::{Scope, pascal};
+use super::names::{Scope, pascal, pascals};
 use crate::handler::integers::{Integers, Place, follow};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,16 +17,16 @@ impl Api {
     /// The model, in which nothing has one of the names that a printer reserves.
     pub fn of(declared: &Declared, reserved: &[&str]) -> Api {
         let mut all = Records { names: Scope::new(reserved), list: Vec::new() };
-        let type_names: Vec<String> =
-            declared.entities.keys().map(|name| all.names.take(&pascal(name))).collect();
+        let type_names = all.names.take_all(declared.entities.keys(), pascal);
+        let names = type_names.into_iter().zip(pascals(declared.entities.keys()));
         let mut api = Api::default();
-        for ((name, entity), type_name) in declared.entities.iter().zip(type_names) {
-            api.entities.push(all.entity(name, type_name, entity));
+        for ((name, entity), (type_name, stem)) in declared.entities.iter().zip(names) {
+            api.entities.push(all.entity(name, type_name, &stem, entity));
         }
-        for (name, columns) in &declared.views {
+        for ((name, columns), stem) in declared.views.iter().zip(pascals(declared.views.keys())) {
             let key = json!({"properties": {"key": {"type": "string"}}, "required": ["key"]});
             let schema = json!({"allOf": [document_schema(columns), key]});
-            let document = all.schema(Some(&schema), &format!("{}Document", pascal(name)));
+            let document = all.schema(Some(&schema), &format!("{stem}Document"));
             api.views.push(View { name: name.clone(), document });
         }
         Api { records: all.list, ..api }
@@ -39,16 +39,25 @@ struct Records {
 }
 
 impl Records {
-    fn entity(&mut self, name: &str, type_name: String, entity: &DeclaredEntity) -> Entity {
-        let state = self.schema(entity.state.as_ref(), &format!("{}State", pascal(name)));
+    /// The names of its records begin with `stem`.
+    fn entity(
+        &mut self,
+        name: &str,
+        type_name: String,
+        stem: &str,
+        entity: &DeclaredEntity,
+    ) -> Entity {
+        let state = self.schema(entity.state.as_ref(), &format!("{stem}State"));
         let mut commands = Vec::new();
-        for (command_name, command) in &entity.commands {
-            let prefix = pascal(name) + &pascal(command_name);
+        let words = pascals(entity.commands.keys());
+        for ((command_name, command), word) in entity.commands.iter().zip(words) {
+            let prefix = format!("{stem}{word}");
             let request = self.schema(command.request.as_ref(), &prefix);
             let response = self.schema(command.response.as_ref(), &format!("{prefix}Response"));
             let mut rejects = Vec::new();
-            for (code, details) in command.rejects.iter().flatten() {
-                let details = self.schema(Some(details), &format!("{prefix}{}", pascal(code)));
+            let words = pascals(command.rejects.iter().flat_map(BTreeMap::keys));
+            for ((code, details), word) in command.rejects.iter().flatten().zip(words) {
+                let details = self.schema(Some(details), &format!("{prefix}{word}"));
                 rejects.push((code.clone(), details));
             }
             commands.push(Command {
@@ -304,12 +313,13 @@ impl<'s> Reading<'s, '_> {
             }
         }
         let mut members = Vec::new();
-        for (member, parts) in properties {
+        let words = pascals(properties.keys());
+        for ((member, parts), word) in properties.into_iter().zip(words) {
             let place = place.map(|place| place.member(member));
             members.push(Member {
                 name: member.to_owned(),
                 description: description(&self.expanded(parts.clone())),
-                holds: self.value(parts, &[], place.as_ref(), &format!("{name}{}", pascal(member))),
+                holds: self.value(parts, &[], place.as_ref(), &format!("{name}{word}")),
                 is_required: required.contains(&member),
             });
         }

@@ -44,18 +44,21 @@ fn types(api: &Api) -> String {
         out += "\nimport \"context\"\n";
     }
     let mut type_names = scope(&[RESERVED]);
-    let mut methods = scope(&[VETTED, "Bulk Bundle Close Follow Send"]);
-    for entity in &api.entities {
+    let views: Vec<String> = api.views.iter().map(|view| format!("{} view", view.name)).collect();
+    let names = api.entities.iter().map(|entity| &entity.name).chain(&views);
+    let methods = scope(&[VETTED, "Bulk Bundle Close Follow Send"]).take_all(names, pascal);
+    let (of_entities, of_views) = methods.split_at(api.entities.len());
+    for (entity, method) in api.entities.iter().zip(of_entities) {
         type_names.take(&entity.type_name);
-        out += &entity_type(entity, &methods.take(&pascal(&entity.name)));
+        out += &entity_type(entity, method);
     }
     for record in &api.records {
         type_names.take(&record.name);
         out += &record_type(api, record);
     }
-    for view in &api.views {
-        let name = format!("{}View", pascal(&view.name));
-        out += &view_type(api, view, &type_names.take(&name), &methods.take(&name));
+    let view_types = type_names.take_all(&views, pascal);
+    for ((view, type_name), method) in api.views.iter().zip(view_types).zip(of_views) {
+        out += &view_type(api, view, &type_name, method);
     }
     out + &only_reads(api)
 }
@@ -81,8 +84,7 @@ func (e {type_name}) Get(ctx context.Context) (*Snapshot[{state}], error) {{
     );
     // Commands choose first, so that none loses its name to a further method of another.
     let mut methods = scope(&[VETTED, "Get"]);
-    let names: Vec<String> =
-        entity.commands.iter().map(|command| methods.take(&pascal(&command.name))).collect();
+    let names = methods.take_all(entity.commands.iter().map(|command| &command.name), pascal);
     for (command, call) in entity.commands.iter().zip(names) {
         let answer = methods.take(&format!("{call}Answer"));
         let build = methods.take(&format!("{call}Command"));
@@ -143,20 +145,18 @@ fn only_reads(api: &Api) -> String {
 
 fn view_type(api: &Api, view: &View, type_name: &str, method: &str) -> String {
     let (name, document) = (&view.name, go_type(&view.document));
-    let columns = api.records.iter().filter(|record| record.name == document);
-    let mut names = scope(&["Document Groups Query"]);
+    let records = api.records.iter().filter(|record| record.name == document);
+    let columns = records.flat_map(|record| &record.members);
+    let names = scope(&["Document Groups Query"])
+        .take_all(columns.clone().map(|column| &column.name), pascal);
     let (mut fields, mut values) = (Vec::new(), String::new());
-    for column in columns.flat_map(|record| &record.members) {
+    for (column, name) in columns.zip(names) {
         let holds = go_type(&column.holds);
         // Columns of JSON are never compared.
         if holds != "any" {
             let holds = format!("Column[{}]", holds.trim_start_matches('*'));
             values += &format!("\t\t{holds}{{{}}},\n", quoted(&column.name));
-            fields.push(Field {
-                name: names.take(&pascal(&column.name)),
-                holds,
-                ..Field::default()
-            });
+            fields.push(Field { name, holds, ..Field::default() });
         }
     }
     let fields = aligned(&fields);
@@ -190,8 +190,9 @@ fn record_type(api: &Api, record: &Record) -> String {
     let name = &record.name;
     let mut names = scope(&["MarshalJSON UnmarshalJSON"]);
     let mut fields = Vec::new();
-    for member in &record.members {
-        fields.push(field(api, member, names.take(&pascal(&member.name))));
+    let of_members = names.take_all(record.members.iter().map(|member| &member.name), pascal);
+    for (member, name) in record.members.iter().zip(of_members) {
+        fields.push(field(api, member, name));
     }
     if let Some(others) = &record.others {
         let name = names.take("Others");

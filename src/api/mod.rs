@@ -10,6 +10,8 @@ pub mod declared;
 pub mod go;
 pub mod model;
 pub mod names;
+#[cfg(test)]
+mod names_tests;
 pub mod openapi;
 pub mod python;
 mod references;

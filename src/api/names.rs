@@ -1,7 +1,8 @@
 //! Identifiers for names of any kind.
 
 use heck::{ToSnakeCase, ToUpperCamelCase};
-use std::collections::BTreeSet;
+use sha2::{Digest, Sha256};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// `red_packet` as `RedPacket`: ASCII, and a letter first.
 pub fn pascal(name: &str) -> String {
@@ -11,6 +12,17 @@ pub fn pascal(name: &str) -> String {
 /// `placedAt` as `placed_at`: ASCII, and a letter first.
 pub fn snake(name: &str) -> String {
     with_letter_first(ascii(name).to_snake_case(), "x")
+}
+
+/// [`pascal`] for names that stand beside each other, as [`Scope::take_all`] tells them apart.
+pub fn pascals(names: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<String> {
+    Scope::default().take_all(names, pascal)
+}
+
+/// Four digits that depend on nothing but the name.
+fn number_of(name: &str) -> u32 {
+    let hash = Sha256::digest(name);
+    1000 + u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]]) % 9000
 }
 
 fn ascii(name: &str) -> String {
@@ -33,8 +45,41 @@ impl Scope {
 
     /// Takes an identifier: the wanted one, or that with the first number from 2 on that is free.
     pub fn take(&mut self, wanted: &str) -> String {
+        let name = self.first_free(wanted);
+        self.0.insert(name.clone());
+        name
+    }
+
+    /// Takes an identifier for each of these names, in their order. Where several would get the
+    /// same one, as `pay_out` and `pay__out` do, each gets a number that is made of its own name.
+    /// None keeps the plain one, since nobody knows which had it before the other came: in a client
+    /// that is generated anew, no identifier may come to mean something else.
+    pub fn take_all(
+        &mut self,
+        names: impl IntoIterator<Item = impl AsRef<str>>,
+        spell: impl Fn(&str) -> String,
+    ) -> Vec<String> {
+        let mut wishes = Vec::new();
+        let mut wanted_by: BTreeMap<String, usize> = BTreeMap::new();
+        for name in names {
+            let wanted = self.first_free(&spell(name.as_ref()));
+            *wanted_by.entry(wanted.clone()).or_default() += 1;
+            wishes.push((name, wanted));
+        }
+        self.0.extend(wanted_by.keys().cloned());
+        let mut identifiers = Vec::new();
+        for (name, wanted) in wishes {
+            identifiers.push(match wanted_by[&wanted] {
+                1 => wanted,
+                _ => self.take(&format!("{wanted}{}", number_of(name.as_ref()))),
+            });
+        }
+        identifiers
+    }
+
+    fn first_free(&self, wanted: &str) -> String {
         let (mut name, mut number) = (wanted.to_owned(), 1);
-        while !self.0.insert(name.clone()) {
+        while self.0.contains(&name) {
             number += 1;
             name = format!("{wanted}{number}");
         }

@@ -3,7 +3,7 @@
 
 use super::Declared;
 use super::model::{Api, Command, Entity, Record, Type, View};
-use super::names::{Scope, pascal, snake};
+use super::names::{Scope, pascal, pascals, snake};
 use std::collections::BTreeSet;
 
 /// A formatter that changed the files would make them old for `--check`.
@@ -63,7 +63,8 @@ pub fn files(declared: &Declared) -> Vec<(&'static str, String)> {
         items: vec![TYPES_HEAD.to_owned()],
     };
     printer.client(&api);
-    api.entities.iter().for_each(|entity| printer.entity(entity));
+    let stems = pascals(api.entities.iter().map(|entity| &entity.name));
+    api.entities.iter().zip(stems).for_each(|(entity, stem)| printer.entity(entity, &stem));
     printer.views(&api);
     api.records.iter().for_each(|record| printer.record(record));
     let types = printer.items.join("\n");
@@ -83,10 +84,10 @@ struct Printer<'a> {
 
 impl Printer<'_> {
     fn client(&mut self, api: &Api) {
-        let mut methods = Scope::new(&[&COMMON_METHODS[..], &CLIENT_METHODS].concat());
+        let methods = Scope::new(&[&COMMON_METHODS[..], &CLIENT_METHODS].concat())
+            .take_all(api.entities.iter().map(|entity| &entity.name), identifier);
         let (mut text, mut reading) = (String::from("impl Client {\n"), String::new());
-        for Entity { name, type_name, commands, .. } in &api.entities {
-            let method = identifier(&mut methods, name);
+        for (Entity { name, type_name, commands, .. }, method) in api.entities.iter().zip(methods) {
             text += &format!(
                 "    /// The `{name}` with this id.\n    \
                  pub fn {method}(&self, id: impl Into<String>) -> {type_name} {{\n        \
@@ -108,9 +109,10 @@ impl Printer<'_> {
         ));
     }
 
-    fn entity(&mut self, entity: &Entity) {
+    /// The names of its enums begin with `stem`.
+    fn entity(&mut self, entity: &Entity, stem: &str) {
         let Entity { name, type_name, .. } = entity;
-        let state = self.type_of(&entity.state, &format!("{}State", pascal(name)));
+        let state = self.type_of(&entity.state, &format!("{stem}State"));
         let mut text = format!(
             "/// An entity of the type `{name}`.\n#[derive(Debug, Clone)]\n\
              pub struct {type_name} {{\n    target: Target,\n}}\n\nimpl {type_name} {{\n    \
@@ -118,10 +120,11 @@ impl Printer<'_> {
              pub async fn get(&self) -> Result<Option<Versioned<{state}>>, Error> {{\n        \
              self.target.get().await\n    }}\n"
         );
-        let mut methods = Scope::new(&[&COMMON_METHODS[..], &["get"]].concat());
-        for command in &entity.commands {
-            let method = identifier(&mut methods, &command.name);
-            text += &self.command(command, &method, &(pascal(name) + &pascal(&command.name)));
+        let names = entity.commands.iter().map(|command| &command.name);
+        let methods = Scope::new(&[&COMMON_METHODS[..], &["get"]].concat())
+            .take_all(names.clone(), identifier);
+        for ((command, method), word) in entity.commands.iter().zip(methods).zip(pascals(names)) {
+            text += &self.command(command, &method, &format!("{stem}{word}"));
         }
         self.items.push(text + "}\n");
     }
@@ -158,9 +161,8 @@ impl Printer<'_> {
              #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]\n\
              #[serde(tag = \"code\", content = \"details\")]\npub enum {name} {{\n"
         );
-        let mut variants = Scope::new(&["Self"]);
-        for (code, details) in rejects {
-            let variant = variants.take(&pascal(code));
+        let variants = Scope::new(&["Self"]).take_all(rejects.iter().map(|(code, _)| code), pascal);
+        for ((code, details), variant) in rejects.iter().zip(variants) {
             let details = self.type_of(details, &format!("{prefix}{variant}"));
             text += &format!("    #[serde(rename = {code:?})]\n    {variant}({details}),\n");
         }
@@ -173,9 +175,9 @@ impl Printer<'_> {
             "/// Has a method for each view.\n#[derive(Debug, Clone)]\n\
              pub struct Views {\n    client: Client,\n}\n\nimpl Views {",
         );
-        let mut methods = Scope::new(&COMMON_METHODS);
-        for View { name, document } in &api.views {
-            let method = identifier(&mut methods, name);
+        let methods = Scope::new(&COMMON_METHODS)
+            .take_all(api.views.iter().map(|view| &view.name), identifier);
+        for (View { name, document }, method) in api.views.iter().zip(methods) {
             let document = self.type_of(document, &format!("{}Document", pascal(name)));
             text += &format!(
                 "\n    /// The view `{name}`.\n    \
@@ -191,10 +193,11 @@ impl Printer<'_> {
 
     fn columns(&mut self, document: &Record) {
         let mut text = format!("impl {} {{\n", document.name);
-        let mut constants = Scope::default();
         // Columns of JSON are never compared.
-        for member in document.members.iter().filter(|member| member.holds != Type::Any) {
-            let constant = constants.take(&snake(&member.name).to_uppercase());
+        let columns = document.members.iter().filter(|member| member.holds != Type::Any);
+        let names = columns.clone().map(|member| &member.name);
+        let constants = Scope::default().take_all(names, |name| snake(name).to_uppercase());
+        for (member, constant) in columns.zip(constants) {
             let (holds, name) = (self.type_of(&without_null(&member.holds), ""), &member.name);
             text += &format!(
                 "    pub const {constant}: Column<Self, {holds}> = Column::new({name:?});\n"
@@ -208,8 +211,9 @@ impl Printer<'_> {
         text += "#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]\n";
         text += &format!("pub struct {} {{\n", record.name);
         let mut fields = Scope::default();
-        for member in &record.members {
-            let field = identifier(&mut fields, &member.name);
+        let of_members =
+            fields.take_all(record.members.iter().map(|member| &member.name), identifier);
+        for (member, field) in record.members.iter().zip(of_members) {
             let mut holds = self.type_of(&member.holds, &(record.name.clone() + &pascal(&field)));
             holds = match without_null(&member.holds) {
                 Type::Record(name) if self.recursive.contains(name.as_str()) => {
@@ -294,9 +298,8 @@ impl Printer<'_> {
             "#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]\n\
              pub enum {name} {{\n"
         );
-        let mut variants = Scope::new(&["Self", "Unlisted"]);
-        for word in &words {
-            let variant = variants.take(&pascal(word));
+        let variants = Scope::new(&["Self", "Unlisted"]).take_all(&words, pascal);
+        for (word, variant) in words.iter().zip(variants) {
             text += &format!("    #[serde(rename = {word:?})]\n    {variant},\n");
         }
         // A member that was forgotten must be refused, and not pass for the first word.
@@ -315,10 +318,10 @@ fn without_null(holds: &Type) -> Type {
 }
 
 /// The name of a method or a field.
-fn identifier(scope: &mut Scope, name: &str) -> String {
+fn identifier(name: &str) -> String {
     let name = snake(name);
     let is_keyword = KEYWORDS.split(' ').any(|keyword| keyword == name);
-    scope.take(&if is_keyword { name + "_" } else { name })
+    if is_keyword { name + "_" } else { name }
 }
 
 /// One line without a block of code, which `cargo test` would run, and without the marks of

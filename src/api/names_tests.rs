@@ -1,0 +1,63 @@
+//! Identifiers in clients that are generated anew, after names were added.
+
+use super::names::{Scope, snake};
+use super::{Declared, go, rust};
+use serde_json::{Map, Value, json};
+
+#[test]
+fn no_identifier_comes_to_mean_another_name() {
+    let names = ["get", "get2", "payOut", "pay__out", "pay_out", "pay_out2", "pay_out_"];
+    let mut meanings = std::collections::BTreeMap::new();
+    let identifiers = |names: &[&str]| Scope::new(&["get"]).take_all(names, snake);
+    for chosen in 0..1_u32 << names.len() {
+        let is_chosen = |at: &usize| chosen & 1 << at != 0;
+        let some: Vec<&str> = (0..names.len()).filter(is_chosen).map(|at| names[at]).collect();
+        meanings.insert(chosen, identifiers(&some).into_iter().zip(some).collect::<Vec<_>>());
+    }
+    for (fewer, before) in &meanings {
+        for (_, after) in meanings.iter().filter(|(more, _)| *more & fewer == *fewer) {
+            for (identifier, name) in before {
+                let is_taken_over = |(now, of): &(String, &str)| now == identifier && of != name;
+                assert!(!after.iter().any(is_taken_over), "{before:?} became {after:?}");
+            }
+        }
+    }
+    assert_eq!(identifiers(&["get", "payOut"]), ["get2", "pay_out"]);
+}
+
+/// Has these names wherever one can stand.
+fn declared(names: &[&str]) -> Declared {
+    let each = |value: Value| -> Map<String, Value> {
+        names.iter().map(|name| ((*name).to_owned(), value.clone())).collect()
+    };
+    let record = json!({"type": "object", "properties": each(json!({"enum": names}))});
+    let command = json!({"request": record, "rejects": each(record.clone())});
+    let entity = json!({"state": {"properties": each(record)}, "commands": each(command)});
+    let views = each(each(json!("integer")).into());
+    serde_json::from_value(json!({"entities": each(entity), "views": views})).unwrap()
+}
+
+#[test]
+fn names_that_are_spelled_alike_leave_the_plain_spelling_to_none_in_go_and_rust() {
+    for files in [go::files, rust::files] {
+        // What stands in identifiers right behind the spelling that the names share.
+        let endings = |names: &[&str]| {
+            let (_, text) = files(&declared(names)).pop().unwrap();
+            let mut endings = std::collections::BTreeSet::new();
+            for line in text.lines().filter(|line| !line.trim_start().starts_with("//")) {
+                let code: String = line.split('"').step_by(2).collect();
+                for spelling in ["PayOut", "pay_out", "PAY_OUT"] {
+                    for rest in code.split(spelling).skip(1) {
+                        let rest = rest.strip_prefix("View").unwrap_or(rest);
+                        let digits = rest.chars().take_while(char::is_ascii_digit).take(4);
+                        endings.insert(digits.collect::<String>());
+                    }
+                }
+            }
+            endings
+        };
+        assert!(endings(&["pay_out"]).contains(""));
+        let both = endings(&["pay_out", "pay__out"]);
+        assert!(both.iter().all(|number| number.len() == 4), "{both:?}");
+    }
+}
