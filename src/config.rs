@@ -107,6 +107,13 @@ pub struct Storage {
     pub url: StorageUrl,
     /// A file that holds the URL, for secrets that are mounted as files.
     pub url_file: Option<PathBuf>,
+    /// A read-only replica of that database; the content of `replica_url_file`, where that is set.
+    pub replica_url: Option<StorageUrl>,
+    /// A file that holds the replica's URL.
+    pub replica_url_file: Option<PathBuf>,
+    /// How far the replica may be behind and still be read.
+    #[serde(with = "humantime_serde")]
+    pub replica_lag_max: Duration,
     /// Number of shards. The whole cluster must agree on it, and it is fixed when the database is
     /// first used.
     pub shards: u16,
@@ -406,6 +413,9 @@ impl Default for Config {
             storage: Storage {
                 url: StorageUrl::new("sqlite:quokka-data/quokka.sqlite"),
                 url_file: None,
+                replica_url: None,
+                replica_url_file: None,
+                replica_lag_max: Duration::from_secs(5),
                 shards: 64,
                 pool: 16,
                 statement_timeout: Duration::from_secs(8),
@@ -486,8 +496,8 @@ impl Config {
         })?;
         // Such a URL came from its file; a configuration that gives both is refused.
         let lines: Vec<&str> = text.split_inclusive('\n').collect();
-        let has_file =
-            |at: usize| lines.get(at + 1).is_some_and(|next| next.starts_with("url_file = "));
+        let is_file = |line: &&str| line.trim_start_matches("replica_").starts_with("url_file = ");
+        let has_file = |at: usize| lines.get(at + 1).is_some_and(is_file);
         text = (0..lines.len()).filter(|at| !has_file(*at)).map(|at| lines[at]).collect();
         // The password is hidden when it is serialized, and the hidden form could not be read back.
         text = text

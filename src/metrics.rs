@@ -7,9 +7,11 @@
 
 mod commands;
 pub mod node;
+mod replica;
 mod requests;
 
 pub use commands::{CommandCounters, CommandOutcome};
+pub use replica::{Answered, ReplicaMetrics};
 pub use requests::RequestMetrics;
 
 use crate::core::EntityType;
@@ -71,6 +73,7 @@ fn builder() -> Result<PrometheusBuilder, BuildError> {
 
 fn describe() {
     commands::describe();
+    replica::describe();
     requests::describe();
     node::describe();
     describe_histogram!(BATCH_ROWS, "Events written by one statement.");

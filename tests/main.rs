@@ -9,6 +9,7 @@ mod documents;
 mod e2e;
 mod handler;
 mod http;
+mod replica;
 mod running;
 mod store;
 mod support;

@@ -386,48 +386,22 @@ fn finish(mut config: Config, layers: &[Layer]) -> Result<Config, ConfigError> {
     let mut refuse = |key: &str, source: &str, message: String| {
         problems.push(Problem { key: key.into(), source: source.into(), message })
     };
-    let sets = |layer: &Layer, key: &str| {
-        layer
-            .settings
-            .get("storage")
-            .and_then(|storage| storage.as_dict())
-            .is_some_and(|storage| storage.contains_key(key))
-    };
-    let rank = |key: &str| {
-        layers.iter().rposition(|layer| sets(layer, key)).map(|at| (layer_rank(&layers[at]), at))
-    };
-    if let Some(path) = &config.storage.url_file {
-        let (url, file) = (rank("url"), rank("url_file"));
-        let source = file.map_or(DEFAULTS, |(_, at)| &layers[at].name);
-        match (url, file) {
-            (Some((url, _)), Some((file, _))) if url == file => {
-                refuse(
-                    "storage.url_file",
-                    source,
-                    "storage.url is set beside it; give one of the two".into(),
-                );
-            }
-            (Some((url, _)), Some((file, _))) if url > file => config.storage.url_file = None,
-            _ => match text_file::read(path).map(|text| text.trim().to_string()) {
-                Ok(url) if is_storage_url(&url) => match misleading::in_setting("url", &url) {
-                    Some(reason) => refuse("storage.url", &path.display().to_string(), reason),
-                    None => config.storage.url = StorageUrl::new(url),
-                },
-                Ok(_) => refuse(
-                    "storage.url_file",
-                    source,
-                    format!(
-                        "{} holds no storage URL: mysql://user:password@host:port/database or sqlite:PATH",
-                        path.display()
-                    ),
-                ),
-                Err(error) => refuse(
-                    "storage.url_file",
-                    source,
-                    format!("{} cannot be read: {error}", path.display()),
-                ),
-            },
-        }
+    let storage = &mut config.storage;
+    let allowed = "mysql://user:password@host:port/database or sqlite:PATH";
+    if let Some(url) =
+        url_of_file("url", &mut storage.url_file, (is_storage_url, allowed), layers, &mut refuse)
+    {
+        storage.url = url;
+    }
+    let allowed = (rules::is_replica_url as fn(&str) -> bool, rules::REPLICA_URL);
+    if let Some(url) =
+        url_of_file("replica_url", &mut storage.replica_url_file, allowed, layers, &mut refuse)
+    {
+        storage.replica_url = Some(url);
+    }
+    if storage.replica_url.is_some() && storage.url.expose().starts_with("sqlite:") {
+        let message = "is set, and storage.url is SQLite, which has no replicas".to_string();
+        refuse("storage.replica_url", "all layers together", message);
     }
     if config.limits.document_max < config.limits.body_max {
         let message = format!(
@@ -487,6 +461,50 @@ fn finish(mut config: Config, layers: &[Layer]) -> Result<Config, ConfigError> {
         }
     }
     if problems.is_empty() { Ok(config) } else { Err(ConfigError(problems)) }
+}
+
+/// The URL in the file that `storage.NAME_file` names. Where a later layer gives the URL itself, the
+/// file is forgotten.
+fn url_of_file(
+    name: &str,
+    file: &mut Option<PathBuf>,
+    (is_allowed, allowed): (fn(&str) -> bool, &str),
+    layers: &[Layer],
+    refuse: &mut impl FnMut(&str, &str, String),
+) -> Option<StorageUrl> {
+    let path = file.clone()?;
+    let sets = |layer: &Layer, key: &str| {
+        let storage = layer.settings.get("storage").and_then(|storage| storage.as_dict());
+        storage.is_some_and(|storage| storage.contains_key(key))
+    };
+    let rank = |key: &str| {
+        layers.iter().rposition(|layer| sets(layer, key)).map(|at| (layer_rank(&layers[at]), at))
+    };
+    let (of_url, of_file) = (rank(name), rank(&format!("{name}_file")));
+    let source = of_file.map_or(DEFAULTS, |(_, at)| &layers[at].name);
+    let (key, shown) = (format!("storage.{name}"), path.display().to_string());
+    let message = match (of_url, of_file) {
+        (Some((of_url, _)), Some((of_file, _))) if of_url == of_file => {
+            format!("{key} is set beside it; give one of the two")
+        }
+        (Some((of_url, _)), Some((of_file, _))) if of_url > of_file => {
+            *file = None;
+            return None;
+        }
+        _ => match text_file::read(&path).map(|text| text.trim().to_string()) {
+            Ok(url) if is_allowed(&url) => {
+                let Some(reason) = misleading::in_setting("url", &url) else {
+                    return Some(StorageUrl::new(url));
+                };
+                refuse(&key, &shown, reason);
+                return None;
+            }
+            Ok(_) => format!("{shown} holds no storage URL: {allowed}"),
+            Err(error) => format!("{shown} cannot be read: {error}"),
+        },
+    };
+    refuse(&format!("{key}_file"), source, message);
+    None
 }
 
 /// Which layer of the four a source belongs to: all environment variables are one.

@@ -437,6 +437,27 @@ fn what_is_printed_reads_back_as_the_same() {
 }
 
 #[test]
+fn a_replica_is_named_like_the_database_and_never_beside_sqlite() {
+    let secret = tempfile::NamedTempFile::new().unwrap();
+    let url = "mysql://reader:hunter2@replica/quokka";
+    std::fs::write(&secret, url).unwrap();
+    let primary = "storage.url = \"mysql://db/quokka\"";
+    let config =
+        from_file(&format!("{primary}\nstorage.replica_url_file = {:?}", secret.path())).unwrap();
+    assert_eq!(config.storage.replica_url.as_ref().unwrap().expose(), url);
+    assert_eq!(from_file(&config.to_toml().unwrap()), Ok(config));
+    let config = from_file(&format!("{primary}\nstorage.replica_url = {url:?}")).unwrap();
+    assert!(!format!("{config:?} {}", config.to_toml().unwrap()).contains("hunter2"));
+    for file in [
+        format!("storage.replica_url = {url:?}"),
+        format!("{primary}\nstorage.replica_url = \"sqlite:copy\""),
+    ] {
+        let wrong = from_file(&file).unwrap_err().concat();
+        assert!(wrong.starts_with("storage.replica_url") && wrong.contains("SQLite"), "{wrong}");
+    }
+}
+
+#[test]
 fn sizes_are_written_exactly() {
     for (bytes, text) in [
         (0, "0 B"),

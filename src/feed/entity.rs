@@ -185,10 +185,8 @@ impl EntityReader {
             return Ok((entries, is_all));
         }
         let last = tail.log().last_version(&self.entity, |place| place.event_id <= head).await?;
-        let entries = tail
-            .log()
-            .entries_after(&self.sequence(), self.cut.version, last, wanted, bytes_max)
-            .await?;
+        let entries =
+            tail.catch_up(&self.sequence(), (self.cut.version, last), wanted, bytes_max).await?;
         let is_all = entries.last().map_or(self.cut.version, |entry| entry.event().version) >= last;
         Ok((entries, is_all))
     }

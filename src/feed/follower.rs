@@ -6,7 +6,7 @@ use super::contract::{
 use super::entity::EntityReader;
 use super::types::TypesReader;
 use crate::core::feed_token::Cut;
-use crate::log::{Interest, Log, ReadStart, Tail};
+use crate::log::{Interest, Log, ReadStart, Replica, Tail};
 use crate::metrics::FeedMetrics;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -55,7 +55,12 @@ enum Reader {
 impl Feed {
     /// Starts the task that watches the log; it ends with the last clone.
     pub fn start(options: &Options, log: Log) -> Feed {
-        let tail = Arc::new(Tail::new(log, &options.tail));
+        Feed::start_with(options, log, None)
+    }
+
+    /// The same, where followers who are behind may be served by a replica.
+    pub fn start_with(options: &Options, log: Log, replica: Option<Arc<Replica>>) -> Feed {
+        let tail = Arc::new(Tail::new(log, replica, &options.tail));
         let task = AbortOnDropHandle::new(tokio::spawn(tail.clone().run()));
         Feed(Arc::new(Inner {
             tail,

@@ -15,7 +15,7 @@ use super::routes::{RESOURCES, Route};
 use super::unread::Outgoing;
 use super::{
     App, Shared, answers, archive, bulk, bundles, clock, cluster, counted, description, documents,
-    explanations, feed, listing, operations, reads, views,
+    explanations, feed, listing, minimum, operations, reads, views,
 };
 use crate::access::{Access, Credentials, Right};
 use crate::cluster::peer::FORWARDED;
@@ -221,7 +221,6 @@ async fn read(
     request_id: &RequestId,
 ) -> Result<Response<Body>, Problem> {
     let (app, query) = (&shared.app, parts.uri.query());
-    let log = app.partitions.log();
     // Monitors and people get what there is, whatever they accept.
     let is_for_any = matches!(
         route,
@@ -248,10 +247,13 @@ async fn read(
         Route::Document(view, key) => views::document(app, access, view, key, query).await,
         Route::DeadLetters(view) => views::dead_letters(app, access, view, query).await,
         Route::Entities(entity_type) => {
+            let types = app.types(access);
+            types.find(entity_type, Right::Read(entity_type))?;
+            let source = minimum::source(app, query, listing::PARAMETERS)?;
             let (entity_type, listing, shows_states) =
-                listing::find(log, access, &app.types(access), entity_type, query).await?;
+                listing::find(&source, access, &types, entity_type, query).await?;
             match shows_states {
-                true => documents::listed(shared, &entity_type, listing, parts).await,
+                true => documents::listed(shared, &source, &entity_type, listing, parts).await,
                 false => listing::respond(&listing),
             }
         }
@@ -263,8 +265,9 @@ async fn read(
         Route::Command(entity_type, entity_id, name) if name == "events" => {
             let right = Right::History(entity_type);
             let entity = app.types(access).entity(entity_type, entity_id, right)?;
+            let source = minimum::source(app, query, reads::OF_HISTORY)?;
             let turn = Outgoing::page_turn(parts, &shared.stop).await?;
-            reads::history(log, &entity, query).await.map(|response| turn.with(response))
+            reads::history(&source, &entity, query).await.map(|response| turn.with(response))
         }
         Route::Answer(entity_type, entity_id, command_id) => {
             let right = Right::SomeCommand(entity_type);

@@ -7,11 +7,11 @@ use super::read_body::RequestBody;
 use super::reads::{self, PAGE_BYTES};
 use super::request::{self, Media};
 use super::unread::Outgoing;
-use super::{App, Shared};
+use super::{App, Shared, minimum};
 use crate::access::{Access, Right};
 use crate::core::{EntityId, EntityKey, EntityType, Json, StoredEvent};
-use crate::log::When;
-use crate::store::Listing;
+use crate::log::{Source, When};
+use crate::store::{Listing, StoreError};
 use hyper::Response;
 use hyper::http::request::Parts;
 use serde::Deserialize;
@@ -28,6 +28,25 @@ struct Wanted {
     entities: Vec<String>,
 }
 
+fn shape_of(app: &App, entity_type: &EntityType) -> u32 {
+    app.partitions.handlers().get(entity_type).map_or(0, |code| code.description().shape)
+}
+
+/// As [`crate::rules::Reshaper::read`]; from the replica, where that may answer.
+async fn newest(
+    app: &App,
+    source: &Source,
+    entity_type: &EntityType,
+    ids: &[EntityId],
+    bytes_max: usize,
+) -> Result<Vec<Option<StoredEvent>>, StoreError> {
+    match source.entities_of_replica(entity_type, ids, shape_of(app, entity_type), bytes_max).await
+    {
+        Some(found) => Ok(found),
+        None => app.reshaper.read(entity_type, ids, bytes_max).await,
+    }
+}
+
 /// `GET /v1/entities/{type}/{id}`.
 pub(super) async fn one(
     app: &App,
@@ -35,12 +54,12 @@ pub(super) async fn one(
     parts: &Parts,
 ) -> Result<Response<Body>, Problem> {
     let (EntityKey { entity_type, entity_id }, query) = (entity, parts.uri.query());
-    let shape =
-        app.partitions.handlers().get(entity_type).map_or(0, |code| code.description().shape);
-    if shape == 0 || reads::when(query)? != When::Now {
-        return reads::entity(app.partitions.log(), entity, query, &parts.headers).await;
+    let source = minimum::source(app, query, reads::OF_ENTITY)?;
+    if shape_of(app, entity_type) == 0 || reads::when(query)? != When::Now {
+        return reads::entity(&source, entity, query, &parts.headers).await;
     }
-    let found = app.reshaper.read(entity_type, std::slice::from_ref(entity_id), usize::MAX).await;
+    let found =
+        newest(app, &source, entity_type, std::slice::from_ref(entity_id), usize::MAX).await;
     match found.map_err(Problem::store)?.pop().flatten() {
         Some(stored) if stored.event.state.is_some() => {
             Ok(reads::respond(entity_type, &stored, &parts.headers))
@@ -55,6 +74,7 @@ pub(super) async fn one(
 /// `GET /v1/entities/{type}?include=state`.
 pub(super) async fn listed(
     shared: &Shared,
+    source: &Source,
     entity_type: &EntityType,
     listing: Listing,
     parts: &Parts,
@@ -62,7 +82,7 @@ pub(super) async fn listed(
     let turn = Outgoing::page_turn(parts, &shared.stop).await?;
     let ids: Vec<EntityId> = listing.entities.into_iter().map(|(id, _)| id).collect();
     let found =
-        shared.app.reshaper.read(entity_type, &ids, PAGE_BYTES).await.map_err(Problem::store)?;
+        newest(&shared.app, source, entity_type, &ids, PAGE_BYTES).await.map_err(Problem::store)?;
     let next =
         if found.len() < ids.len() { ids[..found.len()].last() } else { listing.next.as_ref() };
     let mut out = String::from("{\"entities\":[");
@@ -84,7 +104,7 @@ pub(super) async fn many(
 ) -> Result<Response<Body>, Problem> {
     let app = &shared.app;
     request::check_accept(&parts.headers, Media::Json)?;
-    request::parameters(parts.uri.query(), [])?;
+    let source = minimum::source(app, parts.uri.query(), ["min"])?;
     request::check_content(&parts.headers, Media::Json)?;
     let wanted = parse(app, access, &shared.read_body(body, app.options.body_max).await?)?;
     // The request itself is counted as one.
@@ -107,8 +127,9 @@ pub(super) async fn many(
                     && met.insert(*other)
             });
             let ids: Vec<EntityId> = rest.iter().map(|other| other.entity_id.clone()).collect();
-            let read =
-                app.reshaper.read(entity_type, &ids, PAGE_BYTES).await.map_err(Problem::store)?;
+            let read = newest(app, &source, entity_type, &ids, PAGE_BYTES)
+                .await
+                .map_err(Problem::store)?;
             bytes += read.iter().flatten().map(|stored| stored.event.weight()).sum::<usize>();
             found.extend(rest.into_iter().zip(read));
         }

@@ -10,7 +10,7 @@ use crate::access::bound::Bound;
 use crate::access::{Access, Reach, Right};
 use crate::core::ids::ENTITY_ID_LIMIT;
 use crate::core::{EntityId, EntityKey, EntityType, Version};
-use crate::log::{Found, Log, When};
+use crate::log::{Found, Source, When};
 use crate::store::{Listing, StoreError};
 use hyper::Response;
 use serde::Serialize;
@@ -27,9 +27,12 @@ struct Listed<'a> {
     version: &'a Version,
 }
 
+/// `min` chooses the [`Source`].
+pub const PARAMETERS: [&str; 4] = ["after", "limit", "include", "min"];
+
 /// A page of the entities that the caller may read, and whether their states are asked for.
 pub async fn find(
-    log: &Log,
+    source: &Source,
     access: &Access,
     types: &Types<'_>,
     entity_type: &str,
@@ -37,14 +40,14 @@ pub async fn find(
 ) -> Result<(EntityType, Listing, bool), Problem> {
     let right = Right::Read(entity_type);
     let (entity_type, handler) = types.find(entity_type, right)?;
-    let [after, limit, include] = request::parameters(query, ["after", "limit", "include"])?;
+    let [after, limit, include, _] = request::parameters(query, PARAMETERS)?;
     let shows_states = reads::includes_state(include.as_deref())?;
     let after = after.map(|after| EntityId::new(&after, handler.entity_id_max())).transpose();
     let after = after.map_err(|error| Problem::invalid_query("after", error.to_string()))?;
     let limit = request::limit(limit.as_deref())?;
     let listing = match access.reach(right) {
-        Reach::Everything => log.list(entity_type, after.as_ref(), limit).await,
-        reach => within(log, entity_type, &reach, after, limit).await,
+        Reach::Everything => source.list(entity_type, after.as_ref(), limit).await,
+        reach => within(source, entity_type, &reach, after, limit).await,
     };
     Ok((entity_type.clone(), listing.map_err(Problem::store)?, shows_states))
 }
@@ -60,7 +63,7 @@ pub fn respond(listing: &Listing) -> Result<Response<Body>, Problem> {
 
 /// A page of those entities that a right is bound to. No id of another is in it, nor behind `next`.
 async fn within(
-    log: &Log,
+    source: &Source,
     entity_type: &EntityType,
     reach: &Reach<'_>,
     after: Option<EntityId>,
@@ -74,11 +77,11 @@ async fn within(
     let count = bounds.len();
     for (at, bound) in bounds.into_iter().enumerate() {
         let mut page = match bound {
-            Bound::Exactly(id) => one(log, entity_type, id, after.as_ref()).await?,
+            Bound::Exactly(id) => one(source, entity_type, id, after.as_ref()).await?,
             Bound::Prefix(start) => {
                 let start = EntityId::trusted(start);
                 let from = after.as_ref().filter(|after| **after > start).unwrap_or(&start);
-                log.list(entity_type, Some(from), limit).await?
+                source.list(entity_type, Some(from), limit).await?
             }
         };
         page.entities.retain(|(id, _)| bound.holds(id.as_str()));
@@ -95,7 +98,7 @@ async fn within(
 
 /// The entity with this id, where it exists and comes after the other.
 async fn one(
-    log: &Log,
+    source: &Source,
     entity_type: &EntityType,
     id: &str,
     after: Option<&EntityId>,
@@ -104,7 +107,7 @@ async fn one(
     let mut entities = Vec::new();
     if after.is_none_or(|after| entity_id > *after) {
         let key = EntityKey { entity_type: entity_type.clone(), entity_id };
-        if let Found::Event(stored) = log.entity(&key, When::Now).await? {
+        if let Found::Event(stored) = source.entity(&key, When::Now).await? {
             entities.push((key.entity_id, stored.event.version));
         }
     }

@@ -41,6 +41,7 @@ mod incoming;
 mod json;
 mod listener;
 mod listing;
+mod minimum;
 mod open_files;
 mod operations;
 mod options;

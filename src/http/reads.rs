@@ -10,7 +10,7 @@ use super::types::Types;
 use crate::access::Right;
 use crate::core::json::write_string;
 use crate::core::{EntityId, EntityKey, EntityType, Json, StoredEvent, Version, event_json};
-use crate::log::{Found, History, Log, Order, When};
+use crate::log::{Found, History, Order, Source, When};
 use crate::store::Content;
 use hyper::Response;
 use hyper::header::{ETAG, HeaderMap};
@@ -21,6 +21,10 @@ use std::fmt::Write;
 
 /// A page of history ends with the event that reaches this many bytes.
 pub const PAGE_BYTES: usize = 8 * 1024 * 1024;
+
+/// The parameters of an entity, and of its history. `min` chooses the [`Source`].
+pub const OF_ENTITY: [&str; 3] = ["version", "at", "min"];
+pub const OF_HISTORY: [&str; 5] = ["after", "limit", "order", "include", "min"];
 
 /// An entity as a parameter names it, `type/id`, where the caller has the right on it.
 pub fn entity_parameter<'t>(
@@ -36,7 +40,7 @@ pub fn entity_parameter<'t>(
 
 /// Which state a query asks for.
 pub fn when(query: Option<&str>) -> Result<When, Problem> {
-    let [version, at] = request::parameters(query, ["version", "at"])?;
+    let [version, at, _] = request::parameters(query, OF_ENTITY)?;
     match (version, at) {
         (None, None) => Ok(When::Now),
         (Some(text), None) => {
@@ -74,13 +78,13 @@ pub fn entity_not_found(EntityKey { entity_type, entity_id }: &EntityKey) -> Pro
 
 /// An entity as it is, or was, stored.
 pub async fn entity(
-    log: &Log,
+    source: &Source,
     entity: &EntityKey,
     query: Option<&str>,
     headers: &HeaderMap,
 ) -> Result<Response<Body>, Problem> {
     let when = when(query)?;
-    let stored = match log.entity(entity, when).await.map_err(Problem::store)? {
+    let stored = match source.entity(entity, when).await.map_err(Problem::store)? {
         Found::Event(stored) => stored,
         Found::Nothing | Found::Absent(_) => return Err(entity_not_found(entity)),
         Found::Erased => {
@@ -161,8 +165,7 @@ pub fn includes_state(include: Option<&str>) -> Result<bool, Problem> {
 }
 
 fn page(query: Option<&str>) -> Result<Page, Problem> {
-    let [after, limit, order, include] =
-        request::parameters(query, ["after", "limit", "order", "include"])?;
+    let [after, limit, order, include, _] = request::parameters(query, OF_HISTORY)?;
     let order = match order.as_deref() {
         None | Some("asc") => Order::Ascending,
         Some("desc") => Order::Descending,
@@ -184,13 +187,13 @@ fn page(query: Option<&str>) -> Result<Page, Problem> {
 
 /// `GET /v1/entities/{type}/{id}/events`.
 pub async fn history(
-    log: &Log,
+    source: &Source,
     entity: &EntityKey,
     query: Option<&str>,
 ) -> Result<Response<Body>, Problem> {
     let Page { order, after, limit, shows_state } = page(query)?;
     let content = if shows_state { Content::Whole } else { Content::WithoutState };
-    let found = log
+    let found = source
         .history(entity, order, after, (limit, PAGE_BYTES), content)
         .await
         .map_err(Problem::store)?;

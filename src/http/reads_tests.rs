@@ -12,7 +12,7 @@ use crate::core::{
     CommandId, CommandName, EntityId, EntityKey, EntityType, Event, HandlerVersion, Json,
     StoredEvent,
 };
-use crate::log::Log;
+use crate::log::{Log, Source};
 use crate::store::memory::MemoryStore;
 use hyper::Response;
 use hyper::header::HeaderMap;
@@ -110,7 +110,13 @@ async fn an_entity_is_read_now_and_in_the_past() {
         let store = memory();
         assert_eq!(
             shown(
-                reads::entity(&Log::new(store.clone()), &key(id), query, &HeaderMap::new()).await
+                reads::entity(
+                    &Source::primary(&Log::new(store.clone())),
+                    &key(id),
+                    query,
+                    &HeaderMap::new()
+                )
+                .await
             ),
             expected,
             "{id} {query:?}"
@@ -129,13 +135,16 @@ async fn an_entity_is_read_now_and_in_the_past() {
 async fn a_reader_that_has_the_version_gets_no_body_but_its_tag() {
     let mut headers = HeaderMap::new();
     headers.insert("if-none-match", "\"3\"".parse().unwrap());
-    let response = reads::entity(&log(), &key("a1"), None, &headers).await.unwrap();
+    let response =
+        reads::entity(&Source::primary(&log()), &key("a1"), None, &headers).await.unwrap();
     assert_eq!(
         (response.status().as_u16(), response.body().bytes(), &response.headers()["etag"]),
         (304, &b""[..], &"\"3\"".parse().unwrap())
     );
     assert_eq!(
-        shown(reads::entity(&log(), &key("b1"), None, &headers).await).split(' ').next(),
+        shown(reads::entity(&Source::primary(&log()), &key("b1"), None, &headers).await)
+            .split(' ')
+            .next(),
         Some("200")
     );
 }
@@ -155,7 +164,9 @@ async fn history_comes_in_pages_both_ways() {
         ("a2", Some("order=asc"), &[1], None),
     ] {
         let store = memory();
-        let response = reads::history(&Log::new(store.clone()), &key(id), query).await.unwrap();
+        let response = reads::history(&Source::primary(&Log::new(store.clone())), &key(id), query)
+            .await
+            .unwrap();
         let page: serde_json::Value = serde_json::from_slice(response.body().bytes()).unwrap();
         let found: Vec<i64> = page["events"]
             .as_array()
@@ -175,7 +186,7 @@ async fn history_comes_in_pages_both_ways() {
         ("a1", Some("state"), "400 invalid-query"),
     ] {
         assert_eq!(
-            shown(reads::history(&log(), &key(id), query).await),
+            shown(reads::history(&Source::primary(&log()), &key(id), query).await),
             expected,
             "{id} {query:?}"
         );
@@ -191,15 +202,23 @@ async fn an_event_is_shown_in_the_order_of_the_contract() {
     };
     let first = event(1, r#"{"amount":1}"#, false, 21, "");
     assert_eq!(
-        shown(reads::history(&log(), &key("a1"), Some("limit=1")).await),
+        shown(reads::history(&Source::primary(&log()), &key("a1"), Some("limit=1")).await),
         format!("200 {{\"events\":[{first}],\"next\":1}}")
     );
     let second = event(2, "null", false, 22, r#","state":{"n":2}"#);
     assert_eq!(
-        shown(reads::history(&log(), &key("a1"), Some("limit=1&after=1&include=state")).await),
+        shown(
+            reads::history(
+                &Source::primary(&log()),
+                &key("a1"),
+                Some("limit=1&after=1&include=state")
+            )
+            .await
+        ),
         format!("200 {{\"events\":[{second}],\"next\":2}}")
     );
-    let refused = shown(reads::history(&log(), &key("a2"), Some("include=state")).await);
+    let refused =
+        shown(reads::history(&Source::primary(&log()), &key("a2"), Some("include=state")).await);
     assert!(
         refused.contains(r#""rejected":true"#)
             && refused.ends_with(r#","state":null}],"next":null}"#),
@@ -211,18 +230,19 @@ async fn an_event_is_shown_in_the_order_of_the_contract() {
 #[tokio::test]
 async fn an_event_shows_its_caller() {
     let mut stored = memory().rows().remove(0);
-    let alone = shown(reads::history(&log(), &key("a1"), Some("limit=1")).await);
+    let alone = shown(reads::history(&Source::primary(&log()), &key("a1"), Some("limit=1")).await);
     stored.event.caller = Some(Json::trusted(r#"{"subject":"alice","tenant":"acme"}"#));
     let log = Log::new(MemoryStore::holding(vec![stored]));
     assert_eq!(
-        shown(reads::history(&log, &key("a1"), None).await),
+        shown(reads::history(&Source::primary(&log), &key("a1"), None).await),
         alone.replace(
             "Z\"}],\"next\":1",
             "Z\",\"caller\":{\"subject\":\"alice\",\"tenant\":\"acme\"}}],\"next\":null"
         )
     );
     assert!(
-        !shown(reads::entity(&log, &key("a1"), None, &HeaderMap::new()).await).contains("alice")
+        !shown(reads::entity(&Source::primary(&log), &key("a1"), None, &HeaderMap::new()).await)
+            .contains("alice")
     );
 }
 
@@ -244,7 +264,8 @@ async fn a_page_of_large_events_ends_early_and_goes_on() {
     let mut seen = Vec::new();
     let mut query = "limit=1000&include=state".to_owned();
     loop {
-        let response = reads::history(&log, &key("a1"), Some(&query)).await.unwrap();
+        let response =
+            reads::history(&Source::primary(&log), &key("a1"), Some(&query)).await.unwrap();
         let page: serde_json::Value = serde_json::from_slice(response.body().bytes()).unwrap();
         let versions: Vec<u64> = page["events"]
             .as_array()
@@ -259,7 +280,7 @@ async fn a_page_of_large_events_ends_early_and_goes_on() {
     }
     assert_eq!(seen, (1..=200).collect::<Vec<u64>>());
     // States that nobody asked for neither take memory nor end a page.
-    let bare = reads::history(&log, &key("a1"), Some("limit=200")).await.unwrap();
+    let bare = reads::history(&Source::primary(&log), &key("a1"), Some("limit=200")).await.unwrap();
     let bare: serde_json::Value = serde_json::from_slice(bare.body().bytes()).unwrap();
     assert_eq!(bare["events"].as_array().unwrap().len(), 200);
 }
@@ -270,7 +291,7 @@ async fn a_listing_names_existing_entities_in_pages() {
     let types = Types::new(Arc::new(handlers()), &access);
     let list = async |query| {
         shown(
-            listing::find(&log(), &access, &types, "account", query)
+            listing::find(&Source::primary(&log()), &access, &types, "account", query)
                 .await
                 .and_then(|found| listing::respond(&found.1)),
         )
@@ -293,7 +314,7 @@ async fn a_listing_names_existing_entities_in_pages() {
     }
     assert_eq!(
         shown(
-            listing::find(&log(), &access, &types, "acount", None)
+            listing::find(&Source::primary(&log()), &access, &types, "acount", None)
                 .await
                 .and_then(|found| listing::respond(&found.1))
         ),
@@ -307,7 +328,9 @@ async fn a_version_that_is_known_to_be_durable_needs_no_barrier() {
     let log = Log::new(store.clone());
     let newest = log.heads_of(&[log.partition_of(&key("a1"))]).await.unwrap().remove(0).unwrap();
     log.published().publish(0, &log.partition_of(&key("a1")), newest);
-    assert!(reads::entity(&log, &key("a1"), None, &HeaderMap::new()).await.is_ok());
+    assert!(
+        reads::entity(&Source::primary(&log), &key("a1"), None, &HeaderMap::new()).await.is_ok()
+    );
     assert_eq!(store.barriers.load(Ordering::Relaxed), 0);
 }
 
@@ -332,19 +355,33 @@ async fn durable_before_answer_what_a_crash_took_back_is_not_told() {
     let access = Access::open();
     let types = Types::new(Arc::new(handlers()), &access);
     for (crashes, newest) in [(0, 9), (1, 8), (3, 6)] {
-        let entity =
-            reads::entity(&crashing(crashes), &key("a1"), None, &HeaderMap::new()).await.unwrap();
+        let entity = reads::entity(
+            &Source::primary(&crashing(crashes)),
+            &key("a1"),
+            None,
+            &HeaderMap::new(),
+        )
+        .await
+        .unwrap();
         assert_eq!(entity.headers()["etag"], format!("\"{newest}\""), "{crashes} crashes");
-        let history =
-            shown(reads::history(&crashing(crashes), &key("a1"), Some("order=desc&limit=1")).await);
+        let history = shown(
+            reads::history(
+                &Source::primary(&crashing(crashes)),
+                &key("a1"),
+                Some("order=desc&limit=1"),
+            )
+            .await,
+        );
         assert!(history.contains(&format!("{{\"version\":{newest},")), "{history}");
         let listed = shown(
-            listing::find(&crashing(crashes), &access, &types, "account", None)
+            listing::find(&Source::primary(&crashing(crashes)), &access, &types, "account", None)
                 .await
                 .and_then(|found| listing::respond(&found.1)),
         );
         assert!(listed.contains(&format!("\"version\":{newest}}}")), "{listed}");
     }
-    let never = shown(reads::entity(&crashing(7), &key("a1"), None, &HeaderMap::new()).await);
+    let never = shown(
+        reads::entity(&Source::primary(&crashing(7)), &key("a1"), None, &HeaderMap::new()).await,
+    );
     assert_eq!(never, "503 storage-unavailable");
 }

@@ -15,7 +15,8 @@
 //! difference.
 //!
 //! [`Tail`] follows the end of the log for all who wait for new events, and [`Published`] is where
-//! this node's own commits are told.
+//! this node's own commits are told. Followers who are behind, and callers who accept an older
+//! answer ([`Source`]), may be served by a [`Replica`].
 
 pub mod archive;
 pub mod conformance;
@@ -24,6 +25,7 @@ mod memory;
 mod published;
 mod reading;
 mod recent;
+mod replica;
 mod rows;
 mod sequence;
 mod states;
@@ -35,6 +37,7 @@ pub use entry::{Entry, fitting};
 pub use published::Published;
 pub use reading::{Found, History, Newest, Order, When};
 pub use recent::Recent;
+pub use replica::{Replica, ReplicaError, Source, open_replica, refuse_vitess};
 pub use sequence::Sequence;
 pub use tail::{Interest, Tail, TailOptions};
 pub use whole::{Log, ReadStart};

@@ -173,7 +173,11 @@ impl Log {
         self.durably(|| unique::holders(&*archive.store, index, values), Holders::is_empty).await
     }
 
-    async fn find_entity(&self, entity: &EntityKey, when: When) -> Result<Found, StoreError> {
+    pub(super) async fn find_entity(
+        &self,
+        entity: &EntityKey,
+        when: When,
+    ) -> Result<Found, StoreError> {
         let version = match when {
             When::Now => None,
             When::Version(version) => Some(version),
@@ -253,37 +257,43 @@ impl Log {
         entity: &EntityKey,
         order: Order,
         next_to: Option<Version>,
+        limits: (usize, usize),
+        content: Content,
+    ) -> Result<Option<History>, StoreError> {
+        let read = || self.find_history(entity, order, next_to, limits, content);
+        self.durably(read, Option::is_none).await
+    }
+
+    pub(super) async fn find_history(
+        &self,
+        entity: &EntityKey,
+        order: Order,
+        next_to: Option<Version>,
         (limit, bytes_max): (usize, usize),
         content: Content,
     ) -> Result<Option<History>, StoreError> {
-        let read = || async {
-            let newest = self
-                .store()
-                .table()
-                .newest_places(&entity.entity_type, std::slice::from_ref(&entity.entity_id))
-                .await?;
-            let Some(newest) = newest.into_iter().next().flatten() else { return Ok(None) };
-            let sequence = Sequence::Entity(entity, content);
-            let (events, end) = match order {
-                Order::Ascending => {
-                    let after = next_to.unwrap_or(0).min(newest.version);
-                    let left = usize::try_from(newest.version - after).unwrap_or(usize::MAX);
-                    (
-                        self.forwards(&sequence, after, limit.min(left), bytes_max).await?,
-                        newest.version,
-                    )
-                }
-                Order::Descending => {
-                    let from = next_to.map_or(newest.version, |next_to| {
-                        next_to.saturating_sub(1).min(newest.version)
-                    });
-                    (self.backwards(&sequence, from, limit, bytes_max).await?, 1)
-                }
-            };
-            let has_more = events.last().is_some_and(|last| last.event.version != end);
-            Ok(Some(History { events, has_more }))
+        let newest = self
+            .store()
+            .table()
+            .newest_places(&entity.entity_type, std::slice::from_ref(&entity.entity_id))
+            .await?;
+        let Some(newest) = newest.into_iter().next().flatten() else { return Ok(None) };
+        let sequence = Sequence::Entity(entity, content);
+        let (events, end) = match order {
+            Order::Ascending => {
+                let after = next_to.unwrap_or(0).min(newest.version);
+                let left = usize::try_from(newest.version - after).unwrap_or(usize::MAX);
+                (self.forwards(&sequence, after, limit.min(left), bytes_max).await?, newest.version)
+            }
+            Order::Descending => {
+                let from = next_to.map_or(newest.version, |next_to| {
+                    next_to.saturating_sub(1).min(newest.version)
+                });
+                (self.backwards(&sequence, from, limit, bytes_max).await?, 1)
+            }
         };
-        self.durably(read, Option::is_none).await
+        let has_more = events.last().is_some_and(|last| last.event.version != end);
+        Ok(Some(History { events, has_more }))
     }
 
     /// A page of the entities of a type, by their ids.
@@ -293,24 +303,30 @@ impl Log {
         after: Option<&EntityId>,
         limit: usize,
     ) -> Result<Listing, StoreError> {
-        let read = || async {
-            let started = Instant::now();
-            // One more tells whether there is another page.
-            let Listing { mut entities, mut next } =
-                self.store().table().list(entity_type, after, limit + 1).await?;
-            // An empty page looks like the end, so there should be few of them.
-            while let (true, Some(after), true) =
-                (entities.is_empty(), &next, started.elapsed() < PASS_TIME_MAX)
-            {
-                Listing { entities, next } =
-                    self.store().table().list(entity_type, Some(after), limit + 1).await?;
-            }
-            let has_more = entities.len() > limit;
-            entities.truncate(limit);
-            let last = entities.last().map(|(id, _)| id.clone());
-            Ok(Listing { next: if has_more { last } else { next }, entities })
-        };
-        self.durably(read, |_| false).await
+        self.durably(|| self.find_listing(entity_type, after, limit), |_| false).await
+    }
+
+    pub(super) async fn find_listing(
+        &self,
+        entity_type: &EntityType,
+        after: Option<&EntityId>,
+        limit: usize,
+    ) -> Result<Listing, StoreError> {
+        let started = Instant::now();
+        // One more tells whether there is another page.
+        let Listing { mut entities, mut next } =
+            self.store().table().list(entity_type, after, limit + 1).await?;
+        // An empty page looks like the end, so there should be few of them.
+        while let (true, Some(after), true) =
+            (entities.is_empty(), &next, started.elapsed() < PASS_TIME_MAX)
+        {
+            Listing { entities, next } =
+                self.store().table().list(entity_type, Some(after), limit + 1).await?;
+        }
+        let has_more = entities.len() > limit;
+        entities.truncate(limit);
+        let last = entities.last().map(|(id, _)| id.clone());
+        Ok(Listing { next: if has_more { last } else { next }, entities })
     }
 
     /// The events that commands made, without their states, in the order asked; none where a
@@ -382,7 +398,7 @@ impl Log {
         self.surely(|| self.find_newest(entity_type, ids, bytes_max)).await
     }
 
-    async fn find_newest(
+    pub(super) async fn find_newest(
         &self,
         entity_type: &EntityType,
         ids: &[EntityId],

@@ -168,7 +168,11 @@ impl Log {
         Ok(self.entries(sequence, events))
     }
 
-    fn entries(&self, sequence: &Sequence<'_>, events: Vec<StoredEvent>) -> Vec<Arc<Entry>> {
+    pub(super) fn entries(
+        &self,
+        sequence: &Sequence<'_>,
+        events: Vec<StoredEvent>,
+    ) -> Vec<Arc<Entry>> {
         let partition = match sequence {
             Sequence::Partition(partition) => (*partition).clone(),
             Sequence::Entity(entity, _) => self.partition_of(entity),

@@ -12,7 +12,7 @@
 //! changes nothing and is made again at the next turn.
 
 use super::recent::Recent;
-use super::{Entry, Log, ReadStart, Sequence, fitting};
+use super::{Entry, Log, ReadStart, Replica, Sequence, fitting};
 use crate::core::{EntityType, Head, Partition, ShardId};
 use crate::metrics::TailMetrics;
 use crate::store::StoreError;
@@ -44,6 +44,7 @@ pub struct TailOptions {
 /// What followers and the task share.
 pub struct Tail {
     log: Log,
+    replica: Option<Arc<Replica>>,
     metrics: TailMetrics,
     poll: Duration,
     recent: Mutex<Recent>,
@@ -109,9 +110,10 @@ impl Interest {
 
 impl Tail {
     /// Follows nothing yet; [`Tail::run`] has to run beside it.
-    pub fn new(log: Log, options: &TailOptions) -> Tail {
+    pub fn new(log: Log, replica: Option<Arc<Replica>>, options: &TailOptions) -> Tail {
         Tail {
             log,
+            replica,
             metrics: TailMetrics::new(),
             poll: options.poll,
             recent: Mutex::new(Recent::new(options.memory_max)),
@@ -124,6 +126,11 @@ impl Tail {
     /// The log that it follows.
     pub fn log(&self) -> &Log {
         &self.log
+    }
+
+    /// The replica that serves those who are behind.
+    pub fn replica(&self) -> Option<&Arc<Replica>> {
+        self.replica.as_ref()
     }
 
     /// What is known of the end of the log; not to be held across an await.
@@ -147,11 +154,28 @@ impl Tail {
         match kept {
             Some(entries) => Ok(fitting(entries, bytes_max)),
             None => {
-                self.log
-                    .entries_after(&Sequence::Partition(partition), after, head, limit, bytes_max)
+                self.catch_up(&Sequence::Partition(partition), (after, head), limit, bytes_max)
                     .await
             }
         }
+    }
+
+    /// As [`Log::entries_after`]; from the replica, where that has the same.
+    pub async fn catch_up(
+        &self,
+        sequence: &Sequence<'_>,
+        (after, head): (u64, u64),
+        limit: usize,
+        bytes_max: usize,
+    ) -> Result<Vec<Arc<Entry>>, StoreError> {
+        let limit = limit.min(usize::try_from(head.saturating_sub(after)).unwrap_or(usize::MAX));
+        // Boxed, or every follower would have room for it.
+        if let Some(replica) = &self.replica
+            && let Some(events) = Box::pin(replica.page(sequence, after, limit, bytes_max)).await
+        {
+            return Ok(self.log.entries(sequence, events));
+        }
+        self.log.entries_after(sequence, after, head, limit, bytes_max).await
     }
 
     /// Follows all partitions of some types.

@@ -3,6 +3,7 @@
 use super::code::{faultless_views, in_folder, js_options, load};
 use super::error::ServeError;
 use super::options::certificate_files;
+use super::replica::check_replica;
 use super::storage::store_options;
 use super::useless_rules::useless_rules;
 use super::warnings::{lacking_privileges, warnings};
@@ -158,6 +159,7 @@ async fn check_database(
     for retired in tables.iter().filter(|entity_type| !handlers.contains_key(*entity_type)) {
         lines.push(format!("  {retired} is retired: it has a table and no code, so it can be read and takes no commands"));
     }
+    lines.extend(check_replica(config, inspection).await?);
     let all = [findings.warnings.clone(), warnings(config, findings), misfits].concat();
     lines.extend(all.iter().map(|warning| format!("warning: {warning}")));
     Ok(lines.join("\n"))

@@ -16,6 +16,12 @@ pub enum ServeError {
     /// The database cannot be used.
     #[error(transparent)]
     Storage(#[from] store::OpenError),
+    /// The database can have no replica.
+    #[error(transparent)]
+    Replica(#[from] crate::log::ReplicaError),
+    /// The URL of the replica cannot be read.
+    #[error("storage.replica_url: {0}")]
+    ReplicaUrl(String),
     /// A table cannot be made.
     #[error("the tables cannot be made: {0}")]
     Tables(store::StoreError),

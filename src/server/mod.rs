@@ -12,6 +12,7 @@ mod error;
 mod local;
 mod options;
 mod reload;
+mod replica;
 mod roles;
 mod run;
 mod signals;

@@ -6,6 +6,7 @@ use super::error::ServeError;
 use super::local::{self, Ready};
 use super::options::{certificate_files, feed_options, http_options, partition_options, sinks};
 use super::reload::{Loaded, reload, versions};
+use super::replica::Watched;
 use super::roles::{ArchivePolicy, join_cluster, own_url, start_views};
 use super::signals::{Again, leave_when_told};
 use super::storage::{open_store, try_for};
@@ -208,6 +209,7 @@ async fn run(
         store.clone(),
         handlers,
     );
+    let watched = Watched::start(&config, &store, partitions.log())?;
     let keeper = start_keeper(&config, &store, &partitions, &js).await?;
     let listener = TcpListener::bind(&config.listen)
         .await
@@ -216,7 +218,8 @@ async fn run(
     let operators = listen_for_operators(&config).await?;
     let connector = certificates.connector().clone();
     let cluster = join_cluster(&config, address, &partitions, &store, connector);
-    let feed = Feed::start(&feed_options(&config), partitions.log().clone());
+    let replica = watched.as_ref().map(|watched| watched.replica.clone());
+    let feed = Feed::start_with(&feed_options(&config), partitions.log().clone(), replica);
     let sinks = if ready.is_some() { local::sinks(&config, &store) } else { sinks(&config)? };
     let views = start_views(&feed, &cluster, &store, sinks, &js, modules);
     views.wait_until_ready(VIEWS_MAX).await;
@@ -276,6 +279,7 @@ async fn run(
         certificates,
         reload,
         store: store.clone(),
+        replica: watched,
     };
     let shutdown = leave_when_told(cluster.clone(), app.health.clone(), again, stopping)?;
     // Served at once: the node has to answer under its own URL before it is ready.

@@ -2,6 +2,7 @@
 
 use super::callers::{self, Reread};
 use super::reload::reload_on_signal;
+use super::replica::Watched;
 use super::systemd::{notify, taking_time};
 use crate::access::Callers;
 use crate::cluster::{Cluster, JoinError};
@@ -26,6 +27,7 @@ pub(super) struct Again {
     pub certificates: Arc<Certificates>,
     pub reload: Option<Reload>,
     pub store: Arc<dyn Store>,
+    pub replica: Option<Watched>,
 }
 
 impl Again {
@@ -53,12 +55,16 @@ impl Again {
         self.config.storage.url.expose().starts_with("mysql:")
     }
 
-    /// Reads the configuration, and puts in force who may ask.
+    /// Reads the configuration, and puts in force who may ask and where the replica is.
     fn read_config(&self) -> Option<Config> {
         let config = callers::read_again(&self.callers, self.reread.as_ref())?;
         let mut rest = Config { auth: self.config.auth.clone(), ..config.clone() };
         if self.has_login() {
             rest.storage.url = self.config.storage.url.clone();
+        }
+        if let (Some(replica), Some(url)) = (&self.replica, &config.storage.replica_url) {
+            replica.open_again(url);
+            rest.storage.replica_url = self.config.storage.replica_url.clone();
         }
         if rest != self.config {
             tracing::warn!(

@@ -132,6 +132,20 @@ impl Engine {
         Some(Database::make(Box::leak(Box::new(server))).await)
     }
 
+    /// A server of the caller's own with further options, which ends when it is dropped.
+    pub async fn new_server_with(self, options: &[&str]) -> Option<Server> {
+        let mut server = Server::find(self, Settings::Hostile).await?;
+        let Some(own) = &mut server.own else {
+            return missing(self, "must be the tests' own to be new");
+        };
+        if !options.is_empty() {
+            own.command.extend(options.iter().map(|option| (*option).to_owned()));
+            server.kill();
+            server.start().await;
+        }
+        Some(server)
+    }
+
     /// A fresh database, with no other test on the server; none also where the server is not the
     /// tests' own.
     pub async fn database_alone(self) -> Option<Database> {

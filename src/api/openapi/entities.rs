@@ -25,7 +25,7 @@ pub fn add(draft: &mut Draft<'_>, name: &str, entity: &DeclaredEntity) {
     };
     draft.add(&format!("GET {path}/{{id}}/events"), &format!("get_{name}_history"), |it, _| {
         of_entity(it, "Read the events of an entity")
-            .parameters(&["AfterVersion", "Limit", "Order", "Include"])
+            .parameters(&["AfterVersion", "Limit", "Order", "Include", "MinOfRead"])
             .answers(named("History"))
     });
     let route = format!("GET {path}/{{id}}/commands/{{command_id}}");
@@ -52,7 +52,7 @@ fn add_documents(draft: &mut Draft<'_>, name: &str, entity: &DeclaredEntity, id:
         it.about(name, "Read an entity")
             .with("description", "States of the past have the shape in which they were written.")
             .parameter(id.clone())
-            .parameters(&["Version", "At"])
+            .parameters(&["Version", "At", "MinOfRead"])
             .answers(parts.add(&format!("{name} document"), document))
             .conditional()
             .problems(&[404, 410])
@@ -63,7 +63,7 @@ fn add_documents(draft: &mut Draft<'_>, name: &str, entity: &DeclaredEntity, id:
         let listed = parts.add(&format!("{name} listed"), listed);
         let page = parts.refined("Listing", [("entities", list(listed))]);
         it.about(name, "List entities in the order of their ids")
-            .parameters(&["AfterId", "Limit", "Include"])
+            .parameters(&["AfterId", "Limit", "Include", "MinOfRead"])
             .answers(parts.add(&format!("{name} listing"), page))
             .problems(&[404])
     });

@@ -33,6 +33,7 @@ fn add_for_callers(draft: &mut Draft<'_>) {
     });
     draft.add("POST /v1/reads", "read_many", |it, _| {
         it.about("many", "Read many entities by their ids")
+            .parameters(&["MinOfRead"])
             .takes(JSON, named("Reads"))
             .answers(named("ReadsAnswer"))
             .problems(&[404])

@@ -32,10 +32,10 @@ pub(super) fn in_setting(key: &str, text: &str) -> Option<String> {
         "sha256" => None,
         "etcd_password" => unseen(text),
         "url" if key == "archive.url" => in_url(text).or_else(|| in_archive_url(text.trim())),
-        "url" | "advertise" | "etcd" => in_url(text),
+        "url" | "replica_url" | "advertise" | "etcd" => in_url(text),
         "keys" if text.contains("://") => unseen(text.trim_ascii()),
-        "path" | "url_file" | "etcd_password_file" | "certificate" | "key" | "keys" | "ca"
-        | "client_ca" => unless_there(text),
+        "path" | "url_file" | "replica_url_file" | "etcd_password_file" | "certificate" | "key"
+        | "keys" | "ca" | "client_ca" => unless_there(text),
         _ => in_name(text),
     }
 }

@@ -99,6 +99,9 @@ pub(in crate::config) const RULES: &[(&str, Rule)] = &[
         Text(is_storage_url, "mysql://user:password@host:port/database or sqlite:PATH"),
     ),
     ("storage.url_file", Text(is_given, "the path of a readable file")),
+    ("storage.replica_url", Text(is_replica_url, REPLICA_URL)),
+    ("storage.replica_url_file", Text(is_given, "the path of a readable file")),
+    ("storage.replica_lag_max", Time(s(2), s(3600))),
     ("storage.shards", Count(1, crate::core::ShardCount::MAX as u64)),
     ("storage.pool", Count(1, 1000)),
     ("storage.statement_timeout", Time(ms(100), s(600))),
@@ -263,6 +266,13 @@ pub(super) fn is_address(text: &str) -> bool {
         };
         is_host && port.parse::<u16>().is_ok()
     })
+}
+
+pub(super) const REPLICA_URL: &str =
+    "mysql://user:password@host:port/database; SQLite has no replicas";
+
+pub(super) fn is_replica_url(text: &str) -> bool {
+    text.starts_with("mysql://")
 }
 
 pub(super) fn is_storage_url(text: &str) -> bool {

@@ -1,10 +1,8 @@
 //! Finds views, and waits until they hold what a reader has seen elsewhere.
 
 use crate::access::{Access, Right};
-use crate::core::feed_token::Cut;
-use crate::core::{EntityKey, Partition, Position, ShardId};
-use crate::http::App;
 use crate::http::problem::{Code, Problem};
+use crate::http::{App, minimum};
 use crate::view::LiveView;
 use crate::view::sink::SinkError;
 use humantime_serde::re::humantime::parse_duration;
@@ -69,16 +67,8 @@ impl Wait {
         view: Arc<LiveView>,
     ) -> Result<Arc<LiveView>, Problem> {
         let Some(token) = self.token else { return Ok(view) };
-        let log = app.partitions.log();
-        let cut = Cut::read(&token, &log.identity(), usize::from(log.shards().get()));
-        let cut = cut.map_err(|_| {
-            Problem::new(
-                Code::InvalidToken,
-                "the token was not made by this database, or before it lost commits by a failover or was restored from a backup, or it was changed on its way",
-            )
-        })?;
-        let waited =
-            app.views.wait(&view.name, &places(&cut, app), Instant::now() + self.time).await;
+        let places = minimum::places(app.partitions.log(), &token)?;
+        let waited = app.views.wait(&view.name, &places, Instant::now() + self.time).await;
         match waited {
             Ok(Some(view)) => Ok(view),
             Ok(None) => find_view(app, access, view.name.as_str()).await,
@@ -95,34 +85,6 @@ impl Wait {
                     .with_number("lag_events", behind.events)
                     .with_retry_after(Duration::from_secs(1)))
             }
-        }
-    }
-}
-
-/// The last event of each partition that a token stands behind.
-fn places(cut: &Cut, app: &App) -> Vec<(Partition, u64)> {
-    match cut {
-        Cut::Answer(Position { partition, event_id }) => vec![(partition.clone(), *event_id)],
-        Cut::Entity(cut) => {
-            let entity = EntityKey {
-                entity_type: cut.entity_type.clone(),
-                entity_id: cut.entity_id.clone(),
-            };
-            vec![(app.partitions.log().partition_of(&entity), cut.event_id)]
-        }
-        Cut::Types(cut) => {
-            let places = cut.positions.iter().flat_map(|(entity_type, positions)| {
-                positions.iter().enumerate().map(|(shard, event_id)| {
-                    (
-                        Partition {
-                            entity_type: entity_type.clone(),
-                            shard: ShardId(shard as u16),
-                        },
-                        *event_id,
-                    )
-                })
-            });
-            places.filter(|(_, event_id)| *event_id > 0).collect()
         }
     }
 }

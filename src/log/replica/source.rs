@@ -1,0 +1,121 @@
+//! Reads of entities that may be answered from the replica.
+//!
+//! They pass no barrier: a replica has only what the primary has committed.
+
+use super::admitted::Replica;
+use crate::core::{EntityId, EntityKey, EntityType, Partition, StoredEvent, Version};
+use crate::log::{Found, History, Log, Order, When};
+use crate::store::{Content, Listing, StoreError};
+use std::sync::Arc;
+
+/// Where the reads of one request go.
+pub struct Source {
+    primary: Log,
+    replica: Option<Arc<Replica>>,
+    /// The events that the replica must have.
+    places: Vec<(Partition, u64)>,
+}
+
+impl Source {
+    /// The primary alone.
+    pub fn primary(log: &Log) -> Source {
+        Source { primary: log.clone(), replica: None, places: Vec::new() }
+    }
+
+    /// The replica where it has the events at these places, and else its primary.
+    pub fn not_before(replica: &Arc<Replica>, places: Vec<(Partition, u64)>) -> Source {
+        Source { primary: replica.primary.clone(), replica: Some(replica.clone()), places }
+    }
+
+    async fn ask_replica<T, F: Future<Output = Result<Option<T>, StoreError>>>(
+        &self,
+        read: impl FnOnce(Log) -> F,
+    ) -> Option<T> {
+        let replica = self.replica.as_ref()?;
+        // Boxed, or every read of the primary would have room for it.
+        let found = Box::pin(replica.ask(&self.places, read)).await.and_then(|(found, _)| found);
+        replica.metrics.reads.count(&found);
+        found
+    }
+
+    /// As [`Log::entity`].
+    pub async fn entity(&self, entity: &EntityKey, when: When) -> Result<Found, StoreError> {
+        let read = |log: Log| async move {
+            let found = log.find_entity(entity, when).await?;
+            // A version that was asked for by its number may be on its way.
+            let may_come = matches!(when, When::Version(_)) && !matches!(found, Found::Event(_));
+            Ok((!may_come).then_some(found))
+        };
+        match self.ask_replica(read).await {
+            Some(found) => Ok(found),
+            None => self.primary.entity(entity, when).await,
+        }
+    }
+
+    /// As [`Log::entities`], from the replica. None where the primary has to answer, as it has where
+    /// a document is in a shape before this one.
+    pub async fn entities_of_replica(
+        &self,
+        entity_type: &EntityType,
+        ids: &[EntityId],
+        shape: u32,
+        bytes_max: usize,
+    ) -> Option<Vec<Option<StoredEvent>>> {
+        self.ask_replica(|log| async move {
+            let mut ids = ids;
+            let found = loop {
+                match log.find_newest(entity_type, ids, bytes_max).await {
+                    Err(StoreError::TooLarge) if ids.len() > 1 => {
+                        ids = &ids[..ids.len().div_ceil(4)];
+                    }
+                    found => break found?,
+                }
+            };
+            let found: Vec<_> = found.into_iter().map(|newest| Some(newest?.0)).collect();
+            let mut events = found.iter().flatten().map(|stored| &stored.event);
+            let is_behind = events.any(|event| event.state.is_some() && event.shape < shape);
+            Ok((!is_behind).then_some(found))
+        })
+        .await
+    }
+
+    /// As [`Log::history`].
+    pub async fn history(
+        &self,
+        entity: &EntityKey,
+        order: Order,
+        next_to: Option<Version>,
+        limits: (usize, usize),
+        content: Content,
+    ) -> Result<Option<History>, StoreError> {
+        let read = |log: Log| async move {
+            let found = log.find_history(entity, order, next_to, limits, content).await?;
+            // The page before may have come from the primary, and the replica may not reach it yet:
+            // then this one would leave versions out, or end the history too early.
+            let first = found.as_ref().and_then(|history| history.events.first());
+            let is_joined = next_to.is_none_or(|next_to| {
+                first.is_some_and(|first| first.event.version.abs_diff(next_to) == 1)
+            });
+            Ok(is_joined.then_some(found))
+        };
+        match self.ask_replica(read).await {
+            Some(found) => Ok(found),
+            None => self.primary.history(entity, order, next_to, limits, content).await,
+        }
+    }
+
+    /// As [`Log::list`].
+    pub async fn list(
+        &self,
+        entity_type: &EntityType,
+        after: Option<&EntityId>,
+        limit: usize,
+    ) -> Result<Listing, StoreError> {
+        let read =
+            |log: Log| async move { log.find_listing(entity_type, after, limit).await.map(Some) };
+        match self.ask_replica(read).await {
+            Some(found) => Ok(found),
+            None => self.primary.list(entity_type, after, limit).await,
+        }
+    }
+}

@@ -1,0 +1,167 @@
+//! What is taken from a replica, between two databases in memory.
+
+use super::admitted::Admitted;
+use super::heartbeat::Beats;
+use super::{Replica, Source, refuse_vitess};
+use crate::core::{EntityKey, StoredEvent};
+use crate::log::{Found, Log, Order, Sequence, When};
+use crate::store::conformance::{event, id, partition};
+use crate::store::memory::MemoryStore;
+use crate::store::{Content, EventStore};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, advance};
+
+/// Holds a version of one entity for each letter, which is its command id too; none for a space.
+fn database(commands: &str) -> Arc<MemoryStore> {
+    let commands = (1..).zip(commands.chars()).filter(|(_, command)| *command != ' ');
+    let stored = commands.map(|(place, command)| StoredEvent {
+        event: event(place, "a", place, &command.to_string()),
+        committed_at: 0,
+    });
+    MemoryStore::holding(stored.collect())
+}
+
+fn admit(replica: &Replica, copy: &Arc<MemoryStore>) {
+    replica.primary.0.memory.heard.set();
+    replica.admit(Admitted { log: Log::new(copy.clone()), as_of: Instant::now(), beginning: 0 });
+}
+
+/// Of a primary with five events.
+fn replica(copy: &Arc<MemoryStore>) -> Arc<Replica> {
+    let replica = Replica::new(Log::new(database("abcde")), Duration::from_secs(5));
+    admit(&replica, copy);
+    Arc::new(replica)
+}
+
+fn key() -> EntityKey {
+    EntityKey { entity_type: partition(0).entity_type, entity_id: id("a") }
+}
+
+async fn version(replica: &Arc<Replica>, min: u64, when: When) -> u64 {
+    let source = Source::not_before(replica, vec![(partition(0), min)]);
+    match source.entity(&key(), when).await.unwrap() {
+        Found::Event(stored) => stored.event.version,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_page_is_taken_only_where_it_is_whole_and_the_primary_vouches_for_it() {
+    for (copy, is_taken, is_still_used) in [
+        ("abcde", true, true),
+        ("abcd", true, true),
+        ("abc", false, true),
+        ("", false, true),
+        ("ab de", false, true),
+        ("  cde", false, true),
+        ("abcxy", false, false),
+    ] {
+        for sequence in
+            [Sequence::Partition(&partition(0)), Sequence::Entity(&key(), Content::Whole)]
+        {
+            let replica = replica(&database(copy));
+            let page = replica.page(&sequence, 1, 3, usize::MAX).await;
+            assert_eq!(page, is_taken.then(|| database("abcde").rows()[1..4].to_vec()), "{copy:?}");
+            assert_eq!(replica.is_admitted(), is_still_used, "{copy:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_page_is_taken_from_before_a_restore_that_the_node_has_not_heard_of() {
+    let replica = replica(&database("abcde"));
+    replica.primary.store().table().raise_restored(0, 9).await.unwrap();
+    assert_eq!(replica.page(&Sequence::Partition(&partition(0)), 0, 3, usize::MAX).await, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_entity_is_never_from_before_the_token_or_the_version_that_is_asked_for() {
+    let replica = replica(&database("abc"));
+    for (min, when, expected) in
+        [(0, When::Now, 3), (3, When::Now, 3), (4, When::Now, 5), (0, When::Version(4), 4)]
+    {
+        assert_eq!(version(&replica, min, when).await, expected, "{min} {when:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_history_goes_on_where_the_page_before_ended() {
+    let source = Source::not_before(&replica(&database("abc")), Vec::new());
+    for (order, next_to, expected) in [
+        (Order::Ascending, None, vec![1, 2, 3]),
+        (Order::Ascending, Some(3), vec![4, 5]),
+        (Order::Descending, Some(4), vec![3, 2, 1]),
+        (Order::Descending, Some(5), vec![4, 3, 2, 1]),
+    ] {
+        let page = source.history(&key(), order, next_to, (9, 1 << 20), Content::Whole).await;
+        let events = page.unwrap().unwrap().events;
+        assert_eq!(events.iter().map(|stored| stored.event.version).collect::<Vec<_>>(), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_primary_answers_where_the_replica_may_show_what_is_gone() {
+    for case in ["erased", "restored", "went back", "not heard", "not watched"] {
+        let copy = database("abc");
+        let replica = replica(&copy);
+        let primary = &replica.primary;
+        assert_eq!(version(&replica, 0, When::Now).await, 3);
+        match case {
+            "erased" => drop(primary.0.memory.erased.send_replace(1)),
+            "restored" => drop(copy.raise_restored(0, 9).await),
+            "went back" => assert!(primary.published().begin_anew(0, || ())),
+            "not heard" => advance(Duration::from_secs(2)).await,
+            _ => {
+                advance(Duration::from_secs(5)).await;
+                primary.look().await.unwrap();
+            }
+        }
+        assert_eq!(version(&replica, 0, When::Now).await, 5, "{case}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_that_hangs_holds_one_read_for_a_second_and_then_rests() {
+    let copy = database("abc");
+    let (replica, began) = (replica(&copy), Instant::now());
+    *copy.read_takes.lock() = Duration::from_secs(3600);
+    for _ in 0..3 {
+        assert_eq!(version(&replica, 0, When::Now).await, 5);
+        admit(&replica, &copy);
+    }
+    assert_eq!(began.elapsed(), Duration::from_secs(1));
+    *copy.read_takes.lock() = Duration::ZERO;
+    advance(Duration::from_secs(5)).await;
+    admit(&replica, &copy);
+    assert_eq!(version(&replica, 0, When::Now).await, 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_is_true_where_the_primary_has_its_newest_events() {
+    for (copy, is_true) in
+        [("", true), ("abc", true), ("abcde", true), ("abx", false), ("abcdef", false)]
+    {
+        let copy = database(copy);
+        assert_eq!(replica(&copy).compare(&Log::new(copy.clone())).await.is_ok(), is_true);
+    }
+}
+
+#[test]
+fn a_replica_is_as_new_as_the_last_beat_that_it_shows() {
+    let (mut beats, began) = (Beats::default(), Instant::now());
+    let at = |second| began + Duration::from_secs(second);
+    for (count, second) in [(10, 0), (13, 1), (16, 2)] {
+        beats.sent(count, at(second));
+    }
+    for (shown, expected) in [(9, None), (15, Some(1)), (15, Some(1)), (12, None), (20, Some(2))] {
+        beats.shown(shown);
+        assert_eq!(beats.as_of(), expected.map(at), "{shown}");
+    }
+}
+
+#[test]
+fn vitess_is_refused_in_words() {
+    assert!(refuse_vitess("Vitess 22.0").unwrap_err().to_string().contains("storage.replica_url"));
+    assert!(refuse_vitess("MySQL 9.1.0").is_ok());
+}

@@ -1,0 +1,57 @@
+//! The replica: how far it is behind, and where reads were answered that it could have answered.
+
+use metrics::{Counter, Gauge, Unit, counter, describe_counter, describe_gauge, gauge};
+
+const IN_USE: &str = "quokka_replica_in_use";
+const LAG: &str = "quokka_replica_lag_seconds";
+const READS: &str = "quokka_replica_reads_total";
+
+pub(super) fn describe() {
+    describe_gauge!(IN_USE, "1 while reads may go to the replica.");
+    describe_gauge!(LAG, Unit::Seconds, "Age of the newest heartbeat that the replica has shown.");
+    describe_counter!(READS, "Reads that may go to the replica, by where they were answered.");
+}
+
+/// Of a node that has a replica.
+pub struct ReplicaMetrics {
+    /// Whether reads may go there.
+    pub in_use: Gauge,
+    /// How far it was behind at most, at the last look.
+    pub lag: Gauge,
+    /// Pages of followers who catch up.
+    pub pages: Answered,
+    /// Reads of entities.
+    pub reads: Answered,
+}
+
+/// Reads of one kind.
+pub struct Answered {
+    by_replica: Counter,
+    by_primary: Counter,
+}
+
+impl Answered {
+    fn new(kind: &'static str) -> Answered {
+        let by = |from: &'static str| counter!(READS, "kind" => kind, "from" => from);
+        Answered { by_replica: by("replica"), by_primary: by("primary") }
+    }
+
+    /// Counts a read by what the replica gave.
+    pub fn count<T>(&self, of_replica: &Option<T>) {
+        if of_replica.is_some() { &self.by_replica } else { &self.by_primary }.increment(1);
+    }
+}
+
+impl ReplicaMetrics {
+    /// Handles to these metrics.
+    pub fn new() -> ReplicaMetrics {
+        let (pages, reads) = (Answered::new("catch_up"), Answered::new("entities"));
+        ReplicaMetrics { in_use: gauge!(IN_USE), lag: gauge!(LAG), pages, reads }
+    }
+}
+
+impl Default for ReplicaMetrics {
+    fn default() -> ReplicaMetrics {
+        ReplicaMetrics::new()
+    }
+}

@@ -1,0 +1,65 @@
+//! Starts the watch of `storage.replica_url`, and tries that replica for `quokka check`.
+
+use super::error::ServeError;
+use super::storage::store_options;
+use crate::config::{Config, StorageUrl};
+use crate::log::{Log, Replica, ReplicaError, open_replica, refuse_vitess};
+use crate::store::{self, Inspection, OpenError, Options, Store};
+use std::sync::Arc;
+use tokio::sync::watch;
+use tokio_util::task::AbortOnDropHandle;
+
+/// A replica that is watched until this is dropped.
+pub(super) struct Watched {
+    pub replica: Arc<Replica>,
+    options: watch::Sender<Options>,
+    _task: AbortOnDropHandle<()>,
+}
+
+impl Watched {
+    /// None where the configuration names no replica. Does not wait for it.
+    pub fn start(
+        config: &Config,
+        primary: &Arc<dyn Store>,
+        log: &Log,
+    ) -> Result<Option<Watched>, ServeError> {
+        let Some(options) = replica_options(config, &primary.engine())? else { return Ok(None) };
+        let replica = Arc::new(Replica::new(log.clone(), config.storage.replica_lag_max));
+        let (options, receiver) = watch::channel(options);
+        let (watched, primary) = (replica.clone(), primary.clone());
+        let task = tokio::spawn(async move { watched.watch(&*primary, receiver).await });
+        Ok(Some(Watched { replica, options, _task: AbortOnDropHandle::new(task) }))
+    }
+
+    /// Has it opened anew, at this URL.
+    pub fn open_again(&self, url: &StorageUrl) {
+        self.options.send_modify(|options| url.expose().clone_into(&mut options.url));
+    }
+}
+
+/// How the replica beside a primary of this engine is opened. Fails for what can never work.
+fn replica_options(config: &Config, engine: &str) -> Result<Option<Options>, ServeError> {
+    let Some(url) = &config.storage.replica_url else { return Ok(None) };
+    refuse_vitess(engine)?;
+    if let Err(OpenError::Url(reason)) = store::check_url(url.expose()) {
+        return Err(ServeError::ReplicaUrl(reason));
+    }
+    Ok(Some(Options { url: url.expose().to_owned(), ..store_options(config)? }))
+}
+
+/// Whether the replica can be used, in words; none where there is none. What does not keep a server
+/// from starting is a warning.
+pub(super) async fn check_replica(
+    config: &Config,
+    primary: &Inspection,
+) -> Result<Option<String>, ServeError> {
+    let Some(options) = replica_options(config, &primary.engine)? else { return Ok(None) };
+    let Ok(primary) = store::open_as_it_is(&store_options(config)?).await else {
+        return Ok(Some("the replica was not tried: no server has used the database yet".into()));
+    };
+    Ok(Some(match open_replica(&options, primary.identity()).await {
+        Ok(replica) => format!("the replica is a copy of this database: {}", replica.engine()),
+        Err(refused @ ReplicaError::Vitess) => return Err(refused.into()),
+        Err(error) => format!("warning: the replica cannot be used: {error}"),
+    }))
+}

@@ -1,0 +1,198 @@
+//! What users see of a replica that is well, behind, away, of another database, or no true copy.
+
+use super::pair::Pair;
+use crate::support::quokka::{Reply, Server, Setup, client, get, post, send};
+use crate::support::server::Engine;
+use crate::support::wire::{Network, Wire};
+use reqwest::Client;
+use rustix::process::Signal;
+use serde_json::json;
+use std::time::{Duration, Instant};
+
+const NOT_USED: &str = "the replica is not used";
+const ALICE: &str = "/v1/entities/account/alice";
+
+pub async fn all(engine: Engine) {
+    let Some(pair) = Pair::start(engine).await else { return };
+    let wire = Wire::to(pair.replica.port()).await;
+    let url = pair.replica.url("reader", "bank");
+    let url = url.replace(&format!(":{}/", pair.replica.port()), &format!(":{}/", wire.port()));
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, &url).unwrap();
+    // Whoever follows the feed is behind what is in memory.
+    let alone = Setup::on(&pair.primary.url("writer", "bank"))
+        .set("storage.shards", "2")
+        .set("feed.memory_max", "0");
+    let setup = alone.clone().set("storage.replica_url_file", file.path().to_str().unwrap());
+    wire.set(Network::Refused);
+    let node = Node::start(&setup.clone().set("storage.replica_lag_max", "1h"));
+    let plain = Node::start(&alone);
+
+    let token = the_primary_answers_while_the_replica_is_away(&node).await;
+    assert!(setup.run(&["check"]).1.contains("warning: the replica cannot be used"));
+    wire.set(Network::Whole);
+    the_primary_is_spared_and_the_answers_are_the_same(&pair, &node, &plain, &token).await;
+    assert!(setup.run(&["check"]).1.contains("the replica is a copy of this database"));
+    let strict = setup.clone().set("storage.replica_lag_max", "2s");
+    a_replica_that_lags_shows_nothing_that_it_must_not(&pair, &node, &strict).await;
+    a_replica_that_went_another_way_is_not_believed(&pair, &node, &plain).await;
+
+    pair.on_primary("CREATE DATABASE other").await;
+    Setup::on(&pair.primary.url("writer", "other")).set("storage.shards", "2").start().kill();
+    std::fs::write(&file, pair.primary.url("reader", "other")).unwrap();
+    assert!(setup.run(&["check"]).1.contains("it is a copy of another database"));
+    let foreign = Node::start(&setup);
+    foreign.server.has_logged("it is a copy of another database").await;
+    assert_eq!(foreign.get(&format!("{ALICE}?min=any")).await.body, plain.get(ALICE).await.body);
+
+    // The primary is a true copy of itself.
+    std::fs::write(&file, pair.primary.url("reader", "bank")).unwrap();
+    foreign.server.signal(Signal::HUP);
+    foreign.reads_from_replica(&format!("{ALICE}?min=any")).await;
+}
+
+struct Node {
+    server: Server,
+    client: Client,
+}
+
+impl Node {
+    fn start(setup: &Setup) -> Node {
+        Node { server: setup.start(), client: client() }
+    }
+
+    async fn get(&self, path: &str) -> Reply {
+        get(&self.client, &self.server.base, path).await.unwrap()
+    }
+
+    /// Sends a command of an account; its token.
+    async fn send(&self, path: &str) -> String {
+        let path = format!("account/{path}");
+        let reply = post(&self.client, &self.server.base, &path, "", r#"{"amount":10}"#).await;
+        let reply = reply.unwrap();
+        reply.json()["token"].as_str().expect(&reply.body).to_owned()
+    }
+
+    /// How many reads that the replica may answer were answered from there, or from the primary.
+    async fn answered(&self, from: &str) -> u64 {
+        let (metrics, label) = (self.get("/metrics").await.body, format!("from=\"{from}\"}} "));
+        let lines = metrics.lines().filter(|line| line.starts_with("quokka_replica_reads_total"));
+        lines.filter_map(|line| line.split_once(&label)?.1.parse::<u64>().ok()).sum()
+    }
+
+    /// Asks until the replica alone has answered.
+    async fn reads_from_replica(&self, path: &str) -> Reply {
+        let give_up = Instant::now() + Duration::from_secs(60);
+        loop {
+            let before = (self.answered("replica").await, self.answered("primary").await);
+            let reply = self.get(path).await;
+            if self.answered("replica").await > before.0
+                && self.answered("primary").await == before.1
+            {
+                return reply;
+            }
+            assert!(Instant::now() < give_up, "{path}: {}\n{}", reply.body, self.server.log());
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
+}
+
+async fn the_primary_answers_while_the_replica_is_away(node: &Node) -> String {
+    node.server.has_logged(NOT_USED).await;
+    node.send("carol/open").await;
+    node.send("carol/deposit").await;
+    let mut token = node.send("alice/open").await;
+    for _ in 0..11 {
+        token = node.send("alice/deposit").await;
+    }
+    assert_eq!(node.get(&format!("{ALICE}?min={token}")).await.json()["version"], 12);
+    assert_eq!(node.get(&format!("{ALICE}?min=s_nothing")).await.told(), "400 invalid-token");
+    assert_eq!((node.answered("replica").await, node.answered("primary").await), (0, 1));
+    assert_eq!(node.server.log().matches(NOT_USED).count(), 1);
+    token
+}
+
+async fn the_primary_is_spared_and_the_answers_are_the_same(
+    pair: &Pair,
+    node: &Node,
+    plain: &Node,
+    token: &str,
+) {
+    let feed = plain.get("/v1/feed?types=account").await.json();
+    let of_feed = feed["next_batch"].as_str().unwrap();
+    let paths = [
+        format!("{ALICE}?min={token}"),
+        format!("{ALICE}?min={of_feed}"),
+        format!("{ALICE}?min=any&version=3"),
+        format!("{ALICE}/events?min={token}&include=state&order=desc"),
+        format!("/v1/entities/account?min={token}&include=state"),
+        "/v1/feed?types=account".to_owned(),
+    ];
+    for path in paths.iter().chain([&"/v1/feed?entity=account/alice".to_owned()]) {
+        let (reply, expected) = (node.reads_from_replica(path).await, plain.get(path).await);
+        assert_eq!((reply.status, reply.body), (200, expected.body), "{path}");
+    }
+    let read_all = async {
+        for path in &paths {
+            node.get(path).await;
+        }
+        let request = node.client.post(format!("{}/v1/reads?min={token}", node.server.base));
+        let body = json!({"entities": ["account/alice"]}).to_string();
+        let reply = send(request.header("content-type", "application/json").body(body)).await;
+        assert_eq!(reply.unwrap().json()["entities"][0]["version"], 12);
+    };
+    // The nodes' own looks at the ends of the log go on; none of them reads a state.
+    let states = |statements: Vec<String>| {
+        statements.iter().filter(|statement| statement.contains("state")).count()
+    };
+    let fallbacks = node.answered("primary").await;
+    let read = states(pair.statements_during(read_all).await);
+    // On a machine that is busy, the replica may take too long.
+    assert!(read == 0 || node.answered("primary").await > fallbacks, "{read} statements");
+    let without_min = async { drop(node.get(ALICE).await) };
+    assert!(states(pair.statements_during(without_min).await) > 0);
+}
+
+async fn a_replica_that_lags_shows_nothing_that_it_must_not(
+    pair: &Pair,
+    node: &Node,
+    strict: &Setup,
+) {
+    let (any, strict) = (format!("{ALICE}?min=any"), Node::start(strict));
+    strict.reads_from_replica(&any).await;
+    pair.on_replica("STOP REPLICA SQL_THREAD").await;
+    let token = node.send("alice/deposit").await;
+    assert_eq!(node.reads_from_replica(&any).await.json()["version"], 12);
+    assert_eq!(node.get(ALICE).await.json()["version"], 13);
+    assert_eq!(node.get(&format!("{ALICE}?min={token}")).await.json()["version"], 13);
+    for path in [&format!("{ALICE}/events?min={token}"), "/v1/feed?entity=account/alice"] {
+        assert_eq!(node.get(path).await.json()["events"].as_array().unwrap().len(), 13, "{path}");
+    }
+
+    let carol = "/v1/entities/account/carol";
+    let erased = send(node.client.delete(format!("{}{carol}", node.server.base))).await.unwrap();
+    assert_eq!(erased.status, 200, "{}", erased.body);
+    for path in [format!("{carol}?min=any"), format!("{carol}/events?min=any")] {
+        assert_eq!(node.get(&path).await.told(), "410 erased");
+    }
+    let feed = node.get("/v1/feed?entity=account/carol&limit=2").await;
+    assert!(!feed.body.contains("balance"), "{}", feed.body);
+
+    strict.server.has_logged("more than storage.replica_lag_max behind").await;
+    assert_eq!(strict.get(&any).await.json()["version"], 13);
+    pair.on_replica("START REPLICA SQL_THREAD").await;
+    assert_eq!(strict.reads_from_replica(&any).await.json()["version"], 13);
+}
+
+async fn a_replica_that_went_another_way_is_not_believed(pair: &Pair, node: &Node, plain: &Node) {
+    node.reads_from_replica(&format!("{ALICE}?min=any")).await;
+    pair.on_replica(
+        "UPDATE bank.account SET handled_at = handled_at + 1, state = '{}' WHERE version = 13",
+    )
+    .await;
+    let feed = "/v1/feed?entity=account/alice";
+    assert_eq!(node.get(feed).await.body, plain.get(feed).await.body);
+    node.server.has_logged("it holds events that the primary does not have").await;
+    assert_eq!(node.get(&format!("{ALICE}?min=any")).await.body, plain.get(ALICE).await.body);
+    assert!(!node.server.log().contains("damaged"));
+}
