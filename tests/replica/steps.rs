@@ -11,14 +11,18 @@ use std::time::{Duration, Instant};
 
 const NOT_USED: &str = "the replica is not used";
 const ALICE: &str = "/v1/entities/account/alice";
+/// A document for each event.
+const DEPOSITS: &str = r#"export default {
+  from: ["account"],
+  columns: { balance: "integer" },
+  map: ({ entity_id, version, state }) => ({ key: `${entity_id}-${version}`, set: { balance: state.balance } }),
+};"#;
 
 pub async fn all(engine: Engine) {
     let Some(pair) = Pair::start(engine).await else { return };
     let wire = Wire::to(pair.replica.port()).await;
-    let url = pair.replica.url("reader", "bank");
-    let url = url.replace(&format!(":{}/", pair.replica.port()), &format!(":{}/", wire.port()));
     let file = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(&file, &url).unwrap();
+    std::fs::write(&file, url_through(&pair.replica, &wire)).unwrap();
     // Whoever follows the feed is behind what is in memory.
     let alone = Setup::on(&pair.primary.url("writer", "bank"))
         .set("storage.shards", "2")
@@ -35,6 +39,7 @@ pub async fn all(engine: Engine) {
     assert!(setup.run(&["check"]).1.contains("the replica is a copy of this database"));
     let strict = setup.clone().set("storage.replica_lag_max", "2s");
     a_replica_that_lags_shows_nothing_that_it_must_not(&pair, &node, &strict).await;
+    a_view_is_built_from_the_replica(&setup).await;
     a_replica_that_went_another_way_is_not_believed(&pair, &node, &plain).await;
 
     pair.on_primary("CREATE DATABASE other").await;
@@ -46,9 +51,18 @@ pub async fn all(engine: Engine) {
     assert_eq!(foreign.get(&format!("{ALICE}?min=any")).await.body, plain.get(ALICE).await.body);
 
     // The primary is a true copy of itself.
-    std::fs::write(&file, pair.primary.url("reader", "bank")).unwrap();
+    let wire = Wire::to(pair.primary.port()).await;
+    std::fs::write(&file, url_through(&pair.primary, &wire)).unwrap();
     foreign.server.signal(Signal::HUP);
-    foreign.reads_from_replica(&format!("{ALICE}?min=any")).await;
+    let before = foreign.reads_from_replica(&format!("{ALICE}?min=any")).await;
+    wire.set(Network::Silent);
+    assert_eq!(foreign.get(&format!("{ALICE}?min=any")).await.body, before.body);
+    foreign.server.has_logged("it does not answer in time").await;
+}
+
+fn url_through(server: &crate::support::server::Server, wire: &Wire) -> String {
+    let url = server.url("reader", "bank");
+    url.replace(&format!(":{}/", server.port()), &format!(":{}/", wire.port()))
 }
 
 struct Node {
@@ -182,6 +196,28 @@ async fn a_replica_that_lags_shows_nothing_that_it_must_not(
     assert_eq!(strict.get(&any).await.json()["version"], 13);
     pair.on_replica("START REPLICA SQL_THREAD").await;
     assert_eq!(strict.reads_from_replica(&any).await.json()["version"], 13);
+}
+
+async fn a_view_is_built_from_the_replica(setup: &Setup) {
+    let views = tempfile::tempdir().unwrap();
+    std::fs::write(views.path().join("deposits.js"), DEPOSITS).unwrap();
+    let node = Node::start(&setup.clone().set("views.path", views.path().to_str().unwrap()));
+    node.reads_from_replica(&format!("{ALICE}?min=any")).await;
+    let before = node.answered("replica").await;
+    let rebuild = node.client.post(format!("{}/v1/admin/views/deposits/rebuild", node.server.base));
+    assert!(send(rebuild).await.unwrap().status < 300);
+    let give_up = Instant::now() + Duration::from_secs(60);
+    loop {
+        let shown = node.get("/v1/views").await;
+        if shown.json()["views"][0]["generation"] == 2 {
+            break;
+        }
+        assert!(Instant::now() < give_up, "{}\n{}", shown.body, node.server.log());
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    assert!(node.answered("replica").await > before, "{}", node.server.log());
+    let found = node.get("/v1/views/deposits").await;
+    assert_eq!(found.json()["documents"].as_array().expect(&found.body).len(), 13);
 }
 
 async fn a_replica_that_went_another_way_is_not_believed(pair: &Pair, node: &Node, plain: &Node) {
