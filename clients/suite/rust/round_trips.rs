@@ -38,6 +38,7 @@ pub fn check() {
     let _: (crate::awkward::Page, crate::awkward::Document) =
         (client.page("p"), client.document("d"));
     let named_alike = client.client("c");
-    assert_eq!(named_alike.get2(Default::default()).command().command, "get");
+    // `get` is taken, and the command `get_` would be `get2` as well.
+    assert_eq!(named_alike.get25187(Default::default()).command().command, "get");
     assert_eq!(named_alike.clone2(Default::default()).command().command, "clone");
 }
