@@ -10,6 +10,7 @@ mod e2e;
 mod handler;
 mod http;
 mod on_vitess;
+mod replica;
 mod running;
 mod store;
 mod support;
