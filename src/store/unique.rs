@@ -41,9 +41,11 @@ pub(super) fn statements(dialect: Dialect, claims: &[&Claims]) -> Vec<String> {
         Dialect::Sqlite => {
             ("DELETE FROM quokka_unique INDEXED BY quokka_unique_holder", "value || entity_id")
         }
-        // By any other way it would wait for the rows of others.
+        // By any other way it would wait for the rows of others. Without the JOIN, Vitess adds a
+        // LIMIT, which this form does not take.
         Dialect::MySql | Dialect::MariaDb => (
-            "DELETE quokka_unique FROM quokka_unique FORCE INDEX (quokka_unique_holder)",
+            "DELETE quokka_unique FROM quokka_unique FORCE INDEX (quokka_unique_holder) \
+             JOIN (SELECT 1) AS one_row",
             "CONCAT(value, entity_id)",
         ),
     };

@@ -17,8 +17,13 @@ const NO_TWO_PHASES: &str = "VT10002: ";
 /// What a tablet said: the text of MySQL, if any, then its number, then the statement.
 fn of_tablet(error: &Error) -> Option<&str> {
     let Error::Server(ServerError { message, .. }) = error else { return None };
-    let (before, said) = message.strip_prefix("target: ")?.split_once(" desc = ")?;
-    before.contains(": vttablet: rpc error: code = ").then_some(said)
+    let (_target, said) = message.strip_prefix("target: ")?.split_once(": ")?;
+    let said = said.strip_prefix("vttablet: ")?;
+    // The first statement of a transaction on a tablet comes without this.
+    match said.strip_prefix("rpc error: code = ") {
+        Some(rest) => Some(rest.split_once(" desc = ")?.1),
+        None => Some(said),
+    }
 }
 
 /// The error of the MySQL server behind the tablet. The statement that is quoted after it holds

@@ -156,8 +156,8 @@ fn has(reply: &Reply, status: u16, text: &str) {
 
 /// The cells that a statement reads, with spaces between.
 async fn select(place: &Place, statement: &str) -> String {
-    let rows = open(place).await.select(store::Sql::plain(statement), usize::MAX).await.unwrap();
-    rows.into_iter().flatten().flatten().collect::<Vec<_>>().join(" ")
+    let rows = open(place).await.select_everywhere(store::Sql::plain(statement), usize::MAX).await;
+    rows.unwrap().concat().into_iter().flatten().flatten().collect::<Vec<_>>().join(" ")
 }
 
 /// Whether the database takes a statement.

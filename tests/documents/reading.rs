@@ -86,7 +86,7 @@ async fn newest(place: Place) {
     has(&one.bundle(&[line("user/c/make", "", json!({})), look]).await, 422, "blocked");
     has(&one.command("user/a/look", "", json!(null)).await, 422, "blocked");
     assert!(!one.get("entities/user/a").await.body.contains("dropped"));
-    assert_eq!(select(&place, "SELECT COUNT(*) FROM user").await, "6");
+    assert_eq!(select(&place, "SELECT 1 FROM user").await, "1 1 1 1 1 1");
 
     // Each of two may be blocked only while the other is not. Half of them do not exist yet.
     one.make_users(40).await;

@@ -33,8 +33,8 @@ async fn side_by_side(place: Place) {
     let server = old_code.on(&place).start();
     let (is_done, printed) = place.setup().run(&["reshape", "--url", &server.base]);
     assert!(is_done && printed.contains("2099 of 2099 documents have shape 1"), "{printed}");
-    let reshaped = "SELECT COUNT(*), MAX(version) FROM user WHERE command_name = 'RESHAPED' AND entity_id NOT IN ('u990', 'u992')";
-    assert_eq!(select(&place, reshaped).await, "2097 2");
+    let reshaped = "SELECT version FROM user WHERE command_name = 'RESHAPED' AND entity_id NOT IN ('u990', 'u992')";
+    assert_eq!(select(&place, reshaped).await, vec!["2"; 2097].join(" "));
     let all = Asking::at(&server.base).all("user").await;
     assert_eq!(all.iter().map(|one| one["state"]["cents"].as_u64().unwrap()).sum::<u64>(), 210_400);
     let (is_whole, printed) = old_code.on(&place).run(&["verify"]);

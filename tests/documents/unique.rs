@@ -164,7 +164,7 @@ async fn rules_change_only_where_that_is_meant() {
     has(&node.reload().await, 200, "");
     node.ok("user/c/make", json!({"name": "bob"})).await;
     let since = Instant::now();
-    while select(&place, "SELECT COUNT(*) FROM quokka_unique").await != "0" {
+    while !select(&place, "SELECT 1 FROM quokka_unique LIMIT 1").await.is_empty() {
         assert!(since.elapsed() < Duration::from_secs(90), "old indexes stay");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }

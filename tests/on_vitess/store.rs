@@ -190,8 +190,8 @@ async fn what_cannot_work_is_refused_in_words() {
     let Some(keyspace) = Keyspace::of_two_shards().await else { return };
     for (end, expected) in [
         ("_other", "Vitess has no keyspace quokka_other"),
-        (":-80", "has to name it without a shard"),
-        ("@primary", "has to name it without a shard"),
+        (":-80", "name the keyspace without a shard"),
+        ("@primary", "name the keyspace without a shard"),
     ] {
         let refusal = open(&options(&format!("{}{end}", keyspace.url()))).await.err().unwrap();
         assert!(refusal.to_string().contains(expected), "{refusal}");

@@ -36,8 +36,10 @@ pub(super) fn for_unchanged<'g>(all: impl Iterator<Item = &'g Unchanged>) -> Vec
         let rows = Rows::new(&partition, &events, statement::NOW);
         statements.push(statement::insert(entity_type, &[&rows], statement::NOW, None));
         let table = statement::table(entity_type);
+        // Without the JOIN, Vitess adds a LIMIT, which this form does not take.
         let mut delete = Statement::new(&format!(
-            "DELETE {table} FROM {table} FORCE INDEX (PRIMARY) WHERE (shard, event_id) IN ("
+            "DELETE {table} FROM {table} FORCE INDEX (PRIMARY) JOIN (SELECT 1) AS one_row \
+             WHERE (shard, event_id) IN ("
         ));
         delete
             .list(&events, |delete, event| {

@@ -5,6 +5,7 @@ use super::store::VitessStore;
 use super::{editions, vindexes};
 use crate::store::Options;
 use crate::store::error::{OpenError, StoreError};
+use crate::store::mysql::database_shard::DatabaseShard;
 use crate::store::mysql::open::{self, Changes};
 use crate::store::mysql::pool::Pool;
 use futures_util::future::try_join_all;
@@ -13,7 +14,15 @@ const EDITIONS: &str = include_str!("../../../../schema/mysql/quokka_editions.sq
 
 /// Connections to the database shard that has the tables beside the log.
 pub(in crate::store::mysql) async fn first_shard(gateway: &Pool) -> Result<Pool, OpenError> {
-    Ok(gateway.of_shard(&shards::read(gateway).await.map_err(open_error)?[0]))
+    Ok(gateway.of_shard(&names(gateway).await?[0]))
+}
+
+async fn names(gateway: &Pool) -> Result<Vec<DatabaseShard>, OpenError> {
+    if gateway.address().database.contains([':', '@', '[']) {
+        let reason = "name the keyspace without a shard or a type of tablet";
+        return Err(OpenError::Url(reason.into()));
+    }
+    shards::read(gateway).await.map_err(open_error)
 }
 
 /// Where changes are allowed, all database shards have to answer.
@@ -22,7 +31,7 @@ pub(in crate::store::mysql) async fn open(
     options: &Options,
     changes: Changes,
 ) -> Result<VitessStore, OpenError> {
-    let names = shards::read(&gateway).await.map_err(open_error)?;
+    let names = names(&gateway).await?;
     if changes == Changes::Allowed {
         let prepare = async |pool: Pool| {
             open::check_server(&pool).await?;

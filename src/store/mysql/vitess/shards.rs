@@ -198,10 +198,7 @@ fn of_keyspace(keyspace: &str, lines: &[String]) -> Result<Vec<DatabaseShard>, S
     }
     match next {
         None => Ok(shards),
-        Some(_) => Err(format!(
-            "not all of keyspace {keyspace} is served; storage.url has to name it without a shard \
-             or a type of tablet"
-        )),
+        Some(_) => Err(format!("not all of keyspace {keyspace} is served")),
     }
 }
 
