@@ -12,7 +12,7 @@ use std::sync::Arc;
 /// and migrates those of entity types.
 pub async fn open(options: &Options) -> Result<Arc<dyn Store>, OpenError> {
     match options.url.split_once(':') {
-        Some(("mysql", _)) => mysql::open(options).await,
+        Some(("mysql", _)) => mysql::open_store(options).await,
         Some(("sqlite", _)) => Ok(Arc::new(sqlite::SqliteStore::open(options).await?)),
         #[cfg(test)]
         Some(("memory", name)) => Ok(memory::open(name, options)?),
@@ -25,7 +25,7 @@ pub async fn open(options: &Options) -> Result<Arc<dyn Store>, OpenError> {
 pub async fn open_as_it_is(options: &Options) -> Result<Arc<dyn Store>, OpenError> {
     check_url(&options.url)?;
     if options.url.starts_with("mysql:") {
-        return mysql::open_as_it_is(options).await;
+        return mysql::open_store_as_it_is(options).await;
     }
     Ok(Arc::new(sqlite::SqliteStore::open_as_it_is(options).await?))
 }

@@ -3,7 +3,7 @@
 use super::address::Address;
 use super::failures::read_error;
 use super::findings::findings;
-use super::open::{self as opening, Changes};
+use super::open::{self, Changes};
 use super::store::{MysqlStore, entity_types};
 use super::{statement, vitess};
 use crate::store::error::OpenError;
@@ -12,39 +12,39 @@ use std::sync::Arc;
 
 /// Makes the database and quokka's own tables where they are missing, and checks that they fit this
 /// program and its options.
-pub(in crate::store) async fn open(options: &Options) -> Result<Arc<dyn Store>, OpenError> {
+pub(in crate::store) async fn open_store(options: &Options) -> Result<Arc<dyn Store>, OpenError> {
     store(options, Changes::Allowed).await
 }
 
 /// Opens a database that quokka has used, and changes nothing.
-pub(in crate::store) async fn open_as_it_is(
+pub(in crate::store) async fn open_store_as_it_is(
     options: &Options,
 ) -> Result<Arc<dyn Store>, OpenError> {
     store(options, Changes::None).await
 }
 
 async fn store(options: &Options, changes: Changes) -> Result<Arc<dyn Store>, OpenError> {
-    let pool = opening::connect_or_create(options, changes).await?;
+    let pool = open::connect_or_create(options, changes).await?;
     if pool.is_vitess() {
         return Ok(Arc::new(vitess::open(pool, options, changes).await?));
     }
     let identity = match changes {
-        Changes::Allowed => opening::prepare(&pool, options).await?,
-        Changes::None => opening::identity(&pool, options).await?,
+        Changes::Allowed => open::prepare(&pool, options).await?,
+        Changes::None => open::identity(&pool, options).await?,
     };
     Ok(Arc::new(MysqlStore::on(pool, identity, options.shards)))
 }
 
 /// Looks whether a database can be used, and changes nothing.
 pub(in crate::store) async fn inspect(options: &Options) -> Result<Inspection, OpenError> {
-    let Some(mut pool) = opening::connect(&Options { pool: 1, ..options.clone() }).await? else {
-        let server = opening::server_without(&Address::parse(&options.url)?, options).await?;
+    let Some(mut pool) = open::connect(&Options { pool: 1, ..options.clone() }).await? else {
+        let server = open::server_without(&Address::parse(&options.url)?, options).await?;
         return Ok(Inspection { findings: findings(&server).await, ..Inspection::default() });
     };
     if pool.is_vitess() {
         pool = vitess::first_shard(&pool).await?;
     }
-    opening::check(&pool, options).await?;
+    open::check(&pool, options).await?;
     let engine = pool.server().map_or_else(String::new, |server| server.name());
     let rows = pool
         .query(statement::tables(EVENT_COLUMNS).as_bytes())

@@ -33,5 +33,5 @@ mod statement;
 mod store;
 mod vitess;
 
-pub(in crate::store) use connect::{inspect, open, open_as_it_is};
+pub(in crate::store) use connect::{inspect, open_store, open_store_as_it_is};
 pub use store::{MysqlStore, check_url};
