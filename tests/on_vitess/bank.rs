@@ -164,3 +164,30 @@ async fn nothing_is_lost_or_doubled_where_the_primary_of_a_shard_is_killed() {
     vitess.tool("replicate", &["80-"]).await;
     bank_goes_on(&vitess, &[("fail-over", &["80-"])]).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_shard_that_is_away_stops_only_its_own_entities() {
+    let Some(vitess) = Vitess::start(&["-80", "80-"], "") else { return };
+    let node = Setup::on(vitess.url()).set("commands.timeout", "3s").start();
+    let (client, [here, away]) = (client(), super::store::one_in_each());
+    let send = async |account: &str, command: &str, id: &str| {
+        let path = format!("account/{account}/{command}");
+        post(&client, &node.base, &path, id, r#"{"amount":5}"#).await.unwrap().told()
+    };
+    assert_eq!([send(&here, "deposit", "a").await, send(&away, "deposit", "a").await], ["200"; 2]);
+    vitess.tool("kill", &["80-"]).await;
+    assert_eq!(send(&away, "deposit", "b").await, "504 outcome-unknown");
+    for (command, id, expected) in
+        [("deposit", "a", "200"), ("charge", "b", "200"), ("charge", "c", "422 rejected")]
+    {
+        assert_eq!(send(&here, command, id).await, expected, "{command} {id}");
+    }
+    for (path, expected) in [
+        ("/health/ready".to_owned(), 200),
+        (format!("/v1/entities/account/{here}"), 200),
+        (format!("/v1/entities/account/{away}"), 503),
+        ("/v1/feed?types=account".to_owned(), 503),
+    ] {
+        assert_eq!(get(&client, &node.base, &path).await.unwrap().status, expected, "{path}");
+    }
+}

@@ -7,14 +7,16 @@ use mysql_async::prelude::Queryable;
 use quokka::core::{EntityId, EntityType, Event, Json, Partition};
 use quokka::log::archive::list::List;
 use quokka::store::conformance::{account, command, event, id, options, partition, store};
-use quokka::store::{AppendError, Store, open};
+use quokka::store::prune::{self, Versions};
+use quokka::store::{AppendError, Sql, Store, open};
+use sea_query::Expr;
 
 fn partition_of(name: &str) -> Partition {
     partition(options("").shards.shard_of(&id(name)).0)
 }
 
 /// The name of an entity in the first database shard, and of one in the second.
-fn one_in_each() -> [String; 2] {
+pub fn one_in_each() -> [String; 2] {
     [0, 1].map(|place| {
         let mut names = (0..).map(|number| format!("e{number}"));
         names.find(|name| partition_of(name).shard.0 % 2 == place).unwrap()
@@ -159,6 +161,13 @@ async fn nobody_notices_that_each_shard_has_its_own_copy_of_the_edition() {
     }
     assert!(matches!(store.append_all(&appends(&names, [2, 2])).await, Err(AppendError::Outdated)));
 
+    // It is not changed while a shard could not follow.
+    let mut second = keyspace.server("80-").await;
+    second.query_drop("BEGIN; SELECT 1 FROM quokka_editions LIMIT 1 FOR SHARE").await.unwrap();
+    assert!(list.renew().await.is_err());
+    second.query_drop("COMMIT").await.unwrap();
+    assert_eq!(list.edition().await.unwrap().0, edition);
+
     // Whoever changed it has died before the copies followed. Who reads the rules has them follow.
     let mut first = keyspace.server("-80").await;
     first.query_drop("UPDATE quokka_log SET edition = 7").await.unwrap();
@@ -167,13 +176,13 @@ async fn nobody_notices_that_each_shard_has_its_own_copy_of_the_edition() {
     assert!(matches!(append(&names[1], 2, edition).await, Err(AppendError::Outdated)));
 
     // A shard that has lost its copies gets them back from the first writer who misses them.
-    keyspace.server("80-").await.query_drop("DELETE FROM quokka_editions").await.unwrap();
+    second.query_drop("DELETE FROM quokka_editions").await.unwrap();
     assert!(matches!(append(&names[1], 2, 7).await, Err(AppendError::KeyTaken)));
     append(&names[1], 2, 7).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn more_is_read_than_one_message_of_vitess_holds() {
+async fn more_is_read_and_deleted_than_vitess_allows_by_default() {
     let Some(keyspace) = Keyspace::of_two_shards().await else { return };
     let (store, [_, name]) = (store(keyspace.url()).await, one_in_each());
     let state = Some(Json::trusted(format!("\"{}\"", "x".repeat(3 << 20))));
@@ -183,6 +192,15 @@ async fn more_is_read_than_one_message_of_vitess_holds() {
         store.append(&partition_of(&name), &[event]).await.unwrap();
     }
     assert_eq!(store.read(&partition_of(&name), 0, 9, usize::MAX).await.unwrap().len(), 6);
+
+    let many: Vec<Event> =
+        (7..=10_100).map(|version| event(version, &name, version, &version.to_string())).collect();
+    store.append(&partition_of(&name), &many).await.unwrap();
+    let all = Sql::plain("SELECT version FROM account");
+    assert_eq!(store.select_everywhere(all, usize::MAX).await.unwrap().concat().len(), 10_100);
+    let older = [Versions { id: id(&name), from: 1, to: 10_100 }];
+    prune::delete(&*store, &account(), &older, Expr::cust("TRUE")).await.unwrap();
+    assert_eq!(store.read(&partition_of(&name), 0, 9, usize::MAX).await.unwrap().len(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

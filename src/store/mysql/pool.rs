@@ -179,7 +179,7 @@ struct Inner {
     /// back.
     generation: AtomicU64,
     /// How often a connection was lost, or closed after it had lain idle.
-    losses: Arc<AtomicU64>,
+    losses: AtomicU64,
     statement_timeout: Duration,
     server: Mutex<Option<Arc<Server>>>,
     /// When the server last said that its disk is full.
@@ -213,7 +213,7 @@ impl Inner {
             write_permits: Semaphore::new((size - size / 4).max(1)),
             idle: Mutex::default(),
             generation: AtomicU64::new(0),
-            losses: Arc::default(),
+            losses: AtomicU64::new(0),
             statement_timeout,
             server: Mutex::default(),
             full_at: Mutex::default(),
@@ -231,14 +231,12 @@ impl Pool {
         )))
     }
 
-    /// As many connections again, to a shard behind this vtgate. Both log in alike, and count
-    /// their losses together.
+    /// As many connections again, to a shard behind this vtgate. Both log in alike.
     pub(super) fn of_shard(&self, shard: &DatabaseShard) -> Pool {
         let gateway = &self.0;
         Pool(Arc::new(Inner {
             shard: Some(shard.clone()),
             dialect: gateway.dialect.clone(),
-            losses: gateway.losses.clone(),
             ..Inner::new(gateway.address.clone(), gateway.size, gateway.statement_timeout)
         }))
     }
@@ -516,8 +514,7 @@ impl Pool {
         let mut stack = self.0.idle.lock();
         let stale = stack.partition_point(|idle| idle.since.elapsed() >= IDLE_MAX);
         for idle in stack.drain(..stale) {
-            // Connections to a vtgate outlive the servers behind it anyway.
-            if idle.since.elapsed() >= IDLE_MAX + FOUND_LATE && !self.is_vitess() {
+            if idle.since.elapsed() >= IDLE_MAX + FOUND_LATE {
                 self.0.losses.fetch_add(1, Ordering::Release);
             }
             close(idle.conn, None);

@@ -26,6 +26,14 @@ pub(super) async fn in_force(layout: &Layout) -> Result<u64, StoreError> {
     Cells::new(row.ok_or_else(|| StoreError::unreadable("edition"))?).number("edition")
 }
 
+/// Fails where copies could not follow now, since their database shard is away or a transaction
+/// waits there to be resolved. After a change of the edition, that would stop all the others.
+pub(super) async fn probe(layout: &Layout) -> Result<(), StoreError> {
+    let lock = b"UPDATE quokka_editions SET edition = edition";
+    let locked = try_join_all(layout.stores.iter().map(|store| store.pool.execute(lock))).await;
+    locked.map(drop).map_err(read_error)
+}
+
 /// Returns once no database shard takes appends under an edition from before the call.
 pub(super) async fn spread(layout: &Layout) -> Result<(), StoreError> {
     try_join_all((0..layout.stores.len()).map(|place| follow(layout, place))).await.map(drop)

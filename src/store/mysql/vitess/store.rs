@@ -355,8 +355,9 @@ impl EventStore for VitessStore {
         self.shards.repeating(read).await
     }
 
+    /// Connections to vtgate outlive the servers behind it, and say nothing about them.
     fn connections_lost(&self) -> u64 {
-        self.shards.gateway.losses()
+        0
     }
 
     async fn barrier(&self) -> Result<(), StoreError> {

@@ -20,6 +20,15 @@ fn changes_schema(sql: &Sql) -> bool {
     first.starts_with("CREATE ") || first.starts_with("DROP ")
 }
 
+/// A tablet refuses to change more than 10,000 rows by a statement that has no limit of its own.
+/// Those that `sea-query` builds here have none, and are of one table.
+fn with_limit(mut sql: Sql) -> Sql {
+    if sql.text.starts_with("DELETE FROM `") || sql.text.starts_with("UPDATE `") {
+        sql.text.push_str(" LIMIT 1000000000000");
+    }
+    sql
+}
+
 fn place_of(layout: &Layout, whereabouts: Whereabouts<'_>) -> usize {
     match whereabouts {
         Whereabouts::Shard(shard) => layout.place_of(shard),
@@ -76,7 +85,7 @@ impl SqlStore for VitessStore {
             touched += if changes_schema(&sql) {
                 self.once(&layout, self.change_schema(&layout, sql)).await?
             } else {
-                self.once(&layout, layout.first().execute(vec![sql])).await?
+                self.once(&layout, layout.first().execute(vec![with_limit(sql)])).await?
             };
         }
         Ok(touched)
@@ -95,7 +104,8 @@ impl SqlStore for VitessStore {
         whereabouts: Whereabouts<'_>,
         statements: Vec<Sql>,
     ) -> Result<u64, StoreError> {
-        let layout = self.shards.now();
+        let (layout, statements) =
+            (self.shards.now(), statements.into_iter().map(with_limit).collect());
         self.once(&layout, layout.stores[place_of(&layout, whereabouts)].execute(statements)).await
     }
 
@@ -126,8 +136,7 @@ impl SqlStore for VitessStore {
     }
 
     async fn change_edition(&self, statements: Vec<Sql>) -> Result<u64, StoreError> {
-        // Nobody could go on to the new one while a database shard is away.
-        self.shards.repeating(|layout| async move { editions::spread(&layout).await }).await?;
+        self.shards.repeating(|layout| async move { editions::probe(&layout).await }).await?;
         let touched = self.execute(statements).await?;
         self.spread_edition().await?;
         Ok(touched)
