@@ -60,7 +60,7 @@ impl Feed {
 
     /// The same, where followers who are behind may be served by a replica.
     pub fn start_with(options: &Options, log: Log, replica: Option<Arc<Replica>>) -> Feed {
-        let tail = Arc::new(Tail::new(log, replica, &options.tail));
+        let tail = Arc::new(Tail::with_replica(log, replica, &options.tail));
         let task = AbortOnDropHandle::new(tokio::spawn(tail.clone().run()));
         Feed(Arc::new(Inner {
             tail,

@@ -11,9 +11,10 @@
 //! later is not taken, since whoever tells something says at which [`Published::beginning`] it
 //! began.
 
-use crate::core::{Head, Partition};
+use crate::core::{Head, Partition, ShardId};
 use parking_lot::Mutex;
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -36,8 +37,6 @@ pub struct Published {
 struct Heads {
     /// The last event of each partition that is known to be durable.
     durable: HashMap<Partition, Known>,
-    /// One of these events was committed after this moment.
-    newest: Option<Instant>,
     /// Those that this node has committed and no reader has taken yet.
     untaken: HashMap<Partition, u64>,
 }
@@ -47,6 +46,8 @@ struct Known {
     since: Instant,
     /// Whether it was the last one of its partition when it was learned.
     was_last: bool,
+    /// It was committed after this moment.
+    committed_after: Option<Instant>,
 }
 
 impl Published {
@@ -61,8 +62,7 @@ impl Published {
             .entry(partition.clone())
             .and_modify(|known| *known = head.event_id.max(*known))
             .or_insert(head.event_id);
-        heads.raise(partition, head, true);
-        heads.newest = Some(Instant::now());
+        heads.raise(partition, head, true).committed_after = Some(Instant::now());
         drop(heads);
         self.commits.fetch_add(1, Ordering::Relaxed);
         self.is_new.notify_one();
@@ -109,20 +109,22 @@ impl Published {
     /// Partitions of which one lacks an event that is known here where the log does: it loses its
     /// newest events first, so none that was known long before another one was committed.
     pub fn newest(&self) -> Vec<Partition> {
-        let heads = self.heads.lock();
-        let may_be_newest =
-            |known: &Known| heads.newest.is_none_or(|newest| known.since + LATELY >= newest);
-        heads
-            .durable
-            .iter()
-            .filter(|(_, known)| may_be_newest(known))
-            .map(|(partition, _)| partition.clone())
-            .collect()
+        self.newest_of_each(|_| 0)
     }
 
-    /// All partitions of which an event is known.
-    pub fn all(&self) -> Vec<Partition> {
-        self.heads.lock().durable.keys().cloned().collect()
+    /// The same where shards are on several servers, each of which loses its own newest events.
+    pub fn newest_of_each(&self, server_of: impl Fn(ShardId) -> usize) -> Vec<Partition> {
+        let heads = self.heads.lock();
+        let mut newest: HashMap<usize, Option<Instant>> = HashMap::new();
+        for (partition, known) in &heads.durable {
+            let newest = newest.entry(server_of(partition.shard)).or_default();
+            *newest = known.committed_after.max(*newest);
+        }
+        let may_be_newest = |(partition, known): &(&Partition, &Known)| {
+            let newest = newest.get(&server_of(partition.shard)).copied().flatten();
+            newest.is_none_or(|newest| known.since + LATELY >= newest)
+        };
+        heads.durable.iter().filter(may_be_newest).map(|(partition, _)| partition.clone()).collect()
     }
 
     /// Whether a partition has new events since then, as far as this node knows.
@@ -166,18 +168,17 @@ impl Published {
 }
 
 impl Heads {
-    fn raise(&mut self, partition: &Partition, head: Head, was_last: bool) {
-        let now = Known { head, since: Instant::now(), was_last };
-        match self.durable.get_mut(partition) {
-            Some(known) if known.head.event_id >= now.head.event_id => {}
-            Some(known) => {
-                if known.was_last {
-                    self.newest = self.newest.max(Some(known.since));
-                }
-                *known = now;
-            }
-            None => drop(self.durable.insert(partition.clone(), now)),
+    fn raise(&mut self, partition: &Partition, head: Head, was_last: bool) -> &mut Known {
+        let now = Known { head, since: Instant::now(), was_last, committed_after: None };
+        let known = match self.durable.entry(partition.clone()) {
+            Entry::Vacant(place) => return place.insert(now),
+            Entry::Occupied(known) => known.into_mut(),
+        };
+        if known.head.event_id < now.head.event_id {
+            let committed_after = known.committed_after.max(known.was_last.then_some(known.since));
+            *known = Known { committed_after, ..now };
         }
+        known
     }
 }
 
@@ -232,6 +233,8 @@ mod tests {
         let mut newest = published.newest();
         newest.sort();
         assert_eq!(newest, [partition(2), partition(3)]);
+        let of_two_servers = published.newest_of_each(|shard| usize::from(shard.0 == 1));
+        assert_eq!(of_two_servers.len(), 3);
     }
 
     #[tokio::test(start_paused = true)]

@@ -110,7 +110,12 @@ impl Interest {
 
 impl Tail {
     /// Follows nothing yet; [`Tail::run`] has to run beside it.
-    pub fn new(log: Log, replica: Option<Arc<Replica>>, options: &TailOptions) -> Tail {
+    pub fn new(log: Log, options: &TailOptions) -> Tail {
+        Tail::with_replica(log, None, options)
+    }
+
+    /// The same, where followers who are behind may be served by a replica.
+    pub fn with_replica(log: Log, replica: Option<Arc<Replica>>, options: &TailOptions) -> Tail {
         Tail {
             log,
             replica,

@@ -222,12 +222,8 @@ impl Log {
     /// Looks for the newest events that this node knows.
     pub async fn look(&self) -> Result<(), StoreError> {
         let lost = self.store().table().connections_lost();
-        let partitions = if self.store().table().has_one_commit_order() {
-            self.published().newest()
-        } else {
-            self.published().all()
-        };
-        self.heads_of(&partitions).await?;
+        let newest = self.published().newest_of_each(|shard| self.store().table().server_of(shard));
+        self.heads_of(&newest).await?;
         self.0.memory.seen_at.store(lost, Ordering::Release);
         self.0.memory.looked.set();
         Ok(())

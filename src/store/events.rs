@@ -3,7 +3,7 @@
 use super::error::{AppendError, StoreError};
 use crate::core::{
     CommandId, EntityId, EntityType, Event, Head, Json, LogIdentity, Partition, Place, ShardCount,
-    StatePatch, StoredEvent, Version,
+    ShardId, StatePatch, StoredEvent, Version,
 };
 use async_trait::async_trait;
 use std::ops::RangeInclusive;
@@ -138,10 +138,9 @@ pub trait EventStore: Send + Sync + 'static {
     /// The number of shards that the database was first used with.
     fn shards(&self) -> ShardCount;
 
-    /// Whether all partitions are on one server, which loses its newest commits first where it
-    /// loses any.
-    fn has_one_commit_order(&self) -> bool {
-        true
+    /// The number of the server that a shard is on. Commits have an order only within a server.
+    fn server_of(&self, _shard: ShardId) -> usize {
+        0
     }
 
     /// Whether something on the way to the database may send an [`EventStore::append`] twice, so

@@ -57,7 +57,7 @@ impl Copy {
         let lost =
             format!("DELETE FROM note WHERE NOT ({})", kept.collect::<Vec<_>>().join(" OR "));
         // Once on each server: on Vitess, odd shards are on a second one.
-        let servers = if self.store.has_one_commit_order() { 1 } else { 2 };
+        let servers = if self.store.server_of(ShardId(1)) == 0 { 1 } else { 2 };
         for shard in (0..servers).map(ShardId).map(Whereabouts::Shard) {
             self.store.execute_at(shard, vec![Sql::plain(&lost)]).await.unwrap();
         }

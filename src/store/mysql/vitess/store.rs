@@ -4,8 +4,8 @@
 use super::shards::{Layout, Shards, grouped};
 use super::{editions, vindexes};
 use crate::core::{
-    CommandId, EntityId, EntityType, Event, LogIdentity, Partition, Place, ShardCount, StoredEvent,
-    Version,
+    CommandId, EntityId, EntityType, Event, LogIdentity, Partition, Place, ShardCount, ShardId,
+    StoredEvent, Version,
 };
 use crate::store::error::{AppendError, StoreError};
 use crate::store::mysql::append_all::archive_of;
@@ -137,8 +137,8 @@ impl EventStore for VitessStore {
         self.shards.count
     }
 
-    fn has_one_commit_order(&self) -> bool {
-        self.shards.now().stores.len() == 1
+    fn server_of(&self, shard: ShardId) -> usize {
+        self.shards.now().place_of(shard)
     }
 
     fn may_repeat_appends(&self) -> bool {
