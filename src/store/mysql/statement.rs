@@ -66,7 +66,30 @@ pub(super) fn heads(partitions: &[Partition]) -> Statement {
             .sql(" WHERE shard = ")
             .number(partition.shard.0.into());
     }
-    for (place, column) in (partitions.len() as u64..).zip(["erased", "restored", "edition"]) {
+    with_log(statement, partitions.len())
+}
+
+/// The same with one SELECT for each entity type, which dives once for each shard of a list. For
+/// Vitess, where reading a SELECT costs more than running it.
+pub(super) fn heads_by_lists(partitions: &[Partition]) -> Statement {
+    let (mut statement, mut first) = (Statement(Vec::new()), 0);
+    for of_type in partitions.chunk_by(|one, next| one.entity_type == next.entity_type) {
+        statement.sql(if first == 0 { "SELECT " } else { " UNION ALL SELECT " }).number(first);
+        statement.sql(" + wanted.place - 1, COALESCE((SELECT event_id FROM ");
+        statement.sql(&table(&of_type[0].entity_type)).sql(
+            " AS log FORCE INDEX (PRIMARY) WHERE log.shard = wanted.shard \
+             ORDER BY log.shard DESC, log.event_id DESC LIMIT 1), 0) FROM JSON_TABLE('[",
+        );
+        statement.list(of_type, |statement, one| _ = statement.number(one.shard.0.into())).sql(
+            "]', '$[*]' COLUMNS (place FOR ORDINALITY, shard SMALLINT UNSIGNED PATH '$')) AS wanted",
+        );
+        first += of_type.len() as u64;
+    }
+    with_log(statement, partitions.len())
+}
+
+fn with_log(mut statement: Statement, heads: usize) -> Statement {
+    for (place, column) in (heads as u64..).zip(["erased", "restored", "edition"]) {
         statement.sql(" UNION ALL SELECT ").number(place).sql(", ").sql(column);
         statement.sql(" FROM quokka_log WHERE id = 1");
     }

@@ -439,8 +439,10 @@ impl EventStore for MysqlStore {
             .flat_map(|name| self.held.iter().map(|shard| partition(name, *shard)))
             .collect();
         let (mut heads, mut log) = (Heads::default(), LogNow::default());
+        let select =
+            if self.pool.is_vitess() { statement::heads_by_lists } else { statement::heads };
         for partitions in partitions.chunks(HEADS_CHUNK) {
-            for row in self.rows(statement::heads(partitions)).await? {
+            for row in self.rows(select(partitions)).await? {
                 let mut cells = Cells::new(row);
                 let (place, head): (usize, u64) =
                     (cells.number("place")?, cells.number("event_id")?);
