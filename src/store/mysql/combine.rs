@@ -172,6 +172,17 @@ fn outcome_of(outcome: Result<Outcome, oneshot::error::RecvError>) -> Outcome {
     outcome.unwrap_or_else(|_| Err(AppendError::Unknown("the statement was dropped".into())))
 }
 
+/// The outcome of an append whose rows an earlier statement may have written: a try that did not
+/// reach the keys does not show that they are not there.
+fn after_doubt(outcome: Outcome) -> Outcome {
+    match outcome {
+        Err(AppendError::Unavailable(reason) | AppendError::Interrupted(reason)) => {
+            Err(AppendError::Unknown(reason))
+        }
+        decided => decided,
+    }
+}
+
 impl Inner {
     fn enqueue<'c>(
         &'c self,
@@ -219,7 +230,7 @@ impl Inner {
     async fn run(&self, mut appends: Vec<QueuedAppend>, turn: OwnedSemaphorePermit) {
         if appends.len() < 2 {
             let Some(append) = appends.pop() else { return };
-            return self.send_single(append, Some(turn)).await;
+            return self.send_single(append, Some(turn), false).await;
         }
         // In the same order on all nodes, so that two statements that write the same partitions do
         // not deadlock.
@@ -227,6 +238,9 @@ impl Inner {
         let shared: Vec<&Append> = appends.iter().map(|queued| &queued.append).collect();
         let outcome = self.send(&shared, LockWait::Short).await;
         drop(turn);
+        // vtgate may have sent it twice, so that the key was taken by the statement itself.
+        let may_have_landed = self.pool.is_vitess()
+            && matches!(outcome, Err(AppendError::PositionTaken | AppendError::KeyTaken));
         match outcome {
             Err(
                 AppendError::PositionTaken
@@ -235,7 +249,8 @@ impl Inner {
                 | AppendError::TooLarge
                 | AppendError::Refused(_),
             ) => {
-                join_all(appends.into_iter().map(|append| self.send_single(append, None))).await;
+                let alone = |append| self.send_single(append, None, may_have_landed);
+                join_all(appends.into_iter().map(alone)).await;
             }
             outcome => {
                 for append in appends {
@@ -246,7 +261,12 @@ impl Inner {
     }
 
     /// Writes one append by itself. Where that takes long, its turn is given to others.
-    async fn send_single(&self, append: QueuedAppend, turn: Option<OwnedSemaphorePermit>) {
+    async fn send_single(
+        &self,
+        append: QueuedAppend,
+        turn: Option<OwnedSemaphorePermit>,
+        may_have_landed: bool,
+    ) {
         let QueuedAppend { append, reply, .. } = append;
         let patience = PATIENCE_MIN.max(self.state.lock().usual * PATIENCE_IN_COMMITS);
         let is_slow = async {
@@ -263,7 +283,7 @@ impl Inner {
             // It would make the next shared statement fail as well.
             self.isolate(append.rows.partition());
         }
-        let _ = reply.send(outcome);
+        let _ = reply.send(if may_have_landed { after_doubt(outcome) } else { outcome });
     }
 
     fn isolate(&self, partition: &Partition) {
@@ -281,14 +301,14 @@ impl Inner {
         let insert = statement::insert(entity_type, &rows, statement::NOW, Some(edition));
         let guards: Vec<&Guards> =
             appends.iter().filter_map(|append| append.guards.as_deref()).collect();
-        let mut statements = guards::statements(&guards);
         let sent = Instant::now();
         let outcome = if let Some(shard) = self.pool.shard() {
             over_shards::send_one(&self.pool, shard, insert, &guards, first.statement_max).await
-        } else if statements.is_empty() {
+        } else if guards.is_empty() {
             self.pool.append(insert.as_bytes(), lock_wait).await.map_err(append_error)
         } else {
-            statements.insert(0, insert);
+            let mut statements = vec![insert];
+            statements.extend(guards::statements(&guards));
             append_all::send(
                 &self.pool,
                 &self.is_procedure_checked,
@@ -305,5 +325,20 @@ impl Inner {
             state.usual = if state.usual.is_zero() { took } else { (state.usual * 7 + took) / 8 };
         }
         outcome
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_keys_decide_about_rows_that_may_have_landed() {
+        for not_reached in [AppendError::Unavailable, AppendError::Interrupted] {
+            let outcome = after_doubt(Err(not_reached("away".into())));
+            assert!(matches!(outcome, Err(AppendError::Unknown(_))), "{outcome:?}");
+        }
+        assert!(after_doubt(Ok(())).is_ok());
+        assert!(matches!(after_doubt(Err(AppendError::KeyTaken)), Err(AppendError::KeyTaken)));
     }
 }
