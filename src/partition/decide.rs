@@ -105,7 +105,7 @@ impl PartitionContext {
         own: &[Event],
     ) -> Result<Found, CommandError> {
         self.look_at_archive().await?;
-        if own.is_empty() && self.shared.log.archived().edition != run.archive.edition {
+        if !self.may_have_landed(own) && self.shared.log.archived().edition != run.archive.edition {
             // The next try looks beside the batch for what is in files, and keys protect the rest.
             return Ok(Found { any_found: false, any_moved: true });
         }
@@ -147,6 +147,13 @@ impl PartitionContext {
             }
         }
         Ok(Found { any_found, any_moved })
+    }
+
+    /// Whether an append that met a taken key may have taken it itself. Where only a gateway may have
+    /// sent it twice, its events are not `own`: another node may have made the very same ones, and
+    /// two callers must not both hear that they were first.
+    pub fn may_have_landed(&self, own: &[Event]) -> bool {
+        !own.is_empty() || self.shared.store.may_repeat_appends()
     }
 
     /// Learns who holds the unique values that a run wanted; whether any of that is new.

@@ -218,8 +218,7 @@ impl Worker {
                 }
                 Commit::Taken { was_unknown } => {
                     batch.may_still_land |= was_unknown && run.guards.is_some();
-                    let may_be_own = was_unknown || self.context.shared.store.may_repeat_appends();
-                    let own: &[Event] = if may_be_own { &events } else { &[] };
+                    let own: &[Event] = if was_unknown { &events } else { &[] };
                     if !self.still_holds(batch, &run, own).await? {
                         return Ok(());
                     }
@@ -259,10 +258,9 @@ impl Worker {
         self.back_off_after_conflict().await;
         // The key may have been taken by an earlier try of this very append, so callers are in
         // doubt where that cannot be looked up.
-        let found =
-            self.context.reconcile(batch, run, own).await.map_err(|error| {
-                if own.is_empty() { error } else { CommandError::OutcomeUnknown }
-            })?;
+        let found = self.context.reconcile(batch, run, own).await.map_err(|error| {
+            if self.context.may_have_landed(own) { CommandError::OutcomeUnknown } else { error }
+        })?;
         if !found.any_found {
             // Another writer was faster.
             self.conflicts += 1;

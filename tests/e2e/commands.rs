@@ -253,6 +253,15 @@ async fn duplicates(place: Place) {
     let state: Value =
         get(&client, &servers[0].base, "/v1/entities/account/twin").await.unwrap().json();
     assert_eq!((&state["version"], &state["state"]["balance"]), (&json!(1), &json!(5)));
+    // Now and then both servers make the very same event, in the same millisecond.
+    for round in 0..100 {
+        let (path, body) = (format!("account/pair{round}/deposit"), r#"{"amount":5}"#);
+        let tries = servers.iter().map(|server| post(&client, &server.base, &path, "same", body));
+        let replies = futures_util::future::try_join_all(tries).await.unwrap();
+        assert!(replies.iter().all(|reply| reply.status == 200), "{replies:?}");
+        let firsts = replies.iter().filter(|reply| reply.header("idempotency-replayed").is_none());
+        assert_eq!(firsts.count(), 1, "one try made the event of round {round}");
+    }
 }
 
 on_each_engine!(duplicates_at_once_are_one_command, duplicates, on_vitess);
