@@ -2,6 +2,7 @@
 
 mod cert;
 mod develop;
+mod transfer;
 mod verify;
 
 use crate::bench;
@@ -13,6 +14,7 @@ pub use develop::{
 };
 use std::path::PathBuf;
 use std::time::Duration;
+pub use transfer::{Database, ExportArgs, ImportArgs};
 pub use verify::VerifyArgs;
 
 /// A document database server: JSON commands in, versioned JSON documents out, every command
@@ -88,6 +90,12 @@ pub enum Command {
     /// Read the whole log, and name holes and other damage
     #[command(after_help = verify::EXAMPLES)]
     Verify(VerifyArgs),
+    /// Write all events to a file, or those of some types, or of one person
+    #[command(after_help = transfer::EXPORT_EXAMPLES)]
+    Export(ExportArgs),
+    /// Fill a new database from an export, with histories and command ids
+    #[command(after_help = transfer::IMPORT_EXAMPLES)]
+    Import(ImportArgs),
     /// Make a token for a caller
     #[command(after_help = TOKEN_EXAMPLES)]
     Token(TokenArgs),

@@ -40,7 +40,7 @@
 //! the node that owns them, [`feed`] gives the log out, [`view`] derives documents from it,
 //! [`archive`] moves old events to files, [`erasure`] removes an entity wherever it was copied,
 //! [`rules`] reshapes documents and keeps their values unique, [`verify`] finds what is wrong in a
-//! log, [`access`] knows who may ask what, [`http`] speaks to clients, over [`tls`] where that is
+//! log, [`transfer`] moves it to another database, [`access`] knows who may ask what, [`http`] speaks to clients, over [`tls`] where that is
 //! set, [`server`] puts them together. ARCHITECTURE.md follows one command
 //! through all of them.
 
@@ -70,6 +70,7 @@ pub mod server;
 pub mod store;
 mod text_file;
 pub mod tls;
+pub mod transfer;
 pub mod verify;
 pub mod view;
 

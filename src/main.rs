@@ -9,7 +9,7 @@ use quokka::access::token;
 use quokka::cli::{BenchArgs, CheckArgs, Cli, Command, Folders, Settings, TokenAction, TokenArgs};
 use quokka::config::{self, Config};
 use quokka::handler::js;
-use quokka::{bench, develop, http, logging, server};
+use quokka::{bench, develop, http, logging, server, transfer};
 use std::io::Write;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -46,6 +46,8 @@ fn main() -> ExitCode {
             new_token(&name, &roles)
         }
         Command::Verify(args) => ask(examine::run(&args)),
+        Command::Export(args) => ask(transfer::export(&args)),
+        Command::Import(args) => ask(transfer::import(&args)),
         Command::Cert(args) => issue::certificate(&args),
     };
     match outcome {

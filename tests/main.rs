@@ -15,4 +15,5 @@ mod running;
 mod store;
 mod support;
 mod tls;
+mod transfer;
 mod view;

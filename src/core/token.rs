@@ -30,6 +30,11 @@ impl LogIdentity {
         LogIdentity { secret, restored: 0 }
     }
 
+    /// The bytes that the database holds.
+    pub(crate) fn secret(&self) -> &[u8; 32] {
+        &self.secret
+    }
+
     /// The same after it has lost events: the number changes whenever a backup was restored, or the
     /// log went back in another way. Answers stay what they were; places in the feed do not, since
     /// other events may follow them now.

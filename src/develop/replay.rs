@@ -1,23 +1,18 @@
 //! `quokka replay`: recorded commands, run through the files here. Only reads.
 
 use super::again::{self, Happened};
-use super::project::{self, DATA};
 use super::show::{counted, say, short};
+use super::{project, recorded};
 use crate::cli::ReplayArgs;
-use crate::config::{Config, Overrides, StorageUrl};
 use crate::core::{
     Chore, CommandName, EntityId, EntityKey, Event, EventOutcome, LoadedEntity, Partition, ShardId,
     State, Task,
 };
 use crate::handler::{Handlers, RandomKey, chores, js};
-use crate::log::archive::Archive;
-use crate::log::archive::folder::Folder;
 use crate::log::{Entry, Log, Sequence};
 use crate::server::code::js_options;
-use crate::server::store_options;
-use crate::store::scan::Table;
-use crate::store::{self, Content, OpenError, Store, StoreError};
-use anyhow::{Context, anyhow, ensure};
+use crate::store::{Content, StoreError};
+use anyhow::{Context, ensure};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use indicatif::{ProgressBar, ProgressStyle};
 use std::collections::{BTreeMap, HashMap, VecDeque};
@@ -36,15 +31,8 @@ const ROW_BYTES_MAX: usize = 64 << 20;
 
 /// Lists the commands whose answer or state would differ, and fails where there is one.
 pub async fn replay(args: &ReplayArgs) -> anyhow::Result<()> {
-    let overrides = Overrides { storage: args.storage.clone(), ..Overrides::default() };
-    let mut config = project::find(&args.folders, overrides)?;
-    let is_named = args.storage.is_some() || config.storage.url != Config::default().storage.url;
-    if !is_named && Path::new(DATA).exists() {
-        config.storage.url = StorageUrl::new(format!("sqlite:{DATA}/quokka.sqlite"));
-        config.archive.url = None;
-    }
-    crate::tls::install_provider();
-    let store = open(&mut config).await?;
+    let mut config = recorded::find_in(&args.folders, args.storage.clone())?;
+    let store = recorded::open(&mut config).await?;
     let options =
         js::Options { dev: false, ..js_options(&config, RandomKey::of(store.identity())) };
     let handlers = project::handlers(&config, &again::options(options.clone())).await?;
@@ -54,17 +42,7 @@ pub async fn replay(args: &ReplayArgs) -> anyhow::Result<()> {
         ensure!(handlers.contains_key(name.as_str()), "there is no module of {name} here");
     }
     tables.retain(|name| args.types.is_empty() || args.types.contains(&name.to_string()));
-    for name in &tables {
-        let is_outdated = Table::of(&*store, name).await?.is_outdated;
-        ensure!(
-            !is_outdated,
-            "the tables are of an earlier version: first serve them with this one"
-        );
-    }
-    let folder = config.archive.url.as_deref().map(Folder::as_it_is).transpose();
-    let archive = Archive::new(store.clone(), folder.map_err(|why| anyhow!("archive.url: {why}"))?);
-    archive.refresh_all().await?;
-    let log = Log::with_archive(store, Arc::new(archive));
+    let log = recorded::log(&store, &config, &tables).await?;
     let code = config.entities.path.as_deref().unwrap_or(Path::new("the built-in types"));
     say(format!("the commands of {}, through {}", config.storage.url, code.display()));
     let (mut commands, mut differing) = (0, 0);
@@ -81,15 +59,6 @@ pub async fn replay(args: &ReplayArgs) -> anyhow::Result<()> {
     ensure!(commands > 0, "no command was found to run");
     ensure!(differing == 0, "{} of {commands} would differ", counted(differing, "command"));
     Ok(())
-}
-
-/// With the number of shards that it has, which matters to writers only.
-async fn open(config: &mut Config) -> anyhow::Result<Arc<dyn Store>> {
-    match store::open_as_it_is(&store_options(config)?).await {
-        Err(OpenError::Shards { stored, .. }) => config.storage.shards = stored,
-        opened => return Ok(opened?),
-    }
-    Ok(store::open_as_it_is(&store_options(config)?).await?)
 }
 
 /// What was found among the events of a type.

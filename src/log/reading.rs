@@ -118,6 +118,25 @@ impl Log {
         Ok(events)
     }
 
+    /// The events of a partition right after one as table or file holds them, with the limits of
+    /// [`EventStore::read`]. They were only seen.
+    pub async fn rows_seen(
+        &self,
+        partition: &Partition,
+        after: u64,
+        limit: usize,
+        bytes_max: usize,
+    ) -> Result<Vec<StoredEvent>, StoreError> {
+        let sequence = Sequence::Partition(partition);
+        let read = || sequence.rows(self.store(), after, limit, bytes_max);
+        match self.surely(read).await? {
+            // The last ones of a partition stay in the table unless the list of files has them.
+            rows if rows.is_empty() => self.look_at_archive().await?,
+            rows => return Ok(rows),
+        }
+        self.surely(read).await
+    }
+
     /// An entity as it is, or was.
     pub async fn entity(&self, entity: &EntityKey, when: When) -> Result<Found, StoreError> {
         let partition = self.partition_of(entity);

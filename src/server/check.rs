@@ -1,6 +1,6 @@
 //! `quokka check`: everything that a start would meet, without a change.
 
-use super::code::{faultless_views, in_folder, js_options, load};
+use super::code::{faultless_views, in_folder, js_options, load, refuse_imports};
 use super::error::ServeError;
 use super::options::certificate_files;
 use super::replica::check_replica;
@@ -125,6 +125,7 @@ async fn check_database(
     if !tables.is_empty()
         && let Ok(store) = store::open_as_it_is(&store_options(config)?).await
     {
+        refuse_imports(&*store, &mut handlers.clone()).await?;
         let found = coming_upgrade(&*store, tables).await;
         upgrade = found.map_err(|error| OpenError::Unsuitable(error.to_string()))?;
         let log = Log::new(store.clone());

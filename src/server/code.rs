@@ -6,7 +6,7 @@ use crate::examples;
 use crate::handler::js::{self, LoadError, Sources};
 use crate::handler::retired::Retired;
 use crate::handler::{HandlerSet, RandomKey};
-use crate::store::{self, Store};
+use crate::store::{self, Store, imports};
 use crate::view::definition::KnownNames;
 use crate::view::{self, Module};
 use std::num::NonZeroUsize;
@@ -106,6 +106,27 @@ pub(super) async fn prepare_types(
             Err(error) => {
                 tracing::warn!(%entity_type, %error, "the table looks like one of events, has no code, and cannot be read")
             }
+        }
+    }
+    Ok(())
+}
+
+/// Refuses code of a type that is being imported, and leaves such a type out where it has none.
+/// It comes after [`prepare_types`]: an import does not begin where its types have tables.
+pub(super) async fn refuse_imports(
+    store: &dyn Store,
+    handlers: &mut HandlerSet,
+) -> Result<(), store::OpenError> {
+    let unfinished = imports::unfinished(store).await;
+    let unfinished =
+        unfinished.map_err(|error| store::OpenError::Unavailable(error.to_string()))?;
+    for name in unfinished.keys() {
+        let has_code = handlers.remove(name.as_str()).is_some_and(|one| !one.is_retired());
+        if has_code || name == imports::WHOLE_LOG {
+            let what = if has_code { name } else { "its events" };
+            return Err(store::OpenError::Unsuitable(format!(
+                "the import of {what} has not ended: wait for it, or run `quokka import` again"
+            )));
         }
     }
     Ok(())

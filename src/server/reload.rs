@@ -1,6 +1,6 @@
 //! Loads changed modules and certificates while the server runs.
 
-use super::code::{load, load_views, prepare_types};
+use super::code::{load, load_views, prepare_types, refuse_imports};
 use crate::cluster::Cluster;
 use crate::config::Config;
 use crate::core::{EntityType, HandlerVersion};
@@ -39,6 +39,9 @@ pub(super) fn reload(loaded: Arc<Loaded>) -> Reload {
             };
             let mut handlers = load(config, options).await.map_err(failed)?;
             prepare_types(&**store, &mut handlers)
+                .await
+                .map_err(|error| ReloadError::Unavailable(error.to_string()))?;
+            refuse_imports(&**store, &mut handlers)
                 .await
                 .map_err(|error| ReloadError::Unavailable(error.to_string()))?;
             let modules = load_views(config, handlers.keys(), options).await.map_err(failed)?;

@@ -1,7 +1,7 @@
 //! Starts the parts in order, and stops them in the other.
 
 use super::callers::{self, Reread, follow_keys, refuse_open};
-use super::code::{in_folder, js_options, known, load, load_views, prepare_types};
+use super::code::{in_folder, js_options, known, load, load_views, prepare_types, refuse_imports};
 use super::error::ServeError;
 use super::local::{self, Ready};
 use super::options::{certificate_files, feed_options, http_options, partition_options, sinks};
@@ -154,6 +154,9 @@ async fn prepare_code(
         prepare_types(store, &mut handlers).await
     });
     taking_time(prepared).await.map_err(ServeError::Tables)?;
+    let is_away = |error: &store::OpenError| matches!(error, store::OpenError::Unavailable(_));
+    let look = async || refuse_imports(store, &mut handlers).await;
+    try_for(config.storage.retry_for, is_away, look).await?;
     // No program needs it, and the user may not be allowed to make a table.
     if let Err(error) = store::format::record(store).await {
         tracing::info!(%error, "the schema is not noted in quokka_formats");

@@ -8,7 +8,7 @@
 //!
 //! Rows of events are appended and then stay as they are, with two exceptions, which go through
 //! [`SqlStore`]: [`prune`] deletes archived ones and empties those of erased entities, and
-//! `restore` brings archived ones back and mends a damaged log.
+//! `restore` brings archived ones back, mends a damaged log, and writes those of an import.
 //!
 //! [`conformance`] holds the tests that every implementation passes.
 
@@ -17,6 +17,7 @@ mod database;
 mod error;
 mod events;
 pub mod format;
+pub(crate) mod imports;
 mod lease;
 #[cfg(test)]
 pub mod memory;

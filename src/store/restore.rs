@@ -1,6 +1,6 @@
-//! Rows of archived events, back in their table; and those that stand for lost ones.
+//! Rows of archived events, back in their table; those that stand for lost ones; imported ones.
 //!
-//! This is the one INSERT into tables of events that passes over a key that is taken: a row that is
+//! [`insert`] is the one INSERT into tables of events that passes over a key that is taken: a row that is
 //! there already is the same event, left by a call that was cut off.
 
 use super::table::{self, IfExists, number, text};
@@ -34,6 +34,23 @@ pub async fn insert(
         }
     }
     Ok(())
+}
+
+/// Writes the rows of events as another database had them, by one statement.
+pub async fn append(
+    store: &dyn SqlStore,
+    partition: &Partition,
+    events: &[StoredEvent],
+) -> Result<(), StoreError> {
+    let (dialect, mut insert) = (store.dialect(), Query::insert());
+    insert
+        .into_table(table::name(&table::of_events(dialect, &partition.entity_type)))
+        .columns(EVENT_COLUMNS.iter().copied().chain(ADDED_COLUMNS).map(table::name));
+    for stored in events {
+        insert.values_panic(row(dialect, partition, stored)?.into_iter().map(Expr::val));
+    }
+    let insert = vec![dialect.query(&insert)];
+    store.execute_at(Whereabouts::Shard(partition.shard), insert).await.map(drop)
 }
 
 /// Puts a whole state in the place of the change that a row holds.

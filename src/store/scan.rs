@@ -8,6 +8,7 @@ use crate::core::{
     BundlePart, CommandId, CommandName, EntityId, EntityType, Event, EventOutcome, HandlerVersion,
     Json, Needs, Partition, ShardCount, ShardId, StoredEvent,
 };
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
@@ -105,6 +106,46 @@ pub async fn ids_after(
     ids.sort();
     ids.truncate(limit);
     Ok(ids)
+}
+
+/// The heads of all partitions that have events, of a database on one server. One statement reads
+/// them, so they are those of one moment.
+pub async fn heads_at_once(
+    store: &dyn SqlStore,
+    types: &[EntityType],
+    shards: ShardCount,
+) -> Result<BTreeMap<Partition, u64>, StoreError> {
+    let dialect = store.dialect();
+    let each = |row: fn(u16) -> String| (0..shards.get()).map(row).collect::<Vec<_>>();
+    let (wanted, by) = match dialect {
+        Dialect::Sqlite => {
+            let rows = each(|shard| format!("({shard})")).join(", ");
+            (format!("SELECT column1 AS shard FROM (VALUES {rows})"), "")
+        }
+        Dialect::MySql | Dialect::MariaDb => {
+            let rows = each(|shard| format!("SELECT {shard} AS shard"));
+            (rows.join(" UNION ALL "), "FORCE INDEX (PRIMARY)")
+        }
+    };
+    let mut select = String::from("SELECT wanted.shard");
+    for name in types.iter().map(|entity_type| of_events(dialect, entity_type)) {
+        select += &format!(
+            ", (SELECT event_id FROM `{name}` AS log {by} WHERE log.shard = wanted.shard \
+             ORDER BY log.shard DESC, log.event_id DESC LIMIT 1)"
+        );
+    }
+    select += &format!(" FROM ({wanted}) AS wanted");
+    let mut heads = BTreeMap::new();
+    for cells in store.select(Sql::plain(select), usize::MAX).await? {
+        let mut cells = Reader(cells.into_iter());
+        let shard = ShardId(cells.number("shard")?);
+        for entity_type in types.iter().cloned() {
+            if let Some(head) = cells.optional("event_id")? {
+                heads.insert(Partition { entity_type, shard }, head);
+            }
+        }
+    }
+    Ok(heads)
 }
 
 /// The entities that have rows of these event ids, each with the time of its last one there.

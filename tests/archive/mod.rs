@@ -47,7 +47,7 @@ async fn run(server: &Server) -> u64 {
 }
 
 /// How many rows the table has.
-async fn rows(place: &Place, table: &str) -> u64 {
+pub async fn rows(place: &Place, table: &str) -> u64 {
     let count = format!("SELECT COUNT(*) FROM {table}");
     match place {
         Place::Sqlite(folder) => {

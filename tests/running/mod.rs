@@ -12,7 +12,7 @@ use std::path::Path;
 
 /// Holds what a command printed to how it ended, and to some texts.
 #[track_caller]
-fn says((succeeded, printed): (bool, String), succeeds: bool, texts: &[&str]) -> String {
+pub fn says((succeeded, printed): (bool, String), succeeds: bool, texts: &[&str]) -> String {
     assert_eq!(succeeded, succeeds, "{printed}");
     for text in texts {
         assert!(printed.contains(text), "{text:?} is not in\n{printed}");

@@ -363,7 +363,8 @@ impl Filter {
     }
 }
 
-fn write_line(out: &mut String, partition: &Partition, stored: &StoredEvent) {
+/// Appends the line of an event.
+pub fn write_line(out: &mut String, partition: &Partition, stored: &StoredEvent) {
     let event = &stored.event;
     // Names and ids hold nothing that JSON escapes.
     let _ = write!(

@@ -1,0 +1,55 @@
+//! Imports that have begun and not ended: `quokka_imports`.
+
+use super::scan::Reader;
+use super::table::{self, IfExists, number, text};
+use super::{Sql, SqlStore, StoreError};
+use crate::core::LogIdentity;
+use std::collections::BTreeMap;
+
+const TABLE: &str = "quokka_imports";
+const ON_SERVERS: &str = include_str!("../../schema/mysql/quokka_imports.sql");
+const ON_SQLITE: &str = include_str!("../../schema/sqlite/quokka_imports.sql");
+
+/// Stands in the place of an entity type where a whole log is imported.
+pub const WHOLE_LOG: &str = "";
+
+/// What is being imported, with the log that it comes from.
+pub async fn unfinished(store: &dyn SqlStore) -> Result<BTreeMap<String, String>, StoreError> {
+    let mut found = BTreeMap::new();
+    if table::exists(store, TABLE).await? {
+        let select = Sql::plain(format!("SELECT entity_type, source FROM {TABLE}"));
+        for cells in store.select(select, usize::MAX).await? {
+            let mut cells = Reader(cells.into_iter());
+            found.insert(cells.text("entity_type")?, cells.text("source")?);
+        }
+    }
+    Ok(found)
+}
+
+/// Notes that these are imported, unless they are noted, from whatever source.
+pub async fn begin(store: &dyn SqlStore, names: &[&str], source: &str) -> Result<(), StoreError> {
+    table::create(store, TABLE, ON_SERVERS, &[ON_SQLITE]).await?;
+    let rows = names.iter().map(|name| vec![text(name), text(source)]).collect();
+    table::insert(store, TABLE, &["entity_type"], &["source"], rows, IfExists::Keep).await
+}
+
+/// Lets servers have them, all at one moment.
+pub async fn end(store: &dyn SqlStore, names: &[&str]) -> Result<(), StoreError> {
+    let places = vec!["?"; names.len()].join(", ");
+    let values = names.iter().map(|name| text(name)).collect();
+    let text = format!("DELETE FROM {TABLE} WHERE entity_type IN ({places})");
+    store.execute(vec![Sql { text, values }]).await.map(drop)
+}
+
+/// Makes the log of a database that no server has used the same as another one.
+pub async fn take_over(store: &dyn SqlStore, log: &LogIdentity) -> Result<(), StoreError> {
+    // With a value, so that no error quotes the statement.
+    let secret = data_encoding::HEXLOWER.encode(log.secret());
+    let meta = format!("UPDATE quokka_meta SET log_secret = x'{secret}' WHERE id = ?");
+    let restored = "UPDATE quokka_log SET restored = ? WHERE id = 1".into();
+    let statements = vec![
+        Sql { text: meta, values: vec![number(1)] },
+        Sql { text: restored, values: vec![number(log.times_restored())] },
+    ];
+    store.execute(statements).await.map(drop)
+}

@@ -1,0 +1,241 @@
+//! `quokka export`: the log as it was at one moment, or the histories of some entities. Only reads.
+//!
+//! Events never move in their partitions, so the heads of one moment say what belongs to it,
+//! however long the reading takes.
+
+use super::format::{FORMAT, Header, Holds, RulesInForce, Tally, TypeLine};
+use super::output::{Output, Packing};
+use super::progress;
+use crate::cli::ExportArgs;
+use crate::core::ids::ENTITY_ID_LIMIT;
+use crate::core::{EntityId, EntityKey, EntityType, Head, Partition, ShardId, Version};
+use crate::develop::{counted, recorded};
+use crate::log::archive::file::write_line;
+use crate::log::{Log, Sequence};
+use crate::program::{IN_WORDS, SCHEMA};
+use crate::store::{Content, LogNow, Store, rules, scan, sources};
+use anyhow::{Context, bail, ensure};
+use data_encoding::HEXLOWER;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Instant;
+
+/// How many events are read at once, and of how many bytes.
+const EVENTS_MAX: usize = 2000;
+const BYTES_MAX: usize = 4 << 20;
+/// How often the heads of several servers are read, to find them standing still.
+const LOOKS_MAX: usize = 10;
+
+struct Source {
+    store: Arc<dyn Store>,
+    log: Log,
+    /// When the export began.
+    then: LogNow,
+}
+
+/// Writes events to a file, or to the standard output.
+pub async fn export(args: &ExportArgs) -> anyhow::Result<()> {
+    let began = Instant::now();
+    let (types, entities) = wanted(&args.what)?;
+    let mut config = recorded::find(&args.database)?;
+    let store = recorded::open(&mut config).await?;
+    let tables = store.tables().await?;
+    for name in types.iter().chain(entities.iter().map(|entity| &entity.entity_type)) {
+        ensure!(tables.contains(name), "{} has no entity type {name}", config.storage.url);
+    }
+    let log = recorded::log(&store, &config, &tables).await?;
+    ensure!(
+        config.archive.url.is_some() || log.archived().all().next().is_none(),
+        "this database has archived events: name a configuration with archive.url, by --config"
+    );
+    let source = Source { then: store.ends(&[]).await?.1, store, log };
+    let newest = source.newest_versions(&entities).await?;
+    let mut output = match &args.to {
+        Some(path) => Output::to(path)?,
+        None if entities.is_empty() => Output::standard(Packing::Compressed)?,
+        None => Output::standard(Packing::Plain)?,
+    };
+    if !entities.is_empty() {
+        source.write_entities(&newest, &mut output).await?;
+    } else if types.is_empty() {
+        let secret = HEXLOWER.encode(source.store.identity().secret());
+        let holds = Holds::Everything { secret, restored: source.then.restored };
+        source.write_log(holds, &mut output).await?;
+    } else {
+        source.write_log(Holds::Types { types }, &mut output).await?;
+    }
+    ensure!(
+        source.store.ends(&[]).await?.1.restored == source.then.restored,
+        "the database has lost events meanwhile: export again"
+    );
+    let events = counted(output.tally.events, "event");
+    output.finish()?;
+    let seconds = began.elapsed().as_secs_f64();
+    eprintln!("exported {events} of {} in {seconds:.1} s", config.storage.url);
+    Ok(())
+}
+
+fn wanted(names: &[String]) -> anyhow::Result<(Vec<EntityType>, Vec<EntityKey>)> {
+    let (mut names, mut types, mut entities) = (names.to_vec(), Vec::new(), Vec::new());
+    names.sort();
+    names.dedup();
+    for name in &names {
+        let unfit = || format!("{name} is neither TYPE nor TYPE/ID; --to names the file");
+        match name.split_once('/') {
+            None => types.push(EntityType::new(name).with_context(unfit)?),
+            Some((entity_type, id)) => entities.push(EntityKey {
+                entity_type: EntityType::new(entity_type).with_context(unfit)?,
+                entity_id: EntityId::new(id, ENTITY_ID_LIMIT).with_context(unfit)?,
+            }),
+        }
+    }
+    ensure!(types.is_empty() || entities.is_empty(), "name either types or entities");
+    Ok((types, entities))
+}
+
+impl Source {
+    fn header(&self, holds: Holds) -> Header {
+        let source = self.store.identity().derive("export", &[&self.then.restored.to_be_bytes()]);
+        Header {
+            quokka_export: FORMAT,
+            schema: SCHEMA,
+            made_by: IN_WORDS.clone(),
+            shards: self.store.shards().get(),
+            source: HEXLOWER.encode(&source[..16]),
+            erased: self.then.erased,
+            holds,
+        }
+    }
+
+    async fn write_log(&self, holds: Holds, output: &mut Output) -> anyhow::Result<()> {
+        let header = self.header(holds);
+        match output.left(&header)? {
+            Some(left) if left.0.events > 0 && self.still_has(&left.0).await => {
+                eprintln!("going on behind {}", counted(left.0.events, "event"));
+                output.go_on(left)?;
+            }
+            _ => output.begin(&header)?,
+        }
+        // Only now: an export that goes on ends with the log of today.
+        let (types, heads) = self.moment(&header.holds).await?;
+        let bar = progress::of_events("exporting", Some(heads.values().sum()))?;
+        bar.set_position(output.tally.events);
+        bar.reset_eta();
+        for (partition, head) in &heads {
+            while let left @ 1.. = head.saturating_sub(output.tally.end_of(partition)) {
+                let limit = left.min(EVENTS_MAX as u64) as usize;
+                let rows = self.log.rows_seen(partition, head - left, limit, BYTES_MAX).await?;
+                ensure!(!rows.is_empty(), "{partition} has lost events meanwhile: export again");
+                for stored in &rows {
+                    output.tally.count(partition, &stored.event)?;
+                    write_line(&mut output.lines, partition, stored);
+                }
+                output.end_full_piece()?;
+                bar.set_position(output.tally.events);
+            }
+        }
+        output.end_piece()?;
+        self.write_types(types, output).await
+    }
+
+    /// Whether the log has the events with which an earlier run ended. A backup may have been
+    /// restored without a word.
+    async fn still_has(&self, earlier: &Tally) -> bool {
+        for (partition, end) in &earlier.ends {
+            let rows = self.log.rows_seen(partition, end.event_id - 1, 1, BYTES_MAX).await;
+            let there = rows.ok().and_then(|rows| Some(Head::from(&rows.first()?.event)));
+            if there.as_ref() != Some(end) {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// The types, and heads that they all had at once: so no bundle is there in part, and no unique
+    /// value is held twice.
+    async fn moment(
+        &self,
+        holds: &Holds,
+    ) -> anyhow::Result<(Vec<EntityType>, BTreeMap<Partition, u64>)> {
+        let store = &*self.store;
+        let types = async || match holds {
+            Holds::Types { types } => Ok(types.clone()),
+            Holds::Everything { .. } | Holds::Entities { .. } => store.tables().await,
+        };
+        let is_one_server = (0..store.shards().get()).all(|at| store.server_of(ShardId(at)) == 0);
+        for _ in 0..LOOKS_MAX {
+            let names = types().await?;
+            let heads = match is_one_server {
+                true => scan::heads_at_once(store, &names, store.shards()).await?,
+                false => store.heads(&names).await?.partitions.into_iter().collect(),
+            };
+            let is_moment = is_one_server
+                || heads == store.heads(&names).await?.partitions.into_iter().collect();
+            if is_moment && names == types().await? {
+                return Ok((names, heads));
+            }
+        }
+        bail!("the shards of this database have no moment in common while commands come: stop them")
+    }
+
+    /// Rules are read after the events, so that no document has a later shape.
+    async fn write_types(&self, types: Vec<EntityType>, output: &mut Output) -> anyhow::Result<()> {
+        let mut all = rules::read(&*self.store).await?;
+        for entity_type in types {
+            let mut line = TypeLine { entity_type, rules: None };
+            if let Some(rules) = all.remove(&line.entity_type).filter(|rules| rules.revision > 0) {
+                let version = &rules.handler_version;
+                let files = sources::files(&*self.store, &line.entity_type, version).await?;
+                let handler_version = version.to_string();
+                line.rules = Some(RulesInForce { shape: rules.shape, handler_version, files });
+            }
+            output.add(&line)?;
+        }
+        Ok(())
+    }
+
+    async fn newest_versions<'e>(
+        &self,
+        entities: &'e [EntityKey],
+    ) -> anyhow::Result<Vec<(&'e EntityKey, Version)>> {
+        let mut versions = Vec::new();
+        for entity in entities {
+            let id = std::slice::from_ref(&entity.entity_id);
+            let newest = self.log.entities_seen(&entity.entity_type, id, BYTES_MAX).await?;
+            let newest = newest.into_iter().flatten().next();
+            let event = newest.with_context(|| format!("{entity} has no events"))?.event;
+            ensure!(!event.is_erased(), "{entity} was erased");
+            versions.push((entity, event.version));
+        }
+        Ok(versions)
+    }
+
+    /// Each line has its whole state, so that people can read it.
+    async fn write_entities(
+        &self,
+        newest: &[(&EntityKey, Version)],
+        output: &mut Output,
+    ) -> anyhow::Result<()> {
+        let entities = newest.iter().map(|(entity, _)| entity.to_string()).collect();
+        // The file goes to somebody else, whom the erasures of others do not concern.
+        output.begin(&Header { erased: 0, ..self.header(Holds::Entities { entities }) })?;
+        let total = newest.iter().map(|(_, version)| version).sum();
+        let bar = progress::of_events("exporting", Some(total))?;
+        for (entity, last) in newest {
+            let (sequence, mut after) = (Sequence::Entity(entity, Content::Whole), 0);
+            while after < *last {
+                let reading =
+                    self.log.entries_after(&sequence, after, *last, EVENTS_MAX, BYTES_MAX);
+                for entry in reading.await? {
+                    entry.write(&mut output.lines);
+                    output.lines.push('\n');
+                    output.tally.events += 1;
+                    after = entry.event().version;
+                }
+                bar.suspend(|| output.end_full_piece())?;
+                bar.set_position(output.tally.events);
+            }
+        }
+        Ok(())
+    }
+}

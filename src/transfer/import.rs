@@ -1,0 +1,112 @@
+//! `quokka import`: reads an export on a thread of its own, and hands its events to the database.
+
+use super::progress;
+use super::reader::Reader;
+use super::target::Target;
+use crate::cli::ImportArgs;
+use crate::config::Config;
+use crate::core::{Partition, ShardCount, StoredEvent};
+use crate::develop::{counted, recorded};
+use crate::server::store_options;
+use crate::store::{self, OpenError, Store};
+use anyhow::{Context, anyhow, bail};
+use std::fs::File;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Instant;
+use tokio::sync::mpsc;
+
+/// How many events one statement writes, and of how many bytes.
+const EVENTS_MAX: usize = 1000;
+const BYTES_MAX: usize = 1 << 20;
+/// How many statements' events are read ahead.
+const AHEAD: usize = 4;
+
+type Batch = (Partition, Vec<StoredEvent>);
+
+/// Writes the events of an export into a database that has none of their types.
+pub async fn import(args: &ImportArgs) -> anyhow::Result<()> {
+    let began = Instant::now();
+    let config = recorded::find(&args.database)?;
+    let is_piped = args.file == Path::new("-");
+    let name = if is_piped { "the input".into() } else { args.file.display().to_string() };
+    let open = || File::open(&args.file).map_err(anyhow::Error::from);
+    let total = match !is_piped && args.file.is_file() {
+        true => Some(open().and_then(check).context(name.clone())?),
+        false => None,
+    };
+    let reader =
+        if is_piped { Reader::new(std::io::stdin()) } else { open().and_then(Reader::new) };
+    let reader = reader.context(name.clone())?;
+    let (url, shards) = (&config.storage.url, reader.shards);
+    let store = open_store(&config, shards).await?;
+    let bytes_max = BYTES_MAX.min(store.write_bytes_max());
+    let mut target = Target::begin(store, &reader.header).await.with_context(|| url.to_string())?;
+    let bar = progress::of_events("importing", total)?;
+    let (batches, mut read) = mpsc::channel(AHEAD);
+    // Not a task of the runtime, whose end would wait for a pipe that has nothing to say.
+    let reading = std::thread::spawn(move || read_batches(reader, bytes_max, &batches));
+    let unfinished = "the import has not ended, and the same command goes on with it";
+    while let Some((partition, events)) = read.recv().await {
+        target.write(&partition, &events).await.context(unfinished)?;
+        bar.inc(events.len() as u64);
+    }
+    let reader = reading.join().map_err(|_| anyhow!("the reader of {name} has failed"))?;
+    let reader = reader.context(name).context(unfinished)?;
+    let passed_over = target.passed_over;
+    target.finish(&reader.tally, &reader.types).await?;
+    drop(bar);
+    let events = counted(reader.tally.events, "event");
+    let (types, seconds) = (counted(reader.types.len(), "type"), began.elapsed().as_secs_f64());
+    eprintln!("imported {events} of {types} into {url} in {seconds:.1} s");
+    if passed_over > 0 {
+        eprintln!("an earlier run had written {passed_over} of them");
+    }
+    if shards.get() != config.storage.shards {
+        eprintln!("its servers need storage.shards = {}", shards.get());
+    }
+    Ok(())
+}
+
+/// Reads a whole file before anything is written; how many events it has.
+fn check(file: File) -> anyhow::Result<u64> {
+    let bar = progress::of_bytes("checking", file.metadata()?.len())?;
+    let mut reader = Reader::new(bar.wrap_read(file))?;
+    while reader.next()?.is_some() {}
+    Ok(reader.tally.events)
+}
+
+/// Events keep their places, so the database has the shards of the export.
+async fn open_store(config: &Config, shards: ShardCount) -> anyhow::Result<Arc<dyn Store>> {
+    match store::open(&store::Options { shards, ..store_options(config)? }).await {
+        Err(OpenError::Shards { configured, stored }) => bail!(
+            "the export has {configured} shards, and {} has {stored}: import into a new database",
+            config.storage.url
+        ),
+        opened => Ok(opened?),
+    }
+}
+
+/// Gives the reader back, which knows what it has read.
+fn read_batches(
+    mut reader: Reader,
+    bytes_max: usize,
+    batches: &mpsc::Sender<Batch>,
+) -> anyhow::Result<Reader> {
+    let send = |batch| batches.blocking_send(batch).map_err(|_| anyhow!("nobody writes any more"));
+    let (mut batch, mut bytes) = (None::<Batch>, 0);
+    while let Some((partition, stored)) = reader.next()? {
+        let weight = stored.event.weight();
+        let is_full = |(of, events): &mut Batch| {
+            *of != partition || events.len() == EVENTS_MAX || bytes + weight > bytes_max
+        };
+        if let Some(full) = batch.take_if(is_full) {
+            send(full)?;
+            bytes = 0;
+        }
+        batch.get_or_insert((partition, Vec::new())).1.push(stored);
+        bytes += weight;
+    }
+    batch.map_or(Ok(()), send)?;
+    Ok(reader)
+}

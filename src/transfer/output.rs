@@ -1,0 +1,165 @@
+//! Where an export goes: the standard output, or a file that gets its name once it is whole.
+//!
+//! Each piece is compressed by itself, with a checksum. So what a killed run left is good up to its
+//! last whole piece, and the next run goes on from there.
+
+use super::format::{Header, Tally};
+use super::reader;
+use crate::core::ShardCount;
+use anyhow::{Context, bail, ensure};
+use rustix::fs::{FlockOperation, flock};
+use serde::Serialize;
+use std::fs::File;
+use std::io::{BufReader, IsTerminal, Read, Seek, SeekFrom, Write};
+use std::os::fd::AsFd;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use zstd::bulk::Compressor;
+
+/// From how many bytes of lines on a piece ends.
+const PIECE_BYTES: usize = 1 << 20;
+/// As in the archive.
+const LEVEL: i32 = 3;
+
+/// Whether lines are compressed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Packing {
+    Plain,
+    Compressed,
+}
+
+pub struct Output {
+    file: File,
+    /// The name that it has now, and the one that it gets.
+    names: Option<(PathBuf, PathBuf)>,
+    compressor: Option<Compressor<'static>>,
+    /// What is not written yet.
+    pub lines: String,
+    pub tally: Tally,
+}
+
+impl Output {
+    pub fn standard(packing: Packing) -> anyhow::Result<Output> {
+        ensure!(
+            packing == Packing::Plain || !std::io::stdout().is_terminal(),
+            "name a file for the export: --to all.jsonl.zst"
+        );
+        Output::new(std::io::stdout().as_fd().try_clone_to_owned()?.into(), None, packing)
+    }
+
+    pub fn to(path: &Path) -> anyhow::Result<Output> {
+        let shown = path.display();
+        ensure!(path.is_file() || !path.exists(), "--to takes a file, and {shown} is none");
+        let mut part = path.as_os_str().to_owned();
+        part.push(".part");
+        let mut options = File::options();
+        options.read(true).write(true).create(true).truncate(false).mode(0o600);
+        let file = options.open(&part).with_context(|| format!("cannot write {shown}.part"))?;
+        if flock(&file, FlockOperation::NonBlockingLockExclusive).err()
+            == Some(rustix::io::Errno::AGAIN)
+        {
+            bail!("another export writes {shown} now");
+        }
+        let is_compressed = path.extension().is_some_and(|ending| ending == "zst");
+        let packing = if is_compressed { Packing::Compressed } else { Packing::Plain };
+        Output::new(file, Some((part.into(), path.into())), packing)
+    }
+
+    fn new(
+        file: File,
+        names: Option<(PathBuf, PathBuf)>,
+        packing: Packing,
+    ) -> anyhow::Result<Output> {
+        let mut compressor = None;
+        if packing == Packing::Compressed {
+            compressor.insert(Compressor::new(LEVEL)?).include_checksum(true)?;
+        }
+        Ok(Output { file, names, compressor, lines: String::new(), tally: Tally::default() })
+    }
+
+    /// What an earlier run of the same export has left: its events, and where they end.
+    pub fn left(&mut self, header: &Header) -> anyhow::Result<Option<(Tally, u64)>> {
+        if self.names.is_none() || self.compressor.is_none() {
+            return Ok(None);
+        }
+        let shards = ShardCount::new(header.shards).context("storage.shards is out of range")?;
+        let (mut pieces, mut tally) = (BufReader::new(&self.file), Tally::default());
+        let is_same = |line: &String| serde_json::from_str(line).ok().as_ref() == Some(header);
+        let Some(first) = piece(&mut pieces).filter(is_same) else { return Ok(None) };
+        tally.hash(first.as_bytes());
+        loop {
+            let end = pieces.stream_position()?;
+            // The lines behind the events are a piece of their own, and are written anew.
+            let lines = piece(&mut pieces).unwrap_or_default();
+            let read = lines.lines().map(|line| reader::event(line, shards).ok().flatten());
+            let events = read.collect::<Option<Vec<_>>>().unwrap_or_default();
+            if events.is_empty() {
+                return Ok(Some((tally, end)));
+            }
+            for (partition, stored) in events {
+                tally.count(&partition, &stored.event)?;
+            }
+            tally.hash(lines.as_bytes());
+        }
+    }
+
+    /// Goes on behind what [`Output::left`] has found.
+    pub fn go_on(&mut self, (tally, end): (Tally, u64)) -> anyhow::Result<()> {
+        self.tally = tally;
+        self.file.set_len(end)?;
+        Ok(self.file.seek(SeekFrom::Start(end)).map(drop)?)
+    }
+
+    /// Begins anew.
+    pub fn begin(&mut self, header: &Header) -> anyhow::Result<()> {
+        if self.names.is_some() {
+            self.go_on((Tally::default(), 0))?;
+        }
+        self.add(header)?;
+        self.end_piece()
+    }
+
+    pub fn add(&mut self, line: &impl Serialize) -> anyhow::Result<()> {
+        self.lines.push_str(&serde_json::to_string(line)?);
+        self.lines.push('\n');
+        Ok(())
+    }
+
+    pub fn end_full_piece(&mut self) -> anyhow::Result<()> {
+        if self.lines.len() >= PIECE_BYTES { self.end_piece() } else { Ok(()) }
+    }
+
+    pub fn end_piece(&mut self) -> anyhow::Result<()> {
+        self.tally.hash(self.lines.as_bytes());
+        let written = match &mut self.compressor {
+            _ if self.lines.is_empty() => Ok(()),
+            Some(compressor) => self.file.write_all(&compressor.compress(self.lines.as_bytes())?),
+            None => self.file.write_all(self.lines.as_bytes()),
+        };
+        self.lines.clear();
+        written.context("the export cannot be written")
+    }
+
+    /// Writes the last line, and gives the file its name once it is on disk.
+    pub fn finish(mut self) -> anyhow::Result<()> {
+        self.end_piece()?;
+        self.add(&self.tally.trailer())?;
+        self.end_piece()?;
+        if self.file.metadata()?.is_file() {
+            self.file.sync_all().context("the export cannot be written")?;
+        }
+        if let Some((part, name)) = &self.names {
+            std::fs::rename(part, name)?;
+            let folder = name.parent().filter(|folder| !folder.as_os_str().is_empty());
+            File::open(folder.unwrap_or(Path::new(".")))?.sync_all()?;
+        }
+        Ok(())
+    }
+}
+
+/// The lines of the next piece; none where that is not whole.
+fn piece(pieces: &mut BufReader<&File>) -> Option<String> {
+    let mut lines = String::new();
+    zstd::Decoder::with_buffer(pieces).ok()?.single_frame().read_to_string(&mut lines).ok()?;
+    Some(lines)
+}

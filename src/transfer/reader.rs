@@ -1,0 +1,150 @@
+//! Reads an export, compressed or not, and holds it to its [format](super::format).
+
+use super::format::{FORMAT, Header, Holds, Tally, Trailer, TypeLine};
+use crate::core::ids::ENTITY_ID_LIMIT;
+use crate::core::{EntityId, EntityType, Partition, ShardCount, StoredEvent};
+use crate::log::archive::file;
+use crate::program::SCHEMA;
+use anyhow::{Context, bail, ensure};
+use serde::Deserialize;
+use std::io::{BufRead, BufReader, Cursor, Read};
+
+/// The first bytes of what zstd has compressed.
+const COMPRESSED: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
+/// More than any event takes.
+const LINE_BYTES_MAX: u64 = 256 << 20;
+const BUFFER_BYTES: usize = 256 << 10;
+const CUT_OFF: &str = "it ends before its last line: the export, or a copy of it, was cut off";
+
+/// An export that is being read.
+pub struct Reader {
+    lines: Box<dyn BufRead + Send>,
+    line: Vec<u8>,
+    /// Of the line that was read last.
+    number: u64,
+    pub header: Header,
+    pub shards: ShardCount,
+    pub tally: Tally,
+    /// Known once all events were read.
+    pub types: Vec<TypeLine>,
+}
+
+/// The type of the event in a line; none where it is a line of another kind.
+fn type_of_event(line: &str) -> Option<&str> {
+    Some(line.strip_prefix("{\"entity_type\":\"")?.split_once('"')?.0)
+}
+
+/// The event in a line, with its partition; none where it is a line of another kind.
+pub fn event(line: &str, shards: ShardCount) -> anyhow::Result<Option<(Partition, StoredEvent)>> {
+    let Some(name) = type_of_event(line) else { return Ok(None) };
+    let stored = file::read_line(line).context("it is no event")?;
+    let id = EntityId::new(stored.event.entity_id.as_str(), ENTITY_ID_LIMIT)?;
+    Ok(Some((
+        Partition { entity_type: EntityType::new(name)?, shard: shards.shard_of(&id) },
+        stored,
+    )))
+}
+
+fn header(line: &[u8]) -> anyhow::Result<Header> {
+    #[derive(Deserialize)]
+    struct Formats {
+        quokka_export: u32,
+        schema: u32,
+        made_by: String,
+    }
+    let Ok(Formats { quokka_export, schema, made_by }) = serde_json::from_slice(line) else {
+        bail!("`quokka export` has not made it; `quokka send` takes data from elsewhere");
+    };
+    ensure!(
+        quokka_export <= FORMAT && schema <= SCHEMA,
+        "it was made by quokka {made_by}, and needs a program as new as that"
+    );
+    let header: Header = serde_json::from_slice(line).context("its first line is damaged")?;
+    match &header.holds {
+        Holds::Everything { .. } => {}
+        Holds::Types { types } => {
+            ensure!(!types.is_empty(), "its first line is damaged");
+            types.iter().try_for_each(|name| EntityType::new(name.as_str()).map(drop))?;
+        }
+        Holds::Entities { .. } => {
+            bail!(
+                "it holds single entities, which are for reading; export their types to move them"
+            )
+        }
+    }
+    Ok(header)
+}
+
+impl Reader {
+    /// Reads the first line.
+    pub fn new(mut input: impl Read + Send + 'static) -> anyhow::Result<Reader> {
+        let mut first = Vec::new();
+        input.by_ref().take(COMPRESSED.len() as u64).read_to_end(&mut first)?;
+        ensure!(!first.is_empty(), "it is empty");
+        let is_compressed = first == COMPRESSED;
+        let input = Cursor::new(first).chain(input);
+        let input: Box<dyn Read + Send> =
+            if is_compressed { Box::new(zstd::Decoder::new(input)?) } else { Box::new(input) };
+        let (mut lines, mut line) = (BufReader::with_capacity(BUFFER_BYTES, input), Vec::new());
+        read_line(&mut lines, &mut line)?;
+        let (header, mut tally) = (header(&line)?, Tally::default());
+        tally.hash(&line);
+        let shards = ShardCount::new(header.shards).context("its first line is damaged")?;
+        let (lines, types) = (Box::new(lines), Vec::new());
+        Ok(Reader { lines, line, number: 1, header, shards, tally, types })
+    }
+
+    /// The next event; none once the file has ended, and is found to be whole.
+    pub fn next(&mut self) -> anyhow::Result<Option<(Partition, StoredEvent)>> {
+        loop {
+            read_line(&mut self.lines, &mut self.line)?;
+            ensure!(self.line.ends_with(b"\n"), CUT_OFF);
+            self.number += 1;
+            if self.line.starts_with(b"{\"events\":") {
+                return self.end().map(|()| None);
+            }
+            self.tally.hash(&self.line);
+            let number = self.number;
+            if let Some(found) = self.take().with_context(|| format!("line {number} is damaged"))? {
+                return Ok(Some(found));
+            }
+        }
+    }
+
+    fn take(&mut self) -> anyhow::Result<Option<(Partition, StoredEvent)>> {
+        let line = std::str::from_utf8(&self.line)?;
+        let found = event(line, self.shards)?;
+        let name = match &found {
+            Some((partition, stored)) => {
+                self.tally.count(partition, &stored.event)?;
+                partition.entity_type.clone()
+            }
+            None => {
+                let line: TypeLine = serde_json::from_str(line)?;
+                let name = EntityType::new(line.entity_type.as_str())?;
+                self.types.push(line);
+                name
+            }
+        };
+        if let Holds::Types { types } = &self.header.holds {
+            ensure!(types.contains(&name), "the first line does not name {name}");
+        }
+        Ok(found)
+    }
+
+    fn end(&mut self) -> anyhow::Result<()> {
+        let trailer = serde_json::from_slice::<Trailer>(&self.line).ok();
+        ensure!(trailer == Some(self.tally.trailer()), "it was changed: its checksum does not fit");
+        read_line(&mut self.lines, &mut self.line)?;
+        ensure!(self.line.is_empty(), "it goes on behind its last line: import each file alone");
+        Ok(())
+    }
+}
+
+fn read_line(lines: &mut dyn BufRead, line: &mut Vec<u8>) -> anyhow::Result<()> {
+    line.clear();
+    match lines.take(LINE_BYTES_MAX).read_until(b'\n', line) {
+        Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => bail!(CUT_OFF),
+        read => read.map(drop).context("it cannot be read"),
+    }
+}

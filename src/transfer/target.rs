@@ -1,0 +1,235 @@
+//! The database that an import writes to.
+//!
+//! It has no table of the types, so no server has them; and none takes them up before the import
+//! has ended ([`imports`]). Each partition is written from its first event on, by statements that
+//! happen whole or not at all. So its head says where a run that was cut off goes on.
+
+use super::format::{Header, Holds, RulesInForce, Tally, TypeLine};
+use crate::core::{
+    EntityId, EntityType, HandlerVersion, Head, LogIdentity, Partition, StoredEvent, Version,
+};
+use crate::log::archive::Archive;
+use crate::store::prune::{self, Versions};
+use crate::store::rules::{self, Rules};
+use crate::store::{Store, StoreError, Whereabouts, imports, restore, sources};
+use anyhow::{Context, bail, ensure};
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How often a statement is tried, and the pause between.
+const TRIES_MAX: usize = 4;
+const PAUSE: Duration = Duration::from_secs(1);
+/// How many rows one statement counts, or empties.
+const COUNTED_MAX: u64 = 100_000;
+const EMPTIED_MAX: u64 = 1000;
+const ANEW: &str = "drop what was imported, and import again";
+
+pub struct Target {
+    store: Arc<dyn Store>,
+    /// What [`imports`] knows this one by.
+    names: Vec<String>,
+    /// The types whose tables are made, each with its erased entities.
+    types: HashMap<EntityType, HashMap<EntityId, Erased>>,
+    /// How many events were there already.
+    pub passed_over: u64,
+}
+
+struct Erased {
+    last: Version,
+    /// Whether rows may hold something of it: it was erased while it was exported, or after an
+    /// earlier export, with which this import began.
+    has_remains: bool,
+}
+
+impl Target {
+    /// Keeps servers away, unless an earlier run has.
+    pub async fn begin(store: Arc<dyn Store>, header: &Header) -> anyhow::Result<Target> {
+        let names = match &header.holds {
+            Holds::Types { types } => types.iter().map(ToString::to_string).collect(),
+            Holds::Everything { .. } | Holds::Entities { .. } => vec![imports::WHOLE_LOG.into()],
+        };
+        let target = Target { store, names, types: HashMap::new(), passed_over: 0 };
+        let store = &*target.store;
+        if !target.has_begun(header).await? {
+            target.refuse_used().await?;
+            imports::begin(store, &target.names(), &header.source).await?;
+            ensure!(target.has_begun(header).await?, "another import has begun at the same time");
+            // A server makes its tables and then looks for imports: one of the two sees the other.
+            if let Err(used) = target.refuse_used().await {
+                imports::end(store, &target.names()).await?;
+                return Err(used);
+            }
+        }
+        if let Holds::Everything { secret, restored } = &header.holds {
+            let secret = data_encoding::HEXLOWER.decode(secret.as_bytes()).ok();
+            let secret = secret.and_then(|bytes| bytes.try_into().ok());
+            let log = LogIdentity::new(secret.context("the first line of the export is damaged")?);
+            imports::take_over(store, &log.restored(*restored)).await?;
+        }
+        Ok(target)
+    }
+
+    fn names(&self) -> Vec<&str> {
+        self.names.iter().map(String::as_str).collect()
+    }
+
+    fn takes(&self, name: &str) -> bool {
+        self.names.iter().any(|own| own == imports::WHOLE_LOG || own == name)
+    }
+
+    /// Whether an import of the same things from the same log has begun. Fails where another has.
+    async fn has_begun(&self, header: &Header) -> anyhow::Result<bool> {
+        let mut begun = imports::unfinished(&*self.store).await?;
+        begun.retain(|name, _| name == imports::WHOLE_LOG || self.takes(name));
+        let is_same = begun.keys().eq(&self.names) && begun.values().all(|of| *of == header.source);
+        ensure!(
+            begun.is_empty() || is_same,
+            "an import of another export has not ended here: go on with that one, or {ANEW}"
+        );
+        Ok(is_same)
+    }
+
+    /// Fails where there is anything of the types: rules and archived files outlast a table.
+    async fn refuse_used(&self) -> anyhow::Result<()> {
+        let mut used: BTreeSet<EntityType> = self.store.tables().await?.into_iter().collect();
+        used.extend(rules::read(&*self.store).await?.into_keys());
+        let files = Archive::new(self.store.clone(), None).refresh_all().await?;
+        used.extend(files.all().map(|file| file.partition.entity_type.clone()));
+        let used: Vec<&str> =
+            used.iter().map(EntityType::as_str).filter(|name| self.takes(name)).collect();
+        ensure!(
+            used.is_empty(),
+            "it has {} already, and nothing was imported: name a new database, and start its \
+             servers afterwards",
+            used.join(", ")
+        );
+        Ok(())
+    }
+
+    async fn make_table(&mut self, entity_type: &EntityType) -> Result<(), StoreError> {
+        if !self.types.contains_key(entity_type) {
+            self.store.create_type(entity_type).await?;
+            self.types.insert(entity_type.clone(), HashMap::new());
+        }
+        Ok(())
+    }
+
+    /// Writes the next events of a partition, as far as they are not there.
+    pub async fn write(
+        &mut self,
+        partition: &Partition,
+        events: &[StoredEvent],
+    ) -> anyhow::Result<()> {
+        self.make_table(&partition.entity_type).await?;
+        let mut tries = 1;
+        let there = loop {
+            match self.try_write(partition, events).await {
+                // Also where the last statement of a killed run has landed only now.
+                Err(error) if error.is::<StoreError>() && tries < TRIES_MAX => tries += 1,
+                written => break written.with_context(|| places(partition, events))?,
+            }
+            tokio::time::sleep(PAUSE).await;
+        };
+        self.passed_over += there as u64;
+        let erased = self.types.entry(partition.entity_type.clone()).or_default();
+        for (at, StoredEvent { event, .. }) in events.iter().enumerate() {
+            if event.is_erased() && !erased.contains_key(&event.entity_id) {
+                let has_remains = event.version > 1;
+                erased.insert(event.entity_id.clone(), Erased { last: 0, has_remains });
+            }
+            if let Some(entity) = erased.get_mut(&event.entity_id) {
+                entity.last = event.version;
+                entity.has_remains |= at < there || !event.is_erased();
+            }
+        }
+        Ok(())
+    }
+
+    /// How many of them were there.
+    async fn try_write(
+        &self,
+        partition: &Partition,
+        events: &[StoredEvent],
+    ) -> anyhow::Result<usize> {
+        let head = self.store.head(partition).await?;
+        let (there, rest) =
+            events.split_at(events.partition_point(|one| one.event.event_id <= head));
+        if let Some(last) = there.last() {
+            let ends = self.store.ends(&[(partition.clone(), last.event.event_id)]).await?.0;
+            let (known, own) =
+                (ends.into_iter().find_map(|end| end.known), Head::from(&last.event));
+            let is_same = known.is_some_and(|known| own.is_still(&known) || known.is_still(&own));
+            ensure!(is_same, "the database has other events there: {ANEW}");
+        }
+        if let Some(first) = rest.first() {
+            ensure!(first.event.event_id == head + 1, "the database has lost those before");
+            restore::append(&*self.store, partition, rest).await?;
+        }
+        Ok(there.len())
+    }
+
+    /// Lets servers have the types, where they hold all of the export and nothing else.
+    pub async fn finish(mut self, tally: &Tally, types: &[TypeLine]) -> anyhow::Result<()> {
+        for TypeLine { entity_type, rules } in types {
+            self.make_table(entity_type).await?;
+            if let Some(rules) = rules {
+                self.put_in_force(entity_type, rules).await?;
+            }
+        }
+        for (entity_type, erased) in &self.types {
+            for (id, Erased { last, .. }) in erased.iter().filter(|(_, one)| one.has_remains) {
+                for from in (0..=*last).step_by(EMPTIED_MAX as usize) {
+                    let versions = Versions { id: id.clone(), from, to: from + EMPTIED_MAX };
+                    prune::erase(&*self.store, entity_type, &versions).await?;
+                }
+            }
+        }
+        let mut tables = self.store.tables().await?;
+        tables.retain(|name| self.takes(name.as_str()));
+        for (partition, head) in self.store.heads(&tables).await?.partitions {
+            if head > tally.end_of(&partition) {
+                bail!("{partition} has more events than this export: go on with a later one");
+            }
+        }
+        for (partition, end) in &tally.ends {
+            self.count(partition, end.event_id).await?;
+        }
+        Ok(imports::end(&*self.store, &self.names()).await?)
+    }
+
+    /// The shape only. The first server finds that its code has `unique`, and makes the index.
+    async fn put_in_force(
+        &self,
+        entity_type: &EntityType,
+        RulesInForce { shape, handler_version, files }: &RulesInForce,
+    ) -> Result<(), StoreError> {
+        let (store, handler_version) = (&*self.store, HandlerVersion(handler_version.into()));
+        rules::prepare(store, entity_type).await?;
+        store.fence_shapeless_writers(entity_type).await?;
+        let seen = rules::read(store).await?.remove(entity_type).unwrap_or_default();
+        let revision = seen.revision + 1;
+        sources::keep(store, entity_type, &handler_version, revision, files.as_ref()).await?;
+        let next = Rules { revision, handler_version, shape: *shape, ..Rules::default() };
+        rules::swap(store, entity_type, &seen, &next).await.map(drop)
+    }
+
+    /// A database that has failed over may lack rows that it has confirmed.
+    async fn count(&self, partition: &Partition, end: u64) -> anyhow::Result<()> {
+        let dialect = self.store.dialect();
+        for first in (1..=end).step_by(COUNTED_MAX as usize) {
+            let last = end.min(first + COUNTED_MAX - 1);
+            let count = dialect.query(&restore::count(dialect, partition, first, last));
+            let rows = self.store.select_at(Whereabouts::Shard(partition.shard), count, 1).await?;
+            let counted = rows.into_iter().flatten().flatten().next();
+            let is_whole = counted == Some((last + 1 - first).to_string());
+            ensure!(is_whole, "the database has lost events of {partition}: {ANEW}");
+        }
+        Ok(())
+    }
+}
+
+fn places(partition: &Partition, events: &[StoredEvent]) -> String {
+    let id = |one: Option<&StoredEvent>| one.map_or(0, |stored| stored.event.event_id);
+    format!("{partition}, events {} to {}", id(events.first()), id(events.last()))
+}

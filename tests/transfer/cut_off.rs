@@ -1,0 +1,97 @@
+//! Exports and imports that are killed, and gone on with.
+
+use super::*;
+use crate::archive::{execute, rows};
+use crate::store::until;
+use crate::support::place::on_each_engine;
+use std::io::Write;
+use std::process::{Command, Stdio};
+
+on_each_engine!(no_server_starts_on_half_an_import_and_the_import_goes_on, import_killed);
+
+fn importer(setup: &Setup) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quokka"));
+    command.args(["import", "--storage", &setup.storage, "-"]);
+    command
+}
+
+/// From the standard input, which cannot be checked beforehand.
+pub fn import_piped(setup: &Setup, file: &str) -> (bool, String) {
+    let output = importer(setup).stdin(std::fs::File::open(file).unwrap()).output().unwrap();
+    (output.status.success(), String::from_utf8(output.stderr).unwrap())
+}
+
+async fn import_killed(place: Place) {
+    let (folder, source, other) = (Folder::new(), sqlite(), sqlite());
+    let (old, new) = (folder.on(&source), folder.on(&place));
+    let server = old.start();
+    make_notes(&server, 0..100).await;
+    let earlier = folder.export(&old, "earlier.jsonl", &[]);
+    make_notes(&server, 100..600).await;
+    let text = text_of(&folder.export(&old, "all.jsonl", &[]));
+    let mut importing = importer(&new).stdin(Stdio::piped()).spawn().unwrap();
+    let third = text.find("\"shard\":2,").unwrap();
+    let half = &text.as_bytes()[..third + 5000];
+    importing.stdin.as_mut().unwrap().write_all(half).unwrap();
+    let are_written = async || new.run(&["verify"]).1.contains("of 2 partitions");
+    until("two partitions are written", are_written).await;
+    importing.kill().unwrap();
+    importing.wait().unwrap();
+    assert!((1..600).contains(&rows(&place, "note").await));
+
+    assert!(new.try_start().err().unwrap().contains("the import of its events has not ended"));
+    says(new.run(&["check"]), false, &["has not ended"]);
+    drop(folder.on(&other).start());
+    let foreign = folder.export(&folder.on(&other), "other.jsonl", &[]);
+    says(new.run(&["import", &foreign]), false, &["an import of another export has not ended"]);
+    says(new.run(&["import", &earlier]), false, &["has more events than this export"]);
+    // A later export goes on with it, also where somebody was erased whose rows are there.
+    let first: Value = serde_json::from_str(text.lines().nth(1).unwrap()).unwrap();
+    erase(&server, &format!("note/{}", first["entity_id"].as_str().unwrap())).await;
+    let later = folder.export(&old, "later.jsonl.zst", &[]);
+    let shift = |by: i32| format!("UPDATE note SET handled_at = handled_at + {by} WHERE shard = 1");
+    execute(&place, &shift(1)).await;
+    says(new.run(&["import", &later]), false, &["note/1", "has other events there"]);
+    execute(&place, &shift(-1)).await;
+    execute(&place, "UPDATE note SET shard = 9 WHERE shard = 1 AND event_id = 2").await;
+    says(new.run(&["import", &later]), false, &["has lost events of note/1"]);
+    execute(&place, "UPDATE note SET shard = 1 WHERE shard = 9").await;
+    says(import_piped(&new, &later), true, &["imported 601 events", "an earlier run had written"]);
+    assert_eq!(event_lines(&folder.export(&new, "back.jsonl", &[])), event_lines(&later));
+    assert_eq!(read(&new.start(), "/v1/entities/note/n599").await.status, 200);
+}
+
+#[tokio::test]
+async fn an_export_goes_on_from_its_last_whole_piece_up_to_the_log_of_today() {
+    let (folder, source) = (Folder::new(), sqlite());
+    let setup = folder.on(&source);
+    let server = setup.start();
+    make_notes(&server, 0..2500).await;
+    let file = folder.export(&setup, "all.jsonl.zst", &[]);
+    let (whole, part) = (std::fs::read(&file).unwrap(), format!("{file}.part"));
+    make_notes(&server, 2500..2510).await;
+    let go_on = |left: &[u8], expected: &[String]| {
+        std::fs::write(&part, left).unwrap();
+        let printed = says(setup.run(&["export", "--to", &file]), true, &[]);
+        assert!(event_lines(&file) == expected && !Path::new(&part).exists());
+        printed.contains("going on behind")
+    };
+    let expected = event_lines(&folder.export(&setup, "expected.jsonl", &[]));
+    let most = &whole[..whole.len() * 3 / 4];
+    let torn = [most, &[0; 5000]].concat();
+    for (left, goes_on) in [(&whole[..20], false), (most, true), (&whole, true), (&torn, true)] {
+        assert_eq!(go_on(left, &expected), goes_on, "{} of {} bytes", left.len(), whole.len());
+    }
+    says(folder.on(&sqlite()).run(&["import", &file]), true, &["imported 2510 events"]);
+
+    // It would notice, and say so in the database.
+    drop(server);
+    for (change, back) in [("+ 1", false), ("- 1", true)] {
+        execute(&source, &format!("UPDATE note SET handled_at = handled_at {change}")).await;
+        let expected = event_lines(&folder.export(&setup, "expected.jsonl", &[]));
+        assert_eq!(go_on(most, &expected), back, "only what the log still has is kept");
+    }
+    erase(&setup.start(), "note/n0").await;
+    let expected = event_lines(&folder.export(&setup, "expected.jsonl", &[]));
+    assert!(!go_on(most, &expected), "what was left may hold who was erased");
+}

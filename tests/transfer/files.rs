@@ -1,0 +1,96 @@
+//! What files hold, and which are refused.
+
+use super::*;
+use crate::archive::{archive, execute, with_archive};
+use std::os::unix::fs::PermissionsExt;
+
+/// Each format that was ever written has such a file.
+const FORMAT_1: &str = "tests/samples/export-1.jsonl";
+
+#[tokio::test]
+async fn a_stored_export_is_imported() {
+    let (folder, place) = (Folder::new(), sqlite());
+    says(folder.on(&place).run(&["import", FORMAT_1]), true, &["imported 7 events of 2 types"]);
+    let server = folder.on(&place).start();
+    let again = command(&server, "note/a/add", "c2", json!("two")).await;
+    assert_eq!(again.body.trim_end(), text_of("tests/samples/export-1.txt").trim_end());
+    let note = read(&server, "/v1/entities/note/a").await.json();
+    assert_eq!(note["state"]["lines"], json!(["one", "two"]));
+    assert_eq!(read(&server, "/v1/entities/note/gone").await.status, 410);
+}
+
+#[test]
+fn nothing_is_written_of_a_file_that_is_not_whole() {
+    let (folder, place) = (Folder::new(), sqlite());
+    let text = text_of(FORMAT_1);
+    let lines: Vec<&str> = text.split_inclusive('\n').collect();
+    let second = lines.iter().position(|line| line.contains("\"command_id\":\"c2\"")).unwrap();
+    let without = |at: usize| [&lines[..at], &lines[at + 1..]].concat().concat().into_bytes();
+    let with = |old: &str, new: &str| text.replacen(old, new, 1).into_bytes();
+    let compressed = zstd::encode_all(text.as_bytes(), 0).unwrap();
+    for (bytes, expected) in [
+        (Vec::new(), "it is empty"),
+        (b"id,name\n1,Ann\n".to_vec(), "`quokka send` takes data from elsewhere"),
+        (without(lines.len() - 1), "cut off"),
+        (text.as_bytes()[..text.len() / 2].to_vec(), "cut off"),
+        (compressed[..compressed.len() - 5].to_vec(), "cut off"),
+        (without(second), "has event 3 in the place of 2"),
+        (without(lines.len() - 2), "checksum does not fit"),
+        (with("\"two\"", "\"ten\""), "checksum does not fit"),
+        (with("\"entity_type\":\"note\"", "\"entity_type\":\"no`te\""), "is damaged"),
+        (with("\"type\":\"note\"", "\"type\":\"quokka_meta\""), "is damaged"),
+        (with("\"quokka_export\":1", "\"quokka_export\":2"), "needs a program as new as that"),
+        (with("\"schema\":6", "\"schema\":600"), "needs a program as new as that"),
+        (text.repeat(2).into_bytes(), "goes on behind its last line"),
+    ] {
+        std::fs::write(folder.path("file"), bytes).unwrap();
+        says(folder.on(&place).run(&["import", &folder.path("file")]), false, &[expected]);
+    }
+    says(folder.on(&place).run(&["import", "nothing.zst"]), false, &["nothing.zst: No such file"]);
+    assert!(!Path::new(place.url().strip_prefix("sqlite:").unwrap()).exists());
+    drop(place.setup().start());
+    says(folder.on(&place).run(&["import", FORMAT_1]), false, &["the export has 6 shards"]);
+}
+
+#[tokio::test]
+async fn a_person_gets_whole_states_of_their_entities_and_nothing_of_others() {
+    let (folder, place) = (Folder::new(), sqlite());
+    let setup = with_archive(folder.on(&place), Path::new(&folder.path("archive")));
+    let server = setup.start();
+    for (id, note) in [("c1", "ann"), ("c1", "bob"), ("c2", "ann"), ("c3", "ann"), ("c1", "gone")] {
+        command(&server, &format!("note/{note}/add"), id, json!(id)).await;
+        assert_eq!(archive(&server, "run").await.status, 200);
+    }
+    command(&server, "user/ann/make", "c", json!({"name": "Ann"})).await;
+    erase(&server, "note/gone").await;
+    let file = folder.export(&setup, "ann.jsonl", &["user/ann", "note/ann"]);
+    let states: Vec<Value> = events(&file).iter().map(|event| event["state"].clone()).collect();
+    let counts: Vec<&Value> = states.iter().map(|state| &state["count"]).collect();
+    assert_eq!(json!(counts), json!([1, 2, 3, null]));
+    assert_eq!(states[3]["name"], "Ann");
+    let text = text_of(&file);
+    assert!(!text.contains("bob") && !text.contains("secret"), "{text}");
+    assert_eq!(std::fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
+    says(setup.run(&["export", "note/ann", "user/ann"]), true, &[&text, "exported 4 events"]);
+    says(folder.on(&sqlite()).run(&["import", &file]), false, &["single entities"]);
+    for (what, expected) in [
+        (&["note/gone"][..], "note/gone was erased"),
+        (&["note/ann", "note/nobody"], "note/nobody has no events"),
+        (&["notes"], "has no entity type notes"),
+        (&["note", "user/ann"], "either types or entities"),
+        (&["all.jsonl.zst"], "--to names the file"),
+        (&["--to", &folder.path("entities")], "--to takes a file"),
+    ] {
+        says(setup.run(&[&["export"], what].concat()), false, &[expected]);
+    }
+}
+
+#[tokio::test]
+async fn a_log_with_a_hole_makes_no_file() {
+    let (folder, place) = (Folder::new(), sqlite());
+    says(folder.on(&place).run(&["import", FORMAT_1]), true, &[]);
+    execute(&place, "DELETE FROM note WHERE command_id = 'c2'").await;
+    let file = folder.path("all.jsonl.zst");
+    says(folder.on(&place).run(&["export", "--to", &file]), false, &["has no event 2"]);
+    assert!(!Path::new(&file).exists());
+}

@@ -1,0 +1,181 @@
+//! What is the same after a move.
+
+use super::*;
+use crate::archive::{archive, execute, feed, with_archive};
+use crate::support::place::on_each_engine;
+use futures_util::future::join_all;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+on_each_engine!(first_answer_holds_across_a_move_from_sqlite, moved, on_vitess);
+on_each_engine!(an_export_beside_bundles_has_all_of_each_or_nothing, beside_bundles);
+
+/// Commands of every kind; what each is answered.
+async fn ask(server: &Server, rounds: std::ops::Range<u32>) -> Vec<Reply> {
+    let mut replies = Vec::new();
+    for round in rounds {
+        let (id, user) = (format!("c'\"\\?{round}"), format!("user/u{round}"));
+        replies.push(command(server, "note/a/add", &id, json!("ä\u{1F998}\0'\\?")).await);
+        replies.push(command(server, "note/b/add", &id, json!("no")).await);
+        replies.push(bundle(&client(), server, ["a", "c"], &format!("b{round}")).await);
+        let request = json!({"name": format!("name {round}")});
+        replies.push(command(server, &format!("{user}/make"), "make", request).await);
+        if round % 2 == 1 {
+            replies.push(command(server, &format!("{user}/remove"), "remove", json!({})).await);
+        }
+    }
+    replies
+}
+
+async fn sorted_feed(server: &Server) -> Vec<String> {
+    let mut events: Vec<String> =
+        feed(server, "types=note,user&rejected=true").await.iter().map(Value::to_string).collect();
+    events.sort();
+    events
+}
+
+/// What a follower asks next who has read all notes.
+async fn end_of_feed(server: &Server) -> String {
+    let page = read(server, "/v1/feed?types=note&limit=1000").await.json();
+    format!("/v1/feed?types=note&since={}", page["next_batch"].as_str().unwrap())
+}
+
+async fn moved(place: Place) {
+    let (folder, source) = (Folder::new(), sqlite());
+    let old = with_archive(folder.on(&source), Path::new(&folder.path("archive")));
+    drop(old.start());
+    execute(&source, "UPDATE quokka_log SET restored = 7").await;
+    let server = old.start();
+    command(&server, "note/gone/add", "c", json!("a secret")).await;
+    let mut first = Vec::new();
+    for rounds in [0..3, 3..6] {
+        first.extend(ask(&server, rounds).await);
+        assert_eq!(archive(&server, "run").await.status, 200);
+    }
+    first.extend(ask(&server, 6..8).await);
+    erase(&server, "note/gone").await;
+    let before = sorted_feed(&server).await;
+    let follower = end_of_feed(&server).await;
+    drop(server);
+    let saved = folder.path("saved.txt");
+    says(old.run(&["verify", "--save", &saved]), true, &[]);
+    says(folder.on(&source).run(&["export", "--to", &saved]), false, &["archive.url"]);
+    let file = folder.export(&old, "all.jsonl.zst", &[]);
+    assert!(!text_of(&file).contains("a secret"));
+    let server = old.start();
+    command(&server, "note/a/add", "too-late", json!("")).await;
+    let follower_ahead = end_of_feed(&server).await;
+    drop(server);
+
+    let new = folder.on(&place);
+    assert_eq!(before.len(), 44, "the two of the erased note are in no feed");
+    says(place.setup().run(&["import", &file]), true, &["46 events of 2 types", "shards = 6"]);
+    says(new.run(&["import", &file]), false, &["it has note, user already"]);
+    says(
+        new.run(&["verify", "--against", &saved]),
+        true,
+        &["beginning of this one\n", "no faults"],
+    );
+    assert_eq!(event_lines(&folder.export(&new, "back.jsonl", &[])), event_lines(&file));
+    folder.give_users("");
+    assert!(new.try_start().err().unwrap().contains("reshape is shorter than the list in force"));
+    folder.give_users(RULES);
+    let server = new.start();
+    for (first, again) in first.iter().zip(ask(&server, 0..8).await) {
+        assert!([200, 422].contains(&first.status), "{}", first.body);
+        assert_eq!((again.status, &again.body), (first.status, &first.body));
+        assert_eq!(again.header("idempotency-replayed"), Some("true"), "{}", again.body);
+    }
+    assert_eq!(sorted_feed(&server).await, before);
+    assert_eq!(command(&server, "note/gone/add", "c", json!("")).await.told(), "410 erased");
+    assert_eq!(command(&server, "note/a/add", "new", json!("")).await.json()["response"], 17);
+    let news = read(&server, &follower).await.json()["events"].as_array().unwrap().clone();
+    assert_eq!(news.iter().map(|event| &event["command_id"]).collect::<Vec<_>>(), ["new"]);
+    assert_eq!(read(&server, &follower_ahead).await.told(), "400 invalid-token");
+    for (user, name, status) in [("held", "name 0", 422), ("given-up", "name 1", 200)] {
+        let reply =
+            command(&server, &format!("user/{user}/make"), "c", json!({"name": name})).await;
+        assert_eq!(reply.status, status, "{}", reply.body);
+    }
+}
+
+async fn beside_bundles(place: Place) {
+    let folder = Folder::new();
+    let setup = folder.on(&place).set("storage.shards", "300");
+    let (server, client) = (setup.start(), client());
+    let (sent, has_ended) = (AtomicUsize::new(0), AtomicBool::new(false));
+    let sending = join_all((0..4).map(|_| async {
+        while !has_ended.load(Ordering::Relaxed) {
+            let number = sent.fetch_add(1, Ordering::Relaxed);
+            let notes = [format!("a{}", number % 20), format!("b{}", number % 23)];
+            bundle(&client, &server, [&notes[0], &notes[1]], &format!("b{number}")).await;
+        }
+    }));
+    let exporting = async {
+        let (mut sizes, file) = (Vec::new(), folder.path("all.jsonl"));
+        while sizes.len() < 4 {
+            let (setup, path) = (setup.clone(), file.clone());
+            let export = tokio::task::spawn_blocking(move || setup.run(&["export", "--to", &path]));
+            says(export.await.unwrap(), true, &[]);
+            let mut parts: BTreeMap<String, usize> = BTreeMap::new();
+            for event in events(&file) {
+                *parts.entry(event["bundle"]["id"].to_string()).or_default() += 1;
+            }
+            assert!(parts.values().all(|count| *count == 2), "{parts:?}");
+            sizes.push(parts.len());
+            sizes.dedup();
+        }
+        has_ended.store(true, Ordering::Relaxed);
+    };
+    tokio::join!(sending, exporting);
+}
+
+#[tokio::test]
+async fn a_type_comes_into_a_database_whose_servers_have_others() {
+    let (folder, source, target) = (Folder::new(), sqlite(), sqlite());
+    let server = folder.on(&source).start();
+    let first = command(&server, "user/ann/make", "c", json!({"name": "ann"})).await;
+    command(&server, "note/a/add", "c", json!("")).await;
+    let file = folder.export(&folder.on(&source), "users.jsonl", &["user"]);
+    assert!(!text_of(&file).contains("secret") && events(&file).len() == 1);
+    std::fs::remove_file(folder.path("entities/user.js")).unwrap();
+    let setup = folder.on(&target);
+    let server = setup.start();
+    let own = command(&server, "note/own/add", "c", json!("")).await;
+
+    let (text, half) = (text_of(&file), folder.path("half.jsonl"));
+    std::fs::write(&half, &text[..text.len() - 10]).unwrap();
+    says(cut_off::import_piped(&setup, &half), false, &["cut off"]);
+    drop(setup.start());
+    folder.give_users(RULES);
+    let reload = || send(client().post(format!("{}/v1/admin/handlers/reload", server.base)));
+    assert_eq!(reload().await.unwrap().status, 503);
+    assert!(setup.try_start().err().unwrap().contains("the import of user has not ended"));
+
+    says(setup.run(&["import", &file]), true, &["imported 1 event of 1 type "]);
+    assert_eq!(reload().await.unwrap().status, 200);
+    let again = command(&server, "user/ann/make", "c", json!({"name": "ann"})).await;
+    assert_eq!(again.header("idempotency-replayed"), Some("true"));
+    assert_eq!(again.json()["version"], first.json()["version"]);
+    assert_eq!(command(&server, "user/bob/make", "c", json!({"name": "ann"})).await.status, 422);
+    assert_eq!(command(&setup.start(), "note/own/add", "c", json!("")).await.body, own.body);
+    execute(&target, "DROP TABLE user").await;
+    says(setup.run(&["import", &file]), false, &["it has user already"]);
+}
+
+#[tokio::test]
+async fn who_was_erased_during_an_export_is_wholly_erased_by_its_import() {
+    let (folder, source, target) = (Folder::new(), sqlite(), sqlite());
+    let server = folder.on(&source).start();
+    for id in ["c1", "c2", "c3"] {
+        command(&server, "note/a/add", id, json!("a secret")).await;
+    }
+    drop(server);
+    let empty = "UPDATE note SET command_id = ' 3', command_name = 'ERASED', outcome = 'rejected', \
+        handler_version = '', request = NULL, response = 'null', state = NULL, state_base = NULL";
+    execute(&source, &format!("{empty} WHERE version = 3")).await;
+    let (file, setup) = (folder.export(&folder.on(&source), "all.jsonl", &[]), folder.on(&target));
+    says(setup.run(&["import", &file]), true, &[]);
+    let back = events(&folder.export(&setup, "back.jsonl", &[]));
+    assert_eq!(back.iter().map(|event| &event["command"]).collect::<Vec<_>>(), ["ERASED"; 3]);
+}
