@@ -65,6 +65,8 @@ pub struct Config {
     pub shutdown: Shutdown,
     /// `[log]`
     pub log: Log,
+    /// `[traces]`
+    pub traces: Traces,
 }
 
 /// `[admin]`: where operators are answered.
@@ -401,6 +403,41 @@ pub struct Log {
     pub level: String,
 }
 
+/// `[traces]`: spans for a collector of OpenTelemetry.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Traces {
+    /// The collector; none for no traces.
+    pub url: Option<StorageUrl>,
+    /// `name=value,name=value` for each request to it; the content of `headers_file`, where that is
+    /// set.
+    pub headers: Option<Secret>,
+    /// A file that holds them.
+    pub headers_file: Option<PathBuf>,
+    /// The name of the service; by default `OTEL_SERVICE_NAME`, else `quokka`.
+    pub service: Option<String>,
+    /// Which part of the requests without a `traceparent` is traced, from 0 to 1.
+    pub ratio: f64,
+    /// Whether spans tell paths, and ids of entities and commands.
+    pub ids: bool,
+    /// The most spans that wait for the collector.
+    pub queue_max: usize,
+}
+
+impl Default for Traces {
+    fn default() -> Traces {
+        Traces {
+            url: None,
+            headers: None,
+            headers_file: None,
+            service: None,
+            ratio: 1.0,
+            ids: false,
+            queue_max: 20_000,
+        }
+    }
+}
+
 impl Default for Config {
     fn default() -> Config {
         Config {
@@ -481,6 +518,7 @@ impl Default for Config {
             },
             shutdown: Shutdown { delay: Duration::ZERO, grace: Duration::from_secs(10) },
             log: Log { format: logging::Format::Human, level: "info".into() },
+            traces: Traces::default(),
         }
     }
 }
@@ -492,6 +530,7 @@ impl Config {
             self.archive.url.as_ref().map(|url| StorageUrl::new(url.as_str()).to_string());
         let mut text = toml::to_string(&Config {
             archive: Archive { url: archive_url, ..self.archive.clone() },
+            traces: Traces { headers: None, ..self.traces.clone() },
             ..self.clone()
         })?;
         // Such a URL came from its file; a configuration that gives both is refused.

@@ -70,6 +70,7 @@ pub mod server;
 pub mod store;
 mod text_file;
 pub mod tls;
+mod traces;
 pub mod verify;
 pub mod view;
 

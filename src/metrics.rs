@@ -9,10 +9,12 @@ mod commands;
 pub mod node;
 mod replica;
 mod requests;
+mod spans;
 
 pub use commands::{CommandCounters, CommandOutcome};
 pub use replica::{Answered, ReplicaMetrics};
 pub use requests::RequestMetrics;
+pub(crate) use spans::SpanMetrics;
 
 use crate::core::EntityType;
 use metrics::{

@@ -15,7 +15,8 @@ use super::link::{Handled, Link, LinkContext, RemotePending, Sent, SessionHandle
 use crate::core::{Answer, CommandId, EntityKey, EntityType, Member, NodeId, ShardId, ShardMap};
 use crate::metrics::Fallback;
 use crate::partition::{
-    self, BundleResult, Bundled, Command, CommandError, HeldUntilAnswered, Partitions, WhenFull,
+    self, BundleResult, Bundled, Command, CommandError, HeldUntilAnswered, Partitions, Sampled,
+    WhenFull,
 };
 use arc_swap::ArcSwap;
 use std::collections::BTreeMap;
@@ -45,12 +46,22 @@ struct ShardRoute {
 pub enum Asker<'a> {
     /// A client of this node.
     Client {
-        /// The W3C trace of its request.
+        /// The W3C trace of its request: its id, or, where the request has a span, the whole
+        /// `traceparent` that names that span.
         trace_id: Option<&'a str>,
     },
     /// Another node, which forwarded it. It is handled here, whatever the shard map says, so that
     /// no command is forwarded twice.
     Node,
+}
+
+impl Asker<'_> {
+    fn sampled(self) -> Option<Sampled> {
+        match self {
+            Asker::Client { trace_id } => Sampled::here(trace_id),
+            Asker::Node => None,
+        }
+    }
 }
 
 /// Routes commands; shared by all requests of a node.
@@ -165,8 +176,18 @@ impl Router {
     ) -> Result<Pending, CommandError> {
         let partitions = &self.context.partitions;
         let timeout = partitions.timeout();
+        let here = |command, timeout, kept| {
+            partitions.submit_traced(
+                entity_type,
+                command,
+                when_full,
+                timeout,
+                kept,
+                asker.sampled(),
+            )
+        };
         let (Some(routes), Asker::Client { trace_id }) = (&self.routes, asker) else {
-            let pending = partitions.submit(entity_type, command, when_full).await?;
+            let pending = here(command, timeout, None).await?;
             return Ok(Pending(Destination::Local(pending)));
         };
         if command.caller.is_some() && !self.has_callers.load(Relaxed) {
@@ -179,16 +200,14 @@ impl Router {
         let session = Route::clone(&route);
         let kept: HeldUntilAnswered = Some(Box::new(route));
         let Some(session) = session else {
-            let pending =
-                partitions.submit_within(entity_type, command, when_full, left(), kept).await?;
+            let pending = here(command, left(), kept).await?;
             return Ok(Pending(Destination::Local(pending)));
         };
         match session.send(entity_type, command, when_full, left(), trace_id, kept).await? {
             Sent::Forwarded(pending) => Ok(Pending(Destination::Remote(pending))),
             Sent::Returned { command, kept } => {
                 self.context.metrics.fell_back(Fallback::Unreachable);
-                let pending =
-                    partitions.submit_within(entity_type, command, when_full, left(), kept).await?;
+                let pending = here(command, left(), kept).await?;
                 Ok(Pending(Destination::Local(pending)))
             }
         }
@@ -216,7 +235,8 @@ impl Router {
                 None => self.context.metrics.fell_back(Fallback::Unreachable),
             }
         }
-        Handled { result: partitions.run_bundle(commands).await, by: None }
+        let (timeout, sampled) = (partitions.bundle_timeout(), asker.sampled());
+        Handled { result: partitions.run_bundle_traced(commands, timeout, sampled).await, by: None }
     }
 
     /// The other node that owns the entity of a bundle that most others want; none where this one

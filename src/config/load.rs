@@ -8,6 +8,7 @@ mod certificates;
 mod cluster;
 pub(super) mod misleading;
 mod rules;
+mod traces;
 
 use super::{Config, StorageUrl};
 use crate::access::Callers;
@@ -21,6 +22,7 @@ pub(super) use rules::RULES;
 use rules::{Rule, is_storage_url};
 use std::fmt;
 use std::path::{Path, PathBuf};
+use traces::finish_traces;
 
 /// The most handler processes.
 pub(super) const PROCESSES_MAX: usize = 256;
@@ -243,7 +245,7 @@ fn environment_layers(
 }
 
 fn is_number(key: &str) -> bool {
-    RULES.iter().any(|(known, rule)| *known == key && matches!(rule, Rule::Count(..)))
+    RULES.iter().any(|(known, rule)| *known == key && matches!(rule, Rule::Count(..) | Rule::Ratio))
 }
 
 /// A list in a variable: as in the file, or texts with commas between.
@@ -363,7 +365,7 @@ fn nearest(key: &str) -> Option<&'static str> {
 
 /// Whether a key may hold a secret, if only by mistake.
 fn is_secret(key: &str) -> bool {
-    key.ends_with("password") || key == "auth.tokens"
+    key.ends_with("password") || key == "auth.tokens" || key == "traces.headers"
 }
 
 /// A value as it was given; URLs without their passwords.
@@ -417,6 +419,7 @@ fn finish(mut config: Config, layers: &[Layer]) -> Result<Config, ConfigError> {
         refuse("storage.retry_for", "all layers together", message);
     }
     finish_cluster(&mut config, &mut refuse);
+    finish_traces(&mut config.traces, &mut refuse);
     if let Err((key, reason)) = Callers::new(&config.auth) {
         refuse(&key, "all layers together", reason);
     }

@@ -61,6 +61,8 @@ const WINDOW_BYTES: usize = 16 * 1024 * 1024;
 const CHUNK_BYTES: usize = 32 * 1024;
 /// The most chunks that wait for the client to read them.
 const CHUNKS: usize = 4;
+/// How many lines of a sampled request get spans: a body may have millions.
+const TRACED_LINES_MAX: u64 = 100;
 
 /// Answers all lines of the body.
 pub async fn run(
@@ -72,9 +74,9 @@ pub async fn run(
 ) -> Response<Body> {
     let (chunks, sent) = mpsc::channel(CHUNKS);
     let (begun, has_begun) = oneshot::channel();
+    // With the head, the task keeps the request's span open until the last answer.
     let head = parts.clone();
     let task = tokio::spawn(async move {
-        let asker = cluster::asker(&shared.app, &head, request_id.trace_id());
         // It holds no more than the window: each slot has taken a place there, but for the last one
         // of a body that is not read to its end.
         let (slots, waiting) = mpsc::unbounded_channel();
@@ -98,7 +100,8 @@ pub async fn run(
             access: &access,
             origin: Origin::of(&head),
             request_id: &request_id,
-            asker,
+            asker: cluster::asker(&shared.app, &head, request_id.trace()),
+            untraced: cluster::asker(&shared.app, &head, request_id.trace_id()),
             slots,
             window,
             seen: &seen,
@@ -202,6 +205,8 @@ struct Reader<'a> {
     origin: Option<IpAddr>,
     request_id: &'a RequestId,
     asker: Asker<'a>,
+    /// The same for lines that get no spans.
+    untraced: Asker<'a>,
     slots: mpsc::UnboundedSender<Slot>,
     window: Window,
     seen: &'a LastSeen,
@@ -293,8 +298,9 @@ impl Reader<'_> {
             // It is told so at once.
             () = self.shared.stop.cancelled() => {}
         }
+        let asker = if number <= TRACED_LINES_MAX { self.asker } else { self.untraced };
         let outcome = match line {
-            Ok(line) => self.submit(&line).await,
+            Ok(line) => self.submit(&line, asker).await,
             Err(problem) => Outcome::Failed(problem),
         };
         if self.answer(number, outcome, Some(share)) { Ok(()) } else { Err(Halt::Gone) }
@@ -319,7 +325,7 @@ impl Reader<'_> {
         while let Next::Data(_) = self.next(&mut body).await {}
     }
 
-    async fn submit(&self, line: &[u8]) -> Outcome {
+    async fn submit(&self, line: &[u8], asker: Asker<'_>) -> Outcome {
         if self.shared.stop.is_cancelled() {
             return Outcome::Failed(Problem::shutting_down());
         }
@@ -339,7 +345,7 @@ impl Reader<'_> {
             .app
             .cluster
             .router()
-            .submit(&entity_type, command, WhenFull::Wait, self.asker)
+            .submit(&entity_type, command, WhenFull::Wait, asker)
             .await
         {
             Ok(pending) => Outcome::Waiting(Box::new(Waiting {

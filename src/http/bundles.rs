@@ -51,7 +51,7 @@ pub(super) async fn run(
     shared.rates.take_content(access, Origin::of(parts), bundle.len() - 1)?;
     // Before it happens: where the log loses it, the token is worth nothing.
     let log = app.partitions.log().identity();
-    let asker = cluster::asker(app, parts, request_id.trace_id());
+    let asker = cluster::asker(app, parts, request_id.trace());
     let handled = app.cluster.router().run_bundle(bundle.clone(), asker).await;
     let result = handled.result.and_then(|(answers, replay)| {
         // As [`commands::may_see`].

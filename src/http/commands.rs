@@ -123,7 +123,7 @@ pub async fn run(
     if let Some(turn) = turn {
         turn.wait().await;
     }
-    let asker = cluster::asker(app, parts, request_id.trace_id());
+    let asker = cluster::asker(app, parts, request_id.trace());
     let queued = app.cluster.router().submit(&entity_type, command, WhenFull::Refuse, asker).await;
     turn.inspect(|turn| turn.finish());
     let handled = match queued {

@@ -12,6 +12,7 @@ use super::request::{self, Media};
 use super::request_id::{REQUEST_ID, RequestId};
 use super::rights::Needs;
 use super::routes::{RESOURCES, Route};
+use super::traced::RequestSpan;
 use super::unread::Outgoing;
 use super::{
     App, Shared, answers, archive, bulk, bundles, clock, cluster, counted, description, documents,
@@ -19,6 +20,7 @@ use super::{
 };
 use crate::access::{Access, Credentials, Right};
 use crate::cluster::peer::FORWARDED;
+use crate::traces::Tracer;
 use hyper::header::{AUTHORIZATION, CONNECTION, CONTENT_LENGTH, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, Version};
@@ -33,10 +35,17 @@ pub(super) async fn answer(
     door: &Door,
     request: Request<impl RequestBody>,
 ) -> Response<Body> {
-    let (parts, body) = request.into_parts();
+    let (mut parts, body) = request.into_parts();
     let (began, route) = (Instant::now(), Route::find(parts.uri.path()));
     let label = counted::label(route.as_ref(), &parts.method);
-    let request_id = RequestId::of(&parts.headers);
+    let mut request_id = RequestId::of(&parts.headers);
+    let traced = Tracer::installed().and_then(|tracer| {
+        let scheme = if shared.app.options.tls.is_some() { "https" } else { "http" };
+        RequestSpan::begin(tracer, &parts, route.as_ref(), &mut request_id, scheme)
+    });
+    if let Some(traced) = &traced {
+        parts.extensions.insert(traced.clone());
+    }
     let (id, trace_id) = (request_id.as_str(), request_id.trace_id());
     // A span costs time at every request, so there is one only where the request carries a trace or
     // the log is at debug.
@@ -81,6 +90,9 @@ pub(super) async fn answer(
     headers.insert(REQUEST_ID, request_id.header());
     if let Some(page) = &page {
         page.allow(headers);
+    }
+    if let Some(traced) = &traced {
+        traced.answered(&response);
     }
     response
 }

@@ -66,6 +66,7 @@ mod spill;
 mod tests_support;
 #[cfg(test)]
 mod tls_tests;
+mod traced;
 mod types;
 mod unread;
 mod views;

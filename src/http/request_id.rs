@@ -1,5 +1,6 @@
 //! The id of a request, and the trace that it belongs to, as its headers say.
 
+use crate::traces::Traceparent;
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 
 /// The header that carries request ids.
@@ -13,7 +14,8 @@ const REQUEST_ID_MAX: usize = 128;
 #[derive(Debug, Clone)]
 pub struct RequestId {
     id: HeaderValue,
-    trace_id: Option<String>,
+    /// The trace's id; once the request has a span, the `traceparent` that names that span.
+    trace: Option<String>,
 }
 
 impl RequestId {
@@ -27,13 +29,10 @@ impl RequestId {
                     .iter()
                     .all(|byte| byte.is_ascii_alphanumeric() || b"._:+/=-".contains(byte))
         });
-        let trace_id = headers
-            .get(TRACEPARENT)
-            .and_then(|value| trace_id(value.to_str().ok()?))
-            .map(str::to_owned);
+        let trace = traceparent(headers).map(|found| found.trace_id.to_owned());
         match given {
-            Some(id) => RequestId { id: id.clone(), trace_id },
-            None => RequestId { trace_id, ..RequestId::fresh() },
+            Some(id) => RequestId { id: id.clone(), trace },
+            None => RequestId { trace, ..RequestId::fresh() },
         }
     }
 
@@ -42,7 +41,7 @@ impl RequestId {
         let id = xid::new().to_string();
         RequestId {
             id: HeaderValue::try_from(id).unwrap_or(HeaderValue::from_static("-")),
-            trace_id: None,
+            trace: None,
         }
     }
 
@@ -56,49 +55,30 @@ impl RequestId {
         self.id.clone()
     }
 
-    /// The W3C trace id, where the caller sent one.
+    /// The W3C trace id, where the caller sent one or the request has begun a trace.
     pub fn trace_id(&self) -> Option<&str> {
-        self.trace_id.as_deref()
+        self.trace().map(Traceparent::trace_id_in)
+    }
+
+    /// What commands take along: the `trace_id` of [`crate::cluster::Asker::Client`].
+    pub fn trace(&self) -> Option<&str> {
+        self.trace.as_deref()
+    }
+
+    /// Has its commands traced below this span.
+    pub fn sample(&mut self, traceparent: String) {
+        self.trace = Some(traceparent);
     }
 }
 
-/// The trace id in a W3C `traceparent`: version, trace id, parent id, flags. Later versions may
-/// append more.
-fn trace_id(traceparent: &str) -> Option<&str> {
-    let mut parts = traceparent.split('-');
-    let (version, trace, parent, flags) =
-        (parts.next()?, parts.next()?, parts.next()?, parts.next()?);
-    let is_hex = |text: &str, length| {
-        text.len() == length && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
-    };
-    let is_zero = |text: &str| text.bytes().all(|byte| byte == b'0');
-    let is_whole =
-        is_hex(version, 2) && is_hex(trace, 32) && is_hex(parent, 16) && is_hex(flags, 2);
-    let is_known = version != "ff" && (version != "00" || parts.next().is_none());
-    (is_whole && is_known && !is_zero(trace) && !is_zero(parent)).then_some(trace)
+/// The caller's `traceparent`, where it has the right form.
+pub fn traceparent(headers: &HeaderMap) -> Option<Traceparent<'_>> {
+    Traceparent::parse(headers.get(TRACEPARENT)?.to_str().ok()?)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn trace_ids_are_those_of_the_w3c() {
-        let trace = "4bf92f3577b34da6a3ce929d0e0e4736";
-        for (text, expected) in [
-            (format!("00-{trace}-00f067aa0ba902b7-01"), Some(trace)),
-            (format!("01-{trace}-00f067aa0ba902b7-01-more"), Some(trace)),
-            (format!("00-{trace}-00f067aa0ba902b7-01-more"), None),
-            (format!("ff-{trace}-00f067aa0ba902b7-01"), None),
-            (format!("00-{trace}-0000000000000000-01"), None),
-            (format!("00-{}-00f067aa0ba902b7-01", "0".repeat(32)), None),
-            (format!("00-{}-00f067aa0ba902b7-01", trace.to_uppercase()), None),
-            (format!("00-{trace}-00f067aa0ba902b7"), None),
-            (String::new(), None),
-        ] {
-            assert_eq!(trace_id(&text), expected, "{text}");
-        }
-    }
 
     #[test]
     fn request_ids_are_echoed_where_they_are_fit_to_be_shown() {

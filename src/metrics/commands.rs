@@ -65,7 +65,7 @@ impl CommandOutcome {
         CommandOutcome::Unknown,
     ];
 
-    fn label(self) -> &'static str {
+    pub(crate) fn label(self) -> &'static str {
         match self {
             CommandOutcome::Accepted => "accepted",
             CommandOutcome::Rejected => "rejected",

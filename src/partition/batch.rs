@@ -2,6 +2,7 @@
 
 use super::command::CommandError;
 use super::queue::{self, Envelope};
+use super::trace::Trace;
 use super::unique::Taken;
 use crate::core::{Answer, CommandId, EntityId, Replay};
 use std::collections::HashMap;
@@ -122,6 +123,11 @@ impl Batch {
             .map(|index| &self.leaders[*index].command)
             .map(|command| (command.entity_id.clone(), command.command_id.clone()))
             .collect()
+    }
+
+    /// The traces of those of the given commands that have one.
+    pub fn traces(&self, indices: &[usize]) -> impl Iterator<Item = &Arc<Trace>> {
+        indices.iter().filter_map(|index| self.leaders[*index].trace.as_ref())
     }
 
     pub fn is_decided(&self, index: usize) -> bool {

@@ -14,6 +14,7 @@ use super::metrics;
 use super::queue::RETRY_AFTER;
 use super::reference;
 use super::shared::Shared;
+use super::trace::Trace;
 use crate::core::{Answer, BundleId, EntityType, EventOutcome, Replay, StoredEvent};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -46,6 +47,8 @@ pub(super) struct Bundle {
     /// Why the last try could not be made, where the database did not answer or no handler process
     /// could be started.
     pub trouble: Option<String>,
+    /// None unless its request is sampled, and once it has its answer.
+    pub trace: Option<Arc<Trace>>,
     /// None once it has its answer.
     caller: Option<oneshot::Sender<BundleResult>>,
 }
@@ -87,6 +90,7 @@ impl Bundle {
             is_first: AtomicBool::new(commands.iter().all(|bundled| bundled.command.is_fresh_id)),
             goes_alone: false,
             trouble: None,
+            trace: None,
             commands,
             caller: Some(caller),
         }
@@ -134,6 +138,9 @@ impl Bundle {
                 handlers.counters.count(&command.name, metrics::outcome(&told), time);
                 handlers.counters.name_if_slow(&command.entity_id, &command.name, time);
             }
+        }
+        if let Some(trace) = self.trace.take() {
+            trace.bundle_answered(&result);
         }
         // The receiver is gone where the caller has given up.
         let _ = caller.send(result);

@@ -13,6 +13,7 @@ use super::line::Taken;
 use super::partitions::{Inner, Partitions};
 use super::queue::RETRY_AFTER;
 use super::shared::Backoff;
+use super::trace::{Sampled, Trace};
 use crate::core::Partition;
 use crate::store::StoreError;
 use std::future::pending;
@@ -49,11 +50,24 @@ impl Partitions {
         commands: Vec<Bundled>,
         timeout: Duration,
     ) -> BundleResult {
+        self.run_bundle_traced(commands, timeout, None).await
+    }
+
+    /// As [`Partitions::run_bundle_within`], with spans where the bundle is `sampled`.
+    pub(crate) async fn run_bundle_traced(
+        &self,
+        commands: Vec<Bundled>,
+        timeout: Duration,
+        sampled: Option<Sampled>,
+    ) -> BundleResult {
         if self.0.shared.closing.is_cancelled() {
             return Err(BundleError::Whole(CommandError::ShuttingDown));
         }
         let (caller, answer) = oneshot::channel();
         let mut bundle = Bundle::new(commands, timeout, caller);
+        bundle.trace = sampled.map(|sampled| {
+            Trace::of_bundle(sampled, &bundle.commands, |name| self.0.handlers_of(name))
+        });
         let deadline = bundle.deadline;
         if self.0.line.commands() >= self.0.shared.options.queue_max {
             self.0.tell(

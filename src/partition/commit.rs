@@ -8,6 +8,7 @@
 
 use super::command::CommandError;
 use super::shared::{Backoff, PartitionContext};
+use super::trace::Appended;
 use crate::core::Event;
 use crate::metrics::Conflict;
 use crate::store::AppendError;
@@ -33,6 +34,18 @@ pub(super) enum Commit {
     TooMany,
     /// Not tried again. The error says whether the events may have been appended.
     GaveUp(CommandError),
+}
+
+impl Commit {
+    /// As a trace tells it.
+    pub fn appended(&self) -> Appended {
+        match self {
+            Commit::Done(_) => Appended::Committed,
+            Commit::Taken { .. } => Appended::Conflict,
+            Commit::TooMany => Appended::TooLarge,
+            Commit::GaveUp(_) => Appended::Failed,
+        }
+    }
 }
 
 impl PartitionContext {

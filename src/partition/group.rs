@@ -20,6 +20,7 @@ use super::bundle_plan::{Address, Plan};
 use super::bundle_run::{BundleRun, HandlersByType, LeftOut};
 use super::command::{BundleError, BundleResult, Bundled, CommandError, Refusal};
 use super::partitions::Inner;
+use super::trace::{Phase, Step};
 use super::turns::Turns;
 use crate::core::{Head, LoadedEntity, Partition};
 use crate::log::ReadStart;
@@ -112,6 +113,12 @@ impl Group {
 
     pub(super) fn is_alone(&self) -> bool {
         self.bundles.len() == 1
+    }
+
+    /// Notes work for the bundles that are traced, until it is dropped.
+    pub(super) fn step(&self, phase: Phase) -> Step {
+        let traces = self.bundles.iter().filter_map(|bundle| bundle.trace.as_ref());
+        Step::begin(phase, self.plan.commands.len(), traces)
     }
 
     pub(super) fn partition_of(&self, number: usize) -> &Partition {
@@ -308,6 +315,7 @@ impl Group {
         left_out: BTreeMap<usize, LeftOut>,
         handlers: HandlersByType,
     ) -> Result<BundleRun, StoreError> {
+        let _step = self.step(Phase::Handlers);
         BundleRun::new(
             &self.plan,
             &self.bundles,
@@ -355,6 +363,7 @@ impl Group {
 
     /// The entities, as this node remembers them where it may, else as the database has them now.
     async fn read(&self, may_remember: bool) -> Result<Option<Vec<LoadedEntity>>, StoreError> {
+        let _step = self.step(Phase::Load);
         let shared = &self.inner.shared;
         let known = |Address { partition, id, .. }: &Address| {
             let ahead = self

@@ -8,6 +8,7 @@ use super::cache::CachedState;
 use super::command::{BundleError, CommandError};
 use super::group::{Group, Tried};
 use super::shared::Backoff;
+use super::trace::{Appended, Phase};
 use super::turns::Turns;
 use crate::core::{Answer, Event, Guards, Head, Partition, Replay};
 use crate::store::{AppendError, StoreError};
@@ -62,7 +63,10 @@ impl Group {
             }
             turns.iter_mut().for_each(Turns::forget_heads);
             let sent = Instant::now();
-            let Err(error) = inner.shared.store.append_all(&appends).await else {
+            let step = self.step(Phase::Commit);
+            let appended = inner.shared.store.append_all(&appends).await;
+            step.end(Appended::of(&appended));
+            let Err(error) = appended else {
                 self.publish(&appends);
                 if let Some(turns) = turns {
                     ahead.commit(&inner.shared.caches);

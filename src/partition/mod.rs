@@ -49,6 +49,7 @@ mod shared;
 #[cfg(test)]
 mod simulation;
 mod state_encoder;
+mod trace;
 mod turns;
 mod under_way;
 mod unique;
@@ -63,3 +64,4 @@ pub use partitions::Partitions;
 pub use queue::{HeldUntilAnswered, Pending};
 pub use reference::{Reference, fill};
 pub use shared::Options;
+pub(crate) use trace::Sampled;

@@ -9,6 +9,7 @@ use super::held::Held;
 use super::line::Line;
 use super::queue::{self, HeldUntilAnswered, Pending, Request, WaitsForStorage};
 use super::shared::{Options, PartitionContext, STATES_BYTES_MAX, Shared};
+use super::trace::{Sampled, Trace};
 use super::turns::Turn;
 use super::under_way::UnderWay;
 use super::worker::Worker;
@@ -135,15 +136,29 @@ impl Partitions {
         timeout: Duration,
         kept: HeldUntilAnswered,
     ) -> Result<Pending, CommandError> {
+        self.submit_traced(entity_type, command, when_full, timeout, kept, None).await
+    }
+
+    /// As [`Partitions::submit_within`], with spans where the command is `sampled`.
+    pub(crate) async fn submit_traced(
+        &self,
+        entity_type: &EntityType,
+        command: Command,
+        when_full: WhenFull,
+        timeout: Duration,
+        kept: HeldUntilAnswered,
+        sampled: Option<Sampled>,
+    ) -> Result<Pending, CommandError> {
         if when_full == WhenFull::Refuse {
-            return self.try_submit(entity_type, command, timeout, kept);
+            return self.try_submit_traced(entity_type, command, timeout, kept, sampled);
         }
         let queue = self.queue_for_commands(entity_type, &command.entity_id)?;
-        let (request, pending) =
+        let (mut request, pending) =
             queue::command(command, Instant::now() + timeout, queue.waits_for_storage, kept);
         let place = tokio::time::timeout(timeout, queue.requests.reserve())
             .await
             .map_err(|_| CommandError::Overloaded { retry_after: queue::RETRY_AFTER })?;
+        self.trace(&mut request, entity_type, sampled);
         self.enter(place, request)?;
         Ok(pending)
     }
@@ -156,8 +171,20 @@ impl Partitions {
         timeout: Duration,
         kept: HeldUntilAnswered,
     ) -> Result<Pending, CommandError> {
+        self.try_submit_traced(entity_type, command, timeout, kept, None)
+    }
+
+    /// As [`Partitions::try_submit`], with spans where the command is `sampled`.
+    pub(crate) fn try_submit_traced(
+        &self,
+        entity_type: &EntityType,
+        command: Command,
+        timeout: Duration,
+        kept: HeldUntilAnswered,
+        sampled: Option<Sampled>,
+    ) -> Result<Pending, CommandError> {
         let queue = self.queue_for_commands(entity_type, &command.entity_id)?;
-        let (request, pending) =
+        let (mut request, pending) =
             queue::command(command, Instant::now() + timeout, queue.waits_for_storage, kept);
         let place = match queue.requests.try_reserve() {
             Err(mpsc::error::TrySendError::Full(())) => {
@@ -165,8 +192,21 @@ impl Partitions {
             }
             place => place.map_err(|_| mpsc::error::SendError(())),
         };
+        self.trace(&mut request, entity_type, sampled);
         self.enter(place, request)?;
         Ok(pending)
+    }
+
+    /// Gives a sampled command its trace. Only once it has a place: a full queue may be tried many
+    /// times.
+    fn trace(&self, request: &mut Request, entity_type: &EntityType, sampled: Option<Sampled>) {
+        if let (Some(sampled), Request::Command(envelope)) = (sampled, request) {
+            let (handlers, waited) =
+                (self.0.handlers_of(entity_type), envelope.queued_at.elapsed());
+            let (command, handlers) = (&envelope.command, handlers.as_deref());
+            envelope.trace =
+                Some(Trace::of_command(sampled, entity_type, command, handlers, waited));
+        }
     }
 
     /// Puts a request into the place that it got in a queue. Counted first: the worker subtracts it

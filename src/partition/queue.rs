@@ -8,6 +8,7 @@
 //! dropped by whichever end is done first.
 
 use super::command::{Command, CommandError, CommandResult, handler_time};
+use super::trace::Trace;
 use crate::core::{Answer, CommandId, EntityId};
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -71,6 +72,8 @@ pub(super) struct Envelope {
     /// The edition of the list of archived files that surely does not have it, where that was
     /// looked up.
     pub not_archived: Option<u64>,
+    /// None unless its request is sampled.
+    pub trace: Option<Arc<Trace>>,
     ticket: Arc<Ticket>,
     reply: oneshot::Sender<CommandResult>,
 }
@@ -101,6 +104,9 @@ impl Envelope {
     }
 
     pub fn answer(self, result: CommandResult) {
+        if let Some(trace) = &self.trace {
+            trace.command_answered(&result);
+        }
         self.ticket.release_held();
         // The receiver is gone where the caller has given up.
         let _ = self.reply.send(result);
@@ -191,6 +197,7 @@ pub(super) fn command(
             deadline,
             is_cleared: false,
             not_archived: None,
+            trace: None,
             ticket,
             reply,
         }),

@@ -17,6 +17,7 @@ use super::handlers::HandlersInForce;
 use super::queue::Envelope;
 use super::shared::{LargeShare, PartitionContext, STATES_BYTES_MAX};
 use super::state_encoder::{EntityChange, StateEncoder};
+use super::trace::{Phase, Step, Trace};
 use crate::core::event::ROW_OVERHEAD;
 use crate::core::{
     AfterRefusal, Change, EntityId, Event, Guards, Head, LoadedEntity, Needs, Outcome, State, Task,
@@ -64,6 +65,7 @@ pub(super) struct PendingChunk {
     wanted: Vec<(EntityId, Option<LoadedEntity>)>,
     tasks: Vec<Task>,
     bytes_left: usize,
+    traces: Vec<Arc<Trace>>,
 }
 
 /// A chunk that was run; only its first commands where the states of all would take too much
@@ -101,7 +103,8 @@ impl PendingChunk {
                 ..task(entity, command, *now)
             });
         }
-        PendingChunk { indices, entities, wanted, tasks, bytes_left }
+        let traces = batch.traces(&indices).cloned().collect();
+        PendingChunk { indices, entities, wanted, tasks, bytes_left, traces }
     }
 
     /// Reads the entities that are not known and runs the handlers. Where the node works on many
@@ -142,7 +145,9 @@ impl PendingChunk {
             ended: None,
             shape: handlers.shape(),
         };
+        let step = Step::begin(Phase::Handlers, work.tasks.len(), &self.traces);
         let Ran { outcomes, states } = handlers.run(work).await?;
+        drop(step);
         let mut bases = Vec::with_capacity(found.len());
         for ((before, is_read), state) in found.into_iter().zip(states) {
             // How it is kept is known once its rows are made.
@@ -176,6 +181,7 @@ impl PendingChunk {
             if missing.is_empty() {
                 break Vec::new();
             }
+            let _step = Step::begin(Phase::Load, self.tasks.len(), &self.traces);
             // What is surely too much is not even asked for.
             if (missing.len() == 1 || handlers.expected_bytes(missing.len()) <= STATES_BYTES_MAX)
                 && let Some(read) = context.read_newest(&missing).await?

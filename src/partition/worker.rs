@@ -18,6 +18,7 @@ use super::prepared::Prepared;
 use super::queue::{LookUp, Request};
 use super::run::Run;
 use super::shared::PartitionContext;
+use super::trace::{Phase, Step};
 use super::turns::Turn;
 use crate::core::{EntityId, Event, Head, LoadedEntity};
 use futures_util::FutureExt;
@@ -209,7 +210,8 @@ impl Worker {
             if events.is_empty() {
                 break (indices, events);
             }
-            match self.commit(&events, batch, &run, next.take()).await {
+            let step = Step::begin(Phase::Commit, events.len(), batch.traces(&indices));
+            match self.commit(&events, batch, &run, next.take(), step).await {
                 Commit::Done(took) => {
                     (self.last_commit, self.conflicts) = (took, 0);
                     self.publish(&run, &events);
@@ -279,10 +281,15 @@ impl Worker {
         batch: &mut Batch,
         run: &Run,
         next: Option<&mut Prepared>,
+        step: Step,
     ) -> Commit {
         let (context, events) = (self.context.clone(), events.clone());
         let deadline = batch.deadline();
-        let mut committing = tokio::spawn(async move { context.commit(&events, deadline).await });
+        let mut committing = tokio::spawn(async move {
+            let committed = context.commit(&events, deadline).await;
+            step.end(committed.appended());
+            committed
+        });
         self.answer_callers();
         let committed = match next {
             // Commands that had no room in this batch go first in the next one, and are known only

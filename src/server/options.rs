@@ -9,6 +9,7 @@ use crate::log::TailOptions;
 use crate::partition;
 use crate::store::Store;
 use crate::tls::{self, Certificates};
+use crate::traces;
 use crate::view::Sinks;
 use crate::view::sink::elasticsearch::Elasticsearch;
 use crate::view::sink::redis::Redis;
@@ -22,6 +23,20 @@ use std::time::Duration;
 const FILES_RESERVED: u64 = 64;
 /// How many it needs for each handler process, and for the one that takes its place.
 const FILES_PER_PROCESS: usize = 8;
+
+/// None where traces are off.
+pub(super) fn trace_options(config: &Config) -> Option<traces::Options> {
+    let config::Traces { url, headers, service, ratio, ids, queue_max, .. } = config.traces.clone();
+    Some(traces::Options {
+        url: url?.expose().to_owned(),
+        headers: headers.map(|text| text.expose().to_owned()),
+        service,
+        node: config.cluster.node.clone(),
+        ratio,
+        tells_ids: ids,
+        queue_max,
+    })
+}
 
 pub(super) fn partition_options(config: &Config, store: &dyn Store) -> partition::Options {
     let append_bytes_max = store.append_bytes_max();

@@ -4,7 +4,9 @@ use super::callers::{self, Reread, follow_keys, refuse_open};
 use super::code::{in_folder, js_options, known, load, load_views, prepare_types};
 use super::error::ServeError;
 use super::local::{self, Ready};
-use super::options::{certificate_files, feed_options, http_options, partition_options, sinks};
+use super::options::{
+    certificate_files, feed_options, http_options, partition_options, sinks, trace_options,
+};
 use super::reload::{Loaded, reload, versions};
 use super::replica::Watched;
 use super::roles::{ArchivePolicy, join_cluster, own_url, start_views};
@@ -30,6 +32,7 @@ use crate::program::{self, Program};
 use crate::rules::{Keeper, Occasion, Reshaper, RulesError};
 use crate::store::{self, Store};
 use crate::tls::{Certificates, install_provider};
+use crate::traces::Tracer;
 use crate::view::{Module, View, Views};
 use metrics_exporter_prometheus::PrometheusHandle;
 use sd_notify::NotifyState;
@@ -199,6 +202,7 @@ async fn run(
         .map_err(|(key, reason)| ServeError::Callers { key, reason })?;
     follow_keys(&callers);
     let metrics = install_metrics(&config)?;
+    trace_options(&config).map(Tracer::install).transpose()?;
     let certificates = Arc::new(Certificates::load(certificate_files(&config))?);
     let Code { handlers, modules, options: js, is_loaded } =
         prepare_code(&config, &*store, origin).await?;
@@ -411,5 +415,8 @@ async fn finish(
             grace_seconds = grace.as_secs_f64(),
             "some commands did not come to an end within the grace; their callers were told that the outcome is unknown"
         );
+    }
+    if let Some(tracer) = Tracer::installed() {
+        tracer.shut_down().await;
     }
 }

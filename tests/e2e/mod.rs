@@ -25,6 +25,7 @@ mod operations;
 mod retired;
 mod secrets;
 mod stop;
+mod traces;
 mod two_servers;
 mod unread;
 mod went_back;

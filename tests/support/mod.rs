@@ -3,6 +3,7 @@
 
 pub mod certificates;
 pub mod cluster;
+pub mod collector;
 #[cfg(feature = "etcd")]
 pub mod etcd;
 pub mod front;

@@ -7,7 +7,7 @@ use super::wire::BundleRequest;
 use crate::core::{Answer, NodeId, Replay};
 use crate::metrics::Fallback;
 use crate::partition::{
-    BUNDLE_LATE_MAX, BundleError, BundleResult, Bundled, CommandError, Refusal,
+    BUNDLE_LATE_MAX, BundleError, BundleResult, Bundled, CommandError, Refusal, Sampled,
 };
 use std::sync::Arc;
 use tokio::sync::oneshot;
@@ -61,6 +61,7 @@ impl ForwardedBundle {
     pub fn run_here(self, context: &Arc<LinkContext>, was_sent: WasSent) {
         context.metrics.fell_back(Fallback::HandedBack);
         let partitions = context.partitions.clone();
+        let sampled = Sampled::here(self.request.trace_id.as_deref());
         let mut commands = self.request.commands;
         for Bundled { command, .. } in &mut commands {
             // An earlier try may exist now.
@@ -68,7 +69,7 @@ impl ForwardedBundle {
         }
         tokio::spawn(async move {
             let timeout = self.deadline.saturating_duration_since(Instant::now());
-            let mut result = partitions.run_bundle_within(commands, timeout).await;
+            let mut result = partitions.run_bundle_traced(commands, timeout, sampled).await;
             if was_sent == WasSent::Yes {
                 result = certain_bundle_result(result);
             }

@@ -7,7 +7,7 @@ use super::outcome::{Handled, WasSent, certain_result};
 use super::wire::{CommandRequest, ToOwner, write};
 use crate::core::{Answer, CommandId, EntityKey, ShardCount, ShardId};
 use crate::metrics::Fallback;
-use crate::partition::{CommandError, HeldUntilAnswered};
+use crate::partition::{CommandError, HeldUntilAnswered, Sampled};
 use bytes::BytesMut;
 use std::sync::Arc;
 use std::time::Duration;
@@ -100,7 +100,8 @@ impl Forwarded {
         match self {
             Forwarded::Command { request, deadline, reply, kept } => {
                 context.metrics.fell_back(Fallback::HandedBack);
-                let CommandRequest { entity_type, when_full, mut command, .. } = *request;
+                let CommandRequest { entity_type, when_full, mut command, trace_id, .. } = *request;
+                let sampled = Sampled::here(trace_id.as_deref());
                 // An earlier try may exist now.
                 command.is_fresh_id &= was_sent == WasSent::No;
                 let timeout = deadline.saturating_duration_since(Instant::now());
@@ -114,7 +115,7 @@ impl Forwarded {
                 };
                 let partitions = &context.partitions;
                 match partitions
-                    .submit_within(&entity_type, command, when_full, timeout, kept)
+                    .submit_traced(&entity_type, command, when_full, timeout, kept, sampled)
                     .await
                 {
                     Ok(pending) => {

@@ -7,7 +7,10 @@
 
 use super::wire::{BundleRequest, CommandRequest, FromOwner, Reader, ToOwner, write};
 use crate::core::{Answer, EntityKey, Failure, Partition, Replay};
-use crate::partition::{BundleError, CommandError, Partitions, Pending, Refusal, WhenFull};
+use crate::partition::{
+    BundleError, CommandError, Partitions, Pending, Refusal, Sampled, WhenFull,
+};
+use crate::traces::Traceparent;
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -167,12 +170,13 @@ impl Owner {
         let again = (request.when_full == WhenFull::Wait).then(|| request.clone());
         let CommandRequest { number, timeout, when_full: _, trace_id, entity_type, command } =
             request;
+        let sampled = Sampled::elsewhere(trace_id.as_deref());
         let traced = trace_id.map(|trace_id| Traced {
             trace_id,
             entity: format!("{entity_type}/{}", command.entity_id),
             command_id: command.command_id.to_string(),
         });
-        match self.partitions.try_submit(&entity_type, command, timeout, None) {
+        match self.partitions.try_submit_traced(&entity_type, command, timeout, None, sampled) {
             Ok(pending) => self.running.push(answer(number, pending, traced)),
             Err(CommandError::Overloaded { .. }) if again.is_some() => return again,
             Err(error) => self.fail(number, error),
@@ -254,7 +258,7 @@ fn answer(number: u64, pending: Pending, traced: Option<Traced>) -> BoxFuture<'s
             // The node that the client asked logs what it answers; this is for whoever looks for
             // the cause where the command ran.
             tracing::warn!(
-                trace_id,
+                trace_id = Traceparent::trace_id_in(&trace_id),
                 entity,
                 command_id,
                 cause,
@@ -269,7 +273,8 @@ async fn run_bundle(
     partitions: Partitions,
     BundleRequest { number, timeout, trace_id, commands }: BundleRequest,
 ) -> FromOwner {
-    let result = partitions.run_bundle_within(commands, timeout).await;
+    let sampled = Sampled::elsewhere(trace_id.as_deref());
+    let result = partitions.run_bundle_traced(commands, timeout, sampled).await;
     let cause = match &result {
         Err(BundleError::Refused { reason: Refusal::Failed(failure), .. }) => {
             fault(&CommandError::Failed(failure.clone()))
@@ -279,6 +284,7 @@ async fn run_bundle(
         | Ok(_) => None,
     };
     if let (Some(trace_id), Some(cause)) = (trace_id, cause) {
+        let trace_id = Traceparent::trace_id_in(&trace_id);
         tracing::warn!(trace_id, cause, "a bundle that another node passed on failed");
     }
     FromOwner::BundleAnswer {

@@ -47,7 +47,7 @@ pub struct BundleRequest {
     pub number: u64,
     /// How long the answer is waited for.
     pub timeout: Duration,
-    /// The W3C trace that the bundle belongs to.
+    /// As [`CommandRequest::trace_id`].
     pub trace_id: Option<String>,
     /// In their order.
     pub commands: Vec<Bundled>,
@@ -86,7 +86,8 @@ pub struct CommandRequest {
     pub timeout: Duration,
     /// What to do where the queue is full.
     pub when_full: WhenFull,
-    /// The W3C trace that the command belongs to.
+    /// The W3C trace that the command belongs to: its id, or a whole `traceparent` where spans are
+    /// wanted. Owners that make no spans only write the text into their log, whatever it is.
     pub trace_id: Option<String>,
     pub entity_type: EntityType,
     pub command: Command,

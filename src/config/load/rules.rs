@@ -15,6 +15,8 @@ use std::time::Duration;
 pub(in crate::config) enum Rule {
     /// A whole number from, to.
     Count(u64, u64),
+    /// A number from 0 to 1.
+    Ratio,
     /// A time from, to.
     Time(Duration, Duration),
     /// A size from, to.
@@ -42,8 +44,8 @@ pub(in crate::config) enum Rule {
 }
 
 use Rule::{
-    Bytes, Certificates, Count, Issuer, Nodes, Roles, Sinks, Switch, Text, Texts, Time, Tokens,
-    Word,
+    Bytes, Certificates, Count, Issuer, Nodes, Ratio, Roles, Sinks, Switch, Text, Texts, Time,
+    Tokens, Word,
 };
 
 pub(super) const fn ms(count: u64) -> Duration {
@@ -171,6 +173,13 @@ pub(in crate::config) const RULES: &[(&str, Rule)] = &[
             "error, warn, info, debug, trace, or directives such as info,quokka::store=debug",
         ),
     ),
+    ("traces.url", Text(is_http_url, "an http or https URL such as http://collector:4318")),
+    ("traces.headers", Text(are_headers, HEADERS)),
+    ("traces.headers_file", Text(is_given, "the path of a readable file")),
+    ("traces.service", Text(is_given, "a name")),
+    ("traces.ratio", Ratio),
+    ("traces.ids", Switch),
+    ("traces.queue_max", Count(100, 1_000_000)),
 ];
 
 /// What is allowed, in words.
@@ -182,6 +191,7 @@ impl fmt::Display for Rule {
                 write!(f, "\"{}\" to \"{}\"", format_duration(*from), format_duration(*to))
             }
             Bytes(from, to) => write!(f, "\"{from}\" to \"{to}\""),
+            Ratio => f.write_str("a number from 0 to 1"),
             Switch => f.write_str("true or false"),
             Word(words) => write!(f, "\"{}\"", words.join("\" or \"")),
             Text(_, words)
@@ -207,6 +217,9 @@ impl Rule {
                 .is_ok_and(|time| (*from..=*to).contains(&time.into_inner())),
             Bytes(from, to) => {
                 figment.extract_inner::<Size>(key).is_ok_and(|size| (from..=to).contains(&&size))
+            }
+            Ratio => {
+                figment.extract_inner::<f64>(key).is_ok_and(|ratio| (0.0..=1.0).contains(&ratio))
             }
             Switch => figment.extract_inner::<bool>(key).is_ok(),
             Word(words) => figment
@@ -236,6 +249,17 @@ pub(super) fn is_archive_url(url: &str) -> bool {
         "s3" => url.host_str().is_some_and(|bucket| !bucket.is_empty()),
         _ => false,
     })
+}
+
+fn is_http_url(url: &str) -> bool {
+    url::Url::parse(url).is_ok_and(|url| matches!(url.scheme(), "http" | "https"))
+}
+
+pub(super) const HEADERS: &str =
+    "name=value with commas between, such as \"authorization=Bearer abc\"";
+
+pub(super) fn are_headers(text: &str) -> bool {
+    crate::traces::parse_headers(text).is_some()
 }
 
 pub(super) fn is_sink_name(name: &str) -> bool {

@@ -1,0 +1,21 @@
+//! The headers for the collector of traces, which may come from a file.
+
+use super::rules::{HEADERS, are_headers};
+use crate::config::{Secret, Traces};
+use crate::text_file;
+
+pub(super) fn finish_traces(traces: &mut Traces, refuse: &mut impl FnMut(&str, &str, String)) {
+    let Some(path) = &traces.headers_file else { return };
+    let message = match text_file::read(path) {
+        Ok(_) if traces.headers.is_some() => {
+            "traces.headers is set beside it; give one of the two".into()
+        }
+        Ok(text) if are_headers(text.trim()) => {
+            traces.headers = Some(Secret::new(text.trim()));
+            return;
+        }
+        Ok(_) => format!("{} holds no headers: {HEADERS}", path.display()),
+        Err(error) => format!("{} cannot be read: {error}", path.display()),
+    };
+    refuse("traces.headers_file", "all layers together", message);
+}

@@ -1,0 +1,291 @@
+//! The spans of a command or bundle whose request is sampled.
+//!
+//! Such a one carries a [`Trace`], all others none. Whoever works for several of them at once holds
+//! a [`Step`] meanwhile, which does nothing unless one of them has a trace. The spans are sent when
+//! the trace is dropped. Nothing here decides anything, waits, or fails.
+
+use super::command::{
+    BundleError, BundleResult, Bundled, Command, CommandError, CommandResult, Refusal,
+};
+use super::handlers::HandlersInForce;
+use super::metrics;
+use crate::core::{CommandName, EntityType, Replay};
+use crate::metrics::CommandOutcome;
+use crate::store::AppendError;
+use crate::traces::{Parent, Span, Traceparent, Tracer};
+use opentelemetry::{Array, StringValue, Value};
+use parking_lot::Mutex;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+/// The most steps that get spans: a command may lose many conflicts in a row.
+const STEPS_MAX: usize = 32;
+/// The most entities of a bundle that are named.
+const IDS_MAX: usize = 32;
+
+/// The span below which a command or bundle is traced, and who takes the spans.
+#[derive(Clone, Copy)]
+pub(crate) struct Sampled(&'static Tracer, Parent);
+
+impl Sampled {
+    /// Of a request to this node, from the `trace_id` of [`crate::cluster::Asker::Client`].
+    pub fn here(trace_id: Option<&str>) -> Option<Sampled> {
+        let (text, tracer) = (trace_id?, Tracer::installed()?);
+        Some(Sampled(tracer, Parent::local(Traceparent::parse(text)?)?))
+    }
+
+    /// The same of a request to another node.
+    pub fn elsewhere(trace_id: Option<&str>) -> Option<Sampled> {
+        let (text, tracer) = (trace_id?, Tracer::installed()?);
+        Some(Sampled(tracer, Parent::remote(Traceparent::parse(text)?)?))
+    }
+}
+
+/// What has happened to one command or bundle.
+pub(super) struct Trace {
+    tracer: &'static Tracer,
+    /// None once it is sent.
+    noted: Mutex<Option<Noted>>,
+}
+
+struct Noted {
+    span: Span,
+    steps: Vec<Done>,
+    runs: usize,
+    answered: Option<(CommandOutcome, SystemTime)>,
+}
+
+/// What is done for commands.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Phase {
+    Load,
+    Handlers,
+    Commit,
+}
+
+#[derive(Clone, Copy)]
+struct Done {
+    phase: Phase,
+    /// For how many commands together.
+    commands: usize,
+    began: SystemTime,
+    ended: SystemTime,
+    /// Of a commit.
+    result: Option<Appended>,
+}
+
+/// How a commit ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Appended {
+    Committed,
+    Conflict,
+    TooLarge,
+    Failed,
+}
+
+impl Appended {
+    pub fn of(result: &Result<(), AppendError>) -> Appended {
+        match result {
+            Ok(()) => Appended::Committed,
+            Err(AppendError::PositionTaken | AppendError::KeyTaken | AppendError::Outdated) => {
+                Appended::Conflict
+            }
+            Err(AppendError::TooLarge) => Appended::TooLarge,
+            Err(
+                AppendError::Unknown(_)
+                | AppendError::Interrupted(_)
+                | AppendError::Unavailable(_)
+                | AppendError::Refused(_),
+            ) => Appended::Failed,
+        }
+    }
+}
+
+/// The name of a command where its type has it. Any other is a caller's text, perhaps an id.
+fn known<'a>(name: &'a CommandName, handlers: Option<&HandlersInForce>) -> &'a str {
+    let is_known = handlers.is_some_and(|found| found.handlers.commands().contains_key(name));
+    if is_known { name.as_str() } else { "(unknown)" }
+}
+
+fn list(texts: impl IntoIterator<Item = String>) -> Value {
+    Value::Array(Array::String(texts.into_iter().map(StringValue::from).collect()))
+}
+
+impl Trace {
+    fn new(tracer: &'static Tracer, span: Span) -> Arc<Trace> {
+        let noted = Noted { span, steps: Vec::new(), runs: 0, answered: None };
+        Arc::new(Trace { tracer, noted: Mutex::new(Some(noted)) })
+    }
+
+    /// Of a command that has `waited` for its place in the queue.
+    pub fn of_command(
+        Sampled(tracer, parent): Sampled,
+        entity_type: &EntityType,
+        command: &Command,
+        handlers: Option<&HandlersInForce>,
+        waited: Duration,
+    ) -> Arc<Trace> {
+        let name = known(&command.name, handlers);
+        let mut span =
+            Span::new(format!("{entity_type}.{name}"), parent, SystemTime::now() - waited);
+        span.set("quokka.entity.type", entity_type.to_string());
+        span.set("quokka.command.name", name.to_owned());
+        if tracer.tells_ids() {
+            span.set("quokka.entity.id", command.entity_id.to_string());
+            span.set("quokka.command.id", command.command_id.to_string());
+        }
+        Trace::new(tracer, span)
+    }
+
+    pub fn of_bundle(
+        Sampled(tracer, parent): Sampled,
+        commands: &[Bundled],
+        handlers_of: impl Fn(&EntityType) -> Option<Arc<HandlersInForce>>,
+    ) -> Arc<Trace> {
+        let mut span = Span::new("bundle", parent, SystemTime::now());
+        let name = |Bundled { entity_type, command, .. }: &Bundled| {
+            format!("{entity_type}.{}", known(&command.name, handlers_of(entity_type).as_deref()))
+        };
+        span.count("quokka.bundle.size", commands.len());
+        span.set(
+            "quokka.bundle.commands",
+            list(commands.iter().map(name).collect::<BTreeSet<_>>()),
+        );
+        if tracer.tells_ids() {
+            let entity = |one: &Bundled| format!("{}/{}", one.entity_type, one.command.entity_id);
+            span.set("quokka.bundle.entities", list(commands.iter().take(IDS_MAX).map(entity)));
+        }
+        Trace::new(tracer, span)
+    }
+
+    fn note(&self, change: impl FnOnce(&mut Noted)) {
+        self.noted.lock().as_mut().map(change);
+    }
+
+    pub fn command_answered(&self, result: &CommandResult) {
+        self.note(|noted| {
+            if let Ok((answer, _)) = result {
+                noted.span.count("quokka.shard", answer.position.partition.shard.0);
+            }
+            noted.answered = Some((metrics::outcome(result), SystemTime::now()));
+        });
+    }
+
+    pub fn bundle_answered(&self, result: &BundleResult) {
+        let of = |error: CommandError| metrics::outcome(&Err(error));
+        let outcome = match result {
+            Ok((_, Replay::First)) => CommandOutcome::Accepted,
+            Ok((_, Replay::Again | Replay::Mismatch)) => CommandOutcome::Replayed,
+            Err(BundleError::Refused { reason, .. }) => match reason {
+                Refusal::Rejected(_) => CommandOutcome::Rejected,
+                Refusal::Failed(failure) => of(CommandError::Failed(failure.clone())),
+                Refusal::UnknownEntityType | Refusal::Recorded(_) | Refusal::Reused(_) => {
+                    CommandOutcome::Refused
+                }
+            },
+            Err(BundleError::TooLarge | BundleError::TimedOut { .. }) => CommandOutcome::Refused,
+            Err(BundleError::Whole(error)) => of(error.clone()),
+        };
+        self.note(|noted| {
+            if let Err(BundleError::Refused { index, .. }) = result {
+                noted.span.count("quokka.bundle.refused_index", *index);
+            }
+            noted.answered = Some((outcome, SystemTime::now()));
+        });
+    }
+}
+
+impl Drop for Trace {
+    fn drop(&mut self) {
+        let Some(Noted { mut span, steps, runs, answered }) = self.noted.get_mut().take() else {
+            return;
+        };
+        let (outcome, ended) = answered.unzip();
+        let ended = ended.unwrap_or_else(SystemTime::now);
+        span.set("quokka.outcome", outcome.map_or("abandoned", CommandOutcome::label));
+        span.count("quokka.runs", runs);
+        if let Some(
+            fault @ (CommandOutcome::HandlerFailed
+            | CommandOutcome::Unavailable
+            | CommandOutcome::Unknown),
+        ) = outcome
+        {
+            span.fail(fault.label());
+        }
+        let parent = span.as_parent();
+        let taken = steps.first().map_or(ended, |first| first.began);
+        let mut spans = vec![Span::new("queue", parent, span.began()).ended(taken)];
+        spans.extend(steps.iter().map(|done| done.span(parent)));
+        spans.push(span.ended(ended));
+        self.tracer.send(spans);
+    }
+}
+
+impl Done {
+    fn span(&self, parent: Parent) -> Span {
+        let name = match self.phase {
+            Phase::Load => "load",
+            Phase::Handlers => "handlers",
+            Phase::Commit => "commit",
+        };
+        let mut span = Span::new(name, parent, self.began);
+        span.count("quokka.batch.size", self.commands);
+        if let Some(result) = self.result {
+            let label = match result {
+                Appended::Committed => "committed",
+                Appended::Conflict => "conflict",
+                Appended::TooLarge => "too_large",
+                Appended::Failed => "failed",
+            };
+            span.set("quokka.commit.result", label);
+            if result == Appended::Failed {
+                span.fail(label);
+            }
+        }
+        span.ended(self.ended)
+    }
+}
+
+/// Work that is under way for traced commands, until it is dropped.
+pub(super) struct Step(Option<Box<(Vec<Arc<Trace>>, Done)>>);
+
+impl Step {
+    /// For so many `commands`, of which some may have `traces`.
+    pub fn begin<'t>(
+        phase: Phase,
+        commands: usize,
+        traces: impl IntoIterator<Item = &'t Arc<Trace>>,
+    ) -> Step {
+        if Tracer::installed().is_none() {
+            return Step(None);
+        }
+        let traces: Vec<Arc<Trace>> = traces.into_iter().cloned().collect();
+        Step((!traces.is_empty()).then(|| {
+            let began = SystemTime::now();
+            Box::new((traces, Done { phase, commands, began, ended: began, result: None }))
+        }))
+    }
+
+    /// Ends a commit.
+    pub fn end(mut self, result: Appended) {
+        if let Some((_, done)) = self.0.as_deref_mut() {
+            done.result = Some(result);
+        }
+    }
+}
+
+impl Drop for Step {
+    fn drop(&mut self) {
+        let Some((traces, done)) = self.0.as_deref_mut() else { return };
+        done.ended = SystemTime::now();
+        for trace in traces {
+            trace.note(|noted| {
+                noted.runs += usize::from(done.phase == Phase::Handlers);
+                // The last one stays: it tells how the command ended.
+                noted.steps.truncate(STEPS_MAX - 1);
+                noted.steps.push(*done);
+            });
+        }
+    }
+}

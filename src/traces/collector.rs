@@ -1,0 +1,116 @@
+//! The way to the collector: the library's exporter of OTLP over HTTP, on the client and the TLS
+//! that the rest of the program uses.
+
+use crate::proxy;
+use async_trait::async_trait;
+use bytes::Bytes;
+use hyper::header::{HeaderMap, HeaderName, HeaderValue};
+use hyper::{Request, Response};
+use opentelemetry_http::{HttpClient, HttpError};
+use opentelemetry_otlp::{Protocol, SpanExporter, WithExportConfig, WithHttpConfig};
+use percent_encoding::percent_decode_str;
+use std::error::Error;
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use tokio::runtime::Handle;
+use url::Url;
+
+/// Where a collector takes spans, below its address.
+const PATH: &str = "/v1/traces";
+/// How long the collector has for one batch of spans.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Reads `name=value,name=value`, as `OTEL_EXPORTER_OTLP_HEADERS` is written: values may be
+/// percent-encoded. None where the text has another form.
+pub fn parse_headers(text: &str) -> Option<HeaderMap> {
+    let mut headers = HeaderMap::new();
+    for pair in text.split(',') {
+        let (name, value) = pair.split_once('=')?;
+        let value: Vec<u8> = percent_decode_str(value.trim()).collect();
+        let mut value = HeaderValue::from_bytes(&value).ok()?;
+        value.set_sensitive(true);
+        headers.insert(HeaderName::try_from(name.trim()).ok()?, value);
+    }
+    Some(headers)
+}
+
+/// Encodes spans, sends them, and tries again where the collector asks for that.
+pub(super) fn exporter(url: &str, headers: Option<&str>) -> io::Result<SpanExporter> {
+    let headers = headers.map_or(Some(HeaderMap::new()), parse_headers);
+    let headers = headers.ok_or_else(|| io::Error::other("traces.headers cannot be read"))?;
+    let mut url = Url::parse(url).map_err(|_| io::Error::other("traces.url is no URL"))?;
+    let above = url.path().trim_end_matches('/').trim_end_matches(PATH);
+    url.set_path(&format!("{above}{PATH}"));
+    let client = proxy::client_for(&url)
+        .timeout(TIMEOUT)
+        // The headers are secrets, and for this address alone.
+        .redirect(reqwest::redirect::Policy::none())
+        .build()
+        .map_err(io::Error::other)?;
+    // The library needs some address, or it would take that of the environment. It gets no password.
+    let origin = url.origin().ascii_serialization();
+    let runtime = Handle::current();
+    let collector = Collector { client, url, headers, runtime, is_failing: AtomicBool::new(false) };
+    SpanExporter::builder()
+        .with_http()
+        .with_protocol(Protocol::HttpBinary)
+        .with_endpoint(origin)
+        .with_timeout(TIMEOUT)
+        .with_http_client(collector)
+        .build()
+        .map_err(io::Error::other)
+}
+
+#[derive(Debug)]
+struct Collector {
+    client: reqwest::Client,
+    url: Url,
+    headers: HeaderMap,
+    /// The library's thread has none of its own.
+    runtime: Handle,
+    is_failing: AtomicBool,
+}
+
+#[async_trait]
+impl HttpClient for Collector {
+    async fn send_bytes(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
+        let (head, body) = request.into_parts();
+        let request = self.client.post(self.url.clone());
+        let request = request.headers(head.headers).headers(self.headers.clone()).body(body);
+        let answered = self.runtime.spawn(send(request)).await?;
+        self.note(match &answered {
+            Ok(answer) if answer.status().is_success() => None,
+            Ok(answer) => Some(format!("it answers {}", answer.status())),
+            Err(error) => Some(first_cause(error).to_string()),
+        });
+        Ok(answered?)
+    }
+}
+
+impl Collector {
+    /// Says when trouble begins, and when it ends.
+    fn note(&self, trouble: Option<String>) {
+        let was_failing = self.is_failing.swap(trouble.is_some(), Ordering::Relaxed);
+        match (trouble, was_failing) {
+            (Some(reason), false) => tracing::warn!(reason, "the collector takes no spans"),
+            (None, true) => tracing::info!("the collector takes spans again"),
+            (Some(_), true) | (None, false) => {}
+        }
+    }
+}
+
+/// What lies behind "error sending request", such as a refused connection or a certificate.
+fn first_cause<'e>(error: &'e (dyn Error + 'static)) -> &'e (dyn Error + 'static) {
+    error.source().map_or(error, first_cause)
+}
+
+/// The head of the answer. Its body is read so that the connection can be used again, and not kept.
+async fn send(request: reqwest::RequestBuilder) -> reqwest::Result<Response<Bytes>> {
+    let mut answer = request.send().await.map_err(reqwest::Error::without_url)?;
+    while let Ok(Some(_)) = answer.chunk().await {}
+    let mut head = Response::new(Bytes::new());
+    *head.status_mut() = answer.status();
+    *head.headers_mut() = std::mem::take(answer.headers_mut());
+    Ok(head)
+}
