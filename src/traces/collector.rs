@@ -48,7 +48,7 @@ pub(super) fn exporter(url: &str, headers: Option<&str>) -> io::Result<SpanExpor
         .redirect(reqwest::redirect::Policy::none())
         .build()
         .map_err(io::Error::other)?;
-    // The library needs some address, or it would take that of the environment. It gets no password.
+    // Without an address the library would read that of the environment. It gets no password.
     let origin = url.origin().ascii_serialization();
     let runtime = Handle::current();
     let collector = Collector { client, url, headers, runtime, is_failing: AtomicBool::new(false) };

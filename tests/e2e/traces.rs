@@ -110,7 +110,8 @@ async fn a_command_is_traced_from_its_caller_through_queue_handlers_and_commit()
     let (_place, collector, setup) = begin().await;
     let folder = tempfile::tempdir().unwrap();
     let account = include_str!("../../examples/bank/entities/account.js");
-    let broken = "export const commands = { go: { creates: true, handle() { throw new Error('classified'); } } };";
+    let broken = "export const commands = {
+        go: { creates: true, handle() { throw new Error('classified'); } } };";
     std::fs::write(folder.path().join("account.js"), account).unwrap();
     std::fs::write(folder.path().join("broken.js"), broken).unwrap();
     let server = setup.entities(folder.path()).set("cluster.node", "first").start();
