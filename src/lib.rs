@@ -40,9 +40,9 @@
 //! the node that owns them, [`feed`] gives the log out, [`view`] derives documents from it,
 //! [`archive`] moves old events to files, [`erasure`] removes an entity wherever it was copied,
 //! [`rules`] reshapes documents and keeps their values unique, [`verify`] finds what is wrong in a
-//! log, [`transfer`] moves it to another database, [`access`] knows who may ask what, [`http`] speaks to clients, over [`tls`] where that is
-//! set, [`server`] puts them together. ARCHITECTURE.md follows one command
-//! through all of them.
+//! log, [`transfer`] moves it to another database, [`access`] knows who may ask what, [`http`]
+//! speaks to clients, over [`tls`] where that is set, [`server`] puts them together.
+//! ARCHITECTURE.md follows one command through all of them.
 
 pub mod access;
 pub mod api;

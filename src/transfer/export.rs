@@ -13,7 +13,7 @@ use crate::develop::{counted, recorded};
 use crate::log::archive::file::write_line;
 use crate::log::{Log, Sequence};
 use crate::program::{IN_WORDS, SCHEMA};
-use crate::store::{Content, LogNow, Store, rules, scan, sources};
+use crate::store::{Content, LogNow, Store, imports, rules, scan, sources};
 use anyhow::{Context, bail, ensure};
 use data_encoding::HEXLOWER;
 use std::collections::BTreeMap;
@@ -43,6 +43,14 @@ pub async fn export(args: &ExportArgs) -> anyhow::Result<()> {
     for name in types.iter().chain(entities.iter().map(|entity| &entity.entity_type)) {
         ensure!(tables.contains(name), "{} has no entity type {name}", config.storage.url);
     }
+    let is_wanted = |name: &String| {
+        let mut named = types.iter().chain(entities.iter().map(|entity| &entity.entity_type));
+        args.what.is_empty() || name == imports::WHOLE_LOG || named.any(|one| one.as_str() == name)
+    };
+    ensure!(
+        !imports::unfinished(&*store).await?.keys().any(is_wanted),
+        "an import into this database has not ended, so events are missing there"
+    );
     let log = recorded::log(&store, &config, &tables).await?;
     ensure!(
         config.archive.url.is_some() || log.archived().all().next().is_none(),

@@ -7,7 +7,7 @@ use crate::support::place::on_each_engine;
 use std::io::Write;
 use std::process::{Command, Stdio};
 
-on_each_engine!(no_server_starts_on_half_an_import_and_the_import_goes_on, import_killed);
+on_each_engine!(whole_or_not_served_where_an_import_is_killed_and_goes_on, import_killed);
 
 fn importer(setup: &Setup) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quokka"));
@@ -41,6 +41,7 @@ async fn import_killed(place: Place) {
 
     assert!(new.try_start().err().unwrap().contains("the import of its events has not ended"));
     says(new.run(&["check"]), false, &["has not ended"]);
+    says(new.run(&["export", "--to", &folder.path("half")]), false, &["has not ended"]);
     drop(folder.on(&other).start());
     let foreign = folder.export(&folder.on(&other), "other.jsonl", &[]);
     says(new.run(&["import", &foreign]), false, &["an import of another export has not ended"]);
