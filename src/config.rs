@@ -41,6 +41,8 @@ pub struct Config {
     pub sinks: BTreeMap<String, Sink>,
     /// `[http]`
     pub http: Http,
+    /// `[console]`
+    pub console: Console,
     /// `[tls]`
     pub tls: Tls,
     /// `[storage]`
@@ -83,6 +85,14 @@ pub struct Http {
     pub origins: Vec<String>,
     /// Further names of a server that listens on loopback only; `*` for all.
     pub hosts: Vec<String>,
+}
+
+/// `[console]`: pages for people.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Console {
+    /// Whether `/console` is served.
+    pub enabled: bool,
 }
 
 /// `[tls]`: how clients know the server, and the server its clients.
@@ -409,6 +419,7 @@ impl Default for Config {
             auth: Auth::default(),
             sinks: BTreeMap::new(),
             http: Http { origins: Vec::new(), hosts: Vec::new() },
+            console: Console::default(),
             tls: Tls::default(),
             storage: Storage {
                 url: StorageUrl::new("sqlite:quokka-data/quokka.sqlite"),

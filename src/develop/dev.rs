@@ -29,6 +29,7 @@ pub async fn dev(args: &DevArgs) -> anyhow::Result<()> {
     if args.listen.is_none() && !is_local {
         config.listen = Config::default().listen;
     }
+    config.console.enabled = true;
     project::entities(&config)?;
     project::start_log(&config)?;
     let _lock = take_data(args)?;
@@ -46,6 +47,7 @@ pub async fn dev(args: &DevArgs) -> anyhow::Result<()> {
     let follow = async {
         let is_sown = sow(&server).await;
         say(format!("quokka listens on {}", server.url));
+        say(format!("the console is at {}/console", server.url));
         if let Some(token) = &server.token {
             say(format!("a token for everything, until it stops: {token}"));
         }

@@ -24,13 +24,25 @@ pub struct Server {
 /// production: its database, archive, cluster and certificates.
 pub fn config(wanted: &Config, folder: &Path) -> Config {
     let Config {
-        listen, auth, sinks, http, entities, views, commands, handlers, limits, feed, ..
+        listen,
+        auth,
+        sinks,
+        http,
+        console,
+        entities,
+        views,
+        commands,
+        handlers,
+        limits,
+        feed,
+        ..
     } = wanted.clone();
     let mut config = Config {
         listen,
         auth,
         sinks,
         http,
+        console,
         entities,
         views,
         commands,

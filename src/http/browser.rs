@@ -4,10 +4,12 @@
 //! Where a request comes from stands in `Sec-Fetch-Site` and `Origin`, which pages cannot change;
 //! other clients send neither. A page whose own name leads to this machine (DNS rebinding) seems to
 //! be at home here, and gives itself away by `Host`: a server that listens on loopback only goes by
-//! names that nobody elsewhere can have. `http.origins` and `http.hosts` name exceptions.
+//! names that nobody elsewhere can have, and so does one that has the console on and asks for no
+//! token. `http.origins` and `http.hosts` name exceptions.
 
 use super::body::Body;
 use super::problem::{Code, NO_CONTENT, Problem};
+use crate::access::Access;
 use hyper::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
     ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE, ACCESS_CONTROL_REQUEST_HEADERS,
@@ -32,26 +34,35 @@ pub(super) struct Browsers {
     /// As `http.origins` and `http.hosts`.
     origins: Vec<String>,
     hosts: Vec<String>,
-    /// Whether only this machine can connect.
-    is_local: bool,
+    /// None where it goes by every name.
+    wary: Option<Wary>,
     has_warned: AtomicBool,
+}
+
+/// Why a server does not go by every name.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Wary {
+    /// Only this machine can connect.
+    Loopback,
+    /// The console brings browsers to where they reach it.
+    Console,
 }
 
 /// A page elsewhere that may ask here and read the answers.
 pub(super) struct Page(HeaderValue);
 
 impl Browsers {
-    pub fn new(origins: Vec<String>, hosts: Vec<String>, is_local: bool) -> Browsers {
-        Browsers { origins, hosts, is_local, has_warned: AtomicBool::new(false) }
+    pub fn new(origins: Vec<String>, hosts: Vec<String>, wary: Option<Wary>) -> Browsers {
+        Browsers { origins, hosts, wary, has_warned: AtomicBool::new(false) }
     }
 
     /// Refuses requests of pages that have no business here. Gives back the page that can read the
     /// answer only where its headers allow it ([`Page::allow`]).
     pub fn check(&self, parts: &Parts) -> Result<Option<Page>, Problem> {
-        let host = host(parts);
-        if self.is_local && !host.as_ref().is_none_or(|host| self.is_own(host.host())) {
-            return Err(self.foreign_host(host.as_ref().map_or("", |host| host.host())));
+        if self.wary == Some(Wary::Loopback) {
+            self.check_name(parts, Wary::Loopback)?;
         }
+        let host = host(parts);
         let text =
             |name: &str| parts.headers.get(name).map(|value| value.to_str().unwrap_or_default());
         let origin = parts.headers.get(ORIGIN);
@@ -85,6 +96,28 @@ impl Browsers {
         Err(Problem::new(Code::Forbidden, detail).with_text("origin", origin_text))
     }
 
+    /// The same once it is known who asks. A page has no token and is no node, so those who show
+    /// either go on under any name when the console is turned on.
+    pub fn check_caller(
+        &self,
+        parts: &Parts,
+        access: &Access,
+        is_node: impl FnOnce() -> bool,
+    ) -> Result<(), Problem> {
+        if self.wary == Some(Wary::Console) && matches!(access, Access::Open(_)) && !is_node() {
+            return self.check_name(parts, Wary::Console);
+        }
+        Ok(())
+    }
+
+    /// Refuses requests under a name that somebody elsewhere may have.
+    fn check_name(&self, parts: &Parts, why: Wary) -> Result<(), Problem> {
+        match host(parts) {
+            Some(host) if !self.is_own(host.host()) => Err(self.foreign_host(host.host(), why)),
+            Some(_) | None => Ok(()),
+        }
+    }
+
     /// Whether nobody elsewhere can have a page under this name.
     fn is_own(&self, host: &str) -> bool {
         let name = host.trim_end_matches('.').to_ascii_lowercase();
@@ -95,14 +128,18 @@ impl Browsers {
             || self.hosts.iter().any(|known| known == ANY || known.eq_ignore_ascii_case(&name))
     }
 
-    fn foreign_host(&self, host: &str) -> Problem {
+    fn foreign_host(&self, host: &str, why: Wary) -> Problem {
+        let detail = match why {
+            Wary::Loopback => {
+                "this server listens on loopback and does not go by this name; name it in http.hosts where a proxy passes it on"
+            }
+            Wary::Console => {
+                "this server has the console on, asks for no token, and does not go by this name; name it in http.hosts"
+            }
+        };
         if !self.has_warned.swap(true, Ordering::Relaxed) {
-            tracing::warn!(
-                host,
-                "refused a request: this server listens on loopback and does not go by this name; a proxy that passes it on needs it in http.hosts"
-            );
+            tracing::warn!(host, "refused a request: {detail}");
         }
-        let detail = "this server listens on loopback and does not go by this name; name it in http.hosts where a proxy passes it on";
         Problem::new(Code::Forbidden, detail).with_text("host", host)
     }
 }
@@ -156,8 +193,8 @@ mod tests {
     use super::*;
     use hyper::Request;
 
-    fn browsers(is_local: bool) -> Browsers {
-        Browsers::new(vec!["https://shop.example".into()], vec!["api.example".into()], is_local)
+    fn browsers(wary: Option<Wary>) -> Browsers {
+        Browsers::new(vec!["https://shop.example".into()], vec!["api.example".into()], wary)
     }
 
     /// `POST http://HOST/`, with headers as text.
@@ -209,7 +246,11 @@ mod tests {
                 "allowed",
             ),
         ] {
-            let found = match browsers(true).check(&asked(method, "127.0.0.1:9865", headers)) {
+            let found = match browsers(Some(Wary::Loopback)).check(&asked(
+                method,
+                "127.0.0.1:9865",
+                headers,
+            )) {
                 Ok(None) => "own",
                 Ok(Some(_)) => "allowed",
                 Err(_) => "refused",
@@ -230,11 +271,35 @@ mod tests {
             "host.docker.internal:9865",
             "API.example",
         ] {
-            assert!(browsers(true).check(&asked("GET", host, &[])).is_ok(), "{host}");
+            assert!(
+                browsers(Some(Wary::Loopback)).check(&asked("GET", host, &[])).is_ok(),
+                "{host}"
+            );
         }
         for host in ["evil.example:9865", "localhost.evil.example", "127.0.0.1.nip.io"] {
-            assert!(browsers(true).check(&asked("GET", host, &[])).is_err(), "{host}");
-            assert!(browsers(false).check(&asked("GET", host, &[])).is_ok(), "{host}");
+            assert!(
+                browsers(Some(Wary::Loopback)).check(&asked("GET", host, &[])).is_err(),
+                "{host}"
+            );
+            assert!(browsers(None).check(&asked("GET", host, &[])).is_ok(), "{host}");
+        }
+    }
+
+    #[test]
+    fn an_open_server_with_the_console_goes_by_no_other_name() {
+        for (wary, host, is_node, is_heard) in [
+            (Some(Wary::Console), "evil.example", false, false),
+            (Some(Wary::Console), "evil.example", true, true),
+            (Some(Wary::Console), "api.example", false, true),
+            (Some(Wary::Console), "10.0.0.7:9865", false, true),
+            (None, "evil.example", false, true),
+        ] {
+            let (browsers, parts) = (browsers(wary), asked("GET", host, &[]));
+            let checked = browsers.check_caller(&parts, &Access::open(), || is_node);
+            assert_eq!(checked.is_ok(), is_heard, "{host} {is_node}");
+            // With `[auth]`, tokens decide.
+            assert!(browsers.check(&parts).is_ok());
+            assert!(browsers.check_caller(&parts, &Access::Nobody, || false).is_ok());
         }
     }
 
@@ -246,7 +311,7 @@ mod tests {
             ("access-control-request-headers", "idempotency-key"),
         ];
         let parts = asked("OPTIONS", "api.example", &wanted);
-        let page = browsers(true).check(&parts).ok().flatten().unwrap();
+        let page = browsers(Some(Wary::Loopback)).check(&parts).ok().flatten().unwrap();
         let mut response = page.preflight(&parts).unwrap();
         page.allow(response.headers_mut());
         assert_eq!(response.headers()[ACCESS_CONTROL_ALLOW_HEADERS], "idempotency-key");

@@ -21,6 +21,7 @@ pub fn options() -> Options {
         node: "n1".into(),
         origins: Vec::new(),
         hosts: Vec::new(),
+        has_console: false,
         tells_causes: false,
         body_max: 1000,
         bulk_line_max: 1000,

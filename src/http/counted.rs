@@ -36,6 +36,7 @@ pub fn label(route: Option<&Route<'_>>, method: &Method) -> &'static str {
         Route::Heartbeat | Route::ViewQuestion | Route::ArchiveQuestion => "node",
         Route::Link => "link",
         Route::Index | Route::OpenApi | Route::Schemas | Route::Explanation(_) => "index",
+        Route::Console(_) => "index",
         Route::Live => "live",
         Route::Ready => "ready",
         Route::Metrics => "metrics",

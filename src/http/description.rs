@@ -35,8 +35,11 @@ pub(super) async fn openapi(
 ) -> Result<Response<Body>, Problem> {
     request::parameters(parts.uri.query(), [])?;
     let (declared, access) = (in_force(app), access.clone());
+    let has_console = app.options.has_console;
     // Hundreds of commands take longer than other requests should wait for this thread.
-    let made = tokio::task::spawn_blocking(move || text(&describe(&declared, address, &access)));
+    let made = tokio::task::spawn_blocking(move || {
+        text(&describe(&declared, address, &access, has_console))
+    });
     let text = made.await.map_err(|error| Problem::internal(error.to_string()))??;
     Ok(tagged(text, parts))
 }
@@ -73,12 +76,15 @@ fn in_force(app: &App) -> Declared {
     declared
 }
 
-fn describe(declared: &Declared, address: Answers, access: &Access) -> Value {
+fn describe(declared: &Declared, address: Answers, access: &Access, has_console: bool) -> Value {
     let kind = |code: &Code| {
         let (status, code, title) = code.entry();
         ProblemKind { status: status.as_u16(), code, title }
     };
-    let may_ask = |method: &str, path: &str| may_ask(address, access, method, path);
+    let may_ask = |method: &str, path: &str| {
+        let is_served = has_console || !matches!(Route::find(path), Some(Route::Console(_)));
+        is_served && may_ask(address, access, method, path)
+    };
     let reader = Reader { shows_token: access.caller().is_some(), may_ask: &may_ask };
     openapi::document(declared, &Code::ALL.iter().map(kind).collect::<Vec<_>>(), &reader)
 }
@@ -106,7 +112,7 @@ fn text(document: &impl Serialize) -> Result<Vec<u8>, Problem> {
 }
 
 /// A document with its hash for a tag, or 304 where the caller has it.
-fn tagged(text: Vec<u8>, parts: &Parts) -> Response<Body> {
+pub(super) fn tagged(text: Vec<u8>, parts: &Parts) -> Response<Body> {
     let tag = HEXLOWER.encode(&Sha256::digest(&text)[..16]);
     let mut response = body::response(text);
     if request::has_tag(&parts.headers, &tag) {
@@ -132,7 +138,7 @@ mod tests {
         let command = json!({"is_for_new": true, "rejects": {"no": true}});
         let entity = json!({"commands": {"{command}": command, "events": {}}});
         let declared = json!({"entities": {"{type}": entity}, "views": {"{view}": {"a": "time"}}});
-        describe(&serde_json::from_value(declared).unwrap(), address, &Access::open())
+        describe(&serde_json::from_value(declared).unwrap(), address, &Access::open(), true)
     }
 
     #[test]

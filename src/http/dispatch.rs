@@ -14,8 +14,8 @@ use super::rights::Needs;
 use super::routes::{RESOURCES, Route};
 use super::unread::Outgoing;
 use super::{
-    App, Shared, answers, archive, bulk, bundles, clock, cluster, counted, description, documents,
-    explanations, feed, listing, minimum, operations, reads, views,
+    App, Shared, answers, archive, bulk, bundles, clock, cluster, console, counted, description,
+    documents, explanations, feed, listing, minimum, operations, reads, views,
 };
 use crate::access::{Access, Credentials, Right};
 use crate::cluster::peer::FORWARDED;
@@ -105,6 +105,10 @@ async fn dispatch(
         shared.rates.take(by, Origin::of(parts), 1)?;
     }
     let access = admitted?;
+    if is_counted {
+        door.browsers
+            .check_caller(parts, &access, || shared.app.cluster.is_of_this_cluster(parts))?;
+    }
     if !is_here {
         let detail = "this server answers that at another of its addresses (admin.listen)";
         return Err(Problem::new(Code::NotFound, detail));
@@ -224,7 +228,12 @@ async fn read(
     // Monitors and people get what there is, whatever they accept.
     let is_for_any = matches!(
         route,
-        Route::Index | Route::Live | Route::Ready | Route::Metrics | Route::Explanation(_)
+        Route::Index
+            | Route::Live
+            | Route::Ready
+            | Route::Metrics
+            | Route::Explanation(_)
+            | Route::Console(_)
     );
     if !is_for_any && route.allow().starts_with("GET") {
         request::check_accept(&parts.headers, Media::Json)?;
@@ -237,6 +246,8 @@ async fn read(
         Route::OpenApi => description::openapi(app, door.answers, access, parts).await,
         Route::Schemas => description::schemas(app, access, parts),
         Route::Explanation(code) => explanations::page(app, access, code, &parts.headers),
+        Route::Console(name) if app.options.has_console => console::file(name, parts),
+        Route::Console(_) => Err(console::is_off()),
         Route::Clock => clock::show(query),
         Route::Reshape => operations::reshape(app, parts).await,
         Route::Cluster => cluster::status(app, query).await,

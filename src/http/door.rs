@@ -1,7 +1,7 @@
 //! The addresses of a server: one for all, or one for clients and nodes, and one for operators, which
 //! another rule of a firewall can guard.
 
-use super::browser::Browsers;
+use super::browser::{Browsers, Wary};
 use super::options::Options;
 use super::rights::Needs;
 use crate::access::Right;
@@ -28,7 +28,9 @@ pub enum Answers {
 impl Door {
     pub fn new(listener: &TcpListener, options: &Options, answers: Answers) -> io::Result<Door> {
         let is_local = listener.local_addr()?.ip().is_loopback();
-        let browsers = Browsers::new(options.origins.clone(), options.hosts.clone(), is_local);
+        let wary =
+            is_local.then_some(Wary::Loopback).or(options.has_console.then_some(Wary::Console));
+        let browsers = Browsers::new(options.origins.clone(), options.hosts.clone(), wary);
         Ok(Door { browsers, answers })
     }
 }

@@ -26,6 +26,7 @@ mod commands;
 mod connection;
 #[cfg(test)]
 mod connection_tests;
+mod console;
 mod counted;
 mod courtesy;
 mod description;

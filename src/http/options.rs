@@ -13,6 +13,8 @@ pub struct Options {
     pub origins: Vec<String>,
     /// Further names of a server that listens on loopback only; `*` for all.
     pub hosts: Vec<String>,
+    /// Whether `/console` is served.
+    pub has_console: bool,
     /// Whether 500 answers say what went wrong in a handler (`handlers.dev`).
     pub tells_causes: bool,
     /// The most bytes of one body.

@@ -37,6 +37,7 @@ impl Route<'_> {
         let is_post = *method == Method::POST;
         match self {
             Route::Index | Route::Live | Route::Ready | Route::Explanation(_) => Needs::Nothing,
+            Route::Console(_) => Needs::Nothing,
             Route::OpenApi => Needs::Reader,
             Route::Heartbeat | Route::ViewQuestion | Route::ArchiveQuestion | Route::Link => {
                 Needs::Node

@@ -3,7 +3,7 @@
 //! Paths are few and fixed, so they are matched by hand, segment by segment; segments are decoded
 //! after they are split.
 
-use super::cluster;
+use super::{cluster, console};
 use crate::archive::status::Task;
 use crate::cluster::{heartbeat, link};
 use crate::view::Settle;
@@ -23,6 +23,8 @@ pub enum Route<'p> {
     Schemas,
     /// What a code of problems means.
     Explanation(Cow<'p, str>),
+    /// A file of the console.
+    Console(&'p str),
     /// The time of a throw-away server for tests; other servers have no such route.
     Clock,
     Reload,
@@ -102,7 +104,11 @@ impl<'p> Route<'p> {
         if let Some(code) = path.strip_prefix("/problems/") {
             return Some(Route::Explanation(decoded(code)));
         }
+        if let Some(file) = path.strip_prefix("/console/") {
+            return Some(Route::Console(file));
+        }
         match path {
+            "/console" => Some(Route::Console(console::PAGE)),
             "/" => Some(Route::Index),
             "/health/live" => Some(Route::Live),
             "/health/ready" => Some(Route::Ready),
@@ -157,6 +163,7 @@ impl<'p> Route<'p> {
             | Route::OpenApi
             | Route::Schemas
             | Route::Explanation(_)
+            | Route::Console(_)
             | Route::Cluster
             | Route::Feed
             | Route::Views

@@ -74,6 +74,7 @@ pub async fn start_for(auth: &Auth) -> Server {
         node: "n1".into(),
         origins: Vec::new(),
         hosts: Vec::new(),
+        has_console: false,
         tells_causes: false,
         body_max: 10_000,
         bulk_line_max: 1000,

@@ -62,6 +62,7 @@ pub(super) fn http_options(config: &Config, certificates: &Certificates) -> http
         node: config.cluster.node.clone(),
         origins: config.http.origins.clone(),
         hosts: config.http.hosts.clone(),
+        has_console: config.console.enabled,
         tells_causes: config.handlers.dev,
         body_max: limits.body_max.as_usize(),
         bulk_line_max: limits.body_max.as_usize(),

@@ -21,7 +21,9 @@ async fn refusal(base: &str) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_what_loads_passes_and_fits_is_put_in_force() {
     let project = Project::from_template("bank");
-    let (running, base, _) = dev(&project, &[]);
+    let (running, base, printed) = dev(&project, &[]);
+    has(&printed, &[&format!("the console is at {base}/console\n")]);
+    assert_eq!(get(&client(), &base, "/console").await.unwrap().status, 200);
     project.replace(ACCOUNT, "balance too low", "second version");
     has(&running.until("in force"), &["entities/account.js saved: 4 tests passed"]);
     let good = project.read(ACCOUNT);

@@ -8,6 +8,7 @@ mod bundle_limits;
 mod bundle_parts;
 mod bundles;
 mod commands;
+mod console;
 mod crash;
 mod described;
 mod developing;

@@ -79,6 +79,19 @@ fn add_for_anybody(draft: &mut Draft<'_>) {
             .answers_as("text/html", json!({"type": "string"}))
             .problems(&[404])
     });
+    draft.add("GET /console", "get_console", |it, _| {
+        open(it, "Open the console in a browser")
+            .answers_as("text/html", json!({"type": "string"}))
+            .conditional()
+    });
+    draft.add("GET /console/{file}", "get_console_file", |it, _| {
+        let text = json!({"type": "string"});
+        open(it, "Read a file that its page needs")
+            .parameter(json!({"name": "file", "in": "path", "required": true, "schema": text}))
+            .answers_as("*/*", text)
+            .conditional()
+            .problems(&[404])
+    });
 }
 
 fn add_for_views(draft: &mut Draft<'_>) {

@@ -65,6 +65,7 @@ pub(in crate::config) const RULES: &[(&str, Rule)] = &[
     ),
     ("http.origins", Texts(is_origin, "a list such as [\"https://app.example.com\"], or [\"*\"]")),
     ("http.hosts", Texts(is_host, "a list such as [\"api.example.com\"], or [\"*\"]")),
+    ("console.enabled", Switch),
     ("admin.listen", Text(is_address, "address:port, such as 127.0.0.1:9866")),
     ("auth.allow_open", Switch),
     (

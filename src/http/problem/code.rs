@@ -6,6 +6,9 @@ use std::time::Duration;
 /// The status of an answer to a conditional read whose document has not changed.
 pub const NOT_MODIFIED: StatusCode = StatusCode::NOT_MODIFIED;
 
+/// The status of a path that is written another way.
+pub const MOVED: StatusCode = StatusCode::TEMPORARY_REDIRECT;
+
 /// The status of an answer to a page that asks whether it may send a request.
 pub const NO_CONTENT: StatusCode = StatusCode::NO_CONTENT;
 

@@ -1,0 +1,143 @@
+// Fields made from a JSON Schema. What has no field of its own is typed as JSON. Whether a request
+// is right is for the server to say: fields only see to it that it is JSON.
+
+import { button, h, input, select } from "./dom.js";
+import { Exact, isObject, member, NUMBER, parse, stringify } from "./json.js";
+
+/** Schemas may hold themselves. */
+const DEPTH_MAX = 4;
+
+/** @type {(schema: any) => string | undefined} */
+function kindOf(schema) {
+  const kinds = [schema.type].flat().filter((kind) => kind !== "null");
+  return kinds.length === 1 ? kinds[0] : undefined;
+}
+
+/**
+ * The fields of a request; none where it is no object of known members.
+ * @type {(offer: Offer, schema: any, value: any) => Field | undefined}
+ */
+export function fieldsOf(offer, schema, value) {
+  const found = offer.resolve(schema);
+  const isKnown = found.properties || found.additionalProperties === false;
+  if (isKnown) return record(found, value, { offer, name: "", isNeeded: true, depth: 0 });
+}
+
+/** @type {(schema: any, value: any, within: Within) => Field} */
+function field(schema, value, within) {
+  const kind = within.depth < DEPTH_MAX ? kindOf(schema) : undefined;
+  const choices = schema.enum ?? (kind === "boolean" && [true, false]);
+  const { name, isNeeded: required } = within;
+  if (choices) {
+    const options = choices.map((/** @type {any} */ it) =>
+      [stringify(it), typeof it === "string" ? it : stringify(it)]);
+    const node = select(name, [[""], ...options], stringify(value), { required });
+    return { node, read: () => (node.value ? parse(node.value) : undefined) };
+  }
+  if (kind === "object" && schema.properties) return record(schema, value, within);
+  if (kind === "array" && isObject(schema.items)) return list(schema, value, within);
+  if (kind === "string") {
+    const node = input(name, { required, value });
+    return { node, read: () => node.value || undefined, hint: schema.format ?? "text" };
+  }
+  if (kind === "integer" || kind === "number") {
+    // A field of the type `number` would round.
+    const pattern = kind === "integer" ? "-?(0|[1-9]\\d*)" : NUMBER.source;
+    const node = input(name, { required, value, pattern, title: `A plain ${kind}` });
+    const read = () => (NUMBER.test(node.value) ? new Exact(node.value) : node.value || undefined);
+    const { minimum, maximum } = schema;
+    const range = (minimum ?? maximum) === undefined ? "" : ` ${minimum ?? ""} … ${maximum ?? ""}`;
+    return { node, read, hint: kind + range };
+  }
+  const node = jsonArea(name, stringify(value), { required, rows: 2 });
+  return { node, read: () => readJson(node.value), hint: "JSON" };
+}
+
+/** @type {(text: string) => any} */
+export function readJson(text) {
+  try {
+    return parse(text);
+  } catch {
+    return undefined;
+  }
+}
+
+/**
+ * Keeps its form from being sent while it holds something else than JSON.
+ * @type {(label: string, text: string, attributes: object) => HTMLTextAreaElement}
+ */
+export function jsonArea(label, text, attributes) {
+  const area = h("textarea", { "aria-label": label, autocapitalize: "off", ...attributes }, text);
+  area.oninput = () => {
+    try {
+      if (area.value.trim()) JSON.parse(area.value);
+      area.setCustomValidity("");
+    } catch (error) {
+      area.setCustomValidity(String(error));
+    }
+  };
+  area.oninput();
+  return area;
+}
+
+/** @type {(name: string, node: HTMLElement, ...hints: any[]) => HTMLElement} */
+export const row = (name, node, ...hints) =>
+  h(node.matches("div") ? "div.field" : "label.field",
+    h("span.code", name), h("div", node, h("small", hints.filter(Boolean).join(" · "))));
+
+/** @type {(schema: any, value: any, within: Within) => Field} */
+function record(schema, value, { offer, name, isNeeded, depth }) {
+  /** @type {string[]} */
+  const required = schema.required ?? [];
+  const known = Object.keys(schema.properties ?? {});
+  // Members come in the order of the alphabet; only `required` has that of their author.
+  const keys = [...new Set([...required, ...known])];
+  const fields = keys.map((key) => {
+    const its = offer.resolve(member(schema.properties, key));
+    const isRequired = required.includes(key);
+    const { node, read, hint } = field(its, member(value, key), {
+      offer, name: (name && name + ".") + key, isNeeded: isNeeded && isRequired, depth: depth + 1,
+    });
+    return { key, read, node: row(key, node, !isRequired && "optional", hint, its.description) };
+  });
+  const read = () => {
+    const all = fields.map(({ key, read }) => [key, read()]);
+    const entries = all.filter(([, value]) => value !== undefined);
+    return entries.length || isNeeded ? Object.fromEntries(entries) : undefined;
+  };
+  return { node: h("div.record", fields.map(({ node }) => node)), read };
+}
+
+/** @type {(schema: any, value: any, within: Within) => Field} */
+function list(schema, value, { offer, name, isNeeded, depth }) {
+  /** @type {Set<Field>} */
+  const items = new Set();
+  const changed = () => node.dispatchEvent(new Event("input", { bubbles: true }));
+  const adder = button("Add", () => {
+    add(undefined).querySelector("input, select, textarea, button").focus();
+    changed();
+  }, { "aria-label": `Add to ${name}` });
+  const node = h("div.list", adder);
+  /** @type {(value: any) => any} */
+  const add = (value) => {
+    const within = { offer, name, isNeeded: true, depth: depth + 1 };
+    const item = field(offer.resolve(schema.items), value, within);
+    const remove = () => {
+      items.delete(item);
+      line.remove();
+      adder.focus();
+      changed();
+    };
+    const line = h("div.item", item.node, button("×", remove, { "aria-label": "Remove" }));
+    items.add(item);
+    adder.before(line);
+    return line;
+  };
+  const given = Array.isArray(value) ? value : [];
+  (given.length || !isNeeded || !schema.minItems ? given : [undefined]).forEach(add);
+  const read = () => {
+    const values = [...items].map((item) => item.read()).filter((item) => item !== undefined);
+    return values.length || isNeeded ? values : undefined;
+  };
+  return { node, read };
+}

@@ -1,0 +1,162 @@
+// Health: whether this node is ready, the nodes, slow and failing commands, views, reshaping and
+// the archive.
+
+import { ask, path, Problem, request } from "./api.js";
+import {
+  badge, card, count, empty, failure, h, main, notice, renew, repeat, size, table,
+} from "./dom.js";
+import { standing } from "./views.js";
+
+/** Milliseconds between two looks. */
+const PAUSE = 3000;
+const SAMPLE = /^(\w+)(?:\{(.*)\})? (\S+)$/gm;
+const OUTCOMES = ["accepted", "rejected", "replayed", "refused"];
+
+/** @param {Place} place */
+export async function health({ offer, signal }) {
+  const [trouble, ready] = [h("div"), h("div")];
+  /** @type {[string, string, string, (answer: any) => any][]} */
+  const parts = [
+    ["/v1/cluster", "see the nodes", "admin:cluster", nodes],
+    ["/metrics", "see the metrics", "metrics", metrics()],
+    ["/v1/views", "see how far views are", "admin:views", views],
+    ["/v1/admin/reshape", "see how far documents are reshaped", "admin:handlers", reshaping],
+    ["/v1/admin/archive", "see the archive", "admin:archive", archive],
+  ];
+  const places = parts.map(() => h("div"));
+  // Where the database is away, some parts fail, and the others are needed most.
+  parts.forEach(([path, what, rule, draw], at) => {
+    if (!offer.has(path)) return renew(places[at], offer.refusal(what, rule));
+    repeat(PAUSE, signal, h("div"), async () => {
+      renew(places[at], await request(path, {}, signal).then(draw, failure));
+    });
+  });
+  repeat(PAUSE, signal, trouble, async () => {
+    const reply = await ask("/health/ready", { signal }).catch((error) => {
+      renew(ready);
+      throw error;
+    });
+    if (typeof reply.value?.status !== "string") throw new Problem(reply);
+    renew(ready, readiness(reply.value, reply.headers.get("Quokka-Handled-By")));
+  });
+  return main("Health", null, trouble, ready, places);
+}
+
+/** @type {(answer: { status: string, reasons?: any[], warnings?: any[] }, node: any) => Node} */
+function readiness({ status, reasons = [], warnings = [] }, node) {
+  const mood = reasons.length ? "bad" : warnings.length ? "warn" : "good";
+  const why = [...reasons, ...warnings].map(({ detail }) => h("p", detail));
+  return notice(mood, `The node ${node} is ${status}`, why);
+}
+
+/** @type {(value: number) => HTMLElement} */
+const figure = (value) => h(value ? "td.number" : "td.number.dim", count(value));
+
+/** @type {(seconds: number) => string} */
+const span = (seconds) =>
+  seconds < 1 ? `${+(seconds * 1000).toPrecision(2)} ms` : `${+seconds.toPrecision(2)} s`;
+
+/** @type {(text: string) => Sample[]} */
+const samplesOf = (text) => [...text.matchAll(SAMPLE)].map(([, name, labels = "", value]) => ({
+  name,
+  labels: Object.fromEntries([...labels.matchAll(/(\w+)="([^"]*)"/g)].map((it) => it.slice(1))),
+  value: Number(value),
+}));
+
+/** Gives what draws the metrics, with the rate since it did so last. */
+function metrics() {
+  /** @type {{ total: number, at: number } | undefined} */
+  let last;
+  return (/** @type {string} */ text) => {
+    const samples = samplesOf(text);
+    /** @type {(name: string) => number} */
+    const sum = (name) => samples.reduce((sum, it) => sum + (it.name === name ? it.value : 0), 0);
+    const now = { total: sum("quokka_commands_total"), at: performance.now() / 1000 };
+    const rate = last && Math.max(0, now.total - last.total) / (now.at - last.at);
+    last = now;
+    /** @type {(name: string) => any[]} */
+    const within = (name) => [count(sum(name)), h("small", ` of ${count(sum(`${name}_max`))}`)];
+    const tiles = Object.entries({
+      "commands a second": rate === undefined ? "…" : count(+rate.toFixed(rate < 10 ? 1 : 0)),
+      "commands waiting": count(sum("quokka_queue_depth")),
+      "database connections": within("quokka_storage_connections"),
+      "client connections": within("quokka_http_connections"),
+      "followers": within("quokka_feed_followers"),
+      "memory": size(sum("process_resident_memory_bytes")),
+    }).map(([name, value]) => h("div.card", h("b", value), h("span.dim", name)));
+    return [h("div.tiles", tiles), commands(samples)];
+  };
+}
+
+/**
+ * Those that fail come first, then the slow ones.
+ * @param {Sample[]} samples
+ */
+function commands(samples) {
+  const ofCommands = samples.filter(({ name }) => /^quokka_command(s_total|_duration)/.test(name));
+  const byName = Map.groupBy(ofCommands, ({ labels }) => `${labels.type}.${labels.command}`);
+  const all = [...byName].map(([name, its]) => {
+    /** @type {(...names: string[]) => number} */
+    const sum = (...names) => its.reduce((sum, { name, labels, value }) =>
+      sum + (names.includes(labels.outcome ?? name.split("_").pop()) ? value : 0), 0);
+    const timed = sum("count");
+    const bucket = its.find(({ labels, value }) => labels.le && value >= timed * 0.99);
+    const failed = sum("handler_failed", "unavailable", "unknown");
+    const bound = Number(bucket?.labels.le);
+    const counts = OUTCOMES.map((outcome) => sum(outcome));
+    return { name, counts, failed, bound, mean: sum("sum") / (timed || 1) };
+  });
+  const rows = all
+    .filter(({ counts, failed }) => failed || counts.some(Boolean))
+    .sort((one, other) => other.failed - one.failed || other.mean - one.mean)
+    .map(({ name, counts, failed, bound, mean }) => [
+      h("td.code", name),
+      ...counts.map(figure),
+      failed ? h("td.number", badge("bad", count(failed))) : figure(0),
+      h("td.number", span(mean)),
+      h("td.number", bound ? span(bound) : "over 10 s"),
+    ]);
+  const heads = ["command", ...OUTCOMES, "failed", "mean", "99% within"];
+  return card("Commands", h("span.dim", "at this node, since it started"),
+    rows.length ? table(heads, rows) : empty("None yet."));
+}
+
+/** @param {{ node: string, leader: string | null, nodes: any[], shards: any[] }} cluster */
+function nodes({ node, leader, nodes, shards }) {
+  const rows = nodes.map(({ id, url, shards, last_heartbeat_ms, is_cut_off, program }) => [
+    [id, id === node && badge("quiet", "this one"), id === leader && badge("good", "leader"),
+      is_cut_off && badge("bad", "cut off")],
+    h("td.code", url),
+    figure(shards),
+    last_heartbeat_ms === null ? "–" : `${span(last_heartbeat_ms / 1000)} ago`,
+    program && `${program.version} (${program.commit.slice(0, 8)})`,
+  ]);
+  const unowned = shards.filter((owner) => owner === null).length;
+  const note = unowned > 0 && badge("bad", `${count(unowned, "shard")} without owner`);
+  return card("Nodes", note, table(["node", "address", "shards", "heard", "version"], rows));
+}
+
+/** @param {{ views: any[] }} answer */
+const views = ({ views }) => views.length > 0 && card("Views", null,
+  table(["view", "sink", "state"], views.map((it) => [
+    h("a", { href: path`#/views/${it.view}` }, it.view),
+    it.sink,
+    h("td.long", standing(it), it.reason && ` ${it.reason}`),
+  ])));
+
+/** @param {{ entity_types: any[] }} answer */
+const reshaping = ({ entity_types }) => entity_types.length > 0 && card("Reshaping", null,
+  table(["type", "shape", "reshaped", "do not fit", "state"], entity_types.map((it) => [
+    it.name, figure(it.shape), figure(it.documents), figure(it.misfits),
+    it.done ? badge("good", "done") : badge("warn", "not done"),
+  ])));
+
+/** @param {{ entity_types: any[], job: any }} answer */
+function archive({ entity_types, job }) {
+  const rows = entity_types.map(({ entity_type, events, files, bytes }) =>
+    [entity_type, figure(events), figure(files), h("td.number", size(bytes))]);
+  const faults = [job.error, job.damaged?.length && `${count(job.damaged.length, "file")} damaged`];
+  return card("Archive", job.running && badge("warn", `${job.task}: ${count(job.events, "event")}`),
+    faults.filter(Boolean).map((fault) => notice("bad", fault)),
+    rows.length ? table(["type", "events", "files", "size"], rows) : empty("Nothing is archived."));
+}

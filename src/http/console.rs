@@ -1,0 +1,84 @@
+//! The console: the files of the folder `console`, which are built in as they stand.
+//!
+//! They hold no data, so anybody may read them. The page asks for all that it shows by the public
+//! routes, with the token of whoever looks.
+
+use super::body::Body;
+use super::description::tagged;
+use super::problem::{Code, MOVED, Problem};
+use hyper::Response;
+use hyper::header::{
+    CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderValue, LOCATION, REFERRER_POLICY,
+    X_CONTENT_TYPE_OPTIONS,
+};
+use hyper::http::request::Parts;
+
+/// What `/console` itself is.
+pub const PAGE: &str = "index.html";
+/// The last three directives do not fall back to the first.
+const POLICY: &str =
+    "default-src 'self'; frame-ancestors 'none'; base-uri 'none'; form-action 'none'";
+
+macro_rules! files {
+    ($($name:literal),* $(,)?) => {
+        &[$(($name, include_str!(concat!("../../console/", $name)))),*]
+    };
+}
+
+/// Names and contents.
+const FILES: &[(&str, &str)] = files![
+    "api.js",
+    "changes.js",
+    "documents.js",
+    "dom.js",
+    "entity.js",
+    "form.js",
+    "health.js",
+    "icon.svg",
+    "index.html",
+    "json.js",
+    "live.js",
+    "main.js",
+    "offer.js",
+    "send.js",
+    "snippets.js",
+    "style.css",
+    "tree.js",
+    "views.js",
+];
+
+/// What all of its paths answer where it is off.
+pub fn is_off() -> Problem {
+    Problem::new(Code::NotFound, "the console is off; console.enabled = true turns it on")
+}
+
+/// `GET /console` and `GET /console/{file}`.
+pub fn file(name: &str, parts: &Parts) -> Result<Response<Body>, Problem> {
+    // The page's addresses are relative, so that a proxy may put it under a prefix: they lead to
+    // the right places from `/console` only.
+    if name.is_empty() || (name == PAGE && !parts.uri.path().ends_with("/console")) {
+        let mut response = Response::new(Body::empty());
+        *response.status_mut() = MOVED;
+        response.headers_mut().insert(LOCATION, HeaderValue::from_static("../console"));
+        return Ok(response);
+    }
+    let found = FILES.iter().find(|(known, _)| *known == name);
+    let (_, text) =
+        found.ok_or_else(|| Problem::new(Code::NotFound, "the console has no such file"))?;
+    let media = match name.rsplit('.').next() {
+        Some("js") => "text/javascript; charset=utf-8",
+        Some("css") => "text/css; charset=utf-8",
+        Some("svg") => "image/svg+xml",
+        _ => "text/html; charset=utf-8",
+    };
+    let mut response = tagged(text.as_bytes().to_vec(), parts);
+    for (name, value) in [
+        (CONTENT_TYPE, media),
+        (CONTENT_SECURITY_POLICY, POLICY),
+        (X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (REFERRER_POLICY, "no-referrer"),
+    ] {
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
+    }
+    Ok(response)
+}

@@ -1,0 +1,484 @@
+// The console as people use it. Each test has entities of its own, and a fresh profile.
+
+import assert from "node:assert/strict";
+import { execFileSync, spawnSync } from "node:child_process";
+import { createHash } from "node:crypto";
+import { copyFileSync, readFileSync, writeFileSync } from "node:fs";
+import { after, test } from "node:test";
+import { binary, newProject, serve } from "./server.mjs";
+import { field, follow, launch, press, sees, seesVersion, undescribed, visit } from "./visit.mjs";
+
+/** Beyond 2^53, and odd: a double makes 9007199254740992 of it. */
+const LARGE = "9007199254740993";
+const MARKUP = `<img src=x onerror="document.title='run'">`;
+const [ADMIN, ANN, GONE] = ["admin", "ann", "gone"].map((name) => `qk_${name}${"x".repeat(40)}`);
+
+const project = newProject();
+copyFileSync("examples/bank/entities/account.js", `${project}/entities/account.js`);
+writeFileSync(`${project}/entities/note.js`, `
+  const put = (state, request) => (Object.assign(state, request), request.answer ?? {});
+  const properties = { amount: { type: "integer", format: "int64" }, text: { type: "string" } };
+  export const commands = {
+    put: { creates: "if-missing", handle: put },
+    pay: { creates: "if-missing", request: { type: "object", properties }, handle: put },
+    mark: { handle: (state, { at }) => ((state.items[at].price = 1), {}) },
+  };`);
+writeFileSync(`${project}/views/picky.js`, `
+  export default {
+    from: ["customer"], columns: { name: "string" },
+    map({ entity_id, state: { name } }) {
+      if (name === "Nobody") throw new Error("that is no name");
+      return { key: entity_id, set: { name } };
+    },
+  };`);
+const section = (name, token, role) => `
+  [auth.tokens.${name}]
+  sha256 = "${createHash("sha256").update(token).digest("hex")}"
+  roles = ["${role}"]`;
+const settings = `${readFileSync(`${project}/quokka.toml`)}
+  [auth.roles.customer]
+  rules = ["command:account.charge", "read:account", "view:order.customer"]
+  entity = "{sub}"
+  ${section("admin", ADMIN, "admin")}
+  ${section("ann", ANN, "customer")}`;
+writeFileSync(`${project}/quokka.toml`, settings + section("gone", GONE, "service"));
+
+const [server, browser] = await Promise.all([serve(project, { token: ADMIN }), launch()]);
+const { send } = server;
+after(() => Promise.all([browser.close(), server.stop()]));
+
+const versionOf = async (entity) => JSON.parse(await server.ask(`/v1/entities/${entity}`)).version;
+const valueOf = (page, name) => field(page, name).inputValue();
+
+/** A test that begins signed in. `open` loads the console anew, at a place. */
+function signedIn(name, { token = ADMIN, ...options }, steps) {
+  test(name, () => visit(browser, server.base, { name, token, ...options }, async (page) => {
+    await page.addInitScript((token) => {
+      if (location.protocol === "http:") sessionStorage.setItem("quokka.token", token);
+    }, token);
+    await steps(page, async (place) => {
+      await page.goto("about:blank");
+      await page.goto(`${server.base}/console#/${place}`);
+      await page.locator("main").waitFor();
+    });
+  }));
+}
+
+await send("event/jazz/announce", {
+  title: "Jazz night",
+  categories: [{ name: "stalls", price: 2500, seats: 12 }],
+});
+await send("event/jazz/reserve", { category: "stalls", count: 10 }, "order-1");
+await send("event/jazz/reserve", { category: "stalls", count: 3 }, "order-2");
+await send("event/jazz/release", { category: "stalls", seats: [4] }, "back-1");
+await send("account/ann/open", { amount: 100 });
+await send("account/ann/deposit", { amount: 5 });
+const order = { event: "jazz", category: "stalls", seats: [1] };
+await send("order/o-1/place", { ...order, customer: "ann", total: 2500 });
+await send("order/o-2/place", { ...order, customer: "bob", total: 700 });
+
+test("a request that is not described would be noticed", async () => {
+  const openapi = JSON.parse(await server.ask("/v1/openapi.json"));
+  const faults = (method, path) =>
+    undescribed(openapi, server.base, { method, url: server.base + path }).length;
+  assert.equal(faults("GET", "/v1/entities/event/jazz?version=1"), 0);
+  assert.equal(faults("GET", "/v1/entities/event/jazz?secret=1"), 1);
+  assert.equal(faults("PUT", "/v1/entities/event/jazz"), 1);
+  assert.equal(faults("POST", "/v1/cluster/view"), 1);
+});
+
+test("a token is asked for, kept in the tab alone, and asked for again when it ends", (t) =>
+  visit(browser, server.base, { name: t.name, token: GONE, failures: /401/ }, async (page) => {
+    const signIn = async (token) => {
+      await field(page, "Token").fill(token);
+      await press(page, "Sign in");
+    };
+    await page.goto(`${server.base}/console#/documents/event/jazz`);
+    await signIn("qk_wrong");
+    await sees(page, ".notice", "does not take this token");
+    await signIn(GONE);
+    await seesVersion(page, 4);
+    const { cookies, origins } = await page.context().storageState();
+    assert.deepEqual([cookies, origins], [[], []]);
+    await press(page, "Sign out");
+    await sees(page, "h1", "asks who you are");
+    assert.equal(await page.evaluate(() => sessionStorage.length), 0);
+    await signIn(GONE);
+    await follow(page, "Live");
+    await sees(page, "h1", "following");
+    writeFileSync(`${project}/quokka.toml`, settings);
+    server.hangUp();
+    await sees(page, ".notice", "does not take this token");
+  }));
+
+signedIn("the slider shows what each command changed and was told", {}, async (page, open) => {
+  await open("");
+  await follow(page, "event");
+  await follow(page, "jazz");
+  await seesVersion(page, 4);
+  await sees(page, ".changes", /categories\.stalls\.free2 → 3/);
+  await sees(page, ".lit", "returned: [4]");
+  await field(page, "Version").fill("3");
+  await seesVersion(page, 3);
+  await sees(page, "h2", "reserve rejected");
+  await sees(page, "dl", /order-2.*admin.*count: 3.*sold_out/s);
+  await sees(page, ".empty", "stayed as it was");
+  await page.getByRole("button", { name: /^2\s*reserve/ }).click();
+  await sees(page, ".changes", "12 → 2");
+  await sees(page, "dl", "total: 25000");
+  await page.waitForURL(/version=2$/);
+  await page.reload();
+  await seesVersion(page, 2);
+});
+
+signedIn("ids are paged and jumped to", { failures: /404/ }, async (page, open) => {
+  const lines = Array.from({ length: 60 }, (_, at) => JSON.stringify({
+    entity_type: "payment", entity_id: `p-${100 + at}`, command: "receive",
+    request: { order: "o-1", amount: at },
+  }));
+  const headers = { "Content-Type": "application/x-ndjson" };
+  await server.ask("/v1/commands", { method: "POST", headers, body: lines.join("\n") });
+  await open("documents/payment");
+  assert.equal(await page.locator("tbody tr").count(), 50);
+  await follow(page, "Next page");
+  await sees(page, "tbody tr:first-child", "p-150");
+  await field(page, "Go to an id").fill("p-130");
+  await sees(page, "tbody tr:first-child", "p-130");
+  await field(page, "Go to an id").fill("nobody");
+  await page.keyboard.press("Enter");
+  await sees(page, ".notice", "There is no such entity");
+});
+
+signedIn("numbers are exact, and documents are never markup", {}, async (page, open) => {
+  const members = `"amount":${LARGE},${JSON.stringify(MARKUP)}:${JSON.stringify(MARKUP)}`;
+  await send("note/odd/put", `{${members},"constructor":1,"answer":{${members}}}`);
+  for (const place of ["documents/note", "live?type=note&id=odd", "documents/note/odd"]) {
+    await open(place);
+    await sees(page, "main", "<img src=x");
+    if (!place.startsWith("live")) await sees(page, "main", LARGE);
+    assert.equal(await page.locator("main img").count(), 0);
+  }
+  // The page follows the document. As doubles, these two would be the same.
+  await send("note/odd/put", `{"amount":9007199254740992}`);
+  await sees(page, ".changes", `amount${LARGE} → 9007199254740992`);
+  await open("live?type=note&id=odd");
+  await send("note/odd/put", `{"amount":${LARGE}}`);
+  await sees(page, "tbody tr:first-child", `{amount: ${LARGE}}`);
+});
+
+signedIn("of a megabyte, what changed is shown, and the rest is found", {}, async (page, open) => {
+  const item = (_, at) => ({ sku: `sku-${at}`, price: 500, text: "long ".repeat(92) });
+  await send("note/large/put", { items: Array.from({ length: 2000 }, item) });
+  await send("note/large/mark", { at: 1500 });
+  await open("documents/note/large");
+  await sees(page, "h2", "Document 1 MB");
+  await sees(page, ".changes", "items.1500.price500 → 1");
+  await sees(page, ".lit", "price: 1");
+  await field(page, "Find").fill("SKU-1999");
+  await sees(page, ".lit", '"sku-1999"');
+  assert.ok((await page.locator("main *").count()) < 500);
+  await press(page, "… 1,997 more");
+  await sees(page, "summary", "sku-201");
+});
+
+signedIn("a command keeps its id until a new one is asked for", { failures: /422|400/ },
+  async (page, open) => {
+    await send("account/bea/open", { amount: 100 });
+    await open("documents/account/bea");
+    await follow(page, "charge");
+    await field(page, "amount").fill("30");
+    const id = await valueOf(page, "command id");
+    await press(page, "Send");
+    await sees(page, ".outcome", /Done, as version 2.*balance: 70/s);
+    await page.reload();
+    await press(page, "Send");
+    await sees(page, ".outcome", /Already done, as version 2.*balance: 70/s);
+    await field(page, "amount").fill("500");
+    await press(page, "Send");
+    await sees(page, ".outcome", "This id was used for something else");
+    assert.deepEqual([await valueOf(page, "command id"), await versionOf("account/bea")], [id, 2]);
+    await press(page, "A new one");
+    await page.getByRole("button", { name: "Send", exact: true }).dblclick();
+    await sees(page, ".outcome", /ejected, as version 3.*insufficient_funds/s);
+    assert.equal(await versionOf("account/bea"), 3);
+    await press(page, "A new one");
+    await field(page, "amount").fill("0");
+    await press(page, "Send");
+    await sees(page, ".outcome", /It did not happen.*minimum/s);
+  });
+
+signedIn("an outcome that nobody knows is said to be so", { failures: /ERR_|50[234]/ },
+  async (page, open) => {
+    await open("send/account/deposit?id=cid");
+    await field(page, "amount").fill("7");
+    const answerOnce = (answer) => page.route("**/cid/deposit", answer, { times: 1 });
+    const problem = (status, code) => (route) =>
+      route.fulfill({ status, json: { type: `/problems/${code}`, code, detail: `told ${code}` } });
+    await answerOnce((route) => route.fetch().then(() => route.abort()));
+    await press(page, "Send");
+    await sees(page, ".outcome", /Nobody knows whether it happened.*No answer came/s);
+    await open("send/account/deposit?id=another");
+    await sees(page, ".outcome", "Nobody knows");
+    assert.ok(await field(page, "amount").isDisabled());
+    for (const [answer, said] of [
+      [(route) => route.fulfill({ status: 502, body: "Bad Gateway" }), /Nobody knows.*502/s],
+      [problem(504, "outcome-unknown"), /Nobody knows.*told outcome-unknown/s],
+      [problem(503, "overloaded"), "This try did nothing, but an earlier one may have"],
+    ]) {
+      await answerOnce(answer);
+      await press(page, "Send the same again");
+      await sees(page, ".outcome", said);
+    }
+    page.once("dialog", (dialog) => dialog.dismiss());
+    await press(page, "A new one");
+    await press(page, "Send the same again");
+    await sees(page, ".outcome", /Already done, as version 1.*balance: 7/s);
+    assert.equal(await versionOf("account/cid"), 1);
+  });
+
+signedIn("a form follows its schema, or takes JSON", {}, async (page, open) => {
+  await open("send/event/announce");
+  await field(page, "title").fill("Opera");
+  await press(page, "Add to categories");
+  for (const [at, values] of [["pit", "900", "40"], ["box", "5000", "4"]].entries()) {
+    for (const [place, name] of ["name", "price", "seats"].entries()) {
+      await field(page, `categories.${name}`).nth(at).fill(values[place]);
+    }
+  }
+  await press(page, "As JSON");
+  const typed = await valueOf(page, "request");
+  await field(page, "request").fill(typed.replace("{", '{"extra":1,'));
+  await press(page, "As fields");
+  await sees(page, "small", "The fields cannot hold this");
+  await field(page, "request").fill(typed.replace("5000", "6000"));
+  await press(page, "As fields");
+  await page.getByRole("button", { name: "Remove" }).first().click();
+  await press(page, "Send");
+  await page.getByRole("link", { name: /^Open event\// }).click();
+  await sees(page, ".changes", /categories\{box: \{free: 4, price: 6000, [^}]*\}\}title"Opera"/);
+});
+
+signedIn("copied code sends the very same command", { permissions: ["clipboard-read", "clipboard-write"] },
+  async (page, open) => {
+    await open("send/note/pay?id=copied");
+    await field(page, "amount").fill(LARGE);
+    await field(page, "text").fill(`it's "#1" \\ \`$HOME\` ü`);
+    await field(page, "if version").fill("0");
+    await press(page, "Send");
+    await sees(page, ".outcome", "Done");
+    assert.match(await server.ask("/v1/entities/note/copied"), new RegExp(`"amount":${LARGE},`));
+    const copied = async (language) => {
+      await press(page, language);
+      await page.getByRole("button", { name: /^Cop/ }).click();
+      const text = await page.locator("pre").textContent();
+      await page.waitForFunction((text) => navigator.clipboard.readText().then((it) => it === text), text);
+      assert.ok(text.includes(LARGE) && !text.includes(ADMIN), text);
+      return text;
+    };
+    const env = { ...process.env, QUOKKA_TOKEN: ADMIN, NO_PROXY: "*", no_proxy: "*" };
+    const run = (program, ...rest) => execFileSync(program, rest, { cwd: project, env }).toString();
+    const head = run("sh", "-c", `${await copied("curl")} -i`);
+    assert.match(head, /idempotency-replayed: true/i);
+    assert.doesNotMatch(head, /idempotency-mismatch/i);
+
+    // On another entity it is handled anew, so that its request can be compared.
+    const stateOf = async (id) => (await server.ask(`/v1/entities/note/${id}`)).match(/"state":\{.*\},/)[0];
+    run(binary, "client", "typescript", "--to", "quokka");
+    writeFileSync(`${project}/package.json`, '{"type":"module"}');
+    writeFileSync(`${project}/sent.ts`, (await copied("TypeScript")).replace("copied", "by-ts"));
+    run(process.env.TEST_TSC, "--noCheck", "--target", "es2022", "--module", "nodenext", "sent.ts");
+    run("node", "sent.js");
+    assert.equal(await stateOf("by-ts"), await stateOf("copied"));
+    if (spawnSync("python3", ["-c", "import tomllib"]).status === 0) {
+      run(binary, "client", "python", "--to", "python/quokka");
+      writeFileSync(`${project}/python/sent.py`, (await copied("Python")).replace("copied", "by-py"));
+      run("python3", "python/sent.py");
+      assert.equal(await stateOf("by-py"), await stateOf("copied"));
+    } else {
+      console.log("left out: the copy as Python, which needs Python 3.11");
+    }
+    const { text } = JSON.parse(await server.ask("/v1/entities/note/copied")).state;
+    assert.equal(JSON.parse((await copied("Go")).split("`")[1]).text, text);
+    assert.equal(JSON.parse((await copied("Rust")).match(/r##"(.*)"##/s)[1]).request.text, text);
+  });
+
+signedIn("the feed is followed, filtered and paused", {}, async (page, open) => {
+  await open("live");
+  await sees(page, "h1", "following");
+  await send("account/dan/deposit", { amount: 11 });
+  await sees(page, "tbody tr:first-child", /account\/dan.*deposit.*amount: 11.*balance: 11/);
+  await press(page, "Pause");
+  await send("account/dan/charge", { amount: 12 });
+  await sees(page, "h1", "paused");
+  assert.doesNotMatch(await page.locator("tbody").innerText(), /amount: 12/);
+  await press(page, "Go on");
+  await sees(page, "tbody tr:first-child", "rejected: insufficient_funds");
+  await field(page, "rejected, too").uncheck();
+  await sees(page, "tbody tr:first-child", "amount: 11");
+  await field(page, "Type").selectOption("order");
+  await page.locator("tbody tr:first-child", { hasText: "order/" }).getByRole("link").click();
+  await seesVersion(page, 1);
+});
+
+signedIn("a view is asked, and stays up to date", { failures: /400/ }, async (page, open) => {
+  await open("views/order");
+  await sees(page, ".top", /running.*up to date/);
+  await press(page, "Add a condition");
+  await field(page, "Column").selectOption("customer");
+  await field(page, "Value").fill("bob");
+  await press(page, "Find");
+  await sees(page, "tbody tr:only-child", "o-2");
+  await send("order/o-2/pay", {});
+  await sees(page, "tbody tr:only-child", "paid");
+  await follow(page, "total");
+  await sees(page, ".notice", "no index serves this query");
+  await press(page, "Remove");
+  await field(page, "group by").selectOption("event");
+  await field(page, "sum").selectOption("total");
+  await press(page, "Find");
+  await sees(page, "table", /eventcountsum\.totaljazz23200/);
+});
+
+signedIn("dead letters are tried again and skipped", {}, async (page, open) => {
+  await send("customer/nobody/register", { name: "Nobody", email: "no@example.org" });
+  await open("views/picky");
+  await sees(page, "tr", /customer\/nobody.*that is no name/s);
+  await sees(page, ".top", "1 dead letter");
+  await press(page, "Retry");
+  await sees(page, ".notice", "Tried again");
+  await sees(page, "tr", "that is no name");
+  if (process.env.TEST_SCREENSHOTS) await page.screenshot({ path: `${process.env.TEST_SCREENSHOTS}/dead-letters.png` });
+  page.once("dialog", (dialog) => dialog.accept());
+  await press(page, "Skip");
+  await sees(page, ".notice", "Skipped");
+  await page.locator("h2", { hasText: "Dead letters" }).waitFor({ state: "detached" });
+});
+
+signedIn("health shows nodes and commands", {}, async (page, open) => {
+  await open("health");
+  await sees(page, ".notice", "The node node-1 is ready");
+  await sees(page, "tr", /node-1.*this one.*64/);
+  await sees(page, "tr", /^event\.reserve11000/);
+  await sees(page, "tr", /category.*running/);
+  await sees(page, ".empty", "Nothing is archived");
+});
+
+signedIn("a customer sees what is hers, and is told what is not", { token: ANN, failures: /403/ },
+  async (page, open) => {
+    await open("documents");
+    assert.deepEqual(await page.locator(".side a, tbody a").allInnerTexts(), ["account", "ann"]);
+    await follow(page, "ann");
+    await sees(page, ".changes", "100 → 105");
+    await sees(page, ".notice", /You may not see the commands.*history:account/);
+    assert.deepEqual(await page.locator(".senders a").allInnerTexts(), ["charge"]);
+    await open("send/account/charge?id=bea");
+    await field(page, "amount").fill("1");
+    await press(page, "Send");
+    await sees(page, ".outcome", /It did not happen.*403 forbidden/s);
+    for (const [place, said] of [
+      ["documents/account/bea", "You may not do this"],
+      ["documents/event", /no event here that your token allows.*read:event/],
+      ["live", "You may not do this"],
+      ["health", /You may not see the nodes.*admin:cluster/],
+      ["views", /You may not see how far views are.*admin:views/],
+    ]) {
+      await open(place);
+      await sees(page, ".notice", said);
+    }
+    await sees(page, "tbody tr:only-child", "o-1");
+  });
+
+signedIn("the keyboard alone will do", {}, async (page, open) => {
+  const { keyboard } = page;
+  const focused = () =>
+    page.evaluate(() => document.activeElement.ariaLabel ?? document.activeElement.textContent);
+  const tabTo = async (name, key = "Tab") => {
+    for (let presses = 0; (await focused()) !== name; presses++) {
+      assert.ok(presses < 40, `${key} does not lead to ${name}`);
+      await keyboard.press(key);
+    }
+  };
+  await send("account/eve/open", { amount: 8 });
+  await send("account/eve/deposit", { amount: 1 });
+  await open("documents/account");
+  await keyboard.press("/");
+  await keyboard.type("eve\n");
+  await seesVersion(page, 2);
+  assert.equal(await focused(), "Version");
+  await keyboard.press("ArrowLeft");
+  await seesVersion(page, 1);
+  await tabTo("charge", "Shift+Tab");
+  await keyboard.press("Enter");
+  await sees(page, "h1", "charge");
+  await tabTo("amount");
+  await keyboard.type("2\n");
+  await sees(page, ".outcome", "balance: 7");
+  assert.equal(await focused(), "amount");
+  await tabTo("Health", "Shift+Tab");
+  await keyboard.press("Enter");
+  await sees(page, "h1", "Health");
+});
+
+/** In the page: the texts that stand out less from what is behind them than WCAG AA asks. */
+function faintTexts() {
+  const canvas = new OffscreenCanvas(1, 1).getContext("2d", { willReadFrequently: true });
+  const lightOf = (colours) => {
+    for (const colour of colours) (canvas.fillStyle = colour), canvas.fillRect(0, 0, 1, 1);
+    const [red, green, blue] = [...canvas.getImageData(0, 0, 1, 1).data]
+      .map((part) => ((part / 255 + 0.055) / 1.055) ** 2.4);
+    return 0.2126 * red + 0.7152 * green + 0.0722 * blue + 0.05;
+  };
+  const grounds = (it) => (it ? [...grounds(it.parentElement), getComputedStyle(it).backgroundColor] : []);
+  return [...document.querySelectorAll("body *")]
+    .filter((it) => it.checkVisibility() && [...it.childNodes].some(({ data }) => data?.trim()))
+    .filter((it) => {
+      const lights = [lightOf(grounds(it)), lightOf([getComputedStyle(it).color])];
+      return Math.max(...lights) / Math.min(...lights) < 4.5;
+    })
+    .map((it) => it.outerHTML);
+}
+
+for (const colorScheme of ["light", "dark"]) {
+  const phone = { colorScheme, viewport: { width: 360, height: 740 }, hasTouch: true };
+  signedIn(`all screens can be read on a phone, ${colorScheme}`, phone, async (page, open) => {
+    await open("documents/event/jazz");
+    const ground = await page.evaluate(() => getComputedStyle(document.body).backgroundColor);
+    assert.equal(Number(ground.match(/\d+/)[0]) < 64, colorScheme === "dark");
+    for (const [place, selector, text] of [
+      ["documents/order", "tbody", "o-2"],
+      ["send/event/announce", "pre", "announce"],
+      ["live", "tbody", "place"],
+      ["views/order?customer=ann", ".top", "running"],
+      ["health", ".tiles", "memory"],
+      ["documents/event/jazz", ".changes", "stalls"],
+    ]) {
+      await page.goto(`${server.base}/console#/${place}`);
+      await sees(page, `#screen:not([aria-busy]) ${selector}`, text);
+      assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 360, place);
+      assert.deepEqual(await page.evaluate(faintTexts), [], place);
+    }
+  });
+}
+
+test("an open server asks for no token, and one that is gone is missed", async (t) => {
+  const port = execFileSync("tests/tools/free-port").toString().trim();
+  const open = await serve(newProject(), { settings: { QUOKKA_ADMIN__LISTEN: `127.0.0.1:${port}` } });
+  t.after(open.stop);
+  const operators = `http://127.0.0.1:${port}`;
+  await visit(browser, operators, { name: "the address of operators" }, async (page) => {
+    await page.goto(`${operators}/console`);
+    await sees(page, ".notice", "open the console at the server's other address (listen)");
+    await follow(page, "Health");
+    await sees(page, "tr", "node-1");
+  });
+  await visit(browser, open.base, { name: t.name, failures: /ERR_/ }, async (page) => {
+    await page.goto(`${open.base}/console`);
+    await sees(page, ".empty", "There are none yet");
+    await follow(page, "Health");
+    await sees(page, ".notice", /To see the nodes.*admin\.listen/);
+    await sees(page, ".notice", "is ready");
+    await open.stop();
+    await sees(page, ".notice", "No answer from the server");
+    assert.doesNotMatch(await page.locator("main").innerText(), /is ready/);
+  });
+});

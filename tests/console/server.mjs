@@ -1,0 +1,63 @@
+// A server for the console to show: the tickets example, in a folder of its own.
+
+import { execFileSync, spawn } from "node:child_process";
+import { once } from "node:events";
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { createInterface } from "node:readline";
+
+export const binary = process.env.TEST_BINARY;
+
+/** A new project, which is removed when this program ends. */
+export function newProject() {
+  const folder = mkdtempSync(join(tmpdir(), "quokka-console-"));
+  process.on("exit", () => rmSync(folder, { recursive: true, force: true, maxRetries: 5 }));
+  execFileSync(binary, ["new", "shop", "--template", "tickets"], { cwd: folder });
+  return join(folder, "shop");
+}
+
+/** Serves a project until `stop`. `settings` are variables, such as `QUOKKA_ADMIN__LISTEN`. */
+export async function serve(project, { token, settings } = {}) {
+  const env = {
+    ...process.env,
+    // An unoptimised program on a busy machine takes its time over a large document.
+    QUOKKA_HANDLERS__TIME_LIMIT: "10s",
+    QUOKKA_COMMANDS__TIMEOUT: "25s",
+    QUOKKA_CLUSTER__NODE: "node-1",
+    ...(!process.env.TEST_FROM_DISK && { QUOKKA_CONSOLE__ENABLED: "true" }),
+    ...settings,
+  };
+  const flags = ["serve", "--config", "quokka.toml", "--listen", "127.0.0.1:0"];
+  const child = spawn(binary, flags, { cwd: project, env, stdio: ["ignore", "pipe", "pipe"] });
+  const ended = once(child, "close");
+  process.prependListener("exit", () => child.kill("SIGKILL"));
+  let log = "";
+  child.stderr.on("data", (text) => (log += text));
+  const base = await new Promise((resolve, reject) => {
+    createInterface(child.stdout).on("line", (line) => {
+      if (line.includes("quokka listens on ")) resolve(line.split(" ").pop());
+    });
+    ended.then(() => reject(new Error(`the server has ended:\n${log}`)));
+  });
+
+  /** The text of an answer. A command that is rejected is recorded, and so no failure. */
+  async function ask(path, { headers, ...options } = {}) {
+    const shown = { ...(token && { Authorization: `Bearer ${token}` }), ...headers };
+    const response = await fetch(base + path, { ...options, headers: shown });
+    const text = await response.text();
+    if (!response.ok && response.status !== 422) throw new Error(`${path}: ${text}`);
+    return text;
+  }
+
+  /** `request` is a value, or its JSON where numbers have to be exact. */
+  const send = (path, request, id = crypto.randomUUID()) =>
+    ask(`/v1/entities/${path}`, {
+      method: "POST",
+      headers: { "Content-Type": "application/json", "Idempotency-Key": id },
+      body: typeof request === "string" ? request : JSON.stringify(request),
+    });
+
+  const stop = () => (child.kill("SIGKILL"), ended);
+  return { base, ask, send, stop, hangUp: () => child.kill("SIGHUP") };
+}

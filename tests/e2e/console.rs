@@ -1,0 +1,69 @@
+//! The console as files that a server gives out. `tests/console/run` uses it in a browser.
+
+use super::access::new_token;
+use crate::support::place::Place;
+use crate::support::quokka::{client, get, send};
+
+/// All files together, so that the console stays something that one can read.
+const BYTES_MAX: usize = 100_000;
+
+#[tokio::test]
+async fn the_console_is_off_unless_it_is_turned_on() {
+    let Some(place) = Place::sqlite() else { return };
+    let (server, client) = (place.setup().start(), client());
+    for path in ["/console", "/console/", "/console/main.js"] {
+        let told = get(&client, &server.base, path).await.unwrap();
+        assert_eq!(told.told(), "404 not-found");
+        assert!(told.body.contains("console.enabled"), "{}", told.body);
+    }
+    let described = get(&client, &server.base, "/v1/openapi.json").await.unwrap().json();
+    assert!(described["paths"]["/console"].is_null());
+}
+
+#[tokio::test]
+async fn strangers_get_the_files_of_the_console_and_no_data() {
+    let Some(place) = Place::sqlite() else { return };
+    let folder = tempfile::tempdir().unwrap();
+    let (file, (token, section)) = (folder.path().join("quokka.toml"), new_token("a", "admin"));
+    std::fs::write(&file, section).unwrap();
+    let mut setup = place.setup().set("console.enabled", "true");
+    setup.config = Some(file);
+    let (server, client) = (setup.start(), client());
+    let base = &server.base;
+
+    let mut bytes = 0;
+    for entry in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/console")).unwrap() {
+        let path = entry.unwrap().path();
+        // These two are for the compiler of TypeScript.
+        if path.ends_with("types.d.ts") || path.ends_with("tsconfig.json") {
+            continue;
+        }
+        let url = format!("{base}/console/{}", path.file_name().unwrap().to_str().unwrap());
+        let told = send(client.get(&url)).await.unwrap();
+        assert!(told.body == std::fs::read_to_string(&path).unwrap(), "{url}: {}", told.told());
+        bytes += told.body.len();
+        let policy = told.header("content-security-policy").unwrap();
+        assert!(policy.starts_with("default-src 'self'; frame-ancestors 'none'"), "{policy}");
+        assert!(told.header("cache-control").unwrap().contains("no-cache"));
+        let again = client.get(&url).header("if-none-match", told.header("etag").unwrap());
+        assert_eq!(send(again).await.unwrap().status, 304);
+    }
+    assert!((1..=BYTES_MAX).contains(&bytes), "the console has {bytes} bytes");
+
+    for path in ["/console", "/console/", "/console/index.html"] {
+        let page = client.get(format!("{base}{path}")).header("accept", "text/html");
+        let page = page.send().await.unwrap();
+        assert_eq!(page.url().path(), "/console");
+        assert_eq!(page.headers()["content-type"], "text/html; charset=utf-8");
+    }
+    for (path, expected) in [
+        ("/console/other.js", "404 not-found"),
+        ("/console/..%2FCargo.toml", "404 not-found"),
+        ("/v1/openapi.json", "401 unauthenticated"),
+        ("/v1/entities/account", "401 unauthenticated"),
+    ] {
+        assert_eq!(get(&client, base, path).await.unwrap().told(), expected, "{path}");
+    }
+    let described = send(client.get(format!("{base}/v1/openapi.json")).bearer_auth(token)).await;
+    assert!(described.unwrap().json()["paths"]["/console"].is_object());
+}
