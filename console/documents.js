@@ -47,8 +47,8 @@ async function list({ offer, query, signal }, { name, idMax, mayRead, commands }
     const start = after ?? before(from.value, idMax);
     const wanted = { after: start, limit: PAGE, include: "state" };
     const { entities, next } = await request(path`/v1/entities/${name}`, wanted, signal);
-    remember({ from: from.value, after });
     const here = path`#/documents/${name}`;
+    remember(withQuery(here, { from: from.value, after }));
     const none = next || start ? "None on this page." : "There are none yet.";
     fill(found, h("div.card", entities.length ? rows(name, entities) : empty(none)), h("div.pages",
       after && h("a.button", { href: here }, "First page"),

@@ -143,8 +143,8 @@ export function table(heads, rows) {
 export function cell(value) {
   if (isNumber(value)) return h("td.number", String(value));
   if (value === undefined || value === null) return h("td.dim", value === null && "null");
-  if (typeof value !== "string") return h("td.code", brief(value, 48));
-  return h("td", value.length > 60 ? value.slice(0, 60) + "…" : value);
+  if (typeof value !== "string") return h("td.code", brief(value, 32));
+  return h("td", value.length > 48 ? value.slice(0, 48) + "…" : value);
 }
 
 /** @type {(number: any, word?: string) => string} */
@@ -172,12 +172,18 @@ export function time(text) {
 export const documentHref = (type, id, version) =>
   withQuery(path`#/documents/${type}/${id}`, { version });
 
+let shownHash = location.hash;
+addEventListener("hashchange", () => (shownHash = location.hash));
+
 /**
- * Changes the address without making a step of it.
- * @type {(query: Query) => void}
+ * Changes the address without making a step of it, unless the screen is just being left.
+ * @param {string} hash
  */
-export const remember = (query) =>
-  history.replaceState(null, "", withQuery(location.hash.split("?")[0], query));
+export function remember(hash) {
+  if (location.hash !== shownHash) return;
+  history.replaceState(null, "", hash);
+  shownHash = location.hash;
+}
 
 /** @type {(href: string, isCurrent: boolean, ...content: any[]) => HTMLElement} */
 export const link = (href, isCurrent, ...content) =>

@@ -3,8 +3,8 @@
 import { ask, path, Problem, request, withQuery } from "./api.js";
 import { changes, find } from "./changes.js";
 import {
-  badge, button, card, copier, count, empty, failure, fill, h, input, latest, main, remember,
-  repeat, search, size, time,
+  badge, button, card, copier, count, documentHref, empty, failure, fill, h, input, latest, main,
+  remember, repeat, search, size, time,
 } from "./dom.js";
 import { brief, isObject, keyText, stringify } from "./json.js";
 import { tree } from "./tree.js";
@@ -99,7 +99,7 @@ export async function entity({ offer, query, signal }, type, id) {
     // Browsers refuse to change the address as often as a slider moves.
     setTimeout(() => {
       if (signal.aborted || version !== slider.version) return;
-      remember({ version: version < slider.newest ? version : null });
+      remember(documentHref(type.name, id, version < slider.newest ? version : undefined));
     }, 300);
   });
   await load();
@@ -242,7 +242,7 @@ function stateCard() {
     if (state === null) return fill(content, empty("There is no document at this version."));
     const marked = words.value
       ? [...find(state, words.value.toLowerCase())]
-      : changed.filter((change) => change.after !== undefined).map((change) => change.path);
+      : changed.map(({ path, after }) => (after === undefined ? path.slice(0, -1) : path));
     const rest = marked.length > SHOWN ? `; the first ${SHOWN} are shown` : "";
     fill(content, words.value && h("p.found", `Found in ${count(marked.length, "place")}${rest}`),
       tree(state, marked.slice(0, SHOWN), opened));

@@ -45,9 +45,8 @@ function field(schema, value, within) {
     const pattern = kind === "integer" ? "-?(0|[1-9]\\d*)" : NUMBER.source;
     const node = input(name, { required, value, pattern, title: `A plain ${kind}` });
     const read = () => (NUMBER.test(node.value) ? new Exact(node.value) : node.value || undefined);
-    const { minimum, maximum } = schema;
-    const range = (minimum ?? maximum) === undefined ? "" : ` ${minimum ?? ""} … ${maximum ?? ""}`;
-    return { node, read, hint: kind + range };
+    const from = "minimum" in schema ? ` from ${schema.minimum}` : "";
+    return { node, read, hint: kind + from + ("maximum" in schema ? ` to ${schema.maximum}` : "") };
   }
   const node = jsonArea(name, stringify(value), { required, rows: 2 });
   return { node, read: () => readJson(node.value), hint: "JSON" };

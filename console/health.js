@@ -124,7 +124,7 @@ function commands(samples) {
 /** @param {{ node: string, leader: string | null, nodes: any[], shards: any[] }} cluster */
 function nodes({ node, leader, nodes, shards }) {
   const rows = nodes.map(({ id, url, shards, last_heartbeat_ms, is_cut_off, program }) => [
-    [id, id === node && badge("quiet", "this one"), id === leader && badge("good", "leader"),
+    [id, " ", id === node && badge("quiet", "this one"), id === leader && badge("good", "leader"),
       is_cut_off && badge("bad", "cut off")],
     h("td.code", url),
     figure(shards),

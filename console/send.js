@@ -206,7 +206,8 @@ function judge(reply, wasInDoubt, { reads }) {
     const title = "This try did nothing, but an earlier one may have happened";
     return { isInDoubt: true, said: notice("warn", title, why, h("p", AGAIN)) };
   }
-  return { isInDoubt: false, said: notice("bad", "It did not happen", why) };
+  const advice = reply.headers.has("Retry-After") && h("p", AGAIN);
+  return { isInDoubt: false, said: notice("bad", "It did not happen", why, advice) };
 }
 
 /** @type {(reply: Reply, type: Type) => any} */

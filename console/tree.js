@@ -76,9 +76,9 @@ function branch(key, value, marks, path, drawing) {
     value.every((item) => String(item).length < 20) && brief(value).length < 50;
   const length = isNested(value) ? Object.keys(value).length : 0;
   if (!length || isShort) return h(marks ? "div.line.lit" : "div.line", name, leaf(value));
-  const amount = h("span.dim", isList ? `[${count(length)}] ` : `{${count(length)}} `);
+  const amount = (isList || length > 9) && h("span.dim", count(length, isList ? "item" : "member"));
   const summary = h(marks?.size === 0 ? "summary.lit" : "summary",
-    name, amount, h("span.preview", brief(value, 60)));
+    name, amount, h("span.preview", " ", brief(value, 60)));
   const details = h("details", summary);
   const build = () => {
     if (details.children.length > 1) return;

@@ -83,7 +83,8 @@ pub struct Admin {
 pub struct Http {
     /// Sites whose pages may send requests from a browser and read the answers; `*` for all.
     pub origins: Vec<String>,
-    /// Further names of a server that listens on loopback only; `*` for all.
+    /// Further names of a server that listens on loopback only, or is open and has the console on;
+    /// `*` for all.
     pub hosts: Vec<String>,
 }
 

@@ -11,7 +11,8 @@ pub struct Options {
     pub node: String,
     /// Pages of other sites that may send requests from browsers; `*` for all.
     pub origins: Vec<String>,
-    /// Further names of a server that listens on loopback only; `*` for all.
+    /// Further names of a server that listens on loopback only, or is open and has the console on;
+    /// `*` for all.
     pub hosts: Vec<String>,
     /// Whether `/console` is served.
     pub has_console: bool,

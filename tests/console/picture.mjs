@@ -1,4 +1,4 @@
-// Makes docs/console.png: an event of the tickets example, at the version at which seats came back.
+// Makes docs/console.png: an event of the tickets example, some versions ago.
 
 import assert from "node:assert/strict";
 import { statSync } from "node:fs";
@@ -24,7 +24,7 @@ for (let order = 2; order <= 24; order++) {
   await server.send(`event/jazz/${command}`, request, `order-${1040 + order}`);
 }
 const browser = await launch();
-const page = await openPage(browser, { viewport: { width: 1200, height: 660 } });
+const page = await openPage(browser, { viewport: { width: 1200, height: 620 } });
 await page.goto(`${server.base}/console#/documents/event/jazz?version=17`);
 await seesVersion(page, 17);
 await page.screenshot({ path: PATH });

@@ -258,7 +258,8 @@ signedIn("a form follows its schema, or takes JSON", {}, async (page, open) => {
   await sees(page, ".changes", /categories\{box: \{free: 4, price: 6000, [^}]*\}\}title"Opera"/);
 });
 
-signedIn("copied code sends the very same command", { permissions: ["clipboard-read", "clipboard-write"] },
+const permissions = ["clipboard-read", "clipboard-write"];
+signedIn("copied code sends the very same command", { permissions },
   async (page, open) => {
     await open("send/note/pay?id=copied");
     await field(page, "amount").fill(LARGE);
@@ -267,39 +268,43 @@ signedIn("copied code sends the very same command", { permissions: ["clipboard-r
     await press(page, "Send");
     await sees(page, ".outcome", "Done");
     assert.match(await server.ask("/v1/entities/note/copied"), new RegExp(`"amount":${LARGE},`));
-    const copied = async (language) => {
+    const codeOf = async (language) => {
       await press(page, language);
-      await page.getByRole("button", { name: /^Cop/ }).click();
       const text = await page.locator("pre").textContent();
-      await page.waitForFunction((text) => navigator.clipboard.readText().then((it) => it === text), text);
       assert.ok(text.includes(LARGE) && !text.includes(ADMIN), text);
       return text;
     };
     const env = { ...process.env, QUOKKA_TOKEN: ADMIN, NO_PROXY: "*", no_proxy: "*" };
     const run = (program, ...rest) => execFileSync(program, rest, { cwd: project, env }).toString();
-    const head = run("sh", "-c", `${await copied("curl")} -i`);
+    await press(page, "Copy");
+    await sees(page, "button", "Copied");
+    const curl = await page.evaluate(() => navigator.clipboard.readText());
+    assert.equal(curl, await codeOf("curl"));
+    const head = run("sh", "-c", `${curl} -i`);
     assert.match(head, /idempotency-replayed: true/i);
     assert.doesNotMatch(head, /idempotency-mismatch/i);
 
     // On another entity it is handled anew, so that its request can be compared.
-    const stateOf = async (id) => (await server.ask(`/v1/entities/note/${id}`)).match(/"state":\{.*\},/)[0];
+    const stateOf = async (id) =>
+      (await server.ask(`/v1/entities/note/${id}`)).match(/"state":\{.*\},/)[0];
     run(binary, "client", "typescript", "--to", "quokka");
     writeFileSync(`${project}/package.json`, '{"type":"module"}');
-    writeFileSync(`${project}/sent.ts`, (await copied("TypeScript")).replace("copied", "by-ts"));
+    writeFileSync(`${project}/sent.ts`, (await codeOf("TypeScript")).replace("copied", "by-ts"));
     run(process.env.TEST_TSC, "--noCheck", "--target", "es2022", "--module", "nodenext", "sent.ts");
     run("node", "sent.js");
     assert.equal(await stateOf("by-ts"), await stateOf("copied"));
     if (spawnSync("python3", ["-c", "import tomllib"]).status === 0) {
       run(binary, "client", "python", "--to", "python/quokka");
-      writeFileSync(`${project}/python/sent.py`, (await copied("Python")).replace("copied", "by-py"));
+      const code = (await codeOf("Python")).replace("copied", "by-py");
+      writeFileSync(`${project}/python/sent.py`, code);
       run("python3", "python/sent.py");
       assert.equal(await stateOf("by-py"), await stateOf("copied"));
     } else {
       console.log("left out: the copy as Python, which needs Python 3.11");
     }
     const { text } = JSON.parse(await server.ask("/v1/entities/note/copied")).state;
-    assert.equal(JSON.parse((await copied("Go")).split("`")[1]).text, text);
-    assert.equal(JSON.parse((await copied("Rust")).match(/r##"(.*)"##/s)[1]).request.text, text);
+    assert.equal(JSON.parse((await codeOf("Go")).split("`")[1]).text, text);
+    assert.equal(JSON.parse((await codeOf("Rust")).match(/r##"(.*)"##/s)[1]).request.text, text);
   });
 
 signedIn("the feed is followed, filtered and paused", {}, async (page, open) => {
@@ -313,7 +318,7 @@ signedIn("the feed is followed, filtered and paused", {}, async (page, open) => 
   assert.doesNotMatch(await page.locator("tbody").innerText(), /amount: 12/);
   await press(page, "Go on");
   await sees(page, "tbody tr:first-child", "rejected: insufficient_funds");
-  await field(page, "rejected, too").uncheck();
+  await field(page, "rejected, too").click();
   await sees(page, "tbody tr:first-child", "amount: 11");
   await field(page, "Type").selectOption("order");
   await page.locator("tbody tr:first-child", { hasText: "order/" }).getByRole("link").click();
@@ -347,7 +352,6 @@ signedIn("dead letters are tried again and skipped", {}, async (page, open) => {
   await press(page, "Retry");
   await sees(page, ".notice", "Tried again");
   await sees(page, "tr", "that is no name");
-  if (process.env.TEST_SCREENSHOTS) await page.screenshot({ path: `${process.env.TEST_SCREENSHOTS}/dead-letters.png` });
   page.once("dialog", (dialog) => dialog.accept());
   await press(page, "Skip");
   await sees(page, ".notice", "Skipped");
@@ -428,7 +432,8 @@ function faintTexts() {
       .map((part) => ((part / 255 + 0.055) / 1.055) ** 2.4);
     return 0.2126 * red + 0.7152 * green + 0.0722 * blue + 0.05;
   };
-  const grounds = (it) => (it ? [...grounds(it.parentElement), getComputedStyle(it).backgroundColor] : []);
+  const grounds = (it) =>
+    it ? [...grounds(it.parentElement), getComputedStyle(it).backgroundColor] : [];
   return [...document.querySelectorAll("body *")]
     .filter((it) => it.checkVisibility() && [...it.childNodes].some(({ data }) => data?.trim()))
     .filter((it) => {
@@ -462,7 +467,8 @@ for (const colorScheme of ["light", "dark"]) {
 
 test("an open server asks for no token, and one that is gone is missed", async (t) => {
   const port = execFileSync("tests/tools/free-port").toString().trim();
-  const open = await serve(newProject(), { settings: { QUOKKA_ADMIN__LISTEN: `127.0.0.1:${port}` } });
+  const settings = { QUOKKA_ADMIN__LISTEN: `127.0.0.1:${port}` };
+  const open = await serve(newProject(), { settings });
   t.after(open.stop);
   const operators = `http://127.0.0.1:${port}`;
   await visit(browser, operators, { name: "the address of operators" }, async (page) => {

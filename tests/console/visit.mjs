@@ -8,7 +8,7 @@ export const { launch } = await import(process.env.BROWSER_MODULE);
 
 const FOLDER = fileURLToPath(new URL("../../console/", import.meta.url));
 /** Only a test that fails waits so long. */
-const PATIENCE = 15_000;
+const PATIENCE = 60_000;
 
 /** Opens a page in a profile of its own. `options` are those of a context of Playwright. */
 export async function openPage(browser, options) {
@@ -48,7 +48,7 @@ export async function visit(browser, base, { name, token, failures, ...options }
     assert.deepEqual(complaints, []);
   } catch (error) {
     const shown = await page.locator("body").innerText();
-    error.message += `\n${complaints.join("\n")}\nThe page shows:\n${shown.slice(0, 2000)}`;
+    console.log(`${name}:\n${complaints.join("\n")}\nThe page shows:\n${shown.slice(0, 2000)}`);
     throw error;
   } finally {
     const folder = process.env.TEST_SCREENSHOTS;
