@@ -50,7 +50,7 @@ export async function views(place) {
   const settle = (how, entity) => async () => {
     const question = `Leave the failed events of ${entity ?? "all"} out of ${name}, for good?`;
     if (how === "skip" && !confirm(question)) return;
-    const done = how === "skip" ? "Skipped." : "Tried again. What fails again stays here.";
+    const done = how === "skip" ? "What had failed is skipped." : "What fails again will stay.";
     fill(told, await request(`${lettersPath}/${how}`, { entity }, signal, "POST")
       .then(look).then(() => notice("quiet", done), failure));
   };

@@ -5,6 +5,7 @@ import { execFileSync, spawnSync } from "node:child_process";
 import { createHash } from "node:crypto";
 import { copyFileSync, readFileSync, writeFileSync } from "node:fs";
 import { after, test } from "node:test";
+import { setTimeout } from "node:timers/promises";
 import { binary, newProject, serve } from "./server.mjs";
 import { field, follow, launch, press, sees, seesVersion, undescribed, visit } from "./visit.mjs";
 
@@ -52,7 +53,8 @@ const valueOf = (page, name) => field(page, name).inputValue();
 
 /** A test that begins signed in. `open` loads the console anew, at a place. */
 function signedIn(name, { token = ADMIN, ...options }, steps) {
-  test(name, () => visit(browser, server.base, { name, token, ...options }, async (page) => {
+  const visitor = { name, token, ...options };
+  test(name, { timeout: 300_000 }, () => visit(browser, server.base, visitor, async (page) => {
     await page.addInitScript((token) => {
       if (location.protocol === "http:") sessionStorage.setItem("quokka.token", token);
     }, token);
@@ -350,11 +352,14 @@ signedIn("dead letters are tried again and skipped", {}, async (page, open) => {
   await sees(page, "tr", /customer\/nobody.*that is no name/s);
   await sees(page, ".top", "1 dead letter");
   await press(page, "Retry");
-  await sees(page, ".notice", "Tried again");
-  await sees(page, "tr", "that is no name");
+  await sees(page, ".notice", "What fails again will stay");
+  // Only what has failed is skipped, not what is about to be tried.
+  const hasFailed = async () =>
+    /no name/.test(await server.ask("/v1/admin/views/picky/dead-letters"));
+  while (!(await hasFailed())) await setTimeout(50);
   page.once("dialog", (dialog) => dialog.accept());
   await press(page, "Skip");
-  await sees(page, ".notice", "Skipped");
+  await sees(page, ".notice", "is skipped");
   await page.locator("h2", { hasText: "Dead letters" }).waitFor({ state: "detached" });
 });
 
