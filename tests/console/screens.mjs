@@ -51,7 +51,7 @@ after(() => Promise.all([browser.close(), server.stop()]));
 const versionOf = async (entity) => JSON.parse(await server.ask(`/v1/entities/${entity}`)).version;
 const valueOf = (page, name) => field(page, name).inputValue();
 
-/** A test that begins signed in. `open` loads the console anew, at a place. */
+/** A test that begins signed in. `open` goes to another place, and waits for its screen. */
 function signedIn(name, { token = ADMIN, ...options }, steps) {
   const visitor = { name, token, ...options };
   test(name, { timeout: 300_000 }, () => visit(browser, server.base, visitor, async (page) => {
@@ -59,9 +59,9 @@ function signedIn(name, { token = ADMIN, ...options }, steps) {
       if (location.protocol === "http:") sessionStorage.setItem("quokka.token", token);
     }, token);
     await steps(page, async (place) => {
-      await page.goto("about:blank");
+      await page.evaluate(() => document.querySelector("main")?.classList.add("left"));
       await page.goto(`${server.base}/console#/${place}`);
-      await page.locator("main").waitFor();
+      await page.locator("main:not(.left)").waitFor();
     });
   }));
 }
@@ -220,6 +220,7 @@ signedIn("an outcome that nobody knows is said to be so", { failures: /ERR_|50[2
     await press(page, "Send");
     await sees(page, ".outcome", /Nobody knows whether it happened.*No answer came/s);
     await open("send/account/deposit?id=another");
+    await page.reload();
     await sees(page, ".outcome", "Nobody knows");
     assert.ok(await field(page, "amount").isDisabled());
     for (const [answer, said] of [
@@ -457,13 +458,13 @@ for (const colorScheme of ["light", "dark"]) {
     for (const [place, selector, text] of [
       ["documents/order", "tbody", "o-2"],
       ["send/event/announce", "pre", "announce"],
-      ["live", "tbody", "place"],
+      ["live?type=event", "tbody", "sold_out"],
       ["views/order?customer=ann", ".top", "running"],
       ["health", ".tiles", "memory"],
       ["documents/event/jazz", ".changes", "stalls"],
     ]) {
-      await page.goto(`${server.base}/console#/${place}`);
-      await sees(page, `#screen:not([aria-busy]) ${selector}`, text);
+      await open(place);
+      await sees(page, selector, text);
       assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 360, place);
       assert.deepEqual(await page.evaluate(faintTexts), [], place);
     }
