@@ -14,7 +14,7 @@ use hyper::header::{
 use hyper::http::request::Parts;
 
 /// What `/console` itself is.
-pub const PAGE: &str = "index.html";
+const PAGE: &str = "index.html";
 /// The last three directives do not fall back to the first.
 const POLICY: &str =
     "default-src 'self'; frame-ancestors 'none'; base-uri 'none'; form-action 'none'";
@@ -53,15 +53,16 @@ pub fn is_off() -> Problem {
 }
 
 /// `GET /console` and `GET /console/{file}`.
-pub fn file(name: &str, parts: &Parts) -> Result<Response<Body>, Problem> {
+pub fn file(name: Option<&str>, parts: &Parts) -> Result<Response<Body>, Problem> {
     // The page's addresses are relative, so that a proxy may put it under a prefix: they lead to
     // the right places from `/console` only.
-    if name.is_empty() || (name == PAGE && !parts.uri.path().ends_with("/console")) {
+    if matches!(name, Some("" | PAGE)) {
         let mut response = Response::new(Body::empty());
         *response.status_mut() = MOVED;
         response.headers_mut().insert(LOCATION, HeaderValue::from_static("../console"));
         return Ok(response);
     }
+    let name = name.unwrap_or(PAGE);
     let found = FILES.iter().find(|(known, _)| *known == name);
     let (_, text) =
         found.ok_or_else(|| Problem::new(Code::NotFound, "the console has no such file"))?;

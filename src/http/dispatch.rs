@@ -246,7 +246,7 @@ async fn read(
         Route::OpenApi => description::openapi(app, door.answers, access, parts).await,
         Route::Schemas => description::schemas(app, access, parts),
         Route::Explanation(code) => explanations::page(app, access, code, &parts.headers),
-        Route::Console(name) if app.options.has_console => console::file(name, parts),
+        Route::Console(name) if app.options.has_console => console::file(*name, parts),
         Route::Console(_) => Err(console::is_off()),
         Route::Clock => clock::show(query),
         Route::Reshape => operations::reshape(app, parts).await,

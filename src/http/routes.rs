@@ -3,7 +3,7 @@
 //! Paths are few and fixed, so they are matched by hand, segment by segment; segments are decoded
 //! after they are split.
 
-use super::{cluster, console};
+use super::cluster;
 use crate::archive::status::Task;
 use crate::cluster::{heartbeat, link};
 use crate::view::Settle;
@@ -23,8 +23,8 @@ pub enum Route<'p> {
     Schemas,
     /// What a code of problems means.
     Explanation(Cow<'p, str>),
-    /// A file of the console.
-    Console(&'p str),
+    /// The page of the console, or a file that it needs.
+    Console(Option<&'p str>),
     /// The time of a throw-away server for tests; other servers have no such route.
     Clock,
     Reload,
@@ -105,10 +105,10 @@ impl<'p> Route<'p> {
             return Some(Route::Explanation(decoded(code)));
         }
         if let Some(file) = path.strip_prefix("/console/") {
-            return Some(Route::Console(file));
+            return Some(Route::Console(Some(file)));
         }
         match path {
-            "/console" => Some(Route::Console(console::PAGE)),
+            "/console" => Some(Route::Console(None)),
             "/" => Some(Route::Index),
             "/health/live" => Some(Route::Live),
             "/health/ready" => Some(Route::Ready),
