@@ -11,8 +11,11 @@ pub struct Options {
     pub node: String,
     /// Pages of other sites that may send requests from browsers; `*` for all.
     pub origins: Vec<String>,
-    /// Further names of a server that listens on loopback only; `*` for all.
+    /// Further names of a server that listens on loopback only, or is open and has the console on;
+    /// `*` for all.
     pub hosts: Vec<String>,
+    /// Whether `/console` is served.
+    pub has_console: bool,
     /// Whether 500 answers say what went wrong in a handler (`handlers.dev`).
     pub tells_causes: bool,
     /// The most bytes of one body.

@@ -23,6 +23,8 @@ pub enum Route<'p> {
     Schemas,
     /// What a code of problems means.
     Explanation(Cow<'p, str>),
+    /// The page of the console, or a file that it needs.
+    Console(Option<&'p str>),
     /// The time of a throw-away server for tests; other servers have no such route.
     Clock,
     Reload,
@@ -102,7 +104,11 @@ impl<'p> Route<'p> {
         if let Some(code) = path.strip_prefix("/problems/") {
             return Some(Route::Explanation(decoded(code)));
         }
+        if let Some(file) = path.strip_prefix("/console/") {
+            return Some(Route::Console(Some(file)));
+        }
         match path {
+            "/console" => Some(Route::Console(None)),
             "/" => Some(Route::Index),
             "/health/live" => Some(Route::Live),
             "/health/ready" => Some(Route::Ready),
@@ -157,6 +163,7 @@ impl<'p> Route<'p> {
             | Route::OpenApi
             | Route::Schemas
             | Route::Explanation(_)
+            | Route::Console(_)
             | Route::Cluster
             | Route::Feed
             | Route::Views
