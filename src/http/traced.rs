@@ -122,6 +122,8 @@ fn template<'p>(route: &Route<'_>, parts: &'p Parts) -> &'p str {
         Route::SettleDeadLetters(_, Settle::Skip) => "/v1/admin/views/{view}/dead-letters/skip",
         Route::Rebuild(_) => "/v1/admin/views/{view}/rebuild",
         Route::Explanation(_) => "/problems/{code}",
+        Route::Console(Some(_)) => "/console/{file}",
+        Route::Console(None) => "/console",
         Route::Index
         | Route::Live
         | Route::Ready
