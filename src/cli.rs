@@ -2,6 +2,7 @@
 
 mod cert;
 mod develop;
+mod send;
 mod verify;
 
 use crate::bench;
@@ -11,6 +12,7 @@ use clap::{Args, Parser, Subcommand};
 pub use develop::{
     ClientArgs, DevArgs, Folders, Language, NewArgs, ReplayArgs, TestArgs, TypesArgs,
 };
+pub use send::SendArgs;
 use std::path::PathBuf;
 use std::time::Duration;
 pub use verify::VerifyArgs;
@@ -78,6 +80,9 @@ pub enum Command {
     /// Send load to a running server, measure it, and check that it kept its word
     #[command(after_help = BENCH_EXAMPLES)]
     Bench(BenchArgs),
+    /// Send the lines of a CSV or JSON file as commands that happen once
+    #[command(after_help = send::EXAMPLES)]
+    Send(SendArgs),
     /// Show the nodes of a cluster, as one of them sees it
     #[command(after_help = CLUSTER_EXAMPLES)]
     Cluster(ClusterArgs),

@@ -66,6 +66,7 @@ pub mod partition;
 pub mod program;
 mod proxy;
 pub mod rules;
+pub mod send;
 pub mod server;
 pub mod store;
 mod text_file;

@@ -39,6 +39,7 @@ fn main() -> ExitCode {
         Command::Reshape(args) => ask(operate::reshape(&args)),
         Command::Config(settings) => print_config(&settings),
         Command::Bench(args) => run_bench(&args),
+        Command::Send(args) => ask(quokka::send::send(&args)),
         Command::Cluster(args) => ask(operate::cluster(&args)),
         Command::View(args) => ask(operate::view(&args)),
         Command::Archive(args) => ask(operate::archive(&args)),

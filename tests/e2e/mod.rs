@@ -24,6 +24,7 @@ mod on_sale;
 mod operations;
 mod retired;
 mod secrets;
+mod send;
 mod stop;
 mod two_servers;
 mod unread;

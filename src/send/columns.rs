@@ -1,0 +1,125 @@
+//! Where the cells of a column go in a request, and as what. Types come from the command's schema,
+//! never from what a cell looks like.
+
+use super::described::Described;
+use crate::core::Json;
+use anyhow::{bail, ensure};
+use serde_json::{Map, Number, Value};
+use std::collections::BTreeSet;
+
+pub struct Column {
+    /// The names of the members that lead to it.
+    path: Vec<String>,
+    /// As JSON Schema names them.
+    types: BTreeSet<String>,
+    is_required: bool,
+}
+
+impl Column {
+    /// That of this name, in which dots lead into objects.
+    pub fn of(described: &Described, request: &Value, name: &str) -> anyhow::Result<Column> {
+        let mut parts = described.parts(request);
+        let is_whole = parts.iter().any(|part| part["properties"].get(name).is_some());
+        let path: Vec<&str> = if is_whole { vec![name] } else { name.split('.').collect() };
+        let mut is_required = true;
+        for step in &path {
+            let lists = parts.iter().filter_map(|part| part["required"].as_array());
+            is_required &= lists.flatten().any(|required| required == step);
+            let members = parts.iter().filter_map(|part| {
+                let other = part.get("additionalProperties").filter(|other| other.is_object());
+                part["properties"].get(step).or(other)
+            });
+            let members: Vec<&Value> = members.flat_map(|member| described.parts(member)).collect();
+            if members.is_empty() {
+                let known = parts.iter().filter_map(|part| part["properties"].as_object());
+                let known: Vec<&str> = known.flat_map(Map::keys).map(String::as_str).collect();
+                ensure!(!known.is_empty(), "the schema of the request names no members there");
+                bail!("the request has no {step:?}, but: {}", known.join(", "));
+            }
+            parts = members;
+        }
+        let types: BTreeSet<String> = parts.into_iter().flat_map(types).collect();
+        ensure!(!types.is_empty(), "the schema of the request does not tell its type");
+        Ok(Column { path: path.into_iter().map(str::to_owned).collect(), types, is_required })
+    }
+
+    /// Whether one of the two holds the other.
+    pub fn overlaps(&self, other: &Column) -> bool {
+        self.path.starts_with(&other.path) || other.path.starts_with(&self.path)
+    }
+
+    /// What is not of the column's type stays text, which the server refuses in its own words.
+    pub fn put(&self, cell: &str, delimiter: u8, request: &mut Value) {
+        let takes = |name: &str| self.types.contains(name);
+        let value = match cell.trim() {
+            "" if cell.is_empty() || !takes("string") => {
+                if !(self.is_required && takes("null")) {
+                    return;
+                }
+                Some(Value::Null)
+            }
+            _ if takes("string") => None,
+            text => self.types.iter().find_map(|name| match name.as_str() {
+                "boolean" => boolean(text).map(Value::Bool),
+                "integer" => integer(text).map(Value::Number),
+                "number" => number(text, delimiter).map(Value::Number),
+                "array" | "object" => Json::canonical(text.as_bytes())
+                    .ok()?
+                    .parse()
+                    .ok()
+                    .filter(|value: &Value| value.is_array() || value.is_object()),
+                _ => None,
+            }),
+        };
+        let place = self.path.iter().fold(request, |place, step| &mut place[step]);
+        *place = value.unwrap_or_else(|| cell.into());
+    }
+}
+
+fn types(schema: &Value) -> Vec<String> {
+    let mut found: Vec<&str> = schema["type"].as_str().into_iter().collect();
+    found.extend(schema["type"].as_array().into_iter().flatten().filter_map(Value::as_str));
+    for value in schema["enum"].as_array().into_iter().flatten().chain(schema.get("const")) {
+        found.push(match value {
+            Value::Null => "null",
+            Value::Bool(_) => "boolean",
+            Value::Number(number) if number.is_f64() => "number",
+            Value::Number(_) => "integer",
+            Value::String(_) => "string",
+            Value::Array(_) => "array",
+            Value::Object(_) => "object",
+        });
+    }
+    found.into_iter().map(str::to_owned).collect()
+}
+
+fn boolean(text: &str) -> Option<bool> {
+    match text.to_ascii_lowercase().as_str() {
+        "true" | "yes" | "1" => Some(true),
+        "false" | "no" | "0" => Some(false),
+        _ => None,
+    }
+}
+
+/// Digits only. `1.000` may be a thousand, `10.00` may be meant as 1000 cents, and `1.2E+15` is
+/// what a spreadsheet has left of a longer number.
+fn integer(text: &str) -> Option<Number> {
+    text.parse::<i64>().map(Number::from).or_else(|_| text.parse::<u64>().map(Number::from)).ok()
+}
+
+/// A comma or a point may stand before the decimals, unless it could as well stand before
+/// thousands: a comma anywhere, a point in files with semicolons.
+fn number(text: &str, delimiter: u8) -> Option<Number> {
+    let digits = text.trim_start_matches(['+', '-']);
+    if digits.bytes().all(|byte| byte.is_ascii_digit()) {
+        return integer(text);
+    }
+    let marks: &[char] = if delimiter == b';' { &[',', '.'] } else { &[','] };
+    let may_be_thousands = digits.split_once(marks).is_some_and(|(before, behind)| {
+        (1..=3).contains(&before.len()) && !before.starts_with('0') && behind.len() == 3
+    });
+    if may_be_thousands {
+        return None;
+    }
+    Number::from_f64(text.replace(',', ".").parse().ok()?)
+}

@@ -1,0 +1,170 @@
+//! Sends lines until each has its outcome, by the rules of the clients (`docs/clients`).
+//!
+//! An entity has one line under way at a time. The server keeps the order within a request, but it
+//! may be too busy for one line and take the next, and then the first could only come second.
+
+use super::ids::next_try;
+use super::lines::{Line, Target};
+use super::link::{Heard, Link};
+use indicatif::ProgressBar;
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
+
+const FIRST_WAIT: Duration = Duration::from_millis(50);
+const WAIT_MAX: Duration = Duration::from_secs(2);
+const REUSED: &str = "its command id was used for another request";
+
+#[derive(Debug, Clone)]
+pub enum Outcome {
+    /// No try can have done anything.
+    NotSent,
+    /// A try may have happened. Only what is recorded settles that: any other "no" speaks of a
+    /// later try, while that one may still be under way.
+    Unknown,
+    New,
+    There,
+    /// With the id under which it can be sent again.
+    Refused {
+        reason: String,
+        id: Option<String>,
+    },
+}
+
+pub struct Courier {
+    pub link: Link,
+    /// How long no line may get its outcome.
+    pub deadline: Duration,
+    pub bar: ProgressBar,
+}
+
+impl Courier {
+    /// The outcome of each, and why nothing more can be sent where that is so.
+    pub async fn deliver(&mut self, lines: &[Line]) -> (Vec<Outcome>, Result<(), String>) {
+        let mut outcomes = vec![Outcome::NotSent; lines.len()];
+        for round in rounds(lines) {
+            if let Err(reason) = self.settle(lines, round, &mut outcomes).await {
+                return (outcomes, Err(reason));
+            }
+        }
+        (outcomes, Ok(()))
+    }
+
+    async fn settle(
+        &mut self,
+        lines: &[Line],
+        mut open: Vec<usize>,
+        outcomes: &mut [Outcome],
+    ) -> Result<(), String> {
+        let (mut since, mut wait_max, mut stop) = (Instant::now(), FIRST_WAIT, None);
+        loop {
+            let texts: Vec<&str> = open.iter().map(|at| lines[*at].text.as_str()).collect();
+            let answers = match lines[open[0]].to {
+                Target::Bundle => vec![self.link.bundle(texts[0]).await],
+                Target::Entity(_) | Target::New => self.link.commands(&texts).await,
+            };
+            let (mut wait, mut last) = (wait_max.mul_f64(rand::random()), String::new());
+            for (at, heard) in std::mem::take(&mut open).into_iter().zip(answers) {
+                let is_in_doubt = matches!(outcomes[at], Outcome::Unknown);
+                let told = || format!("line {}: {}", lines[at].number, heard.reason());
+                match &heard {
+                    Heard::Busy { wait: wanted, .. } => {
+                        (wait, last) = (wait.max(*wanted), told());
+                        open.push(at);
+                    }
+                    Heard::Doubt(_) => {
+                        (outcomes[at], last) = (Outcome::Unknown, told());
+                        open.push(at);
+                    }
+                    Heard::Barred(_) => stop = stop.or(Some(told())),
+                    Heard::Refused { .. } if is_in_doubt => {
+                        stop = stop.or(Some(format!("{}, after a try without an answer", told())));
+                    }
+                    Heard::Refused { .. } | Heard::Recorded { .. } => {
+                        outcomes[at] = self.judge(&lines[at], heard).await;
+                        (since, wait_max) = (Instant::now(), FIRST_WAIT);
+                        self.bar.inc(1);
+                    }
+                }
+            }
+            if open.is_empty() {
+                self.bar.set_message("");
+                return stop.map_or(Ok(()), Err);
+            }
+            if since.elapsed().saturating_add(wait) > self.deadline {
+                return Err(last);
+            }
+            self.bar.set_message(format!("trying again: {last}"));
+            tokio::time::sleep(wait).await;
+            wait_max = WAIT_MAX.min(wait_max * 2);
+        }
+    }
+
+    /// What a last word of the server means for a line.
+    async fn judge(&mut self, line: &Line, heard: Heard) -> Outcome {
+        let refused =
+            |reason: &str| Outcome::Refused { reason: reason.into(), id: line.id.clone() };
+        match (&heard, &line.id) {
+            (Heard::Recorded { is_mismatch: true, rejection: None, .. }, _) if !line.is_id_made => {
+                refused(REUSED)
+            }
+            (Heard::Recorded { is_replayed: true, rejection: None, .. }, _) => Outcome::There,
+            (Heard::Recorded { rejection: None, .. }, _) => Outcome::New,
+            (Heard::Recorded { is_replayed: false, rejection: Some(reason), .. }, Some(id)) => {
+                Outcome::Refused { reason: reason.clone(), id: Some(next_try(id)) }
+            }
+            (Heard::Recorded { is_mismatch, rejection: Some(reason), .. }, Some(id)) => {
+                let is_other = *is_mismatch && !line.is_id_made;
+                match self.follow(line, next_try(id), reason).await {
+                    Outcome::There if is_other => refused(REUSED),
+                    Outcome::Refused { reason, id } if is_other => {
+                        Outcome::Refused { reason: format!("{REUSED}, {reason}"), id }
+                    }
+                    outcome => outcome,
+                }
+            }
+            // With `commands.reuse = "refuse"`, this is all that is said of a line that was mended.
+            (Heard::Refused { code, reason }, Some(id))
+                if code == "command-id-reused" && line.is_id_made =>
+            {
+                self.follow(line, id.clone(), reason).await
+            }
+            _ => refused(heard.reason()),
+        }
+    }
+
+    /// Looks whether a line has happened under this id, or that of a later try. Where that cannot
+    /// be read it stays refused, under an id that cannot happen twice.
+    async fn follow(&mut self, line: &Line, mut id: String, reason: &str) -> Outcome {
+        let mut reason = reason.to_owned();
+        while let Target::Entity(entity) = &line.to
+            && let Heard::Recorded { rejection, .. } = self.link.look_up(entity, &id).await
+        {
+            let Some(newer) = rejection else { return Outcome::There };
+            (reason, id) = (newer, next_try(&id));
+        }
+        Outcome::Refused { reason, id: Some(id) }
+    }
+}
+
+/// Which lines go together, by their places. A bundle goes alone, behind all lines before it.
+fn rounds(lines: &[Line]) -> Vec<Vec<usize>> {
+    let mut rounds: Vec<Vec<usize>> = Vec::new();
+    let (mut first, mut next_of) = (0, HashMap::new());
+    for (at, line) in lines.iter().enumerate() {
+        let round = match &line.to {
+            Target::New => first,
+            Target::Entity(entity) => {
+                let next = next_of.entry(entity).or_insert(0);
+                *next = first.max(*next) + 1;
+                *next - 1
+            }
+            Target::Bundle => {
+                first = rounds.len() + 1;
+                rounds.len()
+            }
+        };
+        rounds.resize(rounds.len().max(round + 1), Vec::new());
+        rounds[round].push(at);
+    }
+    rounds
+}

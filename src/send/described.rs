@@ -1,0 +1,61 @@
+//! What a server says of its commands. This is read from its OpenAPI, which every caller may have.
+
+use anyhow::bail;
+use serde_json::Value;
+
+pub struct Described(pub Value);
+
+impl Described {
+    fn operation(&self, entity_type: &str, command: &str) -> &Value {
+        &self.0["paths"][format!("/v1/entities/{entity_type}/{{id}}/{command}")]["post"]
+    }
+
+    /// Whether an entity takes the command only to come into being.
+    pub fn only_creates(&self, entity_type: &str, command: &str) -> bool {
+        self.operation(entity_type, command)["responses"].get("409").is_some()
+    }
+
+    /// Whether the server makes the entity's id where none is given.
+    pub fn makes_ids(&self, entity_type: &str, command: &str) -> bool {
+        self.0["paths"][format!("/v1/entities/{entity_type}/{command}")].get("post").is_some()
+    }
+
+    /// The schema of a command's requests; `null` where it has none.
+    pub fn request(&self, entity_type: &str, command: &str) -> anyhow::Result<&Value> {
+        let operation = self.operation(entity_type, command);
+        if operation.is_null() {
+            let mut known = Vec::new();
+            for (path, methods) in self.0["paths"].as_object().into_iter().flatten() {
+                if let Some(rest) = path.strip_prefix("/v1/entities/")
+                    && rest.contains("/{id}/")
+                    && methods.get("post").is_some()
+                {
+                    known.push(rest.replace("/{id}/", "."));
+                }
+            }
+            bail!(
+                "the server has no {entity_type}.{command} for you; it has: {}",
+                known.join(", ")
+            );
+        }
+        Ok(&operation["requestBody"]["content"]["application/json"]["schema"])
+    }
+
+    /// A schema, and all that it refers to or is combined from.
+    pub fn parts<'d>(&'d self, schema: &'d Value) -> Vec<&'d Value> {
+        let (mut parts, mut open) = (Vec::<&Value>::new(), vec![schema]);
+        while let Some(part) = open.pop() {
+            if parts.iter().any(|seen| std::ptr::eq(*seen, part)) {
+                continue;
+            }
+            parts.push(part);
+            let reference = part["$ref"].as_str();
+            open.extend(reference.and_then(|to| crate::handler::integers::follow(&self.0, to)));
+            for keyword in ["allOf", "anyOf", "oneOf"] {
+                open.extend(part[keyword].as_array().into_iter().flatten());
+            }
+            open.extend(["then", "else"].iter().filter_map(|keyword| part.get(keyword)));
+        }
+        parts
+    }
+}

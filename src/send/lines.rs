@@ -1,0 +1,286 @@
+//! The records of a file as commands and bundles, each with its id.
+
+use super::columns::Column;
+use super::described::Described;
+use super::file::{Header, Record, Records};
+use super::ids::Ids;
+use crate::cli::SendArgs;
+use crate::core::Json;
+use anyhow::{Context, anyhow, bail, ensure};
+use serde_json::{Map, Value, json};
+use std::collections::HashMap;
+
+/// The two columns that a file of refused lines has more: the id that stays with a line however it
+/// is mended, and what was wrong.
+pub const KEPT_ID: &str = "quokka_id";
+pub const REASON: &str = "quokka_refused";
+
+const NEEDS_BATCH: &str = "it has no command id, and nobody can see whether an equal line that was \
+    sent before is this one, or last month's. Say what these lines are, such as --batch \
+    rent-2027-01: under one name, each happens once. Or name a column that tells commands apart by \
+    --command-id-from";
+
+/// One that is ready to be sent.
+pub struct Line {
+    pub number: u64,
+    pub record: Record,
+    /// As the server takes it.
+    pub text: String,
+    pub to: Target,
+    /// None for a bundle whose commands have ids of their own.
+    pub id: Option<String>,
+    /// Whether the id was made from what the line says. Another request under such an id can only
+    /// be this line, mended.
+    pub is_id_made: bool,
+}
+
+pub enum Target {
+    /// As `type/id`.
+    Entity(String),
+    /// One whose id the server makes.
+    New,
+    Bundle,
+}
+
+pub struct Lines<'a> {
+    args: &'a SendArgs,
+    described: &'a Described,
+    records: Records,
+    /// None where each line is a whole command.
+    requests: Option<Requests<'a>>,
+    ids: Ids,
+    /// Whether these are lines that were refused.
+    has_kept_ids: bool,
+}
+
+/// A command or bundle before it is given an id.
+struct Draft {
+    body: Value,
+    id: Option<String>,
+    is_id_wanted: bool,
+}
+
+impl<'a> Lines<'a> {
+    pub fn open(args: &'a SendArgs, described: &'a Described) -> anyhow::Result<Lines<'a>> {
+        let records = Records::open(&args.file, args.encoding.as_deref())?;
+        let requests = match (&args.command, &records.header) {
+            (Some(command), header) => Some(Requests::new(args, described, command, header)?),
+            (None, None) => None,
+            (None, Some(_)) => bail!("say by --command TYPE.COMMAND what the lines of CSV are"),
+        };
+        let ids = Ids::new(args.batch.as_deref())?;
+        Ok(Lines { args, described, records, requests, ids, has_kept_ids: false })
+    }
+
+    pub fn header(&self) -> Option<Header> {
+        self.records.header.clone()
+    }
+
+    /// Reads all lines, and counts them.
+    pub fn check(mut self, on_line: impl Fn()) -> anyhow::Result<u64> {
+        let mut count = 0;
+        while let Some(record) = self.records.next()? {
+            self.draft(&record).with_context(|| format!("line {}", self.records.line))?;
+            count += 1;
+            on_line();
+        }
+        Ok(count)
+    }
+
+    pub fn next(&mut self) -> anyhow::Result<Option<Line>> {
+        let Some(record) = self.records.next()? else { return Ok(None) };
+        let Draft { mut body, mut id, is_id_wanted } = self.draft(&record)?;
+        if is_id_wanted {
+            let whole = Json::canonical_around(body.to_string().as_bytes(), 3)?;
+            id = Some(self.ids.next(&whole)?);
+        }
+        let to = match (&body["entity_type"], &body["entity_id"]) {
+            _ if body["commands"].is_array() => Target::Bundle,
+            (Value::String(of), Value::String(id)) => Target::Entity(format!("{of}/{id}")),
+            _ => Target::New,
+        };
+        if let Some(id) = &id {
+            give_id(&mut body, id);
+        }
+        let (number, text) = (self.records.line, body.to_string());
+        Ok(Some(Line { number, record, text, to, id, is_id_made: is_id_wanted }))
+    }
+
+    fn draft(&mut self, record: &Record) -> anyhow::Result<Draft> {
+        let (mut body, kept_id) = match (record, &self.requests) {
+            (Record::Cells(cells), Some(requests)) => requests.of_cells(cells)?,
+            (Record::Cells(_), None) => bail!("CSV needs --command"),
+            (Record::Object(object), requests) => {
+                let mut object = object.clone();
+                object.remove(REASON);
+                let kept_id = object.remove(KEPT_ID).as_ref().map(as_id).transpose()?;
+                match requests {
+                    Some(requests) => (requests.of_object(object)?, kept_id),
+                    None => (Value::Object(object), kept_id),
+                }
+            }
+        };
+        self.has_kept_ids |= kept_id.is_some();
+        let commands =
+            body["commands"].as_array().map_or(std::slice::from_ref(&body), Vec::as_slice);
+        ensure!(
+            commands.iter().all(|command| command.get("entity_type").is_some()),
+            "it has no entity_type; where the lines are requests, name their --command"
+        );
+        let has_own_id = commands.iter().any(|command| !command["command_id"].is_null());
+        let happens_once = commands.iter().any(|command| {
+            let text = |name: &str| command[name].as_str().unwrap_or_default();
+            command["entity_id"].is_string()
+                && self.described.only_creates(text("entity_type"), text("command"))
+        });
+        let own_id = body.as_object_mut().and_then(|members| members.remove("command_id"));
+        let own_id = own_id.filter(|id| !id.is_null()).as_ref().map(as_id).transpose()?;
+        let id = kept_id.filter(|id| !id.is_empty()).or(own_id);
+        let is_id_wanted = id.is_none() && !has_own_id;
+        if is_id_wanted {
+            // Counted here, it could get the id of an equal line in the file that these came from.
+            ensure!(!self.has_kept_ids, "it has no {KEPT_ID}: add new lines to the first file");
+            ensure!(happens_once || self.args.batch.is_some(), NEEDS_BATCH);
+        }
+        Ok(Draft { body, id, is_id_wanted })
+    }
+}
+
+/// All commands of a bundle get the same, but for further ones of one entity.
+fn give_id(body: &mut Value, id: &str) {
+    let Some(commands) = body.get_mut("commands").and_then(Value::as_array_mut) else {
+        return body["command_id"] = id.into();
+    };
+    let mut seen = HashMap::new();
+    for command in commands {
+        let entity = format!("{}{}", command["entity_type"], command["entity_id"]);
+        command["command_id"] = match seen.entry(entity).and_modify(|n| *n += 1).or_insert(1) {
+            1 => id.into(),
+            count => format!("{id}:{count}").into(),
+        };
+    }
+}
+
+fn as_id(value: &Value) -> anyhow::Result<String> {
+    match value {
+        Value::String(text) => Ok(text.trim().to_owned()),
+        Value::Number(number) if !number.is_f64() => Ok(number.to_string()),
+        Value::Null => Ok(String::new()),
+        other => bail!("{other} cannot be an id"),
+    }
+}
+
+/// Makes commands of lines that are requests, and hold their ids among them.
+struct Requests<'a> {
+    entity_type: &'a str,
+    command: &'a str,
+    /// For `entity_id` and `command_id`.
+    sources: [IdSource<'a>; 2],
+    skip: &'a [String],
+    makes_ids: bool,
+    header: Option<Header>,
+    /// For each name of the header; none where it is not for the request.
+    columns: Vec<Option<Column>>,
+}
+
+struct IdSource<'a> {
+    member: &'static str,
+    column: &'a str,
+    /// Whether a flag names it, so that it has to be there.
+    is_named: bool,
+    /// Whether the request has a member of that name, too.
+    is_in_request: bool,
+}
+
+impl<'a> Requests<'a> {
+    fn new(
+        args: &'a SendArgs,
+        described: &Described,
+        command: &'a str,
+        header: &Option<Header>,
+    ) -> anyhow::Result<Requests<'a>> {
+        let (entity_type, command) =
+            command.split_once('.').context("--command takes TYPE.COMMAND, as account.open")?;
+        let schema = described.request(entity_type, command)?;
+        let source = |member: &'static str, named: &'a Option<String>| {
+            let column = named.as_deref().unwrap_or(member);
+            let mut parts = described.parts(schema).into_iter();
+            let is_in_request = parts.any(|part| part["properties"].get(column).is_some());
+            IdSource { member, column, is_named: named.is_some(), is_in_request }
+        };
+        let sources =
+            [source("entity_id", &args.id_from), source("command_id", &args.command_id_from)];
+        let names = header.as_ref().map_or(&[][..], |header| &header.names);
+        for source in sources.iter().filter(|source| source.is_named && header.is_some()) {
+            let (column, is_there) =
+                (source.column, names.iter().any(|name| name == source.column));
+            ensure!(is_there, "there is no column {column:?}; the first line names {names:?}");
+        }
+        let mut columns: Vec<Option<Column>> = Vec::new();
+        for (at, name) in names.iter().enumerate() {
+            if ["", KEPT_ID, REASON].contains(&name.as_str()) || args.skip.contains(name) {
+                columns.push(None);
+                continue;
+            }
+            ensure!(!names[..at].contains(name), "there are two columns {name:?}");
+            if sources.iter().any(|source| source.column == name && !source.is_in_request) {
+                columns.push(None);
+                continue;
+            }
+            let column = Column::of(described, schema, name).map_err(|error| {
+                anyhow!("column {name:?}: {error}. Rename it, or leave it out by --skip")
+            })?;
+            let overlaps = columns.iter().flatten().any(|other| other.overlaps(&column));
+            ensure!(!overlaps, "column {name:?} and one before it fill the same member");
+            columns.push(Some(column));
+        }
+        let (makes_ids, header) = (described.makes_ids(entity_type, command), header.clone());
+        Ok(Requests { entity_type, command, sources, skip: &args.skip, makes_ids, header, columns })
+    }
+
+    /// The command, and the id that was kept for it.
+    fn of_cells(&self, cells: &[String]) -> anyhow::Result<(Value, Option<String>)> {
+        let Header { names, delimiter } = self.header.as_ref().context("there is no header")?;
+        let mut request = json!({});
+        for ((cell, column), name) in cells.iter().zip(&self.columns).zip(names) {
+            if let Some(column) = column {
+                column.put(cell, *delimiter, &mut request);
+            }
+            let is_lost = name.is_empty() && !cell.trim().is_empty() && !self.skip.contains(name);
+            ensure!(!is_lost, "{cell:?} is in a column without a name; --skip '' leaves those out");
+        }
+        let cell = |wanted: &str| {
+            names.iter().position(|name| name == wanted).map(|at| cells[at].trim().to_owned())
+        };
+        let ids = self.sources.each_ref().map(|source| cell(source.column));
+        Ok((self.command(ids, request)?, cell(KEPT_ID)))
+    }
+
+    fn of_object(&self, mut request: Map<String, Value>) -> anyhow::Result<Value> {
+        let id = |source: &IdSource| request.get(source.column).map(as_id).transpose();
+        let ids = [id(&self.sources[0])?, id(&self.sources[1])?];
+        request.retain(|name, _| {
+            let is_id = |source: &IdSource| source.column == name && !source.is_in_request;
+            !self.skip.contains(name) && !self.sources.iter().any(is_id)
+        });
+        self.command(ids, request.into())
+    }
+
+    fn command(&self, ids: [Option<String>; 2], request: Value) -> anyhow::Result<Value> {
+        let mut body = json!({"entity_type": self.entity_type, "command": self.command});
+        body["request"] = request;
+        for (source, id) in self.sources.iter().zip(ids) {
+            // An empty id of an entity goes to the server, which refuses it. One of a command
+            // cannot: nothing would tie the mended line to this one.
+            let id = id.or(source.is_named.then(String::new));
+            let is_lacking = source.member == "command_id" && id.as_deref() == Some("");
+            ensure!(!is_lacking, "it has no {}", source.column);
+            if let Some(id) = id {
+                body[source.member] = id.into();
+            }
+        }
+        let has_entity = self.makes_ids || body.get("entity_id").is_some();
+        ensure!(has_entity, "name the column with the id of the {} by --id-from", self.entity_type);
+        Ok(body)
+    }
+}

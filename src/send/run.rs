@@ -1,0 +1,116 @@
+//! Reads a file once to see that it can be sent, and once more to send it, a part at a time.
+
+use super::deliver::{Courier, Outcome};
+use super::described::Described;
+use super::lines::{Line, Lines};
+use super::link::Link;
+use super::refused::Refused;
+use crate::cli::SendArgs;
+use anyhow::{Context, anyhow, bail};
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use std::fmt;
+use std::io::Write;
+
+/// The most lines in memory, and their bytes but for the last one: proxies take a MiB by default.
+const PART_LINES: usize = 4000;
+const PART_BYTES: usize = 768 * 1024;
+/// How many refusals are shown; the file has all.
+const SHOWN_MAX: u64 = 10;
+
+#[derive(Default)]
+struct Tally {
+    all: u64,
+    new: u64,
+    there: u64,
+    refused: u64,
+    unknown: u64,
+}
+
+/// Sends a file, and prints what came of it. An error where not every line has happened.
+pub async fn send(args: &SendArgs) -> anyhow::Result<()> {
+    let file = args.file.display();
+    let mut link = Link::new(&args.url, args.trust.token.as_deref(), args.trust.ca.as_deref())?;
+    let described = link.get("/v1/openapi.json").await;
+    let described = Described(described.with_context(|| format!("cannot ask {}", args.url))?);
+    let bar = ProgressBar::no_length().with_finish(ProgressFinish::AndClear);
+    bar.set_style(ProgressStyle::with_template("{elapsed} {spinner} {pos} lines read")?);
+    let all = Lines::open(args, &described).and_then(|lines| lines.check(|| bar.inc(1)));
+    let all = all.with_context(|| format!("nothing of {file} was sent"))?;
+    bar.reset();
+    bar.set_length(all);
+    bar.set_style(ProgressStyle::with_template(
+        "{elapsed} {bar:30} {pos} of {len} lines, {eta} left {wide_msg}",
+    )?);
+    let lines = Lines::open(args, &described)?;
+    let mut refused = Refused::new(lines.header(), args.encoding.as_deref())?;
+    let mut courier = Courier { link, deadline: args.deadline, bar };
+    let mut tally = Tally { all, ..Tally::default() };
+    let sent = send_all(lines, &mut courier, &mut refused, &mut tally).await;
+    drop(courier);
+    // A reader that left early is no error.
+    let _ = writeln!(std::io::stdout(), "{file}: {tally}");
+    if let Err(error) = sent {
+        bail!(
+            "{error:#}\nSend the file again as you did now: it goes on, and nothing happens twice"
+        );
+    }
+    if tally.refused > 0 {
+        let path = refused.save(&args.file);
+        let path = path.with_context(|| format!("{file}.refused cannot be written"))?;
+        bail!("what was refused is in {}: mend it there, and send that file", path.display());
+    }
+    Ok(())
+}
+
+async fn send_all(
+    mut lines: Lines<'_>,
+    courier: &mut Courier,
+    refused: &mut Refused,
+    tally: &mut Tally,
+) -> anyhow::Result<()> {
+    loop {
+        let (mut part, mut bytes) = (Vec::<Line>::new(), 0);
+        while part.len() < PART_LINES
+            && bytes < PART_BYTES
+            && let Some(line) = lines.next()?
+        {
+            bytes += line.text.len();
+            part.push(line);
+        }
+        if part.is_empty() {
+            return Ok(());
+        }
+        let (outcomes, ended) = courier.deliver(&part).await;
+        for (line, outcome) in part.into_iter().zip(outcomes) {
+            match outcome {
+                Outcome::NotSent => {}
+                Outcome::Unknown => tally.unknown += 1,
+                Outcome::New => tally.new += 1,
+                Outcome::There => tally.there += 1,
+                Outcome::Refused { reason, id } => {
+                    tally.refused += 1;
+                    if tally.refused <= SHOWN_MAX {
+                        let show = || writeln!(std::io::stderr(), "line {}: {reason}", line.number);
+                        let _ = courier.bar.suspend(show);
+                    }
+                    refused.add(line.record, id.as_deref(), &reason)?;
+                }
+            }
+        }
+        ended.map_err(|reason| anyhow!(reason))?;
+    }
+}
+
+impl fmt::Display for Tally {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Tally { all, new, there, refused, unknown } = *self;
+        write!(f, "{new} new, {there} there already, {refused} refused")?;
+        let not_sent = all.saturating_sub(new + there + refused + unknown);
+        for (count, words) in [(unknown, "unknown"), (not_sent, "not sent")] {
+            if count > 0 {
+                write!(f, ", {count} {words}")?;
+            }
+        }
+        Ok(())
+    }
+}
