@@ -664,7 +664,7 @@ fn scripts_can_be_run() {
         ["tests/run", "tests/readme", ".ci/run", "deploy/entrypoint.sh"].map(PathBuf::from),
     );
     scripts.extend(["tests/deploy", "tests/types", "deploy/debian/postinst"].map(PathBuf::from));
-    scripts.push("tests/openapi".into());
+    scripts.extend(["tests/openapi", "tests/tutorial"].map(PathBuf::from));
     let is_executable = |path: &PathBuf| {
         std::fs::metadata(root().join(path)).unwrap().permissions().mode() & 0o111 != 0
     };

@@ -38,6 +38,8 @@ pub struct Records {
     pub header: Option<Header>,
     /// Where the record that was read last begins.
     pub line: u64,
+    /// Whether a space follows each delimiter of the first line, and so belongs to no cell.
+    is_spaced: bool,
     source: Source,
 }
 
@@ -52,9 +54,10 @@ impl Records {
         text.by_ref().take(HEAD_BYTES).read_to_end(&mut head)?;
         ensure!(!head.contains(&0), "it is no text; save it as CSV");
         match head.trim_ascii_start().first() {
-            Some(b'{') | None => {
+            None => bail!("it is empty"),
+            Some(b'{') => {
                 let source = Source::Json(BufReader::new(Box::new(Cursor::new(head).chain(text))));
-                return Ok(Records { header: None, line: 0, source });
+                return Ok(Records { header: None, line: 0, is_spaced: false, source });
             }
             Some(b'[') => bail!("it is one JSON list; `jq -c '.[]'` makes lines of that"),
             Some(_) => {}
@@ -76,11 +79,12 @@ impl Records {
             .terminator(Terminator::Any(line_end))
             .from_reader(Box::new(text) as Box<dyn Read>);
         let source = Source::Csv { reader, line_end, next_line: 1 };
-        let mut records = Records { header: None, line: 0, source };
+        let mut records = Records { header: None, line: 0, is_spaced: false, source };
         if has_hint {
             records.cells()?;
         }
         let names = records.cells()?.unwrap_or_default();
+        records.is_spaced = names.iter().skip(1).all(|name| name.starts_with(' '));
         let names = names.iter().map(|name| name.trim().to_owned()).collect();
         records.header = Some(Header { names, delimiter });
         Ok(records)
@@ -99,6 +103,11 @@ impl Records {
         let (Some(mut cells), Some(Header { names, .. })) = (self.cells()?, &self.header) else {
             return Ok(None);
         };
+        for cell in cells.iter_mut().skip(1).filter(|cell| self.is_spaced && cell.starts_with(' '))
+        {
+            cell.remove(0);
+            ensure!(!cell.starts_with('"'), "a space stands before a quote; remove it");
+        }
         while cells.len() > names.len() && cells.pop_if(|last| last.trim().is_empty()).is_some() {}
         let (has, wanted) = (cells.len(), names.len());
         ensure!(has == wanted, "it has {has} cells, and the first line names {wanted} columns");

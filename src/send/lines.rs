@@ -15,6 +15,9 @@ use std::collections::HashMap;
 pub const KEPT_ID: &str = "quokka_id";
 pub const REASON: &str = "quokka_refused";
 
+/// What spreadsheets call a last line that sums up.
+const SUMS: [&str; 5] = ["total", "totals", "sum", "summe", "gesamt"];
+
 const NEEDS_BATCH: &str = "it has no command id, and nobody can see whether an equal line that was \
     sent before is this one, or last month's. Say what these lines are, such as --batch \
     rent-2027-01: under one name, each happens once. Or name a column that tells commands apart by \
@@ -78,12 +81,19 @@ impl<'a> Lines<'a> {
 
     /// Reads all lines, and counts them.
     pub fn check(mut self, on_line: impl Fn()) -> anyhow::Result<u64> {
-        let mut count = 0;
+        let (mut count, mut last) = (0, Value::Null);
         while let Some(record) = self.records.next()? {
-            self.draft(&record).with_context(|| format!("line {}", self.records.line))?;
+            last = self.draft(&record).with_context(|| format!("line {}", self.records.line))?.body;
             count += 1;
             on_line();
         }
+        // A command that creates would pay the sum of all lines to an entity of that name.
+        let entity = last["entity_id"].as_str().unwrap_or_default();
+        let is_sum = SUMS.iter().any(|word| word.eq_ignore_ascii_case(entity));
+        ensure!(
+            !is_sum || count == 1 || self.records.header.is_none(),
+            "its last line, {entity:?}, seems to sum up the others: remove it, or move it up"
+        );
         Ok(count)
     }
 

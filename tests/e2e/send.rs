@@ -218,6 +218,7 @@ async fn files_are_read_as_people_save_them_or_not_at_all() {
         (plain.replace('\n', "\r").into_bytes(), ""),
         ("sep=;\nno; owner;\na;\"Zoë, \"\"Z\"\"\";\n\nb;Bob;".into(), ""),
         (utf_16("\u{feff}no\towner\r\na\tZoë, \"Z\"\r\nb\tBob\r\n".into()), ""),
+        ("no; owner\na; Zoë, \"Z\"\nb; Bob\n".into(), ""),
         (utf_16(plain.into()), ""),
         (latin.clone(), "--encoding windows-1252"),
     ] {
@@ -234,6 +235,9 @@ async fn files_are_read_as_people_save_them_or_not_at_all() {
         (b"no,owner,\nc,C,D\n", "line 2: \"D\" is in a column without a name"),
         (b"Customers\nno,owner\nc,C\n", "there is no column \"no\""),
         (b"{\"no\":\"c\"}\n{\"no\":\"d\",\"no\":\"e\"}", "line 2: a line holds one JSON object"),
+        (b"no,amount\nc,1\nd,2\nTotal,3\n", "seems to sum up"),
+        (b"no, owner\nc, \"C\"\n", "line 2: a space stands before a quote"),
+        (b"", "it is empty"),
         (b"[{\"no\":\"c\"}]", "one JSON list"),
     ] {
         desk.write("in.csv", saved);
