@@ -2,6 +2,7 @@
 
 mod cert;
 mod develop;
+mod send;
 mod transfer;
 mod verify;
 
@@ -12,6 +13,7 @@ use clap::{Args, Parser, Subcommand};
 pub use develop::{
     ClientArgs, DevArgs, Folders, Language, NewArgs, ReplayArgs, TestArgs, TypesArgs,
 };
+pub use send::SendArgs;
 use std::path::PathBuf;
 use std::time::Duration;
 pub use transfer::{Database, ExportArgs, ImportArgs};
@@ -80,6 +82,9 @@ pub enum Command {
     /// Send load to a running server, measure it, and check that it kept its word
     #[command(after_help = BENCH_EXAMPLES)]
     Bench(BenchArgs),
+    /// Send the lines of a CSV or JSON file as commands that happen once
+    #[command(after_help = send::EXAMPLES)]
+    Send(SendArgs),
     /// Show the nodes of a cluster, as one of them sees it
     #[command(after_help = CLUSTER_EXAMPLES)]
     Cluster(ClusterArgs),

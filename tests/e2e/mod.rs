@@ -25,6 +25,7 @@ mod on_sale;
 mod operations;
 mod retired;
 mod secrets;
+mod send;
 mod stop;
 mod traces;
 mod two_servers;
