@@ -1,7 +1,10 @@
-//! Tells the program its commit, and links development builds to a fixed address.
+//! Tells the program its commit, and links development builds so that they take less memory.
 
 use std::path::Path;
 use std::process::Command;
+
+/// Keeps one of functions that have the same code. LLD knows it, GNU ld does not.
+const FOLD: &str = "-Wl,--icf=all";
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
@@ -14,7 +17,24 @@ fn main() {
     // read and apply. Tests hold this program to limits of memory.
     if setting("PROFILE") == "debug" && setting("TARGET").ends_with("-linux-gnu") {
         println!("cargo::rustc-link-arg-bins=-no-pie");
+        // And megabytes of functions that are alike.
+        if linker_takes(FOLD, &setting("RUSTC"), &setting("TARGET"), &setting("OUT_DIR")) {
+            println!("cargo::rustc-link-arg-bins={FOLD}");
+        }
     }
+}
+
+/// Whether an empty program can be linked with this argument.
+fn linker_takes(argument: &str, rustc: &str, target: &str, folder: &str) -> bool {
+    let source = Path::new(folder).join("empty.rs");
+    let mut link = Command::new(rustc);
+    link.arg(&source).args(["--target", target, "--out-dir", folder]);
+    link.arg(format!("-Clink-arg={argument}"));
+    link.args(std::env::var("RUSTC_LINKER").map(|linker| format!("-Clinker={linker}")));
+    let flags = std::env::var("CARGO_ENCODED_RUSTFLAGS").unwrap_or_default();
+    link.args(flags.split('\x1f').filter(|flag| !flag.is_empty()));
+    std::fs::write(&source, "fn main() {}").is_ok()
+        && link.output().is_ok_and(|output| output.status.success())
 }
 
 fn checked_out() -> Option<String> {

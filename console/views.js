@@ -183,5 +183,6 @@ function queryForm(view, columns, query, copy) {
   };
   return form("card.query", find, conditions, h("div.tools",
     adder, words, labelled(by), labelled(sum),
-    h("button.primary", { id: "find" }, "Find"), copy));
+    h("button.primary", { id: "find" }, "Find"), copy),
+    h("small", "Conditions, orders and groups need an index of the view; words need its search."));
 }

@@ -26,8 +26,7 @@ pub struct Database {
     /// The configuration file (TOML) [default: ./quokka.toml, where it is there]
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// The database [default: that of the configuration, else of `quokka dev`, else of `quokka
-    /// serve`]
+    /// The database [default: that of the configuration]
     #[arg(long, value_name = "URL")]
     pub storage: Option<String>,
 }

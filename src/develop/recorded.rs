@@ -14,24 +14,50 @@ use anyhow::{anyhow, ensure};
 use std::path::Path;
 use std::sync::Arc;
 
-/// The configuration; with the database of `quokka dev`, where there is one and no other is named.
-pub fn find_in(folders: &Folders, storage: Option<String>) -> anyhow::Result<Config> {
-    let is_named = storage.is_some();
-    let mut config = project::find(folders, Overrides { storage, ..Overrides::default() })?;
-    let is_named = is_named || config.storage.url != Config::default().storage.url;
-    if !is_named && Path::new(DATA).exists() {
-        config.storage.url = StorageUrl::new(format!("sqlite:{DATA}/quokka.sqlite"));
-        config.archive.url = None;
-    }
+/// The configuration, and whether it or `storage` names a database.
+fn settings(folders: &Folders, storage: Option<String>) -> anyhow::Result<(Config, bool)> {
     crate::tls::install_provider();
-    Ok(config)
+    let is_named = storage.is_some();
+    let config = project::find(folders, Overrides { storage, ..Overrides::default() })?;
+    let is_named = is_named || config.storage.url != Config::default().storage.url;
+    Ok((config, is_named))
 }
 
-/// The same for a command that runs no modules. What goes wrong beside its way is logged.
-pub fn find(Database { config, storage }: &Database) -> anyhow::Result<Config> {
-    let folders = Folders { config: config.clone(), entities: None, views: None };
-    let config = find_in(&folders, storage.clone())?;
+fn of_dev(mut config: Config) -> Config {
+    config.storage.url = StorageUrl::new(format!("sqlite:{DATA}/quokka.sqlite"));
+    config.archive.url = None;
+    config
+}
+
+/// With the database of `quokka dev`, where there is one and no other is named.
+pub fn find_in(folders: &Folders, storage: Option<String>) -> anyhow::Result<Config> {
+    let (config, is_named) = settings(folders, storage)?;
+    Ok(if !is_named && Path::new(DATA).exists() { of_dev(config) } else { config })
+}
+
+/// For a command that runs no modules; `--config` means the database that it means to a server.
+/// Where none is named, `guess` decides. What goes wrong beside the command's way is logged.
+pub fn find(
+    Database { config: file, storage }: &Database,
+    guess: fn(Config) -> anyhow::Result<Config>,
+) -> anyhow::Result<Config> {
+    let folders = Folders { config: file.clone(), entities: None, views: None };
+    let (config, is_named) = settings(&folders, storage.clone())?;
     project::start_log(&config)?;
+    if is_named || file.is_some() { Ok(config) } else { guess(config) }
+}
+
+/// That of `quokka dev` or of `quokka serve`, unless this folder has both.
+pub fn the_one_here(config: Config) -> anyhow::Result<Config> {
+    if !Path::new(DATA).exists() {
+        return Ok(config);
+    }
+    let (served, config) = (config.storage.url.to_string(), of_dev(config));
+    ensure!(
+        !served.strip_prefix("sqlite:").is_some_and(|file| Path::new(file).exists()),
+        "there are two databases here: name {served} or {} by --storage",
+        config.storage.url
+    );
     Ok(config)
 }
 

@@ -13,6 +13,8 @@ use std::time::{Duration, Instant};
 const FIRST_WAIT: Duration = Duration::from_millis(50);
 const WAIT_MAX: Duration = Duration::from_secs(2);
 const REUSED: &str = "its command id was used for another request";
+const REUSED_ADVICE: &str = "if that was this line, mended, it has happened; if this is another \
+    command, give it another id, also in quokka_id";
 
 #[derive(Debug, Clone)]
 pub enum Outcome {
@@ -103,9 +105,10 @@ impl Courier {
     async fn judge(&mut self, line: &Line, heard: Heard) -> Outcome {
         let refused =
             |reason: &str| Outcome::Refused { reason: reason.into(), id: line.id.clone() };
+        let reused = || refused(&format!("{REUSED}: {REUSED_ADVICE}"));
         match (&heard, &line.id) {
             (Heard::Recorded { is_mismatch: true, rejection: None, .. }, _) if !line.is_id_made => {
-                refused(REUSED)
+                reused()
             }
             (Heard::Recorded { is_replayed: true, rejection: None, .. }, _) => Outcome::There,
             (Heard::Recorded { rejection: None, .. }, _) => Outcome::New,
@@ -115,7 +118,7 @@ impl Courier {
             (Heard::Recorded { is_mismatch, rejection: Some(reason), .. }, Some(id)) => {
                 let is_other = *is_mismatch && !line.is_id_made;
                 match self.follow(line, next_try(id), reason).await {
-                    Outcome::There if is_other => refused(REUSED),
+                    Outcome::There if is_other => reused(),
                     Outcome::Refused { reason, id } if is_other => {
                         Outcome::Refused { reason: format!("{REUSED}, {reason}"), id }
                     }

@@ -70,6 +70,7 @@ impl Tracer {
             BatchSpanProcessor::new(Counting { exporter, queue: queue.clone() }, batches);
         let tracer =
             Tracer { processor, queue, ratio: options.ratio, tells_ids: options.tells_ids };
+        tracing::info!(ratio = options.ratio, "traces are on");
         INSTALLED.set(tracer).map_err(|_| io::Error::other("this process has a tracer already"))
     }
 

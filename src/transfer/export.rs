@@ -37,7 +37,7 @@ struct Source {
 pub async fn export(args: &ExportArgs) -> anyhow::Result<()> {
     let began = Instant::now();
     let (types, entities) = wanted(&args.what)?;
-    let mut config = recorded::find(&args.database)?;
+    let mut config = recorded::find(&args.database, recorded::the_one_here)?;
     let store = recorded::open(&mut config).await?;
     let tables = store.tables().await?;
     for name in types.iter().chain(entities.iter().map(|entity| &entity.entity_type)) {
@@ -57,7 +57,7 @@ pub async fn export(args: &ExportArgs) -> anyhow::Result<()> {
         "this database has archived events: name a configuration with archive.url, by --config"
     );
     let source = Source { then: store.ends(&[]).await?.1, store, log };
-    let newest = source.newest_versions(&entities).await?;
+    let newest = source.newest_versions(&entities).await.context(config.storage.url.to_string())?;
     let mut output = match &args.to {
         Some(path) => Output::to(path)?,
         None if entities.is_empty() => Output::standard(Packing::Compressed)?,

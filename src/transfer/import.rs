@@ -27,7 +27,7 @@ type Batch = (Partition, Vec<StoredEvent>);
 /// Writes the events of an export into a database that has none of their types.
 pub async fn import(args: &ImportArgs) -> anyhow::Result<()> {
     let began = Instant::now();
-    let config = recorded::find(&args.database)?;
+    let config = recorded::find(&args.database, |_| bail!("name the new database by --storage"))?;
     let is_piped = args.file == Path::new("-");
     let name = if is_piped { "the input".into() } else { args.file.display().to_string() };
     let open = || File::open(&args.file).map_err(anyhow::Error::from);

@@ -100,8 +100,8 @@ impl Target {
             used.iter().map(EntityType::as_str).filter(|name| self.takes(name)).collect();
         ensure!(
             used.is_empty(),
-            "it has {} already, and nothing was imported: name a new database, and start its \
-             servers afterwards",
+            "it has {} already, from a server or an import, and nothing was imported: name a new \
+             database, or drop this one if it is unused, and start servers only afterwards",
             used.join(", ")
         );
         Ok(())

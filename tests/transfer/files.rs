@@ -85,6 +85,26 @@ async fn a_person_gets_whole_states_of_their_entities_and_nothing_of_others() {
     }
 }
 
+#[test]
+fn no_database_is_guessed_where_another_may_be_meant() {
+    let folder = Folder::new();
+    let sample = std::fs::canonicalize(FORMAT_1).unwrap().display().to_string();
+    let run = |arguments: &[&str]| {
+        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_quokka"));
+        let output = command.args(arguments).current_dir(folder.path("")).output().unwrap();
+        (output.status.success(), String::from_utf8(output.stderr).unwrap())
+    };
+    let (of_dev, served) = ("sqlite:.quokka/quokka.sqlite", "sqlite:quokka-data/quokka.sqlite");
+    std::fs::write(folder.path("quokka.toml"), "").unwrap();
+    says(run(&["import", &sample]), false, &["name the new database"]);
+    says(run(&["import", &sample, "--storage", of_dev]), true, &[]);
+    says(run(&["export"]), true, &[of_dev]);
+    says(run(&["export", "--config", "quokka.toml"]), false, &["no file quokka-data/"]);
+    says(run(&["import", &sample, "--config", "quokka.toml"]), true, &[served]);
+    says(run(&["export", "--config", "quokka.toml"]), true, &[served]);
+    says(run(&["export"]), false, &["two databases"]);
+}
+
 #[tokio::test]
 async fn a_log_with_a_hole_makes_no_file() {
     let (folder, place) = (Folder::new(), sqlite());
