@@ -46,7 +46,8 @@ pub async fn import(args: &ImportArgs) -> anyhow::Result<()> {
     let (batches, mut read) = mpsc::channel(AHEAD);
     // Not a task of the runtime, whose end would wait for a pipe that has nothing to say.
     let reading = std::thread::spawn(move || read_batches(reader, bytes_max, &batches));
-    let unfinished = "the import has not ended, and the same command goes on with it";
+    let unfinished =
+        "the import has not ended; where that can be mended, it goes on when run again";
     while let Some((partition, events)) = read.recv().await {
         target.write(&partition, &events).await.context(unfinished)?;
         bar.inc(events.len() as u64);

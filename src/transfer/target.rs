@@ -6,7 +6,7 @@
 
 use super::format::{Header, Holds, RulesInForce, Tally, TypeLine};
 use crate::core::{
-    EntityId, EntityType, HandlerVersion, Head, LogIdentity, Partition, StoredEvent, Version,
+    EntityId, EntityType, Event, HandlerVersion, LogIdentity, Partition, StoredEvent, Version,
 };
 use crate::log::archive::Archive;
 use crate::store::prune::{self, Versions};
@@ -155,12 +155,13 @@ impl Target {
         let head = self.store.head(partition).await?;
         let (there, rest) =
             events.split_at(events.partition_point(|one| one.event.event_id <= head));
-        if let Some(last) = there.last() {
-            let ends = self.store.ends(&[(partition.clone(), last.event.event_id)]).await?.0;
-            let (known, own) =
-                (ends.into_iter().find_map(|end| end.known), Head::from(&last.event));
-            let is_same = known.is_some_and(|known| own.is_still(&known) || known.is_still(&own));
-            ensure!(is_same, "the database has other events there: {ANEW}");
+        // All of each: a pipe may have brought damaged lines before its checksum showed that.
+        if let Some(first) = there.first() {
+            let after = first.event.event_id - 1;
+            let rows = self.store.read(partition, after, there.len(), usize::MAX).await?;
+            let mut pairs = there.iter().zip(&rows);
+            let is_all = rows.len() == there.len() && pairs.all(|(own, row)| is_same(own, row));
+            ensure!(is_all, "the database has other events there: {ANEW}");
         }
         if let Some(first) = rest.first() {
             ensure!(first.event.event_id == head + 1, "the database has lost those before");
@@ -227,6 +228,20 @@ impl Target {
         }
         Ok(())
     }
+}
+
+/// Between two exports, an entity may be erased, and the archive may hold a state whole that was a
+/// change.
+fn is_same(own: &StoredEvent, row: &StoredEvent) -> bool {
+    let (one, other) = (&own.event, &row.event);
+    let stateless = |event: &Event| Event { state: None, patch: None, ..event.clone() };
+    let has_same_state =
+        one.patch.is_some() != other.patch.is_some() || one.state_column() == other.state_column();
+    own.committed_at == row.committed_at
+        && match one.is_erased() || other.is_erased() {
+            true => one.erased() == other.erased(),
+            false => has_same_state && stateless(one) == stateless(other),
+        }
 }
 
 fn places(partition: &Partition, events: &[StoredEvent]) -> String {

@@ -55,11 +55,38 @@ async fn import_killed(place: Place) {
     says(new.run(&["import", &later]), false, &["note/1", "has other events there"]);
     execute(&place, &shift(-1)).await;
     execute(&place, "UPDATE note SET shard = 9 WHERE shard = 1 AND event_id = 2").await;
-    says(new.run(&["import", &later]), false, &["has lost events of note/1"]);
+    says(new.run(&["import", &later]), false, &["note/1", "has other events there"]);
     execute(&place, "UPDATE note SET shard = 1 WHERE shard = 9").await;
     says(import_piped(&new, &later), true, &["imported 601 events", "an earlier run had written"]);
     assert_eq!(event_lines(&folder.export(&new, "back.jsonl", &[])), event_lines(&later));
     assert_eq!(read(&new.start(), "/v1/entities/note/n599").await.status, 200);
+}
+
+#[test]
+fn what_a_pipe_has_brought_damaged_is_not_taken_for_imported() {
+    let (folder, whole) = (Folder::new(), "tests/samples/export-1.jsonl");
+    for (old, new) in [("\"response\":2,", "\"response\":7,"), ("\"count\":1,", "\"count\":7,")] {
+        let place = sqlite();
+        std::fs::write(folder.path("changed"), text_of(whole).replacen(old, new, 1)).unwrap();
+        says(import_piped(&place.setup(), &folder.path("changed")), false, &["checksum"]);
+        says(place.setup().run(&["import", whole]), false, &["note/4", "has other events there"]);
+    }
+}
+
+#[tokio::test]
+async fn an_import_does_not_end_where_the_database_has_lost_rows_meanwhile() {
+    let (place, text) = (sqlite(), text_of("tests/samples/export-1.jsonl"));
+    let (most, last) = text.split_at(text.rfind("{\"events\"").unwrap());
+    let mut command = importer(&place.setup());
+    let mut importing = command.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    importing.stdin.as_mut().unwrap().write_all(most.as_bytes()).unwrap();
+    let setup = place.setup().set("storage.shards", "6");
+    until("the notes are written", async || setup.run(&["verify"]).1.contains("read 5 ")).await;
+    assert_eq!(execute(&place, "DELETE FROM note WHERE command_id = 'c2'").await, 1);
+    importing.stdin.as_mut().unwrap().write_all(last.as_bytes()).unwrap();
+    let output = importing.wait_with_output().unwrap();
+    let ended = (output.status.success(), String::from_utf8(output.stderr).unwrap());
+    says(ended, false, &["has lost events of note/4"]);
 }
 
 #[tokio::test]
