@@ -128,13 +128,7 @@ impl Log {
         bytes_max: usize,
     ) -> Result<Vec<StoredEvent>, StoreError> {
         let sequence = Sequence::Partition(partition);
-        let read = || sequence.rows(self.store(), after, limit, bytes_max);
-        match self.surely(read).await? {
-            // The last ones of a partition stay in the table unless the list of files has them.
-            rows if rows.is_empty() => self.look_at_archive().await?,
-            rows => return Ok(rows),
-        }
-        self.surely(read).await
+        self.surely(|| sequence.rows(self.store(), after, limit, bytes_max)).await
     }
 
     /// An entity as it is, or was.
