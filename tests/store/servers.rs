@@ -311,8 +311,19 @@ mod alone {
 
     async fn the_barrier_writes_only_where_rows_can_be_seen_too_early(database: Database) {
         let store = store(database.url()).await;
+        let mut admin = database.admin().await;
         for _ in 0..5 {
-            futures_util::future::try_join_all((0..40).map(|_| store.barrier())).await.unwrap();
+            // No write ends before all have called: who calls after one needs another.
+            admin.query_drop("LOCK TABLES quokka_barrier WRITE").await.unwrap();
+            let mut waiting = Vec::new();
+            for mut caller in (0..40).map(|_| store.barrier()) {
+                match futures_util::poll!(&mut caller) {
+                    std::task::Poll::Ready(passed) => passed.unwrap(),
+                    std::task::Poll::Pending => waiting.push(caller),
+                }
+            }
+            admin.query_drop("UNLOCK TABLES").await.unwrap();
+            futures_util::future::try_join_all(waiting).await.unwrap();
         }
         let writes: Option<u64> = database
             .admin()
@@ -323,7 +334,7 @@ mod alone {
         match database.server().engine() {
             Engine::MySql => assert_eq!(writes, Some(0), "the binary log is synced first"),
             Engine::MariaDb => {
-                assert!((5..=15).contains(&writes.unwrap()), "{writes:?} writes for 200 callers")
+                assert!((5..=10).contains(&writes.unwrap()), "{writes:?} writes for 200 callers")
             }
         }
     }
