@@ -316,13 +316,14 @@ signedIn("the feed is followed, filtered and paused", {}, async (page, open) => 
   await send("account/dan/deposit", { amount: 11 });
   await sees(page, "tbody tr:first-child", /account\/dan.*deposit.*amount: 11.*balance: 11/);
   await press(page, "Pause");
-  await send("account/dan/charge", { amount: 12 });
   await sees(page, "h1", "paused");
-  assert.doesNotMatch(await page.locator("tbody").innerText(), /amount: 12/);
+  await send("account/dan/charge", { amount: 12 });
+  // The feed holds the events of all tests before, so only those of this entity are looked at.
+  assert.equal(await page.locator("tbody tr", { hasText: "account/dan" }).count(), 1);
   await press(page, "Go on");
-  await sees(page, "tbody tr:first-child", "rejected: insufficient_funds");
+  await sees(page, "tbody tr:first-child", /account\/dan.*rejected: insufficient_funds/);
   await field(page, "rejected, too").click();
-  await sees(page, "tbody tr:first-child", "amount: 11");
+  await sees(page, "tbody tr:first-child", /account\/dan.*amount: 11/);
   await field(page, "Type").selectOption("order");
   await page.locator("tbody tr:first-child", { hasText: "order/" }).getByRole("link").click();
   await seesVersion(page, 1);
