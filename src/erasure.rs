@@ -2,7 +2,8 @@
 //! nodes.
 //!
 //! Its events keep their places, so nobody else notices, and lose all else. First a last event is
-//! appended that closes the entity: from then on nothing comes to it. What its events have made of
+//! appended that closes the entity: from then on nothing comes to it, and its tasks go.
+//! What its events have made of
 //! views is taken out while they still tell that, and once all updaters have passed them. Then the
 //! events are emptied, in the table and in files, and the entity is counted in `quokka_log`, so
 //! that all nodes drop what they remember. Each step may be repeated, so a call that was cut off is
@@ -14,7 +15,7 @@ use crate::core::{EntityId, EntityKey, Partition, Place, Version};
 use crate::log::archive::Archive;
 use crate::log::{Log, Tail};
 use crate::partition::Partitions;
-use crate::store::{SqlStore, StoreError, unique};
+use crate::store::{SqlStore, StoreError, tasks, unique};
 use crate::view::Views;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -108,6 +109,7 @@ impl Eraser {
         else {
             return Ok(None);
         };
+        tasks::erase(&*self.store, entity).await?;
         let mut generations = BTreeMap::new();
         // Another one may have begun to be built meanwhile.
         loop {

@@ -39,8 +39,9 @@
 //! the code that decides, [`partition`] queues, batches and commits, [`cluster`] brings commands to
 //! the node that owns them, [`feed`] gives the log out, [`view`] derives documents from it,
 //! [`archive`] moves old events to files, [`erasure`] removes an entity wherever it was copied,
-//! [`rules`] reshapes documents and keeps their values unique, [`verify`] finds what is wrong in a
-//! log, [`transfer`] moves it to another database, [`access`] knows who may ask what, [`http`]
+//! [`rules`] reshapes documents and keeps their values unique, [`tasks`] fires timers and makes
+//! calls, [`verify`] finds what is wrong in a log,
+//! [`transfer`] moves it to another database, [`access`] knows who may ask what, [`http`]
 //! speaks to clients, over [`tls`] where that is set, [`server`] puts them together.
 //! ARCHITECTURE.md follows one command through all of them.
 
@@ -69,6 +70,7 @@ pub mod rules;
 pub mod send;
 pub mod server;
 pub mod store;
+pub mod tasks;
 mod text_file;
 pub mod tls;
 mod traces;
@@ -77,7 +79,7 @@ pub mod verify;
 pub mod view;
 
 pub use config::Config;
-pub use handler::native::{Context, Entity, Rejection};
+pub use handler::native::{Call, Context, Entity, Fired, Rejection, Timer};
 
 /// Where a server with handlers in Rust begins.
 pub struct Quokka;

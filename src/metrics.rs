@@ -10,11 +10,13 @@ pub mod node;
 mod replica;
 mod requests;
 mod spans;
+mod tasks;
 
 pub use commands::{CommandCounters, CommandOutcome};
 pub use replica::{Answered, ReplicaMetrics};
 pub use requests::RequestMetrics;
 pub(crate) use spans::SpanMetrics;
+pub use tasks::TaskOutcome;
 
 use crate::core::EntityType;
 use metrics::{
@@ -78,6 +80,7 @@ fn describe() {
     replica::describe();
     requests::describe();
     node::describe();
+    tasks::describe();
     describe_histogram!(BATCH_ROWS, "Events written by one statement.");
     describe_histogram!(
         COMMIT_SECONDS,

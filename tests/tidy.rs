@@ -15,7 +15,7 @@ const LAYERS: &[&[&str]] = &[
     &["log"],
     &["partition"],
     &["cluster", "view", "feed", "archive"],
-    &["api", "erasure", "rules", "verify"],
+    &["api", "erasure", "rules", "tasks", "verify"],
     &["http"],
 ];
 const LINES_MAX: usize = 700;

@@ -9,6 +9,7 @@ use super::chore::Chore;
 use super::event::{EventOutcome, LoadedEntity, ROW_OVERHEAD, State};
 use super::ids::{CommandId, CommandName, EntityId, Version};
 use super::json::Json;
+use super::tasks::{CANCELLED, cancellation};
 use super::unique::{UniqueChange, UniqueValue, ValueHash};
 use serde::{Deserialize, Serialize};
 
@@ -238,6 +239,8 @@ pub enum Outcome {
         state: Change,
         /// None where its unique values stay as they are.
         unique: Option<Box<UniqueChange>>,
+        /// What it set and cancelled: see [`super::tasks`].
+        tasks: Option<Json>,
     },
     /// The handler refused: `{code, message, details}`. The state stays.
     Rejected {
@@ -277,6 +280,11 @@ impl Outcome {
             | Outcome::Read { outcome: EventOutcome::Accepted, response, .. } => Some(response),
             _ => None,
         }
+    }
+
+    /// What it set and cancelled.
+    pub fn tasks(&self) -> Option<&Json> {
+        if let Outcome::Accepted { tasks, .. } = self { tasks.as_ref() } else { None }
     }
 
     /// What it changes of the unique values of its entity.
@@ -321,6 +329,8 @@ pub enum Decision {
         state: Change,
         /// None where its unique values stay as they are.
         unique: Option<Box<UniqueChange>>,
+        /// What it set and cancelled: see [`super::tasks`].
+        tasks: Option<Json>,
     },
     /// The handler of a command that only reads gave this response.
     Read(Json),
@@ -422,6 +432,7 @@ impl Work {
             + task.request.len()
             + task.caller.as_ref().map_or(0, Json::len)
             + answer.len()
+            + outcome.tasks().map_or(0, Json::len)
             + after.as_ref().map_or(0, State::len);
         if row_bytes > self.row_bytes_max {
             let message = format!(
@@ -463,6 +474,9 @@ fn decide(
     if entity.is_erased {
         return Err(Failure::Erased);
     }
+    if task.command.as_str() == CANCELLED {
+        return Ok(Outcome::Rejected { rejection: cancellation() });
+    }
     let creates = handlers.creates(&task.command).ok_or(Failure::UnknownCommand)?;
     match (&entity.state, creates) {
         (Some(_), Creates::Always) => {
@@ -501,11 +515,11 @@ fn decide(
             read(EventOutcome::Rejected, rejection)
         }
         Decision::Reject { rejection } => Outcome::Rejected { rejection },
-        Decision::Accept { response, state, unique } => {
+        Decision::Accept { response, state, unique, tasks } => {
             let is_taken = |value: &&UniqueValue| task.taken.contains(&value.hash);
             match unique.as_ref().and_then(|change| change.wanted().find(is_taken)) {
                 Some(value) => Outcome::Rejected { rejection: value.rejection() },
-                None => Outcome::Accepted { response, state, unique },
+                None => Outcome::Accepted { response, state, unique, tasks },
             }
         }
     })
@@ -560,7 +574,7 @@ fn do_chore(
             Some(Box::new(UniqueChange { before: None, after: handlers.unique(&state)? }))
         }
     };
-    Ok(Outcome::Accepted { response, state: state.into(), unique })
+    Ok(Outcome::Accepted { response, state: state.into(), unique, tasks: None })
 }
 
 #[cfg(test)]

@@ -100,8 +100,7 @@ pub struct Event {
     pub caller: Option<Json>,
     /// How many functions of the reshape list of its type the state has seen.
     pub shape: u32,
-    /// What the event set and cancelled. Here it is none, and what later versions of quokka wrote
-    /// is kept.
+    /// What the event set and cancelled: see [`super::tasks`].
     pub tasks: Option<Json>,
     /// What has to be there for it to be written; nothing in events that are read.
     pub needs: Needs,

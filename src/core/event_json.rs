@@ -6,8 +6,8 @@ use jiff::Timestamp;
 use std::fmt::Write;
 
 /// Appends the members of an event that do not depend on where it is shown: `version` to
-/// `committed_at`, `bundle` where it is a part of one, `caller` and `shape` where it has them,
-/// without braces and without the state.
+/// `committed_at`, `bundle` where it is a part of one, `caller`, `shape` and `tasks` where it has
+/// them, without braces and without the state.
 pub fn write_members(out: &mut String, stored: &StoredEvent) {
     let event = &stored.event;
     let _ = write!(
@@ -39,6 +39,9 @@ pub fn write_members(out: &mut String, stored: &StoredEvent) {
     }
     if event.shape > 0 {
         let _ = write!(out, ",\"shape\":{}", event.shape);
+    }
+    if let Some(tasks) = &event.tasks {
+        let _ = write!(out, ",\"tasks\":{tasks}");
     }
 }
 

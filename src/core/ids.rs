@@ -211,7 +211,7 @@ impl NodeId {
 }
 
 /// Names an entity.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct EntityKey {
     /// Its type.
     pub entity_type: EntityType,

@@ -18,6 +18,7 @@ pub mod patch;
 pub mod pointer;
 pub mod shard;
 pub mod shard_map;
+pub mod tasks;
 pub mod token;
 pub mod unique;
 

@@ -9,26 +9,30 @@
 //! does not know are kept as they were, so an older program does not drop what a newer one has
 //! stored.
 
+mod context;
 mod merge;
+mod tasks;
+
+pub use context::Context;
+pub use tasks::{Call, Fired, Timer};
 
 use super::contract::Functions;
 use super::contract::name_unique;
 use super::contract::{CommandSchemas, Schemas};
-use super::random::{Dice, RandomKey};
+use super::random::RandomKey;
 use super::schema::Schema;
 use super::{Description, Handlers, HandlersUnavailable, Ran};
-use crate::core::batch::{Call, Decision, Execute, HandlerFaultKind, SchemaError};
+use crate::core::batch::{self, Decision, Execute, HandlerFaultKind, SchemaError};
 use crate::core::ids::{ENTITY_ID_DEFAULT_MAX, ENTITY_ID_LIMIT};
 use crate::core::unique::{UniqueChange, UniqueValue};
 use crate::core::{
-    Change, CommandId, CommandName, Creates, EntityId, EntityType, Failure, HandlerFault,
-    HandlerVersion, Json, Version, Work,
+    Change, CommandName, Creates, EntityId, EntityType, Failure, HandlerFault, HandlerVersion,
+    Json, Work,
 };
 use async_trait::async_trait;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sha2::{Digest, Sha256};
-use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -72,53 +76,6 @@ impl Rejection {
             text(&self.code)?,
             text(&self.message)?
         )))
-    }
-}
-
-/// What a handler may know besides request and state.
-pub struct Context<'a> {
-    call: Call<'a>,
-    random: &'a dyn Fn() -> Dice,
-    dice: RefCell<Option<Dice>>,
-    is_deleted: Cell<bool>,
-}
-
-impl Context<'_> {
-    /// The entity.
-    pub fn entity_id(&self) -> &EntityId {
-        self.call.entity_id
-    }
-
-    /// The version of the state; 0 for a new entity.
-    pub fn version(&self) -> Version {
-        self.call.version
-    }
-
-    /// The command's id.
-    pub fn command_id(&self) -> &CommandId {
-        self.call.command_id
-    }
-
-    /// Who sent the command: a small object whose `subject` names them; none where the server asks
-    /// nobody who they are. [`Json::parse`] reads it.
-    pub fn caller(&self) -> Option<&Json> {
-        self.call.caller
-    }
-
-    /// The command's time: milliseconds since 1970. A handler that is to be repeatable asks no
-    /// other clock.
-    pub fn now(&self) -> i64 {
-        self.call.now
-    }
-
-    /// Ends the entity, where the command is accepted. Its history and answers stay.
-    pub fn delete(&self) {
-        self.is_deleted.set(true);
-    }
-
-    /// A random number of at least 0 and below 1; the same ones when the command is run again.
-    pub fn random(&self) -> f64 {
-        self.dice.borrow_mut().get_or_insert_with(self.random).next_unit()
     }
 }
 
@@ -463,7 +420,12 @@ fn call<Signature, H: Handle<Signature>>(
         Err(rejection) => return Ok(Decision::Reject { rejection: rejection.document()? }),
     };
     if context.is_deleted.get() {
-        return Ok(Decision::Accept { response, state: Change::Deleted, unique: None });
+        return Ok(Decision::Accept {
+            response,
+            state: Change::Deleted,
+            unique: None,
+            tasks: None,
+        });
     }
     let mut after = write(&state, Failure::StateInvalid)?;
     if let (Some(stored), Some(known)) = (stored, known) {
@@ -471,7 +433,7 @@ fn call<Signature, H: Handle<Signature>>(
             merge::keep_unknown(stored, &known, after, |merged| merged.parse::<H::State>().is_ok())
                 .map_err(|error| invalid(Failure::StateInvalid, "", error))?;
     }
-    Ok(Decision::Accept { response, state: after.into(), unique: None })
+    Ok(Decision::Accept { response, state: after.into(), unique: None, tasks: None })
 }
 
 fn read<T: DeserializeOwned>(
@@ -528,20 +490,18 @@ struct Code {
 }
 
 impl Code {
-    fn call(&self, command: &Command, call: Call<'_>) -> Result<Decision, Failure> {
+    fn call(&self, command: &Command, call: batch::Call<'_>) -> Result<Decision, Failure> {
         if let Some(schema) = &command.request {
             schema.check(call.request).map_err(Failure::InvalidRequest)?;
         }
         let random = || self.random.dice(&self.entity_type, call.entity_id, call.command_id);
-        let context = Context {
-            call,
-            random: &random,
-            dice: RefCell::default(),
-            is_deleted: Cell::new(false),
-        };
+        let context = Context::new(call, &random);
         let (response, state) = match without_panic(|| (command.run)(&context))?? {
             Decision::Accept { state: Change::Deleted, .. } if command.reads => {
                 return Err(exception("delete: the command only reads".into()));
+            }
+            Decision::Accept { .. } if command.reads && !context.tasks.borrow().is_empty() => {
+                return Err(exception("tasks: the command only reads".into()));
             }
             Decision::Accept { response, .. } if command.reads => {
                 return Ok(Decision::Read(response));
@@ -549,6 +509,8 @@ impl Code {
             Decision::Accept { response, state, .. } => (response, state),
             decision => return Ok(decision),
         };
+        let writes = |name: &CommandName| self.commands.get(name).is_some_and(|one| !one.reads);
+        let tasks = context.checked_tasks(&self.entity_type, writes).map_err(exception)?;
         let mut after = Vec::new();
         if let Change::Whole(state) = &state {
             self.check_state(state)?;
@@ -559,7 +521,7 @@ impl Code {
             self.unique.is_empty() || before.as_ref().and_then(Option::as_ref) == Some(&after);
         let before = before.map(Option::unwrap_or_default);
         let unique = (!is_same).then(|| Box::new(UniqueChange { before, after }));
-        Ok(Decision::Accept { response, state, unique })
+        Ok(Decision::Accept { response, state, unique, tasks })
     }
 
     fn check_state(&self, state: &Json) -> Result<(), Failure> {
@@ -591,7 +553,7 @@ impl Execute for &Code {
         self.commands.get(command).map(|command| command.creates)
     }
 
-    fn execute(&mut self, call: Call<'_>) -> Result<Decision, Failure> {
+    fn execute(&mut self, call: batch::Call<'_>) -> Result<Decision, Failure> {
         let command = self.commands.get(call.command).ok_or(Failure::UnknownCommand)?;
         self.call(command, call)
     }

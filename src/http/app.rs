@@ -22,6 +22,7 @@ use crate::log::archive::Archive;
 use crate::metrics::RequestMetrics;
 use crate::partition::Partitions;
 use crate::rules::Reshaper;
+use crate::tasks::Tasks;
 use crate::view::Views;
 use bytes::Bytes;
 use hyper::header::HeaderValue;
@@ -57,6 +58,8 @@ pub struct App {
     pub eraser: Arc<Eraser>,
     /// Reads documents in the newest shape.
     pub reshaper: Reshaper,
+    /// Timers and calls.
+    pub tasks: Tasks,
     /// Whether the node should get requests.
     pub health: Health,
     /// Loads handlers again; none where they are part of the program.

@@ -60,13 +60,14 @@ pub(super) async fn change(
                 )));
             }
             clock::set(time);
+            shared.app.tasks.advance_clock(0).await.map_err(Problem::store)?;
         }
         Move::Advance(by) => {
             let form = "advance must be a time forwards, such as 10m or 30days";
             let by = parse_duration(&by).map_err(|_| refused(form))?;
             let by = i64::try_from(by.as_micros()).unwrap_or(i64::MAX);
             check_range(clock::now_micros().saturating_add(by))?;
-            clock::advance(by);
+            shared.app.tasks.advance_clock(by).await.map_err(Problem::store)?;
         }
     }
     show(None)

@@ -130,6 +130,7 @@ pub async fn start_for(auth: &Auth) -> Server {
         callers: Arc::new(Callers::new(auth).unwrap()),
         partitions: partitions.clone(),
         reshaper: crate::rules::Reshaper { store: store.clone(), cluster: cluster.clone() },
+        tasks: crate::tasks::Tasks::new(Default::default(), store.clone(), cluster.clone()),
         cluster,
         feed,
         views,

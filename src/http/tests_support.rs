@@ -41,6 +41,7 @@ impl Execute for Run<'_> {
         }
         Ok(Decision::Accept {
             unique: None,
+            tasks: None,
             response: Json::trusted(format!("{{\"sum\":{sum}}}")),
             state: Json::trusted(sum.to_string()).into(),
         })
@@ -73,6 +74,7 @@ pub fn handlers() -> HandlerSet {
             reads: Default::default(),
             shape: 0,
             unique: None,
+            tasks: None,
             functions: Default::default(),
             schemas: Default::default(),
             entity_type: entity_type.clone(),

@@ -22,6 +22,7 @@
 use super::memory::Memory;
 use super::{Log, ReadStart};
 use crate::core::{Head, LogIdentity, Partition};
+use crate::store::tasks::RAISED_BY_ITSELF;
 use crate::store::{End, LogNow, StoreError};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -33,7 +34,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 const LOOK_AT_REST_EVERY: Duration = Duration::from_secs(30);
 /// For how long a look makes sure of what is remembered.
 const SURE_FOR: Duration = Duration::from_secs(2);
-/// Up to how much more `restored` is than it was. No two logs that went apart get the same number.
+/// By up to how many steps `restored` is raised. No two logs that went apart get the same number.
 const RAISED_BY_MAX: u64 = 1 << 32;
 
 impl Log {
@@ -178,7 +179,8 @@ impl Log {
             now.restored
         } else {
             // Numbers only grow, so a smaller one shows a database that lacks the last change.
-            let next = known + 1 + rand::random_range(0..RAISED_BY_MAX);
+            let steps = known / RAISED_BY_ITSELF + 1 + rand::random_range(0..RAISED_BY_MAX);
+            let next = steps * RAISED_BY_ITSELF + now.restored % RAISED_BY_ITSELF;
             self.store().table().raise_restored(now.restored, next).await?
         };
         if restored <= known {

@@ -68,6 +68,7 @@ impl Slow {
                 reads: Default::default(),
                 shape: 0,
                 unique: None,
+                tasks: None,
                 functions: Default::default(),
                 schemas: Default::default(),
                 entity_type: account(),
@@ -100,7 +101,12 @@ impl Execute for Counting<'_> {
             });
         }
         let state = Json::trusted(sum.to_string());
-        Ok(Decision::Accept { unique: None, response: state.clone(), state: state.into() })
+        Ok(Decision::Accept {
+            unique: None,
+            tasks: None,
+            response: state.clone(),
+            state: state.into(),
+        })
     }
 }
 

@@ -27,8 +27,8 @@ use tokio::time::timeout_at;
 pub(super) struct Found {
     /// Some commands were recorded already.
     pub any_found: bool,
-    /// Some entities have a newer version than the batch was run on, or unique values other
-    /// holders.
+    /// Some entities have a newer version than the batch was run on, unique values other
+    /// holders, or fired commands no task.
     pub any_moved: bool,
 }
 
@@ -114,13 +114,15 @@ impl PartitionContext {
             self.shared.log.read_start().beginning,
         );
         let are_taken = self.look_up_holders(batch, run).await?;
+        let without_tasks = self.without_tasks(batch, run).await?;
         let any_found = self.answer_recorded(batch, &run.indices, own).await?;
+        batch.drop_fired(&without_tasks);
         let ids: Vec<EntityId> = run.bases.iter().map(|base| base.before.id.clone()).collect();
         let Some(newest) = self.read_newest(&ids).await? else {
             ids.iter().for_each(|id| self.shared.caches.forget_state(&self.partition, id));
             return Ok(Found { any_found, any_moved: true });
         };
-        let mut any_moved = are_taken;
+        let mut any_moved = are_taken || !without_tasks.is_empty();
         for (base, stored) in run.bases.iter().zip(newest) {
             if base.before.is_still(stored.as_ref().map(|(stored, _)| stored.place())) {
                 continue;

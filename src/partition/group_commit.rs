@@ -164,6 +164,7 @@ impl Group {
         for (partition, events) in appends {
             if let Some(last) = events.last() {
                 published.publish(self.read_start.beginning, partition, Head::from(last));
+                self.inner.shared.alarms.hear(partition, events);
             }
         }
     }

@@ -29,6 +29,7 @@ mod close;
 mod command;
 mod commit;
 mod decide;
+mod fired;
 mod group;
 mod group_commit;
 #[cfg(test)]
@@ -59,6 +60,7 @@ pub use bundles::BUNDLE_LATE_MAX;
 pub use command::{
     BundleError, BundleResult, Bundled, Command, CommandError, CommandResult, Refusal, WhenFull,
 };
+pub use fired::{Alarms, TASK_IS_GONE};
 pub use handlers::keeps;
 pub use partitions::Partitions;
 pub use queue::{HeldUntilAnswered, Pending};

@@ -4,6 +4,7 @@
 use super::ahead::Shown;
 use super::cache::Caches;
 use super::command::{Command, CommandError, WhenFull};
+use super::fired::Alarms;
 use super::handlers::HandlersInForce;
 use super::held::Held;
 use super::line::Line;
@@ -91,6 +92,7 @@ impl Partitions {
             large: Arc::new(Semaphore::new(STATES_BYTES_MAX >> 10)),
             queued: AtomicUsize::new(0),
             waits_for_rules: Default::default(),
+            alarms: Alarms::default(),
             closing: CancellationToken::new(),
             workers: TaskTracker::new(),
         };
@@ -282,6 +284,11 @@ impl Partitions {
     /// Returns once commands wait for other rules of their type, or for handlers that keep them.
     pub async fn waits_for_rules(&self) {
         self.0.shared.waits_for_rules.notified().await;
+    }
+
+    /// Tells of tasks that this node has committed, and that are due soon.
+    pub fn alarms(&self) -> &Alarms {
+        &self.0.shared.alarms
     }
 
     /// The log that the workers write.

@@ -9,6 +9,7 @@
 
 use super::command::{Command, CommandError, CommandResult, handler_time};
 use super::trace::Trace;
+use crate::core::tasks::Firing;
 use crate::core::{Answer, CommandId, EntityId};
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -182,6 +183,7 @@ pub(super) fn command(
     let (reply, answer) = oneshot::channel();
     let ticket = Arc::new(Ticket { place: AtomicU8::new(QUEUED), kept: Mutex::new(kept) });
     let now = handler_time();
+    let now = Firing::of(&command.command_id).map_or(now, |firing| firing.handler_time(now));
     let pending = Pending {
         deadline,
         is_fresh_id: command.is_fresh_id,

@@ -20,8 +20,8 @@ use super::state_encoder::{EntityChange, StateEncoder};
 use super::trace::{Phase, Step, Trace};
 use crate::core::event::ROW_OVERHEAD;
 use crate::core::{
-    AfterRefusal, Change, EntityId, Event, Guards, Head, LoadedEntity, Needs, Outcome, State, Task,
-    Work,
+    AfterRefusal, Change, EntityId, Event, Guards, Head, Json, LoadedEntity, Needs, Outcome, State,
+    Task, Work,
 };
 use crate::handler::Ran;
 use crate::log::ReadStart;
@@ -369,6 +369,7 @@ pub(super) fn task(entity: usize, command: &Command, now: i64) -> Task {
 /// About how many bytes of documents an outcome adds to the rows of its batch.
 pub(super) fn weight(outcome: &Outcome) -> usize {
     ROW_OVERHEAD
+        + outcome.tasks().map_or(0, Json::len)
         + match outcome {
             Outcome::Accepted { response, state: Change::Whole(state), .. } => {
                 response.len() + state.len()

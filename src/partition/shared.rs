@@ -2,6 +2,7 @@
 
 use super::cache::Caches;
 use super::command::CommandError;
+use super::fired::Alarms;
 use super::handlers::{HandlersInForce, keeps};
 use super::queue::WaitsForStorage;
 use super::under_way::UnderWay;
@@ -79,6 +80,7 @@ pub(super) struct Shared {
     pub queued: AtomicUsize,
     /// Told by whoever waits for other rules, or for code that keeps them.
     pub waits_for_rules: Notify,
+    pub alarms: Alarms,
     pub closing: CancellationToken,
     pub workers: TaskTracker,
 }
@@ -236,7 +238,7 @@ impl PartitionContext {
     }
 
     /// Reads until the database answers.
-    async fn read<'r, T>(
+    pub async fn read<'r, T>(
         &self,
         read: impl Fn() -> BoxFuture<'r, Result<T, StoreError>>,
     ) -> Result<T, CommandError> {

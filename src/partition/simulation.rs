@@ -42,6 +42,7 @@ impl Counter {
                 reads: Default::default(),
                 shape: 0,
                 unique: None,
+                tasks: None,
                 functions: Default::default(),
                 schemas: Default::default(),
                 entity_type: account(),
@@ -85,6 +86,7 @@ impl crate::core::batch::Execute for Run<'_> {
         let state = Json::trusted(format!("{{\"pad\":{:?},\"sum\":{sum}}}", "x".repeat(500)));
         Ok(Decision::Accept {
             unique: None,
+            tasks: None,
             response: Json::trusted(sum.to_string()),
             state: state.into(),
         })

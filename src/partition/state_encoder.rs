@@ -3,6 +3,7 @@
 use super::command::Command;
 use super::handlers::HandlersInForce;
 use crate::core::difference::difference;
+use crate::core::tasks::Firing;
 use crate::core::{
     Change, Event, EventOutcome, Json, LoadedEntity, Needs, Outcome, State, StatePatch, StateRows,
     Version,
@@ -89,7 +90,12 @@ impl StateEncoder {
             bundle: None,
             caller: command.caller.clone(),
             shape: self.shape,
-            tasks: None,
+            tasks: match outcome {
+                Outcome::Rejected { .. } => {
+                    Firing::of(&command.command_id).and_then(|one| one.cancelled())
+                }
+                outcome => outcome.tasks().cloned(),
+            },
             needs: Needs {
                 version_before: entity.before.seen.filter(|_| is_first),
                 ..Needs::default()
@@ -173,6 +179,7 @@ mod tests {
                     (
                         Outcome::Accepted {
                             unique: None,
+                            tasks: None,
                             response: Json::trusted("{}"),
                             state: Change::Whole(after.clone()),
                         },

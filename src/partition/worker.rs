@@ -206,6 +206,9 @@ impl Worker {
                 return Ok(());
             }
             let (indices, events) = run.events(batch, head.as_ref());
+            if batch.put_off_overtaken(&context.partition, &indices, &events) {
+                return Ok(());
+            }
             let events = Arc::new(events);
             if events.is_empty() {
                 break (indices, events);
@@ -242,6 +245,7 @@ impl Worker {
             self.head = Some((Some(last.clone()), run.archive.edition));
             let published = self.context.shared.log.published();
             published.publish(run.read_start.beginning, &self.context.partition, last);
+            self.context.shared.alarms.hear(&self.context.partition, events);
         }
     }
 

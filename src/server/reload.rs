@@ -9,6 +9,7 @@ use crate::handler::{HandlerSet, Handlers};
 use crate::http::{HandlerError, Reload, ReloadError};
 use crate::rules::{Keeper, Occasion, RulesError};
 use crate::store::Store;
+use crate::tasks::Tasks;
 use crate::tls::Certificates;
 use crate::view::Views;
 use std::sync::Arc;
@@ -21,6 +22,7 @@ pub(super) struct Loaded {
     pub(super) cluster: Cluster,
     pub(super) views: Views,
     pub(super) store: Arc<dyn Store>,
+    pub(super) tasks: Tasks,
 }
 
 /// Loads the handlers and views again; one at a time, and on any fault those in force stay.
@@ -30,7 +32,7 @@ pub(super) fn reload(loaded: Arc<Loaded>) -> Reload {
         let (loaded, turn) = (loaded.clone(), turn.clone());
         Box::pin(async move {
             let _turn = turn.lock().await;
-            let Loaded { config, options, keeper, cluster, views, store } = &*loaded;
+            let Loaded { config, options, keeper, cluster, views, store, tasks } = &*loaded;
             let failed = |error| match error {
                 LoadError::Sources(problems) => {
                     ReloadError::Invalid(problems.into_iter().map(handler_error).collect())
@@ -52,6 +54,7 @@ pub(super) fn reload(loaded: Arc<Loaded>) -> Reload {
                 .map_err(|error| refused(error, &handlers))?;
             let loaded = versions(&cluster.router().partitions().handlers());
             views.replace(modules);
+            tasks.retry_stuck().await;
             tracing::info!(entity_types = loaded.len(), "handlers loaded again");
             Ok((loaded, warnings))
         })

@@ -31,6 +31,7 @@ use crate::partition::Partitions;
 use crate::program::{self, Program};
 use crate::rules::{Keeper, Occasion, Reshaper, RulesError};
 use crate::store::{self, Store};
+use crate::tasks::{self, Tasks};
 use crate::tls::{Certificates, install_provider};
 use crate::traces::Tracer;
 use crate::view::{Module, View, Views};
@@ -231,6 +232,8 @@ async fn run(
     let views = start_views(&feed, &cluster, &store, sinks, &js, modules);
     views.wait_until_ready(VIEWS_MAX).await;
     let background = CancellationToken::new();
+    let tasks = Tasks::new(tasks::Options::default(), store.clone(), cluster.clone());
+    tasks.start(background.clone()).await;
     let reshaper = Reshaper { store: store.clone(), cluster: cluster.clone() };
     let _following = follow_rules(keeper.clone(), reshaper.clone(), background.clone());
     let archiver = archive.folder.as_ref().map(|_| {
@@ -256,6 +259,7 @@ async fn run(
         cluster: cluster.clone(),
         views: views.clone(),
         store: store.clone(),
+        tasks: tasks.clone(),
     };
     let reload = is_loaded.then(|| reload(Arc::new(loaded)));
     let ready = ready.zip(reload.clone());
@@ -270,6 +274,7 @@ async fn run(
         archiver,
         eraser,
         reshaper,
+        tasks,
         options: http_options(&config, &certificates),
         health: Health::new(store.clone()),
         reload: reload.clone(),

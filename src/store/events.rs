@@ -1,6 +1,7 @@
 //! Events: what a store keeps, and what may be asked of it.
 
 use super::error::{AppendError, StoreError};
+use crate::core::tasks::Firing;
 use crate::core::{
     CommandId, EntityId, EntityType, Event, Head, Json, LogIdentity, Partition, Place, ShardCount,
     ShardId, StatePatch, StoredEvent, Version,
@@ -179,6 +180,13 @@ pub trait EventStore: Send + Sync + 'static {
     /// same ones do not lock each other out for long. No lock is held across a round trip. Errors
     /// are those of [`EventStore::append`], whichever partition they come from.
     async fn append_all(&self, appends: &[(Partition, Vec<Event>)]) -> Result<(), AppendError>;
+
+    /// Whether the task of each fired command is still there, in the order asked. Appends write
+    /// tasks with their events ([`crate::core::tasks::Effects`]), and meet a taken key where one is
+    /// not.
+    async fn are_pending(&self, firings: &[Firing]) -> Result<Vec<bool>, StoreError> {
+        Ok(vec![false; firings.len()])
+    }
 
     /// The newest event of each entity, in the order asked; none where it has no event. Duplicates
     /// in `ids` are fine. Fails with [`StoreError::TooLarge`] where they take clearly more than

@@ -11,6 +11,7 @@ use super::{
     Listing, LogNow, OpenError, Options, Sql, SqlStore, Store, StoreError,
 };
 use crate::core::patch::Draft;
+use crate::core::tasks::{Effects, Firing, PendingTasks};
 use crate::core::{
     CommandId, EntityId, EntityType, Event, LogIdentity, Partition, Place, ShardCount, ShardId,
     StoredEvent, Version,
@@ -157,6 +158,11 @@ impl MemoryStore {
 
     fn tables(&self) -> MutexGuard<'_, Tables> {
         self.tables.lock()
+    }
+
+    /// The tasks that are pending.
+    pub fn tasks(&self) -> PendingTasks {
+        self.tables().tasks()
     }
 
     fn draw(&self, range: std::ops::Range<u32>) -> u32 {
@@ -371,6 +377,15 @@ impl EventStore for MemoryStore {
             self.insert_rival(&appends[0].0, appends[0].1[0].event_id);
         }
         self.append_rows(appends).await
+    }
+
+    async fn are_pending(&self, firings: &[Firing]) -> Result<Vec<bool>, StoreError> {
+        let tasks = self.read_tables().await?.tasks();
+        let is_there = |firing: &Firing| {
+            let fired = Effects { fired: vec![firing.clone()], ..Effects::default() };
+            fired.apply(&mut tasks.clone(), 0)
+        };
+        Ok(firings.iter().map(is_there).collect())
     }
 
     async fn newest(

@@ -31,6 +31,7 @@ pub mod sources;
 pub mod sql;
 pub mod sqlite;
 pub mod table;
+pub mod tasks;
 pub mod unique;
 mod vitess_error;
 

@@ -43,7 +43,7 @@ async fn write(source: &Source, agreed: &Plan) -> Result<(), VerifyError> {
 /// Servers and followers may remember what is lost.
 async fn tell_of_loss(store: &dyn Store) -> Result<u64, StoreError> {
     let seen = store.ends(&[]).await?.1.restored;
-    store.raise_restored(seen, seen + 1).await
+    store.raise_restored(seen, seen + crate::store::tasks::RAISED_BY_ITSELF).await
 }
 
 /// A view that has taken a lost version would pass over the one that takes its number.

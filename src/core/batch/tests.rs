@@ -28,7 +28,12 @@ impl Execute for Counter {
             return Ok(Decision::Reject { rejection: Json::trusted("\"too low\"") });
         }
         let state = Json::trusted(after.to_string());
-        Ok(Decision::Accept { unique: None, response: state.clone(), state: state.into() })
+        Ok(Decision::Accept {
+            unique: None,
+            tasks: None,
+            response: state.clone(),
+            state: state.into(),
+        })
     }
 }
 
@@ -162,6 +167,7 @@ fn nothing_runs_after_the_first_refusal_where_all_is_to_happen_or_nothing() {
     };
     large.record(Outcome::Accepted {
         unique: None,
+        tasks: None,
         response: Json::null(),
         state: Json::trusted("1".repeat(2000)).into(),
     });
@@ -187,6 +193,7 @@ fn an_event_over_the_limit_of_a_row_fails_alone() {
     let state = Json::trusted("1".repeat(2000));
     let outcome = work.record(Outcome::Accepted {
         unique: None,
+        tasks: None,
         response: Json::null(),
         state: state.into(),
     });

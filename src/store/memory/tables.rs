@@ -1,5 +1,6 @@
 //! The rows of the store in memory.
 
+use crate::core::tasks::{Effects, PendingTasks};
 use crate::core::{
     CommandId, EntityId, EntityType, Event, Head, Needs, Partition, StoredEvent, Version,
 };
@@ -89,8 +90,27 @@ impl Tables {
                 return Err(error);
             }
         }
+        let effects = Effects::of_all(appends);
+        if !effects.fired.is_empty() && !effects.apply(&mut self.tasks_before(before), 0) {
+            self.truncate(before);
+            return Err(AppendError::KeyTaken);
+        }
         self.commits.push(before);
         Ok(())
+    }
+
+    /// The tasks that the rows leave.
+    pub(super) fn tasks(&self) -> PendingTasks {
+        self.tasks_before(self.rows.len())
+    }
+
+    fn tasks_before(&self, row: usize) -> PendingTasks {
+        let mut tasks = PendingTasks::new();
+        for (partition, StoredEvent { event, committed_at }) in &self.rows[..row] {
+            let effects = Effects::of(partition, std::slice::from_ref(event));
+            assert!(effects.apply(&mut tasks, committed_at / 1000), "{event:?} has no task");
+        }
+        tasks
     }
 
     pub(super) fn truncate(&mut self, count: usize) {

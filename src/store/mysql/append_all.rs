@@ -1,15 +1,16 @@
 //! Appends of several partitions that happen together or not at all.
 //!
-//! Of one entity type they are one INSERT, as always. Several tables, and guards, need a
+//! Of one entity type they are one INSERT, as always. Several tables, guards and tasks need a
 //! transaction. Sent statement by statement, it would hold its locks for as long as a frozen sender
 //! sleeps. So it is sent as one text that begins the transaction and ends it whatever happens.
 //! MariaDB takes such a text as it is. MySQL needs a procedure for it, which is made when it is
 //! first missed.
 
 use super::failures::{append_error, append_error_by, read_error};
-use super::guards;
 use super::pool::{Failure, LockWait, Pool};
 use super::statement::{self, Edition, Rows, Statement};
+use super::{guards, tasks};
+use crate::core::tasks::Effects;
 use crate::core::{EntityType, Event, Guards, Partition};
 use crate::store::error::{
     AppendError, mysql_call_error, mysql_is_denied, mysql_is_read_only, mysql_is_unknown_procedure,
@@ -25,7 +26,7 @@ const PROCEDURE: &str = include_str!("../../../schema/mysql/quokka_append_all.sq
 const UNSAFE: &str = "SELECT ROUTINE_NAME FROM INFORMATION_SCHEMA.ROUTINES WHERE ROUTINE_SCHEMA = DATABASE() AND ROUTINE_NAME = 'quokka_append_all' \
     AND (SQL_MODE LIKE '%NO_BACKSLASH_ESCAPES%' OR SQL_MODE LIKE '%EMPTY_STRING_IS_NULL%' OR SQL_MODE NOT LIKE '%STRICT_%') \
     AND COALESCE(ROUTINE_DEFINITION, '') NOT LIKE '%SET sql_mode%'";
-const DENIED: &str = "unique values, conditions and \
+const DENIED: &str = "timers, calls, unique values, conditions and \
     bundles of several entity types need the privileges CREATE ROUTINE and EXECUTE";
 const DROP: &str = "DROP PROCEDURE IF EXISTS quokka_append_all";
 
@@ -48,6 +49,7 @@ pub(super) async fn append_all(
         (!is_of_one).then(statement::set_time).into_iter().collect();
     statements.extend(inserts(appends.iter(), time, edition));
     statements.extend(guards::statements(guards_of(appends).as_slice()));
+    statements.extend(tasks::statements(&[&Effects::of_all(appends)], |_| true));
     send(pool, is_checked, &statements, statement_max, LockWait::Short).await
 }
 

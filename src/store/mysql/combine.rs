@@ -16,7 +16,8 @@ use super::append_all::{self, archive_of};
 use super::failures::append_error;
 use super::pool::{LockWait, Pool};
 use super::statement::{self, Edition, Rows};
-use super::{guards, over_shards};
+use super::{guards, over_shards, tasks};
+use crate::core::tasks::Effects;
 use crate::core::{EntityType, Event, Guards, Partition};
 use crate::store::error::AppendError;
 use futures_util::future::join_all;
@@ -76,6 +77,7 @@ struct Append {
     /// The list of archived files that its writer knows.
     archive: u64,
     guards: Option<Arc<Guards>>,
+    effects: Effects,
     statement_max: usize,
 }
 
@@ -112,7 +114,8 @@ impl Combiner {
             return Err(AppendError::TooLarge);
         }
         let (archive, guards) = (archive_of(events), Guards::of(events).cloned());
-        let append = Append { rows, count: events.len(), archive, guards, statement_max };
+        let effects = Effects::of(partition, events);
+        let append = Append { rows, count: events.len(), archive, guards, effects, statement_max };
         if self.0.is_isolated(partition) {
             return self.0.insert(&append).await;
         }
@@ -301,14 +304,19 @@ impl Inner {
         let insert = statement::insert(entity_type, &rows, statement::NOW, Some(edition));
         let guards: Vec<&Guards> =
             appends.iter().filter_map(|append| append.guards.as_deref()).collect();
+        let effects: Vec<&Effects> =
+            appends.iter().map(|append| &append.effects).filter(|one| !one.is_empty()).collect();
+        let tasks = tasks::statements(&effects, |_| true);
         let sent = Instant::now();
         let outcome = if let Some(shard) = self.pool.shard() {
-            over_shards::send_one(&self.pool, shard, insert, &guards, first.statement_max).await
-        } else if guards.is_empty() {
+            over_shards::send_one(&self.pool, shard, (insert, tasks), &guards, first.statement_max)
+                .await
+        } else if guards.is_empty() && tasks.is_empty() {
             self.pool.append(insert.as_bytes(), lock_wait).await.map_err(append_error)
         } else {
             let mut statements = vec![insert];
             statements.extend(guards::statements(&guards));
+            statements.extend(tasks);
             append_all::send(
                 &self.pool,
                 &self.is_procedure_checked,

@@ -31,6 +31,7 @@ mod rows;
 mod server;
 mod statement;
 mod store;
+mod tasks;
 mod vitess;
 
 pub(in crate::store) use connect::{inspect, open_store, open_store_as_it_is};

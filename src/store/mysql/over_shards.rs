@@ -8,31 +8,37 @@
 use super::append_all::{archive_of, guards_of, inserts};
 use super::database_shard::DatabaseShard;
 use super::failures::append_error_by;
-use super::guards;
 use super::pool::{Failure, LockWait, Pool};
 use super::statement::{self, Edition, Statement};
+use super::{guards, tasks};
+use crate::core::tasks::Effects;
 use crate::core::{Event, Guards, Partition, ShardCount, Unchanged};
 use crate::store::error::AppendError;
 use crate::store::vitess_error::{commit_error, insert_error, transaction_error};
 
-/// Appends an INSERT to the shard of the pool. Its guards are about no other entities than its own.
+/// Appends an INSERT to the shard of the pool. Its guards are about no other entities than its own,
+/// and the statements for its tasks about none of another shard.
 pub(super) async fn send_one(
     pool: &Pool,
     shard: &DatabaseShard,
-    insert: Statement,
+    (insert, tasks): (Statement, Vec<Statement>),
     guards: &[&Guards],
     statement_max: usize,
 ) -> Result<(), AppendError> {
     let claims = guards::for_claims(guards);
     let unchanged = guards::for_unchanged(guards.iter().flat_map(|guards| &guards.unchanged));
-    if claims.is_empty() && unchanged.is_empty() {
+    if claims.is_empty() && unchanged.is_empty() && tasks.is_empty() {
         let outcome = pool.append(insert.as_bytes(), LockWait::Long).await;
         return outcome.map_err(|failure| append_error_by(failure, insert_error));
     }
-    let mut steps = vec![Statement::new(&shard.enter_first())];
-    steps.extend(claims);
+    let mut steps = Vec::new();
+    if !claims.is_empty() {
+        steps.push(Statement::new(&shard.enter_first()));
+        steps.extend(claims);
+    }
     steps.extend([Statement::new(&shard.enter()), insert]);
     steps.extend(unchanged);
+    steps.extend(tasks);
     send(pool, &steps, statement_max).await
 }
 
@@ -47,6 +53,7 @@ pub(super) fn steps(
     let unchanged: Vec<(_, &Unchanged)> = (guards.iter().flat_map(|guards| &guards.unchanged))
         .map(|unchanged| (count.shard_of(&unchanged.entity.entity_id), unchanged))
         .collect();
+    let effects = Effects::of_all(appends);
     let mut steps = vec![statement::set_time()];
     for shard in shards {
         let mut here = Vec::new();
@@ -57,6 +64,7 @@ pub(super) fn steps(
         here.extend(inserts(own, statement::SET_TIME, Edition::at(Some(shard), known)));
         let own = unchanged.iter().filter(|(of, _)| shard.holds(*of));
         here.extend(guards::for_unchanged(own.map(|(_, unchanged)| *unchanged)));
+        here.extend(tasks::statements(&[&effects], |id| shard.holds(count.shard_of(id))));
         if !here.is_empty() {
             steps.push(Statement::new(&shard.enter()));
             steps.append(&mut here);

@@ -13,6 +13,7 @@ use super::rows::Cells;
 use super::server;
 use super::statement;
 use super::statement::{Sight, Statement};
+use crate::core::tasks::Firing;
 use crate::core::{
     CommandId, EntityId, EntityType, Event, LogIdentity, Partition, Place, ShardCount, ShardId,
     StoredEvent, Term, Version,
@@ -247,6 +248,10 @@ impl EventStore for MysqlStore {
 
     async fn append_all(&self, appends: &[(Partition, Vec<Event>)]) -> Result<(), AppendError> {
         self.combiner.append_all(appends, self.statement_max()).await
+    }
+
+    async fn are_pending(&self, firings: &[Firing]) -> Result<Vec<bool>, StoreError> {
+        crate::store::tasks::are_pending(self, firings).await
     }
 
     async fn newest(

@@ -17,6 +17,7 @@ mod queries;
 mod readers;
 mod rows;
 mod store;
+mod tasks;
 mod writer;
 
 pub use store::SqliteStore;

@@ -9,6 +9,7 @@ use super::rows::{
 };
 use super::writer::{Part, Writer};
 use super::{connection, rows, writer};
+use crate::core::tasks::{Effects, Firing};
 use crate::core::{
     CommandId, EntityId, EntityType, Event, LogIdentity, Partition, Place, ShardCount, ShardId,
     StoredEvent, Term, Version,
@@ -214,7 +215,12 @@ impl EventStore for SqliteStore {
             shard: partition.shard,
             events: events.clone(),
         };
-        self.writer.append(appends.iter().map(part).collect(), self.statement_timeout).await
+        let parts = appends.iter().map(part).collect();
+        self.writer.append(parts, Effects::of_all(appends), self.statement_timeout).await
+    }
+
+    async fn are_pending(&self, firings: &[Firing]) -> Result<Vec<bool>, StoreError> {
+        crate::store::tasks::are_pending(self, firings).await
     }
 
     async fn newest(

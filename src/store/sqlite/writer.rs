@@ -9,7 +9,9 @@
 use super::connection::OpenFile;
 use super::queries::table;
 use super::rows::{SELECT_HEAD, head};
+use super::tasks;
 use crate::clock::now_micros;
+use crate::core::tasks::Effects;
 use crate::core::unique::Claims;
 use crate::core::{Event, EventOutcome, Guards, Head, Json, ShardId, Unchanged};
 use crate::store::error::{
@@ -38,6 +40,8 @@ pub(super) struct Writer {
 struct Append {
     /// None at all, and no statements, where it is only tried whether a write gets to the disk.
     parts: Vec<Part>,
+    /// What their events do to tasks.
+    effects: Effects,
     /// Further statements, for tables beside the log.
     statements: Vec<Sql>,
     answer: oneshot::Sender<Written>,
@@ -69,19 +73,25 @@ impl Writer {
     pub(super) async fn append(
         &self,
         parts: Vec<Part>,
+        effects: Effects,
         patience: Duration,
     ) -> Result<(), AppendError> {
-        self.write(parts, Vec::new(), patience).await.map(|_| ())
+        self.write((parts, effects), Vec::new(), patience).await.map(|_| ())
     }
 
     /// Runs all statements or none.
     pub(super) async fn execute(&self, statements: Vec<Sql>, patience: Duration) -> Written {
-        self.write(Vec::new(), statements, patience).await
+        self.write(Default::default(), statements, patience).await
     }
 
-    async fn write(&self, parts: Vec<Part>, statements: Vec<Sql>, patience: Duration) -> Written {
+    async fn write(
+        &self,
+        (parts, effects): (Vec<Part>, Effects),
+        statements: Vec<Sql>,
+        patience: Duration,
+    ) -> Written {
         let (answer, answered) = oneshot::channel();
-        let append = Append { parts, statements, answer };
+        let append = Append { parts, effects, statements, answer };
         match timeout(patience, self.queue.send(append)).await {
             Ok(Ok(())) => {}
             Ok(Err(_)) => return Err(AppendError::Unavailable("the writer has stopped".into())),
@@ -101,7 +111,7 @@ impl Writer {
     /// Whether the thread lives and a write gets to the disk. It writes one page, and changes
     /// nothing in it.
     pub(super) async fn probe(&self, patience: Duration) -> Result<(), AppendError> {
-        self.append(Vec::new(), patience).await
+        self.append(Vec::new(), Effects::default(), patience).await
     }
 }
 
@@ -176,6 +186,9 @@ fn append_one(connection: &Connection, append: &Append) -> Written {
             }
         }
     }
+    if !tasks::are_there(connection, &append.effects).map_err(failed)? {
+        return Err(AppendError::KeyTaken);
+    }
     connection.execute_batch("SAVEPOINT append").map_err(failed)?;
     // What happens together has one time.
     let committed_at = now_micros();
@@ -183,9 +196,10 @@ fn append_one(connection: &Connection, append: &Append) -> Written {
         Append { parts, statements, .. } if parts.is_empty() && statements.is_empty() => {
             touch(connection).map(|()| 0)
         }
-        Append { parts, statements, .. } => parts
+        Append { parts, effects, statements, .. } => parts
             .iter()
             .try_for_each(|part| insert(connection, part, committed_at))
+            .and_then(|()| tasks::write(connection, effects, committed_at / 1000))
             .and_then(|()| {
                 statements
                     .iter()
@@ -383,7 +397,12 @@ mod tests {
             needs: Default::default(),
         };
         let part = Part { table: "\"account\"".into(), shard: ShardId(shard), events: vec![event] };
-        Append { parts: vec![part], statements: Vec::new(), answer: oneshot::channel().0 }
+        Append {
+            parts: vec![part],
+            effects: Effects::default(),
+            statements: Vec::new(),
+            answer: oneshot::channel().0,
+        }
     }
 
     fn rows(connection: &Connection) -> i64 {

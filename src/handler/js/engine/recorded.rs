@@ -78,6 +78,7 @@ enum Decided<'js> {
     AsItIs(Decision),
     Changes {
         response: Json,
+        tasks: Option<Json>,
         changes: Changes<'js>,
     },
 }
@@ -178,9 +179,10 @@ impl<'js> Session<'_, 'js> {
                 return Ok(None);
             }
             Ok(Decided::AsItIs(decision)) => decision,
-            Ok(Decided::Changes { response, changes }) => {
-                match self.commit(call, &recorder, changes, &response, len)? {
-                    Some(state) => Decision::Accept { response, state, unique: None },
+            Ok(Decided::Changes { response, tasks, changes }) => {
+                let beside = response.len() + tasks.as_ref().map_or(0, Json::len);
+                match self.commit(call, &recorder, changes, beside, len)? {
+                    Some(state) => Decision::Accept { response, state, unique: None, tasks },
                     None => return Ok(None),
                 }
             }
@@ -215,6 +217,7 @@ impl<'js> Session<'_, 'js> {
             let read = Decided::AsItIs(Decision::Read(response));
             return if is_exotic { Err(Again::NotWorthRecording) } else { Ok(read) };
         }
+        let tasks = self.tasks(call, &accepted)?;
         if self.unique_change(call, &accepted)?.is_some() {
             return Err(Again::NotWorthRecording);
         }
@@ -244,7 +247,7 @@ impl<'js> Session<'_, 'js> {
             Some(changes) => {
                 let is_small = changes.patch_bytes() <= len / 2;
                 if is_small && self.stays_valid(call.entity_id, &changes) {
-                    return Ok(Decided::Changes { response, changes });
+                    return Ok(Decided::Changes { response, tasks, changes });
                 }
                 // Validates the text that will be stored, not the live objects.
                 recording
@@ -259,13 +262,14 @@ impl<'js> Session<'_, 'js> {
             check(self.module.state_schema(), state, Failure::StateInvalid)?;
         }
         match (changes, state) {
-            (Some(changes), _) => Ok(Decided::Changes { response, changes }),
+            (Some(changes), _) => Ok(Decided::Changes { response, tasks, changes }),
             (None, Some(state)) => {
                 command.plain_next.set(self.limits.plain_next);
                 Ok(Decided::AsItIs(Decision::Accept {
                     response,
                     state: state.into(),
                     unique: None,
+                    tasks,
                 }))
             }
             (None, None) => Err(Again::Failed),
@@ -273,13 +277,13 @@ impl<'js> Session<'_, 'js> {
     }
 
     /// Makes the changes those of the state, unless the event turns out to be too large. None where
-    /// not even the state could be written.
+    /// not even the state could be written. `beside` is what response and tasks take.
     fn commit(
         &mut self,
         call: Call<'_>,
         recorder: &Recorder<'js>,
         changes: Changes<'js>,
-        response: &Json,
+        beside: usize,
         len: usize,
     ) -> Result<Option<Change>, Failure> {
         let mut write = self.member_writer();
@@ -294,7 +298,7 @@ impl<'js> Session<'_, 'js> {
             + call.command_id.as_str().len()
             + call.request.len()
             + call.caller.map_or(0, Json::len)
-            + response.len()
+            + beside
             + len;
         if row_bytes <= self.bytes_max {
             prepared.apply(recorder).map_err(|error| self.lost(error))?;

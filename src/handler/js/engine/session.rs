@@ -3,6 +3,7 @@
 
 use crate::core::batch::{Call, Decision, Execute, HandlerFaultKind, SchemaError};
 use crate::core::json::write_string;
+use crate::core::tasks::{self, Firing};
 use crate::core::unique::{UniqueChange, UniqueValue};
 use crate::core::{Change, CommandName, Creates, EntityId, Failure, HandlerFault, Json};
 use crate::handler::integers::Integers;
@@ -85,6 +86,8 @@ pub struct Accepted<'js> {
     pub state: Option<Value<'js>>,
     /// A rejection that it made and did not throw.
     pub forgotten: Value<'js>,
+    /// What it set and cancelled, if anything.
+    tasks: Value<'js>,
     /// The functions of `unique`, in the order of their names.
     unique: Vec<Value<'js>>,
     /// What they made of the state before, where it could.
@@ -97,6 +100,7 @@ pub enum Document {
     State,
     Response,
     Details,
+    Tasks,
 }
 
 impl Execute for Session<'_, '_> {
@@ -233,6 +237,7 @@ impl<'js> Session<'_, 'js> {
             check(command.response.as_ref(), &response, Failure::ResponseInvalid)?;
             return Ok(Decision::Read(response));
         }
+        let tasks = self.tasks(call, &accepted)?;
         // A state that breaks its schema says more than a function that stumbles over it.
         let mut unique = self.unique_change(call, &accepted);
         let state =
@@ -247,7 +252,23 @@ impl<'js> Session<'_, 'js> {
             }
         }
         let state = state.map_or(Change::Deleted, Change::Whole);
-        Ok(Decision::Accept { response, state, unique: unique? })
+        Ok(Decision::Accept { response, state, unique: unique?, tasks })
+    }
+
+    /// What a command that was accepted has set and cancelled.
+    pub(super) fn tasks(
+        &mut self,
+        call: Call<'_>,
+        accepted: &Accepted<'js>,
+    ) -> Result<Option<Json>, Failure> {
+        if accepted.tasks.is_undefined() {
+            return Ok(None);
+        }
+        let written = self.write(accepted.tasks.clone(), Document::Tasks)?;
+        let writes = |name: &CommandName| self.module.command(name).is_some_and(|one| !one.reads);
+        tasks::check(&written, self.module.entity_type(), call.now, writes)
+            .map_err(|reason| self.exception(&format!("command {}: {reason}", call.command)))?;
+        Ok(Some(written))
     }
 
     /// The response of a command that was accepted.
@@ -336,21 +357,25 @@ impl<'js> Session<'_, 'js> {
             Some(caller) => to_js(self.ctx, caller, None)?,
             None => Value::new_null(self.ctx.clone()),
         };
-        let mut arguments = Args::new(self.ctx.clone(), 9);
+        let task = match Firing::of(call.command_id) {
+            Some(firing) => to_js(self.ctx, &firing.for_handler(), None)?,
+            None => Value::new_null(self.ctx.clone()),
+        };
+        let mut arguments = Args::new(self.ctx.clone(), 10);
         arguments.push_args([handle, this, state, request])?;
         arguments.push_arg(call.entity_id.as_str())?;
         arguments.push_arg(call.version as f64)?;
         arguments.push_arg(call.command_id.as_str())?;
         arguments.push_arg(call.now as f64)?;
-        arguments.push_arg(caller)?;
+        arguments.push_args([caller, task])?;
         let answer: Array<'js> = arguments.apply(&self.prelude.invoke)?;
         let part = |index| answer.get::<Value<'js>>(index);
         if part(0)?.as_bool() != Some(true) {
             return Ok(Answer::Rejected([part(1)?, part(2)?, part(3)?, part(4)?]));
         }
-        let (response, forgotten) = (part(1)?, part(3)?);
+        let (response, forgotten, tasks) = (part(1)?, part(3)?, part(5)?);
         let state = if part(4)?.as_bool() == Some(true) { None } else { Some(part(2)?) };
-        Ok(Answer::Accepted(Accepted { response, state, forgotten, unique, unique_before }))
+        Ok(Answer::Accepted(Accepted { response, state, forgotten, tasks, unique, unique_before }))
     }
 
     /// Of a command that was accepted: whether it made a rejection that it neither threw nor
@@ -436,6 +461,7 @@ impl<'js> Session<'_, 'js> {
         Err(match document {
             Document::State => Failure::StateInvalid(vec![error]),
             Document::Response => Failure::ResponseInvalid(vec![error]),
+            Document::Tasks => self.exception(&format!("the options of a task: {error}")),
             Document::Details => {
                 let SchemaError { pointer, message } = error;
                 Failure::ResponseInvalid(vec![SchemaError {

@@ -218,10 +218,64 @@
     return value;
   };
 
-  // Runs one command: [true, response, state, a rejection that was not thrown, whether it deletes], or [false, code, message, details, the rejection made last]; whatever else is thrown is a failure.
-  const invoke = (handle, command, state, request, entityId, version, commandId, commandTime, caller) => {
+  // What the command that runs has set and cancelled, by name; and why it may not, where it may not.
+  let tasks;
+  let noTasks = "the command is over";
+  // What the handler changes afterwards is no part of a task.
+  const copy = (value) => {
+    if (typeof value !== "object" || value === null) {
+      return value;
+    }
+    if (Array.isArray(value)) {
+      return value.map(copy);
+    }
+    if (typeof value.toJSON === "function") {
+      return copy(value.toJSON());
+    }
+    const prototype = getPrototypeOf(value);
+    if (prototype !== Object.prototype && prototype !== null && unbox(value) !== value) {
+      return value;
+    }
+    const members = {};
+    for (const key of Object.keys(value)) {
+      members[key] = copy(value[key]);
+    }
+    return members;
+  };
+  const changeTask = (method, name, options) => {
+    if (noTasks !== undefined) {
+      throw new TypeError(`${method}: ${noTasks}`);
+    }
+    if (typeof name !== "string") {
+      throw new TypeError(`${method}: the name of the task comes first, as a string`);
+    }
+    (tasks ??= {})[name] = copy(options);
+  };
+  const { schedule, call, cancel } = {
+    schedule(name, options) {
+      if (typeof name === "string" && (!isObject(options) || options.to !== undefined)) {
+        throw new TypeError('schedule takes a name and says when: ("release", { in: "10m" })');
+      }
+      changeTask("schedule", name, options);
+    },
+    call(name, options) {
+      if (typeof name === "string" && options?.to === undefined) {
+        throw new TypeError('call takes a name and says whom: ("receipt", { to: "mail", body })');
+      }
+      changeTask("call", name, options);
+    },
+    cancel(name) {
+      changeTask("cancel", name, null);
+    },
+  };
+  [schedule, call, cancel].forEach(harden);
+
+  // Runs one command: [true, response, state, a rejection that was not thrown, whether it deletes, its tasks], or [false, code, message, details, the rejection made last]; whatever else is thrown is a failure.
+  const invoke = (handle, command, state, request, entityId, version, commandId, commandTime, caller, task) => {
     now = commandTime;
     made = undefined;
+    tasks = undefined;
+    noTasks = command.reads ? "the command only reads" : undefined;
     let isRunning = true;
     let isDeleted = false;
     const context = freeze({
@@ -230,7 +284,11 @@
       commandId,
       now: commandTime,
       caller: freezeDocument(caller),
+      task: freeze(task),
       random,
+      schedule,
+      call,
+      cancel,
       replaceState(value) {
         if (!isRunning) {
           throw new TypeError("replaceState: the command is over");
@@ -247,13 +305,15 @@
     try {
       const response = apply(handle, command, [state, request, context]);
       isRunning = false;
+      noTasks = "the command is over";
       if (Rejection.isOne(response)) {
         // Taken for a response it would commit what the handler meant to refuse.
         throw new TypeError("the handler returned reject(...) instead of throwing it");
       }
-      return [true, response, state, made, isDeleted];
+      return [true, response, state, made, isDeleted, tasks];
     } catch (thrown) {
       isRunning = false;
+      noTasks = "the command is over";
       if (Rejection.isOne(thrown)) {
         return [false, thrown.code, thrown.message, thrown.details, made];
       }

@@ -75,7 +75,7 @@ mod tests {
     use crate::core::EntityId;
 
     fn accepted(state: Change) -> Outcome {
-        Outcome::Accepted { unique: None, response: Json::null(), state }
+        Outcome::Accepted { unique: None, tasks: None, response: Json::null(), state }
     }
 
     #[test]

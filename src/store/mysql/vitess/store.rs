@@ -3,6 +3,7 @@
 
 use super::shards::{Layout, Shards, grouped};
 use super::{editions, vindexes};
+use crate::core::tasks::Firing;
 use crate::core::{
     CommandId, EntityId, EntityType, Event, LogIdentity, Partition, Place, ShardCount, ShardId,
     StoredEvent, Version,
@@ -173,6 +174,10 @@ impl EventStore for VitessStore {
     async fn append(&self, partition: &Partition, events: &[Event]) -> Result<(), AppendError> {
         let layout = self.shards.now();
         let place = layout.place_of(partition.shard);
+        let mut fired = events.iter().filter_map(|event| Firing::of(&event.command_id));
+        if fired.any(|firing| layout.place_of_entity(&firing.task.entity.entity_id) != place) {
+            return self.append_all(&[(partition.clone(), events.to_vec())]).await;
+        }
         let append = layout.stores[place].append(partition, events);
         self.outcome(&layout, (events, &[place]), append).await
     }
@@ -186,6 +191,10 @@ impl EventStore for VitessStore {
         let store = layout.of(partition.shard);
         let append = over_shards::send(&store.pool, &steps, store.statement_max());
         self.outcome(&layout, (events, &places), append).await
+    }
+
+    async fn are_pending(&self, firings: &[Firing]) -> Result<Vec<bool>, StoreError> {
+        crate::store::tasks::are_pending(self, firings).await
     }
 
     async fn newest(

@@ -13,8 +13,12 @@ use tokio::time::{Instant, sleep};
 
 /// The tables beside the log whose rows are with the events of a shard, and the column that has its
 /// number. All others stay in the first database shard.
-const WITH_EVENTS: [(&str, &str); 3] =
-    [("quokka_editions", "shard"), ("quokka_archive_files", "shard"), ("quokka_barrier", "slot")];
+const WITH_EVENTS: [(&str, &str); 4] = [
+    ("quokka_tasks", "shard"),
+    ("quokka_editions", "shard"),
+    ("quokka_archive_files", "shard"),
+    ("quokka_barrier", "slot"),
+];
 const OWN_TABLES: &str = "SELECT TABLE_NAME, COLUMN_NAME FROM information_schema.STATISTICS \
     WHERE TABLE_SCHEMA = DATABASE() AND INDEX_NAME = 'PRIMARY' AND SEQ_IN_INDEX = 1 \
     AND LEFT(TABLE_NAME, 7) = 'quokka_'";

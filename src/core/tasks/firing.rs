@@ -1,0 +1,116 @@
+//! The ids of commands that tasks fire. They hold spaces, so no caller can send one.
+
+use crate::core::{CommandId, CommandName, EntityId, EntityKey, EntityType, Json, Version};
+use std::fmt;
+
+/// The command by which an operator cancels a task. No other can have that name. Its event is a
+/// rejection, so that it leaves the state alone.
+pub const CANCELLED: &str = "CANCELLED";
+
+/// What that command is answered.
+pub fn cancellation() -> Json {
+    Json::trusted(r#"{"code":"task_cancelled","message":"an operator has cancelled the task"}"#)
+}
+
+/// Names a task.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct TaskKey {
+    /// The entity that set it.
+    pub entity: EntityKey,
+    /// Its name there.
+    pub name: CommandName,
+}
+
+impl fmt::Display for TaskKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{} {}", self.entity.entity_type, self.entity.entity_id, self.name)
+    }
+}
+
+/// Why a task is fired.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Cause {
+    /// Its time has come.
+    Due,
+    /// An operator wants it to run before that.
+    Early,
+    /// An operator wants it gone: see [`CANCELLED`].
+    Cancelled,
+}
+
+/// All that the id of a fired command says: `order/o1 release 3 1767225600000`, then
+/// `next TIME missed COUNT` where it is repeated, then `early` or `cancelled`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Firing {
+    /// The task.
+    pub task: TaskKey,
+    /// The event that set it.
+    pub version: Version,
+    /// The time that this run is for.
+    pub planned: i64,
+    /// That of the next run; none where this is the last one.
+    pub next: Option<i64>,
+    /// How many later times it stands for as well.
+    pub missed: u64,
+    /// Why now.
+    pub cause: Cause,
+}
+
+impl Firing {
+    /// The id of its command.
+    pub fn command_id(&self) -> CommandId {
+        let Firing { task, version, planned, next, missed, cause } = self;
+        let repeated = next.map(|next| format!(" next {next} missed {missed}")).unwrap_or_default();
+        let cause = match cause {
+            Cause::Due => "",
+            Cause::Early => " early",
+            Cause::Cancelled => " cancelled",
+        };
+        CommandId::trusted(&format!("{task} {version} {planned}{repeated}{cause}"))
+    }
+
+    /// What a command id says; none for that of any other command.
+    pub fn of(command_id: &CommandId) -> Option<Firing> {
+        let space = memchr::memchr(b' ', command_id.as_str().as_bytes())?;
+        let (entity, rest) = command_id.as_str().split_at(space);
+        let (entity_type, entity_id) = entity.split_once('/')?;
+        let words: Vec<&str> = rest[1..].split(' ').collect();
+        let [name, version, planned, rest @ ..] = words.as_slice() else { return None };
+        let (next, missed, rest) = match rest {
+            ["next", next, "missed", missed, rest @ ..] => {
+                (Some(next.parse().ok()?), missed.parse().ok()?, rest)
+            }
+            rest => (None, 0, rest),
+        };
+        let cause = match rest {
+            [] => Cause::Due,
+            ["early"] => Cause::Early,
+            ["cancelled"] => Cause::Cancelled,
+            _ => return None,
+        };
+        let entity = EntityKey {
+            entity_type: EntityType::trusted(entity_type),
+            entity_id: EntityId::trusted(entity_id),
+        };
+        let task = TaskKey { entity, name: CommandName::trusted(name) };
+        let (version, planned) = (version.parse().ok()?, planned.parse().ok()?);
+        Some(Firing { task, version, planned, next, missed, cause })
+    }
+
+    /// The time that its handler sees, on a node whose clock shows `now`.
+    pub fn handler_time(&self, now: i64) -> i64 {
+        if self.cause == Cause::Due { now.max(self.planned) } else { now }
+    }
+
+    /// What its event keeps as `tasks` where it cancels.
+    pub fn cancelled(&self) -> Option<Json> {
+        let name = &self.task.name;
+        (self.cause == Cause::Cancelled).then(|| Json::trusted(format!("{{\"{name}\":null}}")))
+    }
+
+    /// `context.task`.
+    pub fn for_handler(&self) -> Json {
+        let Firing { task: TaskKey { name, .. }, planned, missed, .. } = self;
+        Json::trusted(format!("{{\"missed\":{missed},\"name\":\"{name}\",\"planned\":{planned}}}"))
+    }
+}

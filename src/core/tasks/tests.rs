@@ -1,0 +1,181 @@
+use super::*;
+use crate::core::{CommandId, CommandName, EntityId, EntityKey, EntityType, Json};
+use jiff::Timestamp;
+use std::collections::BTreeSet;
+
+const HOUR: i64 = 3_600_000;
+
+fn time(text: &str) -> i64 {
+    text.parse::<Timestamp>().unwrap().as_millisecond()
+}
+
+fn entity(id: &str) -> EntityKey {
+    EntityKey { entity_type: EntityType::trusted("order"), entity_id: EntityId::trusted(id) }
+}
+
+fn times(options: &str) -> Times {
+    match Wanted::parse(&CommandName::trusted("tick"), options).unwrap() {
+        Wanted::Timer(timer) => timer.times,
+        Wanted::Call(_) => panic!("{options} is a call"),
+    }
+}
+
+/// The first runs of a timer that is set at `from` and never late.
+fn runs(options: &str, from: &str, count: usize) -> Vec<i64> {
+    let (times, order) = (times(options), entity("o1"));
+    let first = times.first(&order, time(from)).planned(time(from));
+    let next = |planned: &i64| times.next(&order, *planned, *planned).map(|(next, _)| next);
+    std::iter::successors(Some(first), next).take(count).collect()
+}
+
+#[test]
+fn a_daily_timer_runs_once_in_both_nights_of_summer_time() {
+    let berlin = r#"{"daily":"02:30","zone":"Europe/Berlin"}"#;
+    let spring = ["2027-03-27T02:30+01", "2027-03-28T03:30+02", "2027-03-29T02:30+02"];
+    assert_eq!(runs(berlin, "2027-03-26T12:00Z", 3), spring.map(time));
+    let autumn = ["2027-10-30T02:30+02", "2027-10-31T02:30+02", "2027-11-01T02:30+01"];
+    assert_eq!(runs(berlin, "2027-10-29T12:00Z", 3), autumn.map(time));
+    // Set between the two times that are 02:30.
+    assert_eq!(runs(berlin, "2027-10-31T02:10+01", 1), [time(autumn[2])]);
+}
+
+#[test]
+fn a_year_has_one_daily_run_for_each_day_in_every_zone() {
+    for zone in ["UTC", "America/Santiago", "Australia/Lord_Howe", "America/Nuuk", "Asia/Kathmandu"]
+    {
+        for daily in ["00:00", "02:15", "23:30"] {
+            let options = format!(r#"{{"daily":"{daily}","zone":"{zone}"}}"#);
+            let all = runs(&options, "2027-01-10T12:00Z", 366);
+            assert_eq!(all[365] - all[0], 365 * 24 * HOUR, "{options}");
+            let is_a_day = |two: &[i64]| (23 * HOUR..=25 * HOUR).contains(&(two[1] - two[0]));
+            assert!(all.windows(2).all(is_a_day), "{options}");
+        }
+    }
+}
+
+#[test]
+fn the_first_daily_run_does_not_depend_on_the_clock_of_the_node() {
+    let times = times(r#"{"daily":"03:00","zone":"UTC"}"#);
+    for (commit, expected) in
+        [("2027-05-05T02:30Z", "2027-05-05T03:00Z"), ("2027-05-05T03:30Z", "2027-05-06T03:00Z")]
+    {
+        for off in [-12 * HOUR, -HOUR, 0, HOUR, 12 * HOUR] {
+            let first = times.first(&entity("o1"), time(commit) + off);
+            assert_eq!(first.planned(time(commit)), time(expected), "{commit} {off}");
+        }
+    }
+}
+
+#[test]
+fn a_late_run_stands_for_those_that_were_missed_and_keeps_the_beat() {
+    let (order, planned) = (entity("o1"), time("2027-05-05T03:00Z"));
+    for (options, interval) in
+        [(r#"{"every":"1h"}"#, HOUR), (r#"{"daily":"03:00","zone":"UTC"}"#, 24 * HOUR)]
+    {
+        for (late, missed) in
+            [(-5, 0), (0, 0), (interval - 1, 0), (interval, 1), (7 * interval + 9, 7)]
+        {
+            let next = times(options).next(&order, planned, planned + late);
+            assert_eq!(next, Some((planned + (missed + 1) * interval, missed as u64)), "{late}");
+        }
+    }
+    assert_eq!(times(r#"{"in":5}"#).next(&order, planned, planned), None);
+}
+
+#[test]
+fn spread_moves_each_entity_by_a_part_of_its_own() {
+    let times = times(r#"{"daily":"03:00","spread":"10m","zone":"UTC"}"#);
+    let (now, three) = (time("2027-05-05T00:00Z"), time("2027-05-05T03:00Z"));
+    let mut minutes = BTreeSet::new();
+    for order in (0..200).map(|number| entity(&format!("o{number}"))) {
+        let first = times.first(&order, now).planned(now);
+        assert_eq!(times.next(&order, first, first), Some((first + 24 * HOUR, 0)));
+        minutes.insert((first - three).div_euclid(60_000));
+    }
+    assert_eq!(minutes, (0..10).collect());
+}
+
+#[test]
+fn times_are_read_in_all_their_forms() {
+    let now = "2027-01-01T00:00Z";
+    for (options, after) in [
+        (r#"{"in":1500.2}"#, vec![1501]),
+        (r#"{"in":-3}"#, vec![0]),
+        (r#"{"in":"1h 30m"}"#, vec![HOUR * 3 / 2]),
+        (r#"{"at":"2027-01-01T02:00:00.000+01:00"}"#, vec![HOUR]),
+        (r#"{"at":1798761600007}"#, vec![7]),
+        (r#"{"every":1000}"#, vec![1000, 2000]),
+        (r#"{"every":"1s","in":0}"#, vec![0, 1000]),
+    ] {
+        let expected: Vec<i64> = after.iter().map(|after| time(now) + after).collect();
+        assert_eq!(runs(options, now, 2), expected, "{options}");
+    }
+}
+
+#[test]
+fn what_cannot_be_meant_is_refused() {
+    let checked = |tasks: String| {
+        let (order, now) = (EntityType::trusted("order"), time("2027-01-01T00:00Z"));
+        check(&Json::trusted(tasks), &order, now, |command| command.as_str() == "tick")
+    };
+    let large = format!(r#"{{"in":1,"request":"{}"}}"#, "x".repeat(64 << 10));
+    for (options, said) in [
+        ("{}", "say when"),
+        ("5", "options are an object"),
+        (r#"{"delay":5}"#, "there is no option delay"),
+        (r#"{"in":null}"#, "in must be milliseconds"),
+        (r#"{"in":"soon"}"#, "in must be milliseconds"),
+        (r#"{"in":1e300}"#, "over ten years"),
+        (r#"{"at":1798761600}"#, "at must be milliseconds since 1970"),
+        (r#"{"at":"2027-01-01T00:00:00"}"#, "at must be"),
+        (r#"{"at":"2038-01-01T00:00:00Z"}"#, "over ten years"),
+        (r#"{"at":1798761600000,"in":1}"#, "not both"),
+        (r#"{"every":60}"#, "at least 100"),
+        (r#"{"daily":"03:00"}"#, "needs a zone"),
+        (r#"{"daily":"03:00+02","zone":"UTC"}"#, "daily must be"),
+        (r#"{"daily":"25:00","zone":"UTC"}"#, "daily must be"),
+        (r#"{"daily":"03:00","zone":"Europe/Atlantis"}"#, "no time zone"),
+        (r#"{"daily":"03:00","in":1,"zone":"UTC"}"#, "neither"),
+        (r#"{"in":1,"zone":"UTC"}"#, "only with daily"),
+        (r#"{"in":1,"run":"tock"}"#, "order has no command tock"),
+        (r#"{"in":1,"on":["order","o2"],"run":"tock"}"#, "order has no command tock"),
+        (r#"{"in":1,"run":"CANCELLED"}"#, "run: "),
+        (r#"{"in":1,"on":["seat",7]}"#, "two texts"),
+        (r#"{"in":1,"on":["seat","a b"]}"#, "on: "),
+        (r#"{"in":1,"to":"mail"}"#, "there is no option in"),
+        (r#"{"to":"https://example.org"}"#, "[calls.NAME]"),
+        (r#"{"then":"tock","to":"mail"}"#, "order has no command tock"),
+        (&large, "more than 65536 bytes"),
+    ] {
+        let reason = checked(format!(r#"{{"tick":{options}}}"#)).unwrap_err();
+        assert!(reason.contains(said), "{reason}");
+    }
+    assert!(checked(r#"{"a b":null}"#.into()).unwrap_err().contains("named as commands"));
+    let many = |count| (0..count).map(|at| format!("\"t{at}\":null")).collect::<Vec<_>>().join(",");
+    assert_eq!(checked(format!("{{{}}}", many(100))), Ok(()));
+    assert!(checked(format!("{{{}}}", many(101))).is_err());
+    assert_eq!(checked(r#"{"tock":{"in":1,"on":["seat","s1"]}}"#.into()), Ok(()));
+}
+
+#[test]
+fn the_id_of_a_fired_command_says_all_and_fits_its_column() {
+    let longest = EntityKey {
+        entity_type: EntityType::trusted(&"t".repeat(48)),
+        entity_id: EntityId::trusted(&"i".repeat(64)),
+    };
+    let task = TaskKey { entity: longest, name: CommandName::trusted(&"n".repeat(48)) };
+    let far = Timestamp::MAX.as_millisecond();
+    for cause in [Cause::Due, Cause::Early, Cause::Cancelled] {
+        for (next, missed) in [(None, 0), (Some(far), far as u64 / 100)] {
+            let task = task.clone();
+            let firing = Firing { task, version: u64::MAX, planned: far, next, missed, cause };
+            let id = firing.command_id();
+            assert!(id.as_str().len() <= crate::core::ids::COMMAND_ID_MAX, "{id}");
+            assert!(CommandId::new(id.as_str()).is_err());
+            assert_eq!(Firing::of(&id), Some(firing));
+        }
+    }
+    for other in ["pay-31", "order/o1", " 7", " shape 2", " unchanged"] {
+        assert_eq!(Firing::of(&CommandId::trusted(other)), None);
+    }
+}

@@ -1,0 +1,109 @@
+//! When a timer is due. All times are milliseconds since 1970.
+
+use crate::core::EntityKey;
+use jiff::civil::Time;
+use jiff::tz::TimeZone;
+use jiff::{Span, Timestamp};
+use sha2::{Digest, Sha256};
+
+const DAY: i64 = 86_400_000;
+
+/// The times that a handler has asked for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Times {
+    pub(super) rule: Rule,
+    /// Up to how much later they are, by the entity.
+    pub(super) spread: i64,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Rule {
+    Once(First),
+    Every(First, i64),
+    Daily(Time, TimeZone),
+}
+
+/// The first time of a task. Only the database knows when its event is committed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum First {
+    /// So long after the commit.
+    In(i64),
+    /// At this time.
+    At(i64),
+    /// The first of these that is after the commit, or else the last one.
+    NextOf([i64; 3]),
+}
+
+impl First {
+    /// The time, for a commit at `now`.
+    pub fn planned(self, now: i64) -> i64 {
+        match self {
+            First::In(wait) => now + wait,
+            First::At(time) => time,
+            First::NextOf(times) => times.into_iter().find(|time| *time > now).unwrap_or(times[2]),
+        }
+    }
+
+    fn later_by(self, by: i64) -> First {
+        match self {
+            First::In(wait) => First::In(wait + by),
+            First::At(time) => First::At(time + by),
+            First::NextOf(times) => First::NextOf(times.map(|time| time + by)),
+        }
+    }
+}
+
+impl Times {
+    /// The first time for a task of this entity. `about` may be off by hours.
+    pub fn first(&self, entity: &EntityKey, about: i64) -> First {
+        let offset = self.offset(entity);
+        let first = match &self.rule {
+            Rule::Once(first) | Rule::Every(first, _) => *first,
+            Rule::Daily(time, zone) => {
+                let before = daily_after(about - offset - DAY, *time, zone);
+                let next = daily_after(before, *time, zone);
+                First::NextOf([before, next, daily_after(next, *time, zone)])
+            }
+        };
+        first.later_by(offset)
+    }
+
+    /// For a run at `now` that was planned for `planned`: the time of the next one, and how many
+    /// times have passed between the two. None where it is not repeated.
+    pub fn next(&self, entity: &EntityKey, planned: i64, now: i64) -> Option<(i64, u64)> {
+        match &self.rule {
+            Rule::Once(_) => None,
+            Rule::Every(_, interval) => {
+                let missed = (now - planned).max(0) / interval;
+                Some((planned + (missed + 1) * interval, missed.unsigned_abs()))
+            }
+            Rule::Daily(time, zone) => {
+                let offset = self.offset(entity);
+                let (mut next, mut missed) = (daily_after(planned - offset, *time, zone), 0);
+                while next + offset <= now {
+                    (next, missed) = (daily_after(next, *time, zone), missed + 1);
+                }
+                Some((next + offset, missed))
+            }
+        }
+    }
+
+    fn offset(&self, EntityKey { entity_type, entity_id }: &EntityKey) -> i64 {
+        if self.spread == 0 {
+            return 0;
+        }
+        let hash = Sha256::digest(format!("{entity_type}/{entity_id}"));
+        hash.first_chunk().map_or(0, |bytes| i64::from_be_bytes(*bytes).rem_euclid(self.spread))
+    }
+}
+
+/// The first moment after `after` at which clocks of the zone show this time. One that does not
+/// exist moves forward, and of one that comes twice the first counts.
+fn daily_after(after: i64, time: Time, zone: &TimeZone) -> i64 {
+    let on_day = |days: i64| {
+        let today = zone.to_datetime(Timestamp::from_millisecond(after).ok()?).date();
+        let day = today.checked_add(Span::new().days(days)).ok()?;
+        Some(zone.to_timestamp(day.to_datetime(time)).ok()?.as_millisecond())
+    };
+    (-1..=2).filter_map(on_day).find(|moment| *moment > after).unwrap_or(after + DAY)
+}

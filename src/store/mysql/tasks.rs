@@ -1,0 +1,111 @@
+//! The statements that write `quokka_tasks` in the transaction of an append. They reach rows by
+//! their primary keys and in the order of those, so appends hold each other up only where they are
+//! about the same task.
+
+use super::statement::Statement;
+use crate::core::EntityId;
+use crate::core::tasks::{Effects, Firing, First, NewTask, TaskKey};
+use crate::store::tasks::NOW;
+use std::collections::BTreeMap;
+
+/// How many tasks one DELETE names: the servers plan longer lists in other ways.
+const NAMED_MAX: usize = 400;
+const INSERT: &str = "INSERT INTO quokka_tasks \
+    (entity_type, entity_id, name, shard, version, address, webhook_id, options, planned_at, due_at) VALUES ";
+const TIMES_ANEW: &str = " ON DUPLICATE KEY UPDATE \
+    planned_at = VALUES(planned_at), due_at = VALUES(due_at), attempts = 0, reason = NULL";
+const ALL_ANEW: &str = ", version = VALUES(version), address = VALUES(address), \
+    webhook_id = VALUES(webhook_id), options = VALUES(options), answer = NULL";
+
+/// For appends that share a transaction: about the tasks of those entities that are `here`.
+pub(super) fn statements(all: &[&Effects], is_here: impl Fn(&EntityId) -> bool) -> Vec<Statement> {
+    let is_here = |task: &TaskKey| is_here(&task.entity.entity_id);
+    let fired = all.iter().flat_map(|effects| &effects.fired);
+    let mut fired: Vec<&Firing> = fired.filter(|firing| is_here(&firing.task)).collect();
+    fired.sort_unstable_by_key(|firing| &firing.task);
+    let mut last: BTreeMap<&TaskKey, Option<&NewTask>> = BTreeMap::new();
+    last.extend(fired.iter().filter(|one| one.next.is_none()).map(|one| (&one.task, None)));
+    let changes = all.iter().flat_map(|effects| &effects.changes).filter(|(task, _)| is_here(task));
+    last.extend(changes.map(|(task, change)| (task, change.as_ref())));
+    let moved: Vec<_> = fired.iter().filter_map(|one| Some((*one, one.next?))).collect();
+    let set: Vec<_> = last.iter().filter_map(|(task, change)| Some((*task, (*change)?))).collect();
+    let gone: Vec<_> =
+        last.iter().filter(|(_, new)| new.is_none()).map(|(task, _)| *task).collect();
+
+    let mut statements = Vec::new();
+    if !fired.is_empty() {
+        statements.push(lock(&fired));
+    }
+    if !moved.is_empty() || !set.is_empty() {
+        statements.push(Statement::new(&format!("SET @quokka_now = {NOW}")));
+    }
+    if !moved.is_empty() {
+        let mut update = Statement::new(INSERT);
+        update.list(&moved, |update, (firing, next)| {
+            stand_in(update, firing).sql(&format!("{next},GREATEST({next},@quokka_now))"));
+        });
+        update.sql(TIMES_ANEW);
+        statements.push(update);
+    }
+    statements.extend(gone.chunks(NAMED_MAX).map(delete));
+    if !set.is_empty() {
+        let mut insert = Statement::new(INSERT);
+        insert.list(&set, |insert, (task, new)| row(insert, task, new));
+        insert.sql(TIMES_ANEW).sql(ALL_ANEW);
+        statements.push(insert);
+    }
+    statements
+}
+
+/// Locks the rows of fired tasks, and fails where one is gone or another: `version` takes no NULL.
+/// Each is named twice. Where it is gone, the first puts a row without options in its place, which
+/// the second finds.
+fn lock(fired: &[&Firing]) -> Statement {
+    let twice: Vec<&Firing> = fired.iter().flat_map(|firing| [*firing; 2]).collect();
+    let mut insert = Statement::new(INSERT);
+    insert.list(&twice, |insert, firing| {
+        stand_in(insert, firing).sql(&format!("{},NULL)", firing.planned));
+    });
+    insert.sql(
+        " ON DUPLICATE KEY UPDATE version = IF(LENGTH(options) > 0 AND version = VALUES(version) \
+         AND planned_at = VALUES(planned_at), version, NULL)",
+    );
+    insert
+}
+
+fn delete(tasks: &[&TaskKey]) -> Statement {
+    // Without the JOIN, Vitess adds a LIMIT, which this form does not take.
+    let mut delete = Statement::new(
+        "DELETE quokka_tasks FROM quokka_tasks FORCE INDEX (PRIMARY) JOIN (SELECT 1) AS one_row \
+         WHERE (entity_type, entity_id, name) IN (",
+    );
+    delete.list(tasks, |delete, task| _ = key(delete, task).sql(")")).sql(")");
+    delete
+}
+
+/// Begins a row.
+fn key<'s>(statement: &'s mut Statement, TaskKey { entity, name }: &TaskKey) -> &'s mut Statement {
+    statement.sql("(").text(entity.entity_type.as_str()).sql(",");
+    statement.text(entity.entity_id.as_str()).sql(",").text(name.as_str())
+}
+
+/// All but the times of a row that only stands for one that is there.
+fn stand_in<'s>(statement: &'s mut Statement, firing: &Firing) -> &'s mut Statement {
+    key(statement, &firing.task).sql(",0,").number(firing.version).sql(",'',NULL,'',")
+}
+
+fn row(statement: &mut Statement, task: &TaskKey, new: &NewTask) {
+    let NewTask { shard, version, address, first, pause, webhook_id, options } = new;
+    key(statement, task).sql(",").number(shard.0.into()).sql(",").number(*version).sql(",");
+    statement.text(address).sql(",").text_or_null(webhook_id.as_deref()).sql(",");
+    statement.text(options.as_str()).sql(",");
+    statement.sql(&match first {
+        First::In(wait) if wait >= pause => format!("@quokka_now+{wait},planned_at)"),
+        First::In(wait) => format!("@quokka_now+{wait},@quokka_now+{pause})"),
+        First::At(time) => format!("{time},GREATEST({time},@quokka_now+{pause}))"),
+        First::NextOf([first, second, third]) => format!(
+            "IF(@quokka_now<{first},{first},IF(@quokka_now<{second},{second},{third})),\
+             GREATEST(planned_at,@quokka_now+{pause}))"
+        ),
+    });
+}

@@ -1,0 +1,56 @@
+//! Writes `quokka_tasks` in the transaction of an append.
+
+use crate::core::tasks::{Effects, Firing, TaskKey};
+use rusqlite::{Connection, ToSql};
+
+const IS_THERE: &str = "SELECT 1 FROM quokka_tasks \
+    WHERE entity_type = ?1 AND entity_id = ?2 AND name = ?3 AND version = ?4 AND planned_at = ?5";
+const MOVE_ON: &str = "UPDATE quokka_tasks \
+    SET planned_at = ?4, due_at = ?5, attempts = 0, reason = NULL \
+    WHERE entity_type = ?1 AND entity_id = ?2 AND name = ?3";
+const REMOVE: &str =
+    "DELETE FROM quokka_tasks WHERE entity_type = ?1 AND entity_id = ?2 AND name = ?3";
+const SET: &str = "INSERT OR REPLACE INTO quokka_tasks \
+    (entity_type, entity_id, name, shard, version, address, webhook_id, options, planned_at, due_at) \
+    VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10)";
+
+fn key(TaskKey { entity, name }: &TaskKey) -> [&str; 3] {
+    [entity.entity_type.as_str(), entity.entity_id.as_str(), name.as_str()]
+}
+
+/// Whether the tasks of all fired commands are there.
+pub(super) fn are_there(connection: &Connection, effects: &Effects) -> rusqlite::Result<bool> {
+    for Firing { task, version, planned, .. } in &effects.fired {
+        let [entity_type, id, name] = key(task);
+        let values = (entity_type, id, name, version.cast_signed(), planned);
+        if !connection.prepare_cached(IS_THERE)?.exists(values)? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// For a commit at `now`, in milliseconds.
+pub(super) fn write(connection: &Connection, effects: &Effects, now: i64) -> rusqlite::Result<()> {
+    let run = |sql, task, more: &[&dyn ToSql]| {
+        let key = key(task);
+        let values = key.iter().map(|part| part as &dyn ToSql).chain(more.iter().copied());
+        connection.prepare_cached(sql)?.execute(rusqlite::params_from_iter(values))
+    };
+    for Firing { task, next, .. } in &effects.fired {
+        match next {
+            Some(next) => run(MOVE_ON, task, &[next, next.max(&now)])?,
+            None => run(REMOVE, task, &[])?,
+        };
+    }
+    for (task, change) in &effects.changes {
+        let Some(new) = change else {
+            run(REMOVE, task, &[])?;
+            continue;
+        };
+        let ((planned, due), version) = (new.times(now), new.version.cast_signed());
+        let (id, options) = (&new.webhook_id, new.options.as_str());
+        run(SET, task, &[&new.shard.0, &version, &new.address, id, &options, &planned, &due])?;
+    }
+    Ok(())
+}

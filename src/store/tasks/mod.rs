@@ -1,0 +1,16 @@
+//! Timers and calls that are still to be done: `quokka_tasks`.
+//!
+//! Appends write the table with their events ([`crate::core::tasks::Effects`]). What is here reads
+//! it, and notes tries that were in vain. A row lives with the events of the entity that set it.
+//! Only the clock of the database says what is due.
+
+mod change;
+mod due;
+mod released;
+mod row;
+
+pub use change::{Retry, erase, move_on, remove, retry, retry_stuck, take};
+pub use due::{Due, addresses, due, first_due};
+pub use released::{RAISED_BY_ITSELF, are_calls_held, release};
+pub(super) use row::NOW;
+pub use row::{Row, TIMERS, are_pending, create, exists, of_entity};

@@ -1,0 +1,46 @@
+//! A restored backup holds calls that were made already, so calls wait until an operator releases
+//! them. After a failover, which quokka notices by itself, they go on.
+
+use crate::store::scan::Reader;
+use crate::store::table::{self, IfExists, number};
+use crate::store::{Sql, SqlStore, StoreError};
+
+const TABLE: &str = "quokka_tasks_released";
+const ON_SERVERS: &str = include_str!("../../../schema/mysql/quokka_tasks_released.sql");
+const ON_SQLITE: &str = include_str!("../../../schema/sqlite/quokka_tasks_released.sql");
+
+/// quokka itself raises `quokka_log.restored` by multiples of this, and operators by 1. So the
+/// remainder counts the backups that were restored.
+pub const RAISED_BY_ITSELF: u64 = 1024;
+
+/// `restored` as it is now, and as it was when calls were released.
+async fn read(store: &dyn SqlStore) -> Result<(u64, Option<u64>), StoreError> {
+    let select = format!("SELECT restored, (SELECT restored FROM {TABLE}) FROM quokka_log");
+    let cells = store.select(Sql::plain(select), 1).await?.pop().unwrap_or_default();
+    let mut cells = Reader(cells.into_iter());
+    Ok((cells.number("restored")?, cells.optional("restored")?))
+}
+
+async fn note(store: &dyn SqlStore, restored: u64, if_exists: IfExists) -> Result<(), StoreError> {
+    let row = vec![number(1), number(restored)];
+    table::insert(store, TABLE, &["id"], &["restored"], vec![row], if_exists).await
+}
+
+pub(super) async fn create(store: &dyn SqlStore) -> Result<(), StoreError> {
+    table::create(store, TABLE, ON_SERVERS, &[ON_SQLITE]).await?;
+    match read(store).await? {
+        (restored, None) => note(store, restored, IfExists::Keep).await,
+        (_, Some(_)) => Ok(()),
+    }
+}
+
+/// Whether calls wait.
+pub async fn are_calls_held(store: &dyn SqlStore) -> Result<bool, StoreError> {
+    let (restored, released) = read(store).await?;
+    Ok(released.is_none_or(|released| released % RAISED_BY_ITSELF != restored % RAISED_BY_ITSELF))
+}
+
+/// Lets them go on.
+pub async fn release(store: &dyn SqlStore) -> Result<(), StoreError> {
+    note(store, read(store).await?.0, IfExists::Update).await
+}

@@ -1,0 +1,166 @@
+//! The table, and its rows as they are read.
+
+use super::released;
+use crate::core::tasks::{Cause, Firing, TaskKey, Wanted};
+use crate::core::{CommandName, EntityId, EntityKey, EntityType, Json, Version};
+use crate::store::scan::Reader;
+use crate::store::table::{self, text};
+use crate::store::{Cells, Dialect, Sql, SqlStore, StoreError, Whereabouts};
+use sea_query::Value;
+use std::collections::HashSet;
+
+const TABLE: &str = "quokka_tasks";
+const ON_SERVERS: &str = include_str!("../../../schema/mysql/quokka_tasks.sql");
+const ON_SQLITE: [&str; 2] = [
+    include_str!("../../../schema/sqlite/quokka_tasks.sql"),
+    include_str!("../../../schema/sqlite/quokka_tasks_due.sql"),
+];
+/// How many tasks one statement names.
+const NAMED_MAX: usize = 200;
+
+/// The address of the tasks that fire a command.
+pub const TIMERS: &str = "";
+/// Milliseconds since 1970 by the clock of a server.
+pub(in crate::store) const NOW: &str =
+    "(TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC_TIMESTAMP(6)) DIV 1000)";
+/// Names a task, by [`key_values`].
+pub(super) const IS_TASK: &str = "entity_type = ? AND entity_id = ? AND name = ?";
+
+/// A task that is pending. Times are milliseconds since 1970, by the clock of the database.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Row {
+    /// Which one.
+    pub task: TaskKey,
+    /// The event that set it.
+    pub version: Version,
+    /// Whom a call waits for, or [`TIMERS`].
+    pub address: String,
+    /// The time that its next run is for.
+    pub planned_at: i64,
+    /// When it is tried next; none where it is stuck.
+    pub due_at: Option<i64>,
+    /// How often it was tried in vain.
+    pub attempts: u32,
+    /// Why, the last time.
+    pub reason: Option<String>,
+    /// Of a call.
+    pub webhook_id: Option<String>,
+    /// As the handler gave them.
+    pub options: Json,
+    /// What came of a call, while the command that gets it fails.
+    pub answer: Option<Json>,
+    /// When it was read.
+    pub now: i64,
+}
+
+impl Row {
+    /// What its options say.
+    pub fn wanted(&self) -> Result<Wanted, String> {
+        Wanted::parse(&self.task.name, self.options.as_str())
+    }
+
+    /// Its last run.
+    pub fn firing(&self, cause: Cause) -> Firing {
+        let (task, version, planned) = (self.task.clone(), self.version, self.planned_at);
+        Firing { task, version, planned, next: None, missed: 0, cause }
+    }
+
+    /// The beginning of a statement whose rows [`Row::read`] takes.
+    pub(super) fn select(dialect: Dialect) -> String {
+        format!(
+            "SELECT entity_type, entity_id, name, version, address, planned_at, due_at, attempts, \
+             reason, webhook_id, options, answer, {} FROM {TABLE}",
+            now(dialect)
+        )
+    }
+
+    pub(super) fn read(cells: Cells) -> Result<Row, StoreError> {
+        let mut cells = Reader(cells.into_iter());
+        Ok(Row {
+            task: read_key(&mut cells)?,
+            version: cells.number("version")?,
+            address: cells.text("address")?,
+            planned_at: cells.number("planned_at")?,
+            due_at: cells.optional("due_at")?,
+            attempts: cells.number("attempts")?,
+            reason: cells.optional("reason")?,
+            webhook_id: cells.optional("webhook_id")?,
+            options: Json::trusted(cells.text("options")?),
+            answer: cells.optional::<String>("answer")?.map(Json::trusted),
+            now: cells.number("now")?,
+        })
+    }
+}
+
+fn read_key(cells: &mut Reader) -> Result<TaskKey, StoreError> {
+    let entity = EntityKey {
+        entity_type: EntityType::trusted(&cells.text("entity_type")?),
+        entity_id: EntityId::trusted(&cells.text("entity_id")?),
+    };
+    Ok(TaskKey { entity, name: CommandName::trusted(&cells.text("name")?) })
+}
+
+pub(super) fn key_values(TaskKey { entity, name }: &TaskKey) -> Vec<Value> {
+    [entity.entity_type.as_str(), entity.entity_id.as_str(), name.as_str()].map(text).into()
+}
+
+/// The clock of the database, as a part of a statement. That of SQLite is the one of this process.
+pub(super) fn now(dialect: Dialect) -> String {
+    match dialect {
+        Dialect::Sqlite => (crate::clock::now_micros() / 1000).to_string(),
+        Dialect::MySql | Dialect::MariaDb => NOW.into(),
+    }
+}
+
+/// Makes the tables of tasks where they are missing.
+pub async fn create(store: &dyn SqlStore) -> Result<(), StoreError> {
+    released::create(store).await?;
+    table::create(store, TABLE, ON_SERVERS, &ON_SQLITE).await
+}
+
+/// Whether they are there. Earlier programs did not make them.
+pub async fn exists(store: &dyn SqlStore) -> Result<bool, StoreError> {
+    table::exists(store, TABLE).await
+}
+
+/// At most `limit` tasks that an entity has set, by their names from `from` on.
+pub async fn of_entity(
+    store: &dyn SqlStore,
+    entity: &EntityKey,
+    from: &str,
+    limit: usize,
+) -> Result<Vec<Row>, StoreError> {
+    let select = Sql {
+        text: format!(
+            "{} WHERE entity_type = ? AND entity_id = ? AND name >= ? ORDER BY name LIMIT {limit}",
+            Row::select(store.dialect())
+        ),
+        values: [entity.entity_type.as_str(), entity.entity_id.as_str(), from].map(text).into(),
+    };
+    let rows = store.select_at(Whereabouts::Entity(&entity.entity_id), select, usize::MAX).await?;
+    rows.into_iter().map(Row::read).collect()
+}
+
+/// As [`crate::store::EventStore::are_pending`].
+pub async fn are_pending(
+    store: &dyn SqlStore,
+    firings: &[Firing],
+) -> Result<Vec<bool>, StoreError> {
+    let mut found: HashSet<(TaskKey, Version, i64)> = HashSet::new();
+    for firings in firings.chunks(NAMED_MAX) {
+        let select = Sql {
+            text: format!(
+                "SELECT entity_type, entity_id, name, version, planned_at FROM {TABLE} WHERE ({})",
+                vec![IS_TASK; firings.len()].join(") OR (")
+            ),
+            values: firings.iter().flat_map(|firing| key_values(&firing.task)).collect(),
+        };
+        for cells in store.select_everywhere(select, usize::MAX).await?.into_iter().flatten() {
+            let mut cells = Reader(cells.into_iter());
+            let task = read_key(&mut cells)?;
+            found.insert((task, cells.number("version")?, cells.number("planned_at")?));
+        }
+    }
+    let is_there = |one: &Firing| found.contains(&(one.task.clone(), one.version, one.planned));
+    Ok(firings.iter().map(is_there).collect())
+}

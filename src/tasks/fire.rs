@@ -1,0 +1,163 @@
+//! Sends the command of a task, and notes what came of it.
+
+use super::runner::Tasks;
+use crate::cluster::{Asker, Pending};
+use crate::core::tasks::{Firing, Timer, Wanted};
+use crate::core::{CommandName, EntityKey, EventOutcome, Failure, Json, Replay};
+use crate::metrics::TaskOutcome;
+use crate::partition::{Command, CommandError, TASK_IS_GONE, WhenFull};
+use crate::store::StoreError;
+use crate::store::tasks::{self, Retry, Row, TIMERS};
+
+/// After how many milliseconds a command that failed is tried again, doubling up to the second.
+const RETRY_FIRST: i64 = 1000;
+const RETRY_MAX: i64 = 3_600_000;
+/// So many tries take a day.
+const ATTEMPTS_MAX: u32 = 36;
+
+/// Why a fired command has no event.
+pub(super) enum Unrecorded {
+    /// Its task is gone.
+    Gone,
+    /// Its entity does not exist.
+    NoEntity,
+    /// Its entity was erased.
+    Erased,
+    /// The task or its handler is at fault.
+    Fault(String),
+    /// Nobody is: it could not be run now.
+    Hindered(String),
+}
+
+impl From<String> for Unrecorded {
+    fn from(reason: String) -> Unrecorded {
+        Unrecorded::Fault(reason)
+    }
+}
+
+impl From<CommandError> for Unrecorded {
+    fn from(error: CommandError) -> Unrecorded {
+        let first = |errors: &[_]| errors.first().map(ToString::to_string).unwrap_or_default();
+        let failure = match error {
+            CommandError::Failed(failure) => failure,
+            CommandError::UnknownEntityType | CommandError::Internal(_) => {
+                return Unrecorded::Fault(error.to_string());
+            }
+            error => return Unrecorded::Hindered(error.to_string()),
+        };
+        Unrecorded::Fault(match failure {
+            failure if failure == TASK_IS_GONE => return Unrecorded::Gone,
+            Failure::Erased => return Unrecorded::Erased,
+            Failure::EntityNotFound => return Unrecorded::NoEntity,
+            Failure::UnknownCommand => "unknown-command: the type has no such command".into(),
+            Failure::EntityExists { .. } | Failure::VersionMismatch { .. } => {
+                "entity-exists: the command is only for new entities".into()
+            }
+            Failure::InvalidRequest(errors) => format!("invalid-request: {}", first(&errors)),
+            Failure::HandlerFailed(fault) => format!("handler-failed: {}", fault.message),
+            Failure::StateInvalid(errors) => format!("state-invalid: {}", first(&errors)),
+            Failure::ResponseInvalid(errors) => format!("response-invalid: {}", first(&errors)),
+        })
+    }
+}
+
+impl Tasks {
+    /// Puts the command of a task into the queue of its entity, on whichever node that is.
+    pub(super) async fn send(
+        &self,
+        firing: &Firing,
+        EntityKey { entity_type, entity_id }: &EntityKey,
+        name: CommandName,
+        request: Json,
+    ) -> Result<Pending, Unrecorded> {
+        let most = self.partitions().handlers().get(entity_type).map(|code| code.entity_id_max());
+        if let Some(most) = most.filter(|most| entity_id.as_str().len() > *most) {
+            return Err(format!("ids of {entity_type} have at most {most} characters").into());
+        }
+        let command = Command {
+            entity_id: entity_id.clone(),
+            command_id: firing.command_id(),
+            is_fresh_id: false,
+            name,
+            request,
+            precondition: None,
+            caller: None,
+        };
+        let (router, asker) = (self.0.cluster.router(), Asker::Client { trace_id: None });
+        Ok(router.submit(entity_type, command, WhenFull::Refuse, asker).await?)
+    }
+
+    /// Waits for the answer to a command that was sent. Where the task stays, notes why, and the
+    /// `answer` of its call that is not in the row yet.
+    pub(super) async fn settle(
+        &self,
+        row: &Row,
+        sent: Result<Pending, Unrecorded>,
+        answer: Option<&Json>,
+    ) -> Result<(), StoreError> {
+        let result = match sent {
+            Ok(pending) => match pending.answer().await.result {
+                Err(CommandError::Reused(answer)) => Ok((answer.into(), Replay::Mismatch)),
+                result => result.map_err(Unrecorded::from),
+            },
+            Err(unrecorded) => Err(unrecorded),
+        };
+        let is_own_timer = || matches!(row.wanted(), Ok(Wanted::Timer(Timer { on: None, .. })));
+        let (reason, is_fault) = match result {
+            Ok((answer, Replay::First)) if answer.is_recorded() => {
+                match answer.outcome {
+                    EventOutcome::Accepted => TaskOutcome::Done.count(),
+                    EventOutcome::Rejected => TaskOutcome::Rejected.count(),
+                }
+                return Ok(());
+            }
+            Ok((answer, _)) if !answer.is_recorded() => ("the command only reads".into(), true),
+            Err(Unrecorded::Erased) => return self.end(row, None).await,
+            Err(Unrecorded::NoEntity) if is_own_timer() => return self.end(row, None).await,
+            Err(Unrecorded::NoEntity) => ("entity-not-found: there is no such entity".into(), true),
+            Err(Unrecorded::Fault(reason)) => (reason, true),
+            Err(Unrecorded::Hindered(reason)) => (reason, false),
+            // The row went with that event, unless an earlier program has written it.
+            Ok((answer, _)) => {
+                let next = Firing::of(&answer.command_id).and_then(|firing| firing.next);
+                return self.end(row, next).await;
+            }
+            Err(Unrecorded::Gone) => {
+                TaskOutcome::Dropped.count();
+                return Ok(());
+            }
+        };
+        // The tries of a call do not count for the command that gets its answer.
+        let attempts = if answer.is_some() { 0 } else { row.attempts } + u32::from(is_fault);
+        let after = match is_fault {
+            true if attempts >= ATTEMPTS_MAX => None,
+            true => Some((RETRY_FIRST << (attempts - 1).min(12)).min(RETRY_MAX)),
+            false => Some(RETRY_FIRST),
+        };
+        let _turn = self.0.notes.acquire().await;
+        let next = Retry { after, attempts, reason: Some(&reason), answer };
+        if !tasks::retry(self.store(), row, next).await? {
+            TaskOutcome::Dropped.count();
+        } else if after.is_none() {
+            tracing::error!(task = %row.task, reason, "a task is stuck: see `quokka tasks list`");
+            TaskOutcome::Stuck.count();
+        } else {
+            if is_fault && attempts == 1 {
+                tracing::warn!(task = %row.task, reason, "the command of a task fails, and is tried again");
+            }
+            TaskOutcome::Failed.count();
+            self.alarms().ring(TIMERS);
+        }
+        Ok(())
+    }
+
+    /// Ends a run without an event: the task goes, or waits for its `next` time.
+    async fn end(&self, row: &Row, next: Option<i64>) -> Result<(), StoreError> {
+        let _turn = self.0.notes.acquire().await;
+        TaskOutcome::Dropped.count();
+        match next {
+            Some(next) => tasks::move_on(self.store(), row, next).await.map(drop),
+            None => tasks::remove(self.store(), row).await.map(drop),
+        }
+    }
+}

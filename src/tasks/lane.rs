@@ -1,0 +1,185 @@
+//! Finds the due tasks of one address, and has each tried while there is a place for it.
+//!
+//! The clock of the database says what is due; between two looks the lane waits by the monotonic
+//! clock. Nothing is remembered of tasks but which ones are under way.
+
+use super::runner::Tasks;
+use crate::core::ShardId;
+use crate::core::tasks::TaskKey;
+use crate::store::StoreError;
+use crate::store::tasks::{self, Due, Row};
+use async_trait::async_trait;
+use futures_util::future::BoxFuture;
+use std::collections::HashMap;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::task::{Id, JoinError, JoinSet};
+use tokio::time::{Instant, sleep, sleep_until};
+
+/// The longest and the shortest time between two looks.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+const LOOK_PAUSE: Duration = Duration::from_millis(10);
+/// Looks begin so many milliseconds before the last one, since a commit shows its tasks a little
+/// after their time was taken. The entries of fired tasks before that may stay in the index for long.
+const LOOK_BACK: i64 = 3000;
+/// How often a look begins at the beginning, and takes what other nodes have left.
+const SWEEP_EVERY: Duration = Duration::from_secs(15);
+/// After how many milliseconds any node takes a task.
+const ABANDONED_AFTER: i64 = 60_000;
+
+/// What a lane does with its tasks.
+#[async_trait]
+pub(super) trait Work: Send + Sync {
+    /// How many may be under way now; none while they have to wait.
+    async fn places(&self) -> Result<usize, StoreError>;
+
+    /// Begins a try. Those of one look are begun in their order, and what this returns runs beside
+    /// the others. Unless that fails, the task is gone afterwards or due later.
+    async fn begin(&self, row: Row) -> BoxFuture<'static, Result<(), StoreError>>;
+}
+
+pub(super) struct Lane {
+    tasks: Tasks,
+    address: String,
+    /// The shards of this node at the last look.
+    own: Vec<ShardId>,
+    /// None of their tasks is due before this time.
+    from: i64,
+    swept_at: Instant,
+    /// Whether other nodes may have left tasks.
+    is_helping: bool,
+    running: JoinSet<Result<(), StoreError>>,
+    under_way: HashMap<TaskKey, Id>,
+    /// Whether a try could not be noted, so that its task is still due.
+    has_failed: bool,
+}
+
+/// Counts a try from its beginning to its end.
+struct Counted(Tasks);
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        self.0.0.ended.fetch_add(1, Ordering::AcqRel);
+    }
+}
+
+impl Lane {
+    pub fn new(tasks: Tasks, address: &str) -> Lane {
+        Lane {
+            tasks,
+            address: address.to_owned(),
+            own: Vec::new(),
+            from: 0,
+            swept_at: Instant::now(),
+            is_helping: false,
+            running: JoinSet::new(),
+            under_way: HashMap::new(),
+            has_failed: false,
+        }
+    }
+
+    /// Runs for ever.
+    pub async fn run(mut self, work: impl Work) {
+        let alarm = self.tasks.alarms().of(&self.address);
+        loop {
+            let began = Instant::now();
+            let wait = match self.look(&work).await {
+                Ok(wait) => wait.min(LOOK_EVERY),
+                Err(error) => {
+                    tracing::debug!(%error, "tasks cannot be looked for now");
+                    (self.has_failed, self.from) = (true, 0);
+                    Duration::ZERO
+                }
+            };
+            if std::mem::take(&mut self.has_failed) {
+                sleep(LOOK_EVERY).await;
+            }
+            tokio::select! {
+                () = sleep(wait) => {}
+                () = alarm.notified() => {}
+                Some(ended) = self.running.join_next_with_id() => self.note(ended),
+            }
+            sleep_until(began + LOOK_PAUSE).await;
+        }
+    }
+
+    fn note(&mut self, ended: Result<(Id, Result<(), StoreError>), JoinError>) {
+        let (id, has_failed) = match ended {
+            Ok((id, noted)) => (id, noted.is_err()),
+            Err(panic) => (panic.id(), true),
+        };
+        self.under_way.retain(|_, running| *running != id);
+        if has_failed {
+            (self.has_failed, self.from) = (true, 0);
+        }
+    }
+
+    /// Begins what is due; how long it is until there may be more, unless a try ends before.
+    async fn look(&mut self, work: &impl Work) -> Result<Duration, StoreError> {
+        // Before anything is read, so that no row is older than the end of its last try.
+        while let Some(ended) = self.running.try_join_next_with_id() {
+            self.note(ended);
+        }
+        let (store, cluster) = (self.tasks.0.store.clone(), &self.tasks.0.cluster);
+        let count = store.shards().get();
+        let own: Vec<ShardId> =
+            (0..count).map(ShardId).filter(|one| cluster.handles(*one)).collect();
+        let has_all = own.len() == usize::from(count);
+        if own != self.own || self.swept_at.elapsed() > SWEEP_EVERY {
+            (self.own, self.from, self.swept_at) = (own.clone(), 0, Instant::now());
+            self.is_helping = !has_all;
+        }
+        let address = self.address.clone();
+        let all = Due { address: &address, shards: None, from: 0 };
+        let mut wait = LOOK_EVERY;
+        if !own.is_empty() {
+            let wanted =
+                Due { shards: Some(&own[..]).filter(|_| !has_all), from: self.from, ..all };
+            let found = tasks::first_due(&*store, wanted).await?;
+            let begins =
+                |(now, first): &(i64, Option<i64>)| first.unwrap_or(*now).min(now - LOOK_BACK);
+            self.from = found.iter().map(begins).min().unwrap_or(0);
+            match found.iter().filter_map(|(now, first)| Some((*first)? - now)).min() {
+                Some(left) if left <= 0 => return self.begin(work, wanted, 0).await.map(|it| it.0),
+                Some(left) => wait = Duration::from_millis(left.unsigned_abs()),
+                None => {}
+            }
+        }
+        if self.is_helping {
+            let (more, are_any) = self.begin(work, all, ABANDONED_AFTER).await?;
+            self.is_helping = are_any;
+            wait = if are_any { wait.min(more) } else { wait };
+        }
+        Ok(wait)
+    }
+
+    /// Begins tasks that have been due for so long. Returns how long to wait, and whether there
+    /// may be any.
+    async fn begin(
+        &mut self,
+        work: &impl Work,
+        wanted: Due<'_>,
+        since: i64,
+    ) -> Result<(Duration, bool), StoreError> {
+        let places = work.places().await?;
+        // Those under way are read again, so it takes some free places to be worth it.
+        let free = places.saturating_sub(self.under_way.len());
+        if free == 0 || free < places / 4 {
+            return Ok((LOOK_EVERY, true));
+        }
+        let mut rows = tasks::due(self.tasks.store(), wanted, since, places).await?;
+        let are_any = !rows.is_empty();
+        rows.retain(|row| !self.under_way.contains_key(&row.task));
+        for row in rows.into_iter().take(free) {
+            self.tasks.0.begun.fetch_add(1, Ordering::AcqRel);
+            let (task, counted) = (row.task.clone(), Counted(self.tasks.clone()));
+            let trying = work.begin(row).await;
+            let running = self.running.spawn(async move {
+                let _counted = counted;
+                trying.await
+            });
+            self.under_way.insert(task, running.id());
+        }
+        Ok((Duration::ZERO, are_any))
+    }
+}

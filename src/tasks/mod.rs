@@ -1,0 +1,13 @@
+//! Things that happen by themselves: fires timers, and makes calls to the outside.
+//!
+//! The owner of a shard looks after the tasks that its entities have set, in one `lane` for timers
+//! and one for each address. It sends their commands the way of all commands. Nothing here decides
+//! whether a task runs: see [`crate::core::tasks`]. So two owners, or a frozen one, cost speed.
+
+mod clock;
+mod fire;
+mod lane;
+mod runner;
+mod timers;
+
+pub use runner::{Options, Tasks};

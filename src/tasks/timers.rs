@@ -1,0 +1,39 @@
+//! The lane of timers, and of answers to calls whose commands have failed before.
+
+use super::lane::Work;
+use super::runner::Tasks;
+use crate::core::tasks::{Cause, Firing, OutsideCall, Timer, Wanted};
+use crate::store::StoreError;
+use crate::store::tasks::Row;
+use async_trait::async_trait;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+
+pub(super) struct Timers(pub Tasks);
+
+#[async_trait]
+impl Work for Timers {
+    async fn places(&self) -> Result<usize, StoreError> {
+        Ok(self.0.0.options.running_max.min(self.0.partitions().spare_places()))
+    }
+
+    async fn begin(&self, row: Row) -> BoxFuture<'static, Result<(), StoreError>> {
+        let (tasks, own) = (self.0.clone(), &row.task.entity);
+        let is_early = row.due_at.is_some_and(|due_at| due_at < row.planned_at);
+        let cause = if is_early { Cause::Early } else { Cause::Due };
+        let firing = row.firing(cause);
+        let sent = match (row.wanted(), &row.answer) {
+            (Ok(Wanted::Timer(Timer { times, run, request, on })), _) => {
+                let (next, missed) = times.next(own, row.planned_at, row.now).unzip();
+                let firing = Firing { next, missed: missed.unwrap_or(0), ..firing };
+                tasks.send(&firing, on.as_ref().unwrap_or(own), run, request).await
+            }
+            (Ok(Wanted::Call(OutsideCall { then: Some(then), .. })), Some(answer)) => {
+                tasks.send(&firing, own, then, answer.clone()).await
+            }
+            (Ok(Wanted::Call(_)), _) => Err("the call has no answer".to_owned().into()),
+            (Err(reason), _) => Err(reason.into()),
+        };
+        async move { tasks.settle(&row, sent, None).await }.boxed()
+    }
+}
