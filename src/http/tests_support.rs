@@ -74,7 +74,6 @@ pub fn handlers() -> HandlerSet {
             reads: Default::default(),
             shape: 0,
             unique: None,
-            tasks: None,
             functions: Default::default(),
             schemas: Default::default(),
             entity_type: entity_type.clone(),

@@ -68,7 +68,6 @@ impl Slow {
                 reads: Default::default(),
                 shape: 0,
                 unique: None,
-                tasks: None,
                 functions: Default::default(),
                 schemas: Default::default(),
                 entity_type: account(),

@@ -42,7 +42,6 @@ impl Counter {
                 reads: Default::default(),
                 shape: 0,
                 unique: None,
-                tasks: None,
                 functions: Default::default(),
                 schemas: Default::default(),
                 entity_type: account(),

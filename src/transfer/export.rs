@@ -3,8 +3,9 @@
 //! Events never move in their partitions, so the heads of one moment say what belongs to it,
 //! however long the reading takes.
 
-use super::format::{FORMAT, Header, Holds, RulesInForce, Tally, TypeLine};
+use super::format::{FORMAT, FORMAT_WITHOUT_TASKS, Header, Holds, RulesInForce, Tally, TypeLine};
 use super::output::{Output, Packing};
+use super::pending::Pending;
 use super::progress;
 use crate::cli::ExportArgs;
 use crate::core::ids::ENTITY_ID_LIMIT;
@@ -13,7 +14,7 @@ use crate::develop::{counted, recorded};
 use crate::log::archive::file::write_line;
 use crate::log::{Log, Sequence};
 use crate::program::{IN_WORDS, SCHEMA};
-use crate::store::{Content, LogNow, Store, imports, rules, scan, sources};
+use crate::store::{Content, LogNow, Store, StoreError, imports, rules, scan, sources, tasks};
 use anyhow::{Context, bail, ensure};
 use data_encoding::HEXLOWER;
 use std::collections::BTreeMap;
@@ -67,7 +68,9 @@ pub async fn export(args: &ExportArgs) -> anyhow::Result<()> {
         source.write_entities(&newest, &mut output).await?;
     } else if types.is_empty() {
         let secret = HEXLOWER.encode(source.store.identity().secret());
-        let holds = Holds::Everything { secret, restored: source.then.restored };
+        let store = &*source.store;
+        let calls_held = tasks::exists(store).await? && tasks::are_calls_held(store).await?;
+        let holds = Holds::Everything { secret, restored: source.then.restored, calls_held };
         source.write_log(holds, &mut output).await?;
     } else {
         source.write_log(Holds::Types { types }, &mut output).await?;
@@ -105,7 +108,7 @@ impl Source {
     fn header(&self, holds: Holds) -> Header {
         let source = self.store.identity().derive("export", &[&self.then.restored.to_be_bytes()]);
         Header {
-            quokka_export: FORMAT,
+            quokka_export: FORMAT_WITHOUT_TASKS,
             schema: SCHEMA,
             made_by: IN_WORDS.clone(),
             shards: self.store.shards().get(),
@@ -116,7 +119,9 @@ impl Source {
     }
 
     async fn write_log(&self, holds: Holds, output: &mut Output) -> anyhow::Result<()> {
-        let header = self.header(holds);
+        let pending = Pending::read(&*self.store, &self.types(&holds).await?).await?;
+        let quokka_export = if pending.is_empty() { FORMAT_WITHOUT_TASKS } else { FORMAT };
+        let header = Header { quokka_export, ..self.header(holds) };
         match output.left(&header)? {
             Some(left) if left.0.events > 0 && self.still_has(&left.0).await => {
                 eprintln!("going on behind {}", counted(left.0.events, "event"));
@@ -143,7 +148,15 @@ impl Source {
             }
         }
         output.end_piece()?;
-        self.write_types(types, output).await
+        self.write_types(types, output).await?;
+        pending.write(&self.log, &heads, output).await
+    }
+
+    async fn types(&self, holds: &Holds) -> Result<Vec<EntityType>, StoreError> {
+        match holds {
+            Holds::Types { types } => Ok(types.clone()),
+            Holds::Everything { .. } | Holds::Entities { .. } => self.store.tables().await,
+        }
     }
 
     /// Whether the log has the events with which an earlier run ended. A backup may have been
@@ -166,20 +179,16 @@ impl Source {
         holds: &Holds,
     ) -> anyhow::Result<(Vec<EntityType>, BTreeMap<Partition, u64>)> {
         let store = &*self.store;
-        let types = async || match holds {
-            Holds::Types { types } => Ok(types.clone()),
-            Holds::Everything { .. } | Holds::Entities { .. } => store.tables().await,
-        };
         let is_one_server = (0..store.shards().get()).all(|at| store.server_of(ShardId(at)) == 0);
         for _ in 0..LOOKS_MAX {
-            let names = types().await?;
+            let names = self.types(holds).await?;
             let heads = match is_one_server {
                 true => scan::heads_at_once(store, &names, store.shards()).await?,
                 false => store.heads(&names).await?.partitions.into_iter().collect(),
             };
             let is_moment = is_one_server
                 || heads == store.heads(&names).await?.partitions.into_iter().collect();
-            if is_moment && names == types().await? {
+            if is_moment && names == self.types(holds).await? {
                 return Ok((names, heads));
             }
         }

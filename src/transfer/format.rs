@@ -4,21 +4,29 @@
 //! 2. The events, as in files of the archive. Those of a partition follow one another from its
 //!    first one on; partitions may take turns. An export of entities has their versions instead.
 //! 3. A [`TypeLine`] for each entity type, also for one without events.
-//! 4. A [`Trailer`], by which half a file, or a changed one, is noticed.
+//! 4. A [`TaskLine`] for each timer and call that is pending.
+//! 5. A [`Trailer`], by which half a file, or a changed one, is noticed.
 //!
 //! Members that a program does not know are passed over. Where that would lose something, the
 //! header names a later format or schema.
 
-use crate::core::{EntityType, Event, Head, Partition};
+use crate::core::ids::ENTITY_ID_LIMIT;
+use crate::core::tasks::TaskKey;
+use crate::core::{
+    CommandName, EntityId, EntityKey, EntityType, Event, Head, Json, Partition, Version,
+};
 use crate::store::sources::Files;
+use crate::store::tasks::Row;
 use anyhow::ensure;
 use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 
-/// The format that is written, and the latest that is read.
-pub const FORMAT: u32 = 1;
+/// The latest format, and the one that is written where no task is pending.
+pub const FORMAT: u32 = 2;
+pub const FORMAT_WITHOUT_TASKS: u32 = 1;
 
 /// The first line.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,6 +53,9 @@ pub enum Holds {
     Everything {
         secret: String,
         restored: u64,
+        /// Whether calls wait for an operator.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        calls_held: bool,
     },
     Types {
         types: Vec<EntityType>,
@@ -71,6 +82,67 @@ pub struct RulesInForce {
     pub shape: u32,
     pub handler_version: String,
     pub files: Option<Files>,
+}
+
+/// A row of `quokka_tasks`.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct TaskLine {
+    /// Its name.
+    task: String,
+    entity_type: String,
+    entity_id: String,
+    version: Version,
+    address: String,
+    planned_at: i64,
+    due_at: Option<i64>,
+    attempts: u32,
+    reason: Option<String>,
+    webhook_id: Option<String>,
+    options: Box<RawValue>,
+    answer: Option<Box<RawValue>>,
+}
+
+impl TaskLine {
+    /// What such a line begins with.
+    pub const BEGINNING: &str = "{\"task\":";
+
+    pub fn of(row: Row) -> anyhow::Result<TaskLine> {
+        let TaskKey { entity, name } = row.task;
+        Ok(TaskLine {
+            task: name.to_string(),
+            entity_type: entity.entity_type.to_string(),
+            entity_id: entity.entity_id.to_string(),
+            version: row.version,
+            address: row.address,
+            planned_at: row.planned_at,
+            due_at: row.due_at,
+            attempts: row.attempts,
+            reason: row.reason,
+            webhook_id: row.webhook_id,
+            options: row.options.parse()?,
+            answer: row.answer.as_ref().map(Json::parse).transpose()?,
+        })
+    }
+
+    pub fn row(self) -> anyhow::Result<Row> {
+        let entity = EntityKey {
+            entity_type: EntityType::new(&self.entity_type)?,
+            entity_id: EntityId::new(&self.entity_id, ENTITY_ID_LIMIT)?,
+        };
+        Ok(Row {
+            task: TaskKey { entity, name: CommandName::new(&self.task)? },
+            version: self.version,
+            address: self.address,
+            planned_at: self.planned_at,
+            due_at: self.due_at,
+            attempts: self.attempts,
+            reason: self.reason,
+            webhook_id: self.webhook_id,
+            options: Json::trusted(self.options.get()),
+            answer: self.answer.map(|answer| Json::trusted(answer.get())),
+            now: 0,
+        })
+    }
 }
 
 /// The last line.

@@ -1,13 +1,15 @@
 //! `quokka import`: reads an export on a thread of its own, and hands its events to the database.
 
 use super::progress;
-use super::reader::Reader;
+use super::reader::{Line, Reader};
 use super::target::Target;
 use crate::cli::ImportArgs;
 use crate::config::Config;
-use crate::core::{Partition, ShardCount, StoredEvent};
+use crate::core::event::ROW_OVERHEAD;
+use crate::core::{Json, Partition, ShardCount, StoredEvent};
 use crate::develop::{counted, recorded};
 use crate::server::store_options;
+use crate::store::tasks::Row;
 use crate::store::{self, OpenError, Store};
 use anyhow::{Context, anyhow, bail};
 use std::fs::File;
@@ -22,7 +24,11 @@ const BYTES_MAX: usize = 1 << 20;
 /// How many statements' events are read ahead.
 const AHEAD: usize = 4;
 
-type Batch = (Partition, Vec<StoredEvent>);
+/// What is written at once.
+enum Batch {
+    Events(Partition, Vec<StoredEvent>),
+    Tasks(Vec<Row>),
+}
 
 /// Writes the events of an export into a database that has none of their types.
 pub async fn import(args: &ImportArgs) -> anyhow::Result<()> {
@@ -48,9 +54,14 @@ pub async fn import(args: &ImportArgs) -> anyhow::Result<()> {
     let reading = std::thread::spawn(move || read_batches(reader, bytes_max, &batches));
     let unfinished =
         "the import has not ended; where that can be mended, it goes on when run again";
-    while let Some((partition, events)) = read.recv().await {
-        target.write(&partition, &events).await.context(unfinished)?;
-        bar.inc(events.len() as u64);
+    while let Some(batch) = read.recv().await {
+        match batch {
+            Batch::Events(partition, events) => {
+                target.write(&partition, &events).await.context(unfinished)?;
+                bar.inc(events.len() as u64);
+            }
+            Batch::Tasks(rows) => target.write_tasks(&rows).await.context(unfinished)?,
+        }
     }
     let reader = reading.join().map_err(|_| anyhow!("the reader of {name} has failed"))?;
     let reader = reader.context(name).context(unfinished)?;
@@ -96,17 +107,30 @@ fn read_batches(
 ) -> anyhow::Result<Reader> {
     let send = |batch| batches.blocking_send(batch).map_err(|_| anyhow!("nobody writes any more"));
     let (mut batch, mut bytes) = (None::<Batch>, 0);
-    while let Some((partition, stored)) = reader.next()? {
-        let weight = stored.event.weight();
-        let is_full = |(of, events): &mut Batch| {
-            *of != partition || events.len() == EVENTS_MAX || bytes + weight > bytes_max
+    while let Some(line) = reader.next()? {
+        let weight = match &line {
+            Line::Event(_, stored) => stored.event.weight(),
+            Line::Task(row) => {
+                ROW_OVERHEAD + row.options.len() + row.answer.as_ref().map_or(0, Json::len)
+            }
         };
-        if let Some(full) = batch.take_if(is_full) {
-            send(full)?;
-            bytes = 0;
-        }
-        batch.get_or_insert((partition, Vec::new())).1.push(stored);
         bytes += weight;
+        let next = match (&mut batch, line) {
+            (Some(Batch::Events(of, events)), Line::Event(partition, stored))
+                if *of == partition && events.len() < EVENTS_MAX && bytes <= bytes_max =>
+            {
+                events.push(*stored);
+                continue;
+            }
+            (Some(Batch::Tasks(rows)), Line::Task(row)) if bytes <= bytes_max => {
+                rows.push(*row);
+                continue;
+            }
+            (_, Line::Event(partition, stored)) => Batch::Events(partition, vec![*stored]),
+            (_, Line::Task(row)) => Batch::Tasks(vec![*row]),
+        };
+        batch.replace(next).map_or(Ok(()), send)?;
+        bytes = weight;
     }
     batch.map_or(Ok(()), send)?;
     Ok(reader)

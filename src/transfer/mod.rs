@@ -7,6 +7,7 @@ mod export;
 mod format;
 mod import;
 mod output;
+mod pending;
 mod progress;
 mod reader;
 mod target;

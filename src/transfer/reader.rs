@@ -1,10 +1,11 @@
 //! Reads an export, compressed or not, and holds it to its [format](super::format).
 
-use super::format::{FORMAT, Header, Holds, Tally, Trailer, TypeLine};
+use super::format::{FORMAT, Header, Holds, Tally, TaskLine, Trailer, TypeLine};
 use crate::core::ids::ENTITY_ID_LIMIT;
 use crate::core::{EntityId, EntityType, Partition, ShardCount, StoredEvent};
 use crate::log::archive::file;
 use crate::program::SCHEMA;
+use crate::store::tasks::Row;
 use anyhow::{Context, bail, ensure};
 use serde::Deserialize;
 use std::io::{BufRead, BufReader, Cursor, Read};
@@ -27,6 +28,12 @@ pub struct Reader {
     pub tally: Tally,
     /// Known once all events were read.
     pub types: Vec<TypeLine>,
+}
+
+/// What is written into the database.
+pub enum Line {
+    Event(Partition, Box<StoredEvent>),
+    Task(Box<Row>),
 }
 
 /// The type of the event in a line; none where it is a line of another kind.
@@ -94,8 +101,8 @@ impl Reader {
         Ok(Reader { lines, line, number: 1, header, shards, tally, types })
     }
 
-    /// The next event; none once the file has ended, and is found to be whole.
-    pub fn next(&mut self) -> anyhow::Result<Option<(Partition, StoredEvent)>> {
+    /// The next event or task; none once the file has ended, and is found to be whole.
+    pub fn next(&mut self) -> anyhow::Result<Option<Line>> {
         loop {
             read_line(&mut self.lines, &mut self.line)?;
             ensure!(self.line.ends_with(b"\n"), CUT_OFF);
@@ -111,19 +118,22 @@ impl Reader {
         }
     }
 
-    fn take(&mut self) -> anyhow::Result<Option<(Partition, StoredEvent)>> {
+    fn take(&mut self) -> anyhow::Result<Option<Line>> {
         let line = std::str::from_utf8(&self.line)?;
-        let found = event(line, self.shards)?;
-        let name = match &found {
+        let (name, found) = match event(line, self.shards)? {
             Some((partition, stored)) => {
-                self.tally.count(partition, &stored.event)?;
-                partition.entity_type.clone()
+                self.tally.count(&partition, &stored.event)?;
+                (partition.entity_type.clone(), Some(Line::Event(partition, stored.into())))
+            }
+            None if line.starts_with(TaskLine::BEGINNING) => {
+                let row = serde_json::from_str::<TaskLine>(line)?.row()?;
+                (row.task.entity.entity_type.clone(), Some(Line::Task(row.into())))
             }
             None => {
                 let line: TypeLine = serde_json::from_str(line)?;
                 let name = EntityType::new(line.entity_type.as_str())?;
                 self.types.push(line);
-                name
+                (name, None)
             }
         };
         if let Holds::Types { types } = &self.header.holds {

@@ -6,11 +6,13 @@
 
 use super::format::{Header, Holds, RulesInForce, Tally, TypeLine};
 use crate::core::{
-    EntityId, EntityType, Event, HandlerVersion, LogIdentity, Partition, StoredEvent, Version,
+    EntityId, EntityKey, EntityType, Event, HandlerVersion, LogIdentity, Partition, StoredEvent,
+    Version,
 };
 use crate::log::archive::Archive;
 use crate::store::prune::{self, Versions};
 use crate::store::rules::{self, Rules};
+use crate::store::tasks::{self, Row};
 use crate::store::{Store, StoreError, Whereabouts, imports, restore, sources};
 use anyhow::{Context, bail, ensure};
 use std::collections::{BTreeSet, HashMap};
@@ -61,11 +63,13 @@ impl Target {
                 return Err(used);
             }
         }
-        if let Holds::Everything { secret, restored } = &header.holds {
+        tasks::create(store).await?;
+        if let Holds::Everything { secret, restored, calls_held } = &header.holds {
             let secret = data_encoding::HEXLOWER.decode(secret.as_bytes()).ok();
             let secret = secret.and_then(|bytes| bytes.try_into().ok());
             let log = LogIdentity::new(secret.context("the first line of the export is damaged")?);
             imports::take_over(store, &log.restored(*restored)).await?;
+            if *calls_held { tasks::hold(store).await? } else { tasks::release(store).await? }
         }
         Ok(target)
     }
@@ -110,6 +114,8 @@ impl Target {
     async fn make_table(&mut self, entity_type: &EntityType) -> Result<(), StoreError> {
         if !self.types.contains_key(entity_type) {
             self.store.create_type(entity_type).await?;
+            // An earlier run may have left those of an earlier export.
+            tasks::clear(&*self.store, entity_type).await?;
             self.types.insert(entity_type.clone(), HashMap::new());
         }
         Ok(())
@@ -144,6 +150,11 @@ impl Target {
             }
         }
         Ok(())
+    }
+
+    /// Writes tasks, which come after all events.
+    pub async fn write_tasks(&self, rows: &[Row]) -> Result<(), StoreError> {
+        tasks::put(&*self.store, rows).await
     }
 
     /// How many of them were there.
@@ -184,6 +195,8 @@ impl Target {
                     let versions = Versions { id: id.clone(), from, to: from + EMPTIED_MAX };
                     prune::erase(&*self.store, entity_type, &versions).await?;
                 }
+                let entity = EntityKey { entity_type: entity_type.clone(), entity_id: id.clone() };
+                tasks::erase(&*self.store, &entity).await?;
             }
         }
         let mut tables = self.store.tables().await?;

@@ -39,7 +39,7 @@ fn nothing_is_written_of_a_file_that_is_not_whole() {
         (with("\"two\"", "\"ten\""), "checksum does not fit"),
         (with("\"entity_type\":\"note\"", "\"entity_type\":\"no`te\""), "is damaged"),
         (with("\"type\":\"note\"", "\"type\":\"quokka_meta\""), "is damaged"),
-        (with("\"quokka_export\":1", "\"quokka_export\":2"), "needs a program as new as that"),
+        (with("\"quokka_export\":1", "\"quokka_export\":3"), "needs a program as new as that"),
         (with("\"schema\":6", "\"schema\":600"), "needs a program as new as that"),
         (text.repeat(2).into_bytes(), "goes on behind its last line"),
     ] {

@@ -80,6 +80,13 @@ pub async fn take(store: &dyn SqlStore, row: &Row, for_time: i64) -> Result<bool
     change(store, row, (update, Vec::new()), &format!(" AND due_at {seen}")).await
 }
 
+/// One shard of each server of the database.
+pub(super) fn servers(store: &dyn Store) -> Vec<ShardId> {
+    let shards = (0..store.shards().get()).map(ShardId);
+    let servers: BTreeMap<usize, ShardId> = shards.map(|one| (store.server_of(one), one)).collect();
+    servers.into_values().collect()
+}
+
 /// Has all stuck tasks of an address tried once more; how many there are.
 pub async fn retry_stuck(store: &dyn Store, address: &str) -> Result<u64, StoreError> {
     let dialect = store.dialect();
@@ -91,10 +98,8 @@ pub async fn retry_stuck(store: &dyn Store, address: &str) -> Result<u64, StoreE
     }
     // Without a limit of its own, Vitess refuses to change many rows.
     let limit = if dialect == Dialect::Sqlite { "" } else { "LIMIT 1000000000000" };
-    let servers: BTreeMap<usize, ShardId> =
-        (0..store.shards().get()).map(ShardId).map(|one| (store.server_of(one), one)).collect();
     let mut count = 0;
-    for shard in servers.into_values() {
+    for shard in servers(store) {
         let now = now(dialect);
         let update = format!("UPDATE quokka_tasks {by} SET due_at = {now} {are_stuck} {limit}");
         count += store.execute_at(Whereabouts::Shard(shard), vec![statement(update)]).await?;

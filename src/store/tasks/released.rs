@@ -44,3 +44,8 @@ pub async fn are_calls_held(store: &dyn SqlStore) -> Result<bool, StoreError> {
 pub async fn release(store: &dyn SqlStore) -> Result<(), StoreError> {
     note(store, read(store).await?.0, IfExists::Update).await
 }
+
+/// Has them wait.
+pub async fn hold(store: &dyn SqlStore) -> Result<(), StoreError> {
+    note(store, read(store).await?.0 + RAISED_BY_ITSELF - 1, IfExists::Update).await
+}

@@ -1,7 +1,7 @@
 //! The table, and its rows as they are read.
 
 use super::released;
-use crate::core::tasks::{Cause, Firing, TaskKey, Wanted};
+use crate::core::tasks::{Cause, Firing, NewTask, TaskKey, Wanted};
 use crate::core::{CommandName, EntityId, EntityKey, EntityType, Json, Version};
 use crate::store::scan::Reader;
 use crate::store::table::{self, text};
@@ -54,6 +54,26 @@ pub struct Row {
 }
 
 impl Row {
+    /// As an event sets it that is committed at `now`.
+    pub fn new(task: TaskKey, new: NewTask, now: i64) -> Row {
+        let (planned_at, due_at) = new.times(now);
+        let NewTask { version, address, webhook_id, options, .. } = new;
+        let (due_at, attempts, reason, answer) = (Some(due_at), 0, None, None);
+        Row {
+            task,
+            version,
+            address,
+            planned_at,
+            due_at,
+            attempts,
+            reason,
+            webhook_id,
+            options,
+            answer,
+            now,
+        }
+    }
+
     /// What its options say.
     pub fn wanted(&self) -> Result<Wanted, String> {
         Wanted::parse(&self.task.name, self.options.as_str())
