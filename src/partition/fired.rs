@@ -10,7 +10,9 @@ use crate::core::{Event, Failure, Partition};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 /// Tasks that are due in more milliseconds than these are found by the look of each second.
 const SOON: i64 = 1500;
@@ -25,6 +27,8 @@ pub struct Alarms {
     by_address: Mutex<HashMap<String, Arc<Notify>>>,
     /// Rings for addresses that nobody listens for.
     pub other: Notify,
+    /// When a command was committed last that no task has fired.
+    last_client: Mutex<Option<Instant>>,
 }
 
 impl Alarms {
@@ -44,8 +48,16 @@ impl Alarms {
         self.other.notify_one();
     }
 
+    /// Whether commands that no task has fired were committed within the last second.
+    pub fn has_clients(&self) -> bool {
+        self.last_client.lock().is_some_and(|last| last.elapsed() < Duration::from_secs(1))
+    }
+
     /// After the commit of these events.
     pub(super) fn hear(&self, partition: &Partition, events: &[Event]) {
+        if events.iter().any(|event| Firing::of(&event.command_id).is_none()) {
+            *self.last_client.lock() = Some(Instant::now());
+        }
         if events.iter().all(|event| event.tasks.is_none()) {
             return;
         }

@@ -30,6 +30,8 @@ mod command;
 mod commit;
 mod decide;
 mod fired;
+#[cfg(test)]
+mod fired_tests;
 mod group;
 mod group_commit;
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Finds the due tasks of one address, and has each tried while there is a place for it.
 //!
 //! The clock of the database says what is due; between two looks the lane waits by the monotonic
-//! clock. Nothing is remembered of tasks but which ones are under way.
+//! clock. No task is remembered for longer than a second, but for those under way.
 
 use super::runner::Tasks;
 use crate::core::ShardId;
@@ -14,7 +14,7 @@ use std::collections::HashMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::task::{Id, JoinError, JoinSet};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 /// The longest and the shortest time between two looks.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -32,6 +32,11 @@ const ABANDONED_AFTER: i64 = 60_000;
 pub(super) trait Work: Send + Sync {
     /// How many may be under way now; none while they have to wait.
     async fn places(&self) -> Result<usize, StoreError>;
+
+    /// How many are read at once for so many places. Those beyond wait for a place, a second at most.
+    fn read_at_once(&self, places: usize) -> usize {
+        places
+    }
 
     /// Begins a try. Those of one look are begun in their order, and what this returns runs beside
     /// the others. Unless that fails, the task is gone afterwards or due later.
@@ -167,10 +172,21 @@ impl Lane {
         if free == 0 || free < places / 4 {
             return Ok((LOOK_EVERY, true));
         }
-        let mut rows = tasks::due(self.tasks.store(), wanted, since, places).await?;
+        let (store, limit) = (self.tasks.store(), work.read_at_once(places));
+        let (mut rows, read_at) = (tasks::due(store, wanted, since, limit).await?, Instant::now());
         let are_any = !rows.is_empty();
         rows.retain(|row| !self.under_way.contains_key(&row.task));
-        for row in rows.into_iter().take(free) {
+        rows.truncate(limit - self.under_way.len());
+        if rows.len() > places {
+            // The commands of one partition share a read, a run of the handlers and a commit.
+            rows.sort_by_cached_key(|row| store.shards().shard_of(&row.task.entity.entity_id));
+        }
+        for row in rows {
+            if self.under_way.len() >= places {
+                let ended = timeout_at(read_at + LOOK_EVERY, self.running.join_next_with_id());
+                let Ok(Some(ended)) = ended.await else { break };
+                self.note(ended);
+            }
             self.tasks.0.begun.fetch_add(1, Ordering::AcqRel);
             let (task, counted) = (row.task.clone(), Counted(self.tasks.clone()));
             let trying = work.begin(row).await;

@@ -9,12 +9,22 @@ use async_trait::async_trait;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 
+/// Beside the commands of clients, timers have only one in so many of their places.
+const BESIDE_CLIENTS: usize = 4;
+/// How many one look reads at most.
+const READ_MAX: usize = 1000;
+
 pub(super) struct Timers(pub Tasks);
 
 #[async_trait]
 impl Work for Timers {
     async fn places(&self) -> Result<usize, StoreError> {
-        Ok(self.0.0.options.running_max.min(self.0.partitions().spare_places()))
+        let share = if self.0.alarms().has_clients() { BESIDE_CLIENTS } else { 1 };
+        Ok(self.0.0.options.running_max.div_ceil(share).min(self.0.partitions().spare_places()))
+    }
+
+    fn read_at_once(&self, places: usize) -> usize {
+        (places * 8).min(READ_MAX).max(places)
     }
 
     async fn begin(&self, row: Row) -> BoxFuture<'static, Result<(), StoreError>> {

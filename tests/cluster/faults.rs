@@ -197,7 +197,7 @@ async fn a_node_without_its_database_costs_no_answer_of_the_others() {
 }
 
 /// Makes the wall clocks of processes lie; none where it is not installed.
-fn library() -> Option<&'static str> {
+pub fn library() -> Option<&'static str> {
     const LIBRARY: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1";
     if std::path::Path::new(LIBRARY).is_file() {
         return Some(LIBRARY);

@@ -2,11 +2,11 @@
 
 #[cfg(feature = "etcd")]
 mod etcd;
-mod faults;
+pub mod faults;
 mod forwarding;
 mod joining;
 mod load;
 mod one_way;
-mod owners;
+pub mod owners;
 mod standing_still;
 mod ways;

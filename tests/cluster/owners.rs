@@ -4,7 +4,7 @@ use super::load::{Clients, judge};
 use crate::e2e::load::{check, history};
 use crate::support::cluster::Nodes;
 use crate::support::place::{Place, on_each_engine};
-use crate::support::quokka::{client, get, post};
+use crate::support::quokka::{Setup, client, get, post};
 use crate::support::server::Engine;
 use quokka::core::{EntityId, ShardCount};
 use rustix::process::Signal;
@@ -22,10 +22,11 @@ fn list(nodes: &[(usize, &String)]) -> String {
 
 /// Two nodes each of which owns everything, if one asks it.
 async fn two_that_say_mine(place: &Place) -> Nodes {
-    let setups = vec![
-        place.setup().set("cluster.topology", "static"),
-        place.setup().set("cluster.topology", "static"),
-    ];
+    two_owners(place.setup()).await
+}
+
+pub async fn two_owners(setup: Setup) -> Nodes {
+    let setups = vec![setup.set("cluster.topology", "static"); 2];
     Nodes::start_knowing(setups, |number, setup, urls| {
         setup.set("cluster.nodes", &list(&[(number, &urls[number])]))
     })

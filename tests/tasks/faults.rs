@@ -1,0 +1,146 @@
+//! Two owners, a frozen one, a killed one, clocks that are off: a timer runs once or is cancelled.
+
+use super::timed::*;
+use crate::archive::{execute, rows};
+use crate::cluster::faults::library;
+use crate::cluster::owners::two_owners;
+use crate::store::until;
+use crate::support::cluster::Nodes;
+use crate::support::place::{Place, on_each_engine};
+use rustix::process::Signal;
+use serde_json::{Value, json};
+
+/// How many runs are recorded.
+async fn runs(place: &Place) -> u64 {
+    rows(place, "bell WHERE command_name = 'ring'").await
+}
+
+/// Sets so many timers, ten on each entity, that are all due an hour from now.
+async fn set_many(bells: &Bells, count: u64) {
+    let timers = (0..10).map(|at| (format!("t{at}"), json!({"in": "1h", "run": "ring"})));
+    let timers = Value::Object(timers.collect());
+    bells.change_all((0..count / 10).map(|number| (format!("e{number}"), timers.clone()))).await;
+}
+
+/// As if the hour had passed, and `more` milliseconds.
+async fn make_due(place: &Place, more: i64) {
+    let due = now() - more;
+    execute(place, &format!("UPDATE quokka_tasks SET planned_at = {due}, due_at = {due}")).await;
+}
+
+/// Both fire all timers, while each is cancelled or replaced at about its time.
+async fn both_fire(place: Place) {
+    let code = Code::new();
+    let nodes = two_owners(code.on(&place)).await;
+    let bells: Vec<Bells> = nodes.bases().iter().map(|base| Bells::at(base)).collect();
+    let race = async |number: u64| {
+        let (id, path) = (format!("r{number}"), format!("r{number}/change"));
+        let node = |step: u64| &bells[((number + step) % 2) as usize];
+        for step in 0..4 {
+            let timer =
+                if step % 2 == 0 { json!({"in": 20}) } else { json!({"in": 0, "every": 100}) };
+            node(step).ok(&path, json!({"ring": timer})).await;
+            if step == 1 {
+                node(0).rung(&id, 1).await;
+            }
+            tokio::time::sleep(std::time::Duration::from_millis(number * 4)).await;
+            if number % 3 > 0 || step == 3 {
+                node(step + 1).ok(&path, json!({"ring": null})).await;
+            }
+        }
+    };
+    futures_util::future::join_all((0..12).map(race)).await;
+    assert_eq!(pending(&place, "1 = 1").await, 0);
+    let raced = runs(&place).await;
+    set_many(&bells[0], 200).await;
+    make_due(&place, 0).await;
+    until_pending(&place, "1 = 1", 0).await;
+    assert_eq!(runs(&place).await, raced + 200);
+    for number in 0..12 {
+        // The version that has set the timer which is pending, and the time of its last run.
+        let (mut set_by, mut last) = (None, 0);
+        for event in bells[0].events(&format!("r{number}")).await {
+            if event["command"] == "change" {
+                let timer = &event["tasks"]["ring"];
+                set_by =
+                    timer.is_object().then(|| (event["version"].clone(), timer["every"].is_u64()));
+                last = 0;
+                continue;
+            }
+            let (version, is_repeated) = set_by.clone().unwrap_or_else(|| panic!("{event}"));
+            let id = event["command_id"].as_str().unwrap();
+            assert!(id.starts_with(&format!("bell/r{number} ring {version} ")), "{event}");
+            assert!(seen(&event, "planned") > last, "{event}");
+            (set_by, last) = (set_by.filter(|_| is_repeated), seen(&event, "planned"));
+        }
+    }
+}
+
+on_each_engine!(two_owners_run_a_timer_once_and_never_after_its_cancelling, both_fire, on_vitess);
+
+/// `TEST_LONG` makes it 10,000 timers.
+async fn frozen_and_killed(place: Place) {
+    let count = if std::env::var_os("TEST_LONG").is_some() { 10_000 } else { 600 };
+    let code = Code::new();
+    let setup = code.on(&place).set("cluster.topology", "elected").set("tasks.running_max", "16");
+    let mut nodes = Nodes::start(vec![setup; 2]).await;
+    nodes.agree(&nodes.all()).await;
+    set_many(&Bells::at(&nodes.nodes[0].base), count).await;
+    make_due(&place, 0).await;
+    until("timers run", async || runs(&place).await > 0).await;
+    // A process that is frozen while it writes to SQLite keeps all others from writing.
+    if !matches!(place, Place::Sqlite(_)) {
+        nodes.signal(1, Signal::STOP);
+        nodes.agree(&[0]).await;
+        nodes.signal(1, Signal::CONT);
+    }
+    nodes.kill(0);
+    until_pending(&place, "1 = 1", 0).await;
+    assert_eq!(runs(&place).await, count, "{}", nodes.logs());
+}
+
+on_each_engine!(timers_go_on_when_their_owner_is_frozen_or_killed, frozen_and_killed);
+
+/// The other node of a static cluster is never there, and keeps its shards.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_is_overdue_by_a_minute_is_taken_by_any_node() {
+    let (place, code) = (Place::sqlite().unwrap(), Code::new());
+    let setup = code.on(&place).set("cluster.topology", "static");
+    let mut nodes = Nodes::start_knowing(vec![setup; 2], |_, setup, urls| {
+        let list = format!(r#"[{{id="n0",url="{}"}},{{id="n1",url="{}"}}]"#, urls[0], urls[1]);
+        setup.set("cluster.nodes", &list)
+    })
+    .await;
+    set_many(&Bells::at(&nodes.nodes[0].base), 300).await;
+    nodes.kill(0);
+    nodes.kill(1);
+    make_due(&place, 61_000).await;
+    nodes.restart(0).await;
+    until_pending(&place, "1 = 1", 0).await;
+    assert_eq!(runs(&place).await, 300);
+}
+
+async fn clocks_are_off(place: Place) {
+    let (Some(library), code) = (library(), Code::new()) else { return };
+    for (id, shift) in [("ahead", "+1h"), ("behind", "-1h")] {
+        let setup = code.on(&place).env("LD_PRELOAD", library).env("FAKETIME", shift);
+        let server = setup.env("FAKETIME_DONT_FAKE_MONOTONIC", "1").start();
+        let bells = Bells::at(&server.base);
+        // SQLite has no clock but that of the node.
+        let soon = match place {
+            Place::Sqlite(_) => json!({"in": "30m", "run": "ring"}),
+            _ => json!({"at": now() + 1_800_000, "run": "ring"}),
+        };
+        let later = json!({"in": "30m", "run": "ring"});
+        let tasks = json!({"ring": {"in": 200}, "soon": soon, "later": later});
+        bells.ok(&format!("{id}/change"), tasks).await;
+        let rung = bells.rung(id, 1).await;
+        let (set, planned) = (committed_at(&bells.events(id).await[0]), seen(&rung[0], "planned"));
+        assert!(planned >= set + 200 && committed_at(&rung[0]) >= planned, "{rung:?}");
+        assert!(seen(&rung[0], "now") >= planned, "{rung:?}");
+        assert_eq!(pending(&place, &format!("entity_id = '{id}'")).await, 2);
+    }
+    assert_eq!(runs(&place).await, 2);
+}
+
+on_each_engine!(no_timer_is_early_on_a_node_whose_clock_is_an_hour_off, clocks_are_off);

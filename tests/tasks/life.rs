@@ -1,0 +1,142 @@
+//! What erasing, deleting, the archive and a move mean for timers.
+
+use super::timed::*;
+use crate::archive::{archive, execute, rows, with_archive};
+use crate::support::place::{Place, on_each_engine};
+use quokka::store;
+use serde_json::{Value, json};
+use std::time::Duration;
+
+async fn make_due(place: &Place, condition: &str) {
+    let due = now();
+    let update =
+        format!("UPDATE quokka_tasks SET planned_at = {due}, due_at = {due} WHERE {condition}");
+    execute(place, &update).await;
+}
+
+async fn erased_deleted_archived(place: Place) {
+    let (code, folder) = (Code::new(), tempfile::tempdir().unwrap());
+    let setup = with_archive(code.on(&place), folder.path());
+    let server = setup.start();
+    let bells = Bells::at(&server.base);
+    let on = |id| json!({"in": "1h", "on": ["bell", id], "run": "ring", "request": {"secret": id}});
+    bells.ok("erased/change", json!({"ring": {"in": "1h"}, "other": on("stays")})).await;
+    bells.ok("deleted/change", json!({"ring": {"in": "1h"}, "other": on("stays")})).await;
+    bells.ok("stays/change", json!({"ring": {"in": "1h"}, "other": on("erased")})).await;
+    bells.ok("deleted/remove", Value::Null).await;
+    for count in 0..3 {
+        bells.ok("stays/set", json!({"count": count})).await;
+    }
+    assert_eq!(archive(&server, "run").await.status, 200);
+    assert_eq!(rows(&place, "bell WHERE entity_id = 'stays' AND version = 1").await, 0);
+    assert_eq!(bells.events("stays").await[0]["tasks"]["other"], on("erased"));
+
+    let erase =
+        crate::support::quokka::client().delete(format!("{}/v1/entities/bell/erased", server.base));
+    let reply = crate::support::quokka::send(erase).await.unwrap();
+    assert_eq!(reply.status, 200, "{}", reply.body);
+    assert_eq!(pending(&place, "entity_id = 'erased'").await, 0);
+    assert_eq!(rows(&place, "bell WHERE entity_id = 'erased' AND tasks IS NOT NULL").await, 0);
+    make_due(&place, "1 = 1").await;
+    until_pending(&place, "1 = 1", 0).await;
+    let by =
+        |event: &Value| event["command_id"].as_str().unwrap().split(" 1 ").next().map(String::from);
+    let mut rung: Vec<_> = bells.rung("stays", 2).await.iter().filter_map(by).collect();
+    rung.sort();
+    assert_eq!(rung, ["bell/deleted other", "bell/stays ring"]);
+    assert_eq!(rows(&place, "bell WHERE command_name = 'ring'").await, 2);
+    let (is_whole, said) = setup.run(&["verify"]);
+    assert!(is_whole, "{said}");
+}
+
+on_each_engine!(timers_outlast_the_archive_and_end_with_their_entity, erased_deleted_archived);
+
+/// Timers are set, run and cancelled all the time while the export is made.
+async fn moved(place: Place) {
+    let (code, folder, old) = (Code::new(), tempfile::tempdir().unwrap(), Place::sqlite().unwrap());
+    let server = code.on(&old).start();
+    let bells = Bells::at(&server.base);
+    let waits = json!({"ring": {"in": "1h", "request": {"exact": u64::MAX}}});
+    bells.change_all((0..40).map(|number| (format!("w{number}"), waits.clone()))).await;
+    bells
+        .change_all((0..5).map(|number| (format!("b{number}"), json!({"ring": {"every": 100}}))))
+        .await;
+    execute(&old, "UPDATE quokka_tasks SET due_at = NULL, reason = 'why' WHERE entity_id = 'w0'")
+        .await;
+    let file = folder.path().join("all.jsonl").to_str().unwrap().to_owned();
+    let (setup, to) = (code.on(&old), file.clone());
+    let export = tokio::task::spawn_blocking(move || setup.run(&["export", "--to", &to]));
+    for step in (0..).take_while(|_| !export.is_finished()) {
+        let tasks = if step / 7 % 2 == 0 { json!({"in": "1h"}) } else { Value::Null };
+        bells.ok(&format!("c{}/change", step % 7), json!({"ring": tasks})).await;
+    }
+    let (has_exported, said) = export.await.unwrap();
+    assert!(has_exported, "{said}");
+    let (has_imported, said) = code.on(&place).run(&["import", &file]);
+    assert!(has_imported, "{said}");
+
+    // The newest event of each entity says what is pending.
+    let mut newest = std::collections::BTreeMap::new();
+    for line in std::fs::read_to_string(&file).unwrap().lines() {
+        let event: Value = serde_json::from_str(line).unwrap();
+        if event["event_id"].is_u64() {
+            newest.insert(event["entity_id"].as_str().unwrap().to_owned(), event);
+        }
+    }
+    for (id, event) in newest.iter().filter(|(id, _)| !id.starts_with('w')) {
+        let next = event["command_id"].as_str().unwrap().split(' ').nth(5);
+        let (condition, count) = match (next, event["tasks"]["ring"].is_object()) {
+            (Some(next), _) => (format!("planned_at = {next}"), 1),
+            (None, true) => (format!("version = {}", event["version"]), 1),
+            (None, false) => ("1 = 1".into(), 0),
+        };
+        let condition = format!("entity_id = '{id}' AND {condition}");
+        assert_eq!(pending(&place, &condition).await, count, "{event}");
+    }
+    assert_eq!(pending(&place, "due_at IS NULL AND reason = 'why'").await, 1);
+    let server = code.on(&place).start();
+    let bells = Bells::at(&server.base);
+    make_due(&place, "entity_id LIKE 'w%'").await;
+    until_pending(&place, "entity_id LIKE 'w%'", 0).await;
+    assert_eq!(rows(&place, "bell WHERE command_name = 'ring' AND entity_id LIKE 'w%'").await, 40);
+    assert_eq!(bells.rung("w39", 1).await[0]["request"], waits["ring"]["request"]);
+}
+
+on_each_engine!(an_export_has_the_timers_that_were_pending_at_its_moment, moved, on_vitess);
+
+/// Timers go on, since the documents went back as well; calls were made already.
+async fn restored(place: Place) {
+    let code = Code::new();
+    let setup = code.on(&place);
+    let server = setup.start();
+    Bells::at(&server.base).ok("a/change", json!({"ring": {"in": "1h"}})).await;
+    server.kill();
+    let options = store::Options {
+        url: place.url(),
+        shards: quokka::core::ShardCount::new(6).unwrap(),
+        pool: 2,
+        statement_timeout: Duration::from_secs(30),
+    };
+    let store = store::open(&options).await.unwrap();
+    let are_held = async || store::tasks::are_calls_held(&*store).await.unwrap();
+    assert!(!are_held().await);
+    execute(&place, "UPDATE quokka_log SET restored = restored + 1").await;
+    make_due(&place, "1 = 1").await;
+    let server = setup.start();
+    let bells = Bells::at(&server.base);
+    bells.rung("a", 1).await;
+    assert!(are_held().await);
+    store::tasks::release(&*store).await.unwrap();
+
+    // A failover that has lost the run, and that the server notices by itself.
+    execute(&place, "DELETE FROM bell WHERE version = 2").await;
+    bells.ok("a/set", Value::Null).await;
+    server.has_logged("the log went back").await;
+    crate::store::until("all are told", async || {
+        rows(&place, "quokka_log WHERE restored > 1").await == 1
+    })
+    .await;
+    assert!(!are_held().await);
+}
+
+on_each_engine!(after_a_restore_timers_go_on_and_calls_are_held, restored);

@@ -1,0 +1,6 @@
+//! Timers and outside calls.
+
+mod faults;
+mod life;
+mod timed;
+mod timers;
