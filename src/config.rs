@@ -12,9 +12,11 @@
 //!
 //! `config/quokka.toml` shows every key; a test holds it to defaults and ranges.
 
+mod calls;
 mod load;
 mod units;
 
+pub use calls::{Call, Tasks};
 pub(crate) use load::misleading::in_sqlite_url;
 pub use load::{ConfigError, Overrides, Problem, load, load_from};
 pub use units::{Secret, Size, StorageUrl};
@@ -39,6 +41,8 @@ pub struct Config {
     pub auth: Auth,
     /// `[sinks.NAME]`
     pub sinks: BTreeMap<String, Sink>,
+    /// `[calls.NAME]`
+    pub calls: BTreeMap<String, Call>,
     /// `[http]`
     pub http: Http,
     /// `[console]`
@@ -55,6 +59,8 @@ pub struct Config {
     pub archive: Archive,
     /// `[commands]`
     pub commands: Commands,
+    /// `[tasks]`
+    pub tasks: Tasks,
     /// `[handlers]`
     pub handlers: Handlers,
     /// `[limits]`
@@ -456,6 +462,7 @@ impl Default for Config {
             admin: Admin { listen: None },
             auth: Auth::default(),
             sinks: BTreeMap::new(),
+            calls: BTreeMap::new(),
             http: Http { origins: Vec::new(), hosts: Vec::new() },
             console: Console::default(),
             tls: Tls::default(),
@@ -487,6 +494,7 @@ impl Default for Config {
                 bundle_timeout: Duration::from_secs(10),
                 cache_max: Size::mebibytes(128),
             },
+            tasks: Tasks { running_max: 256 },
             handlers: Handlers {
                 time_limit: Duration::from_millis(100),
                 memory_limit: Size::megabytes(64),

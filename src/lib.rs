@@ -48,6 +48,7 @@ pub mod access;
 pub mod api;
 pub mod archive;
 pub mod bench;
+pub mod calls;
 pub mod cli;
 mod clock;
 pub mod cluster;

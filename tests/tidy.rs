@@ -11,7 +11,7 @@ use std::process::Command;
 const LAYERS: &[&[&str]] = &[
     &["core"],
     &["clock", "metrics", "logging", "program", "proxy", "text_file", "tls"],
-    &["access", "store", "handler", "traces"],
+    &["access", "calls", "store", "handler", "traces"],
     &["log"],
     &["partition"],
     &["cluster", "view", "feed", "archive"],

@@ -4,6 +4,7 @@
 //! [`RULES`] holds one rule for each key. A key without a rule cannot exist: a test compares the
 //! table with [`Config`].
 
+mod calls;
 mod certificates;
 mod cluster;
 pub(super) mod misleading;
@@ -13,12 +14,13 @@ mod traces;
 use super::{Config, StorageUrl};
 use crate::access::Callers;
 use crate::text_file;
+use calls::{finish_call, keys_of_calls};
 use certificates::check_certificates;
 use cluster::finish_cluster;
 use figment::providers::{Format, Serialized, Toml};
 use figment::value::{Dict, Map, Value};
 use figment::{Figment, Metadata, Profile, Provider};
-pub(super) use rules::RULES;
+pub(super) use rules::{CALL_RULES, RULES};
 use rules::{Rule, is_storage_url};
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -32,8 +34,8 @@ const ENVIRONMENT_PREFIX: &str = "QUOKKA_";
 /// What the commands that ask a server read from the environment; no settings of the server.
 const CLIENT_VARIABLES: [&str; 3] = ["QUOKKA_TOKEN", "QUOKKA_CA", "QUOKKA_URL"];
 /// What holds sections with names of their own.
-const NAMED_SECTIONS: [&str; 5] =
-    ["sinks", "auth.tokens", "auth.certificates", "auth.jwt", "auth.roles"];
+const NAMED_SECTIONS: [&str; 6] =
+    ["sinks", "calls", "auth.tokens", "auth.certificates", "auth.jwt", "auth.roles"];
 const DEFAULTS: &str = "the defaults";
 const COMMAND_LINE: &str = "the command line";
 
@@ -130,7 +132,9 @@ pub fn load_from(
     }
     let figment =
         layers.iter().fold(Figment::from(defaults()), |figment, layer| figment.merge(layer));
-    for (key, rule) in RULES {
+    let of_calls = keys_of_calls(&figment);
+    let of_calls = of_calls.iter().map(|(key, rule)| (key.as_str(), *rule));
+    for (key, rule) in RULES.iter().map(|(key, rule)| (*key, Some(rule))).chain(of_calls) {
         let value = figment.find_value(key).ok().filter(|value| value.to_empty().is_none());
         let Some(value) = value else { continue };
         let source_of = |key: &str| {
@@ -138,8 +142,14 @@ pub fn load_from(
             metadata.map(|metadata| metadata.name.to_string())
         };
         let (source, before) = (source_of(key).unwrap_or_else(|| DEFAULTS.into()), problems.len());
+        let Some(rule) = rule else {
+            let keys: Vec<&str> = CALL_RULES.iter().map(|(key, _)| *key).collect();
+            let message = format!("there is no such key; there are {}", keys.join(", "));
+            problems.push(Problem { key: key.into(), source, message });
+            continue;
+        };
         let is_allowed = rule.allows(&figment, key);
-        if !is_allowed || !matches!(rule, Rule::Time(..) | Rule::Bytes(..)) {
+        if !is_allowed || !matches!(rule, Rule::Time(..) | Rule::Bytes(..) | Rule::Calls(_)) {
             misleading::find(key, &value, &mut |key, message| {
                 let source = source_of(key).unwrap_or_else(|| source.clone());
                 problems.push(Problem { key: key.into(), source, message });
@@ -147,7 +157,7 @@ pub fn load_from(
         }
         if !is_allowed && problems.len() == before {
             problems.push(Problem {
-                key: (*key).into(),
+                key: key.into(),
                 source,
                 message: format!(
                     "is {}; allowed: {rule}",
@@ -224,7 +234,7 @@ fn environment_layers(
                 _ if is_written => written(&value).unwrap_or_else(|| Value::from(value)),
                 Some(Value::Array(..)) => list(&value),
                 // What is not set by default shows its kind by its rule.
-                _ if is_number(&path.join(".")) => {
+                _ if is_number(&path.join(".")) || is_no_text_of_call(&path) => {
                     value.trim().parse::<Value>().unwrap_or_else(|never| match never {})
                 }
                 Some(Value::Bool(..)) => {
@@ -246,6 +256,12 @@ fn environment_layers(
 
 fn is_number(key: &str) -> bool {
     RULES.iter().any(|(known, rule)| *known == key && matches!(rule, Rule::Count(..) | Rule::Ratio))
+}
+
+fn is_no_text_of_call(path: &[String]) -> bool {
+    let [section, _, key] = path else { return false };
+    let is_no_text = |rule: &Rule| matches!(rule, Rule::Count(..) | Rule::Switch);
+    section == "calls" && CALL_RULES.iter().any(|(known, rule)| known == key && is_no_text(rule))
 }
 
 /// A list in a variable: as in the file, or texts with commas between.
@@ -365,7 +381,8 @@ fn nearest(key: &str) -> Option<&'static str> {
 
 /// Whether a key may hold a secret, if only by mistake.
 fn is_secret(key: &str) -> bool {
-    key.ends_with("password") || key == "auth.tokens" || key == "traces.headers"
+    ["password", ".headers", ".secret"].iter().any(|end| key.ends_with(end))
+        || ["auth.tokens", "calls"].contains(&key)
 }
 
 /// A value as it was given; URLs without their passwords.
@@ -424,6 +441,11 @@ fn finish(mut config: Config, layers: &[Layer]) -> Result<Config, ConfigError> {
         refuse(&key, "all layers together", reason);
     }
     check_certificates(&config, &mut |key, message| refuse(key, "all layers together", message));
+    for (name, call) in &mut config.calls {
+        finish_call(call, &mut |key, message| {
+            refuse(&format!("calls.{name}.{key}"), "all layers together", message)
+        });
+    }
     for (name, sink) in &mut config.sinks {
         let key = format!("sinks.{name}.url_file");
         match sink.url_file.as_ref().map(|path| (path, text_file::read(path))) {

@@ -2,8 +2,9 @@
 
 use crate::access::settings::Token;
 use crate::access::token;
-use crate::config::{Config, StorageUrl};
+use crate::config::{Call, Config, StorageUrl};
 use crate::http::Reload;
+use crate::proxy;
 use crate::server::{Ready, ServeError, serve_locally};
 use futures_util::future::LocalBoxFuture;
 use std::path::Path;
@@ -55,11 +56,23 @@ pub fn config(wanted: &Config, folder: &Path) -> Config {
     // So that other commands can be pointed at these data.
     config.storage.shards = wanted.storage.shards;
     config.handlers.dev = true;
+    config.tasks = wanted.tasks.clone();
+    config.calls = wanted.calls.clone();
+    config.calls.retain(|_, call| is_on_this_machine(call));
     config
+}
+
+/// Others may be real providers, who charge and send mail to real people.
+fn is_on_this_machine(call: &Call) -> bool {
+    let url = call.url.as_ref().and_then(|url| url.expose().parse().ok());
+    url.is_some_and(|url| proxy::is_loopback(&url))
 }
 
 pub async fn start(wanted: &Config, folder: &Path) -> anyhow::Result<(Server, Serving)> {
     let mut config = config(wanted, folder);
+    for name in wanted.calls.keys().filter(|name| !config.calls.contains_key(*name)) {
+        eprintln!("calls to {name} are not made: this server calls addresses on loopback only");
+    }
     let token = (!config.auth.is_open()).then(token::make);
     if let Some(token) = &token {
         let sha256 = token::write_hash(&token::hash(token.as_bytes()));

@@ -2,7 +2,7 @@
 
 use super::code::{faultless_views, in_folder, js_options, load, refuse_imports};
 use super::error::ServeError;
-use super::options::certificate_files;
+use super::options::{call_options, certificate_files};
 use super::replica::check_replica;
 use super::storage::store_options;
 use super::useless_rules::useless_rules;
@@ -57,6 +57,13 @@ pub async fn check(config: Config) -> Result<String, ServeError> {
             view.version,
             view.definition.from.join(", ")
         ));
+    }
+    for (name, options) in call_options(&config)? {
+        // A path may be a secret.
+        let place = options.url.map(|url| url.origin().ascii_serialization());
+        let place = place.unwrap_or_else(|| "any public address".into());
+        let signed = if options.keys.is_some() { "signed" } else { "not signed" };
+        found.push_str(&format!("\n  calls to {name}: {place}, {signed}"));
     }
     for useless in useless_rules(&config.auth, &handlers, tables, &views) {
         found.push_str(&format!("\n{useless}"));

@@ -51,6 +51,9 @@ pub enum ServeError {
         /// What is wrong.
         reason: String,
     },
+    /// This setting of where calls go cannot be used.
+    #[error("{0} cannot be used")]
+    Call(String),
     /// Who may ask is not said in a way that can be used.
     #[error("{key}: {reason}")]
     Callers {

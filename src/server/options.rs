@@ -1,6 +1,7 @@
 //! What the parts are told of the configuration.
 
 use super::error::ServeError;
+use crate::calls::{self, Keys};
 use crate::cluster;
 use crate::config::{self, Config, Reuse, SinkKind};
 use crate::feed;
@@ -14,6 +15,7 @@ use crate::view::Sinks;
 use crate::view::sink::elasticsearch::Elasticsearch;
 use crate::view::sink::redis::Redis;
 use crate::view::sink::{PREFIX, SinkFactory};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,6 +38,35 @@ pub(super) fn trace_options(config: &Config) -> Option<traces::Options> {
         tells_ids: ids,
         queue_max,
     })
+}
+
+/// Where calls go, by their names.
+pub(super) fn call_options(
+    config: &Config,
+) -> Result<BTreeMap<String, calls::Options>, ServeError> {
+    let mut all = BTreeMap::new();
+    for (name, call) in &config.calls {
+        // A program may have made its configuration without `load`.
+        let wrong = |key: &str| ServeError::Call(format!("calls.{name}.{key}"));
+        let url = match (&call.url, call.any) {
+            (Some(url), false) => Some(url.expose().parse().map_err(|_| wrong("url"))?),
+            (None, true) => None,
+            _ => return Err(wrong("url")),
+        };
+        let keys = call.secret.as_ref().map(|text| Keys::parse(text.expose()));
+        let headers = call.headers.as_ref().map(|text| traces::parse_headers(text.expose()));
+        let options = calls::Options {
+            url,
+            keys: keys.map(|keys| keys.ok_or_else(|| wrong("secret"))).transpose()?,
+            headers: headers.unwrap_or(Some(Default::default())).ok_or_else(|| wrong("headers"))?,
+            ca: call.ca.clone(),
+            timeout: call.timeout,
+            give_up: call.give_up,
+            running_max: call.running_max,
+        };
+        all.insert(name.clone(), options);
+    }
+    Ok(all)
 }
 
 pub(super) fn partition_options(config: &Config, store: &dyn Store) -> partition::Options {

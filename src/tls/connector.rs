@@ -21,6 +21,7 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, TlsStream};
 use url::Url;
@@ -78,6 +79,11 @@ impl Connector {
         if !Url::parse(url).is_ok_and(|url| url.scheme() == "https") {
             return Ok(Connector::plain());
         }
+        Connector::to_servers(ca)
+    }
+
+    /// As [`Connector::to_server`], for any that speak TLS.
+    pub fn to_servers(ca: Option<&Path>) -> Result<Connector, FileError> {
         let (file, roots) = match ca {
             Some(file) => (file.to_owned(), pem::authorities(file)?),
             None => authorities_of_system()?,
@@ -112,13 +118,24 @@ impl Connector {
         let stream = TcpStream::connect(&address.host_and_port).await?;
         // Requests are written whole; waiting to fill a packet would only delay them.
         let _ = stream.set_nodelay(true);
-        let Some(server) = &address.server else { return Ok(Stream::Plain(stream)) };
-        let in_force =
-            self.in_force.as_ref().ok_or_else(|| io::Error::other("TLS was not expected"))?;
-        let connector = TlsConnector::from(in_force.load_full());
+        if address.server.is_none() {
+            return Ok(Stream::Plain(stream));
+        }
         // Boxed, so that what waits for a connection without TLS stays as small as it is.
-        let stream = Box::pin(connector.connect(server.clone(), stream)).await?;
+        let stream = Box::pin(self.secure(address, stream)).await?;
         Ok(Stream::Tls(Box::new(TlsStream::Client(stream))))
+    }
+
+    /// Begins TLS on a connection that the caller has made.
+    pub async fn secure<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        address: &Address,
+        stream: S,
+    ) -> io::Result<tokio_rustls::client::TlsStream<S>> {
+        let (Some(in_force), Some(server)) = (&self.in_force, &address.server) else {
+            return Err(io::Error::other("TLS was not expected"));
+        };
+        TlsConnector::from(in_force.load_full()).connect(server.clone(), stream).await
     }
 }
 

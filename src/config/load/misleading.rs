@@ -35,7 +35,7 @@ pub(super) fn in_setting(key: &str, text: &str) -> Option<String> {
         "url" | "replica_url" | "advertise" | "etcd" => in_url(text),
         "keys" if text.contains("://") => unseen(text.trim_ascii()),
         "path" | "url_file" | "replica_url_file" | "etcd_password_file" | "certificate" | "key"
-        | "keys" | "ca" | "client_ca" | "headers_file" => unless_there(text),
+        | "keys" | "ca" | "client_ca" | "headers_file" | "secret_file" => unless_there(text),
         _ => in_name(text),
     }
 }

@@ -5,6 +5,7 @@ use crate::access::settings::{Certificate, Jwt, Role, Token};
 use crate::config::{Node, Sink, Size};
 use crate::core::NodeId;
 use figment::Figment;
+use figment::value::Dict;
 use humantime_serde::re::humantime::format_duration;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -33,6 +34,8 @@ pub(in crate::config) enum Rule {
     Nodes(&'static str),
     /// Places for the documents of views, by names of their own, in words.
     Sinks(&'static str),
+    /// Where calls go, by names of their own, in words; [`CALL_RULES`] has the keys of each.
+    Calls(&'static str),
     /// Callers by names of their own, in words.
     Tokens(&'static str),
     /// The same of those who show certificates.
@@ -44,8 +47,8 @@ pub(in crate::config) enum Rule {
 }
 
 use Rule::{
-    Bytes, Certificates, Count, Issuer, Nodes, Ratio, Roles, Sinks, Switch, Text, Texts, Time,
-    Tokens, Word,
+    Bytes, Calls, Certificates, Count, Issuer, Nodes, Ratio, Roles, Sinks, Switch, Text, Texts,
+    Time, Tokens, Word,
 };
 
 pub(super) const fn ms(count: u64) -> Duration {
@@ -63,6 +66,12 @@ pub(in crate::config) const RULES: &[(&str, Rule)] = &[
         "sinks",
         Sinks(
             "sections such as [sinks.cache], each with kind = \"redis\" or \"elasticsearch\", and url or url_file",
+        ),
+    ),
+    (
+        "calls",
+        Calls(
+            "sections such as [calls.mail], named by a-z, 0-9 and _, each with url or any = true",
         ),
     ),
     ("http.origins", Texts(is_origin, "a list such as [\"https://app.example.com\"], or [\"*\"]")),
@@ -123,6 +132,7 @@ pub(in crate::config) const RULES: &[(&str, Rule)] = &[
     ("commands.bundle_max", Count(1, 10_000)),
     ("commands.bundle_timeout", Time(ms(10), s(600))),
     ("commands.cache_max", Bytes(Size::kibibytes(0), Size::gibibytes(1024))),
+    ("tasks.running_max", Count(1, 10_000)),
     ("handlers.time_limit", Time(ms(1), s(60))),
     ("handlers.memory_limit", Bytes(Size::megabytes(4), Size::gibibytes(4))),
     ("handlers.processes", Count(1, PROCESSES_MAX as u64)),
@@ -183,6 +193,20 @@ pub(in crate::config) const RULES: &[(&str, Rule)] = &[
     ("traces.queue_max", Count(100, 1_000_000)),
 ];
 
+/// The keys of each `[calls.NAME]`.
+pub(in crate::config) const CALL_RULES: &[(&str, Rule)] = &[
+    ("url", Text(is_http_url, "an http or https URL such as https://mail.internal/send")),
+    ("any", Switch),
+    ("secret", Text(are_secrets, SECRETS)),
+    ("secret_file", Text(is_given, "the path of a readable file")),
+    ("headers", Text(are_headers, HEADERS)),
+    ("headers_file", Text(is_given, "the path of a readable file")),
+    ("ca", Text(is_given, "the path of a readable file")),
+    ("timeout", Time(ms(100), s(600))),
+    ("give_up", Time(s(1), s(30 * 86_400))),
+    ("running_max", Count(1, 1000)),
+];
+
 /// What is allowed, in words.
 impl fmt::Display for Rule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -199,6 +223,7 @@ impl fmt::Display for Rule {
             | Texts(_, words)
             | Nodes(words)
             | Sinks(words)
+            | Calls(words)
             | Tokens(words)
             | Certificates(words)
             | Issuer(words)
@@ -233,6 +258,9 @@ impl Rule {
             Sinks(_) => figment
                 .extract_inner::<BTreeMap<String, Sink>>(key)
                 .is_ok_and(|sinks| sinks.keys().all(|name| is_sink_name(name))),
+            Calls(_) => figment
+                .extract_inner::<BTreeMap<String, Dict>>(key)
+                .is_ok_and(|calls| calls.keys().all(|name| is_call_name(name))),
             Tokens(_) => figment.extract_inner::<BTreeMap<String, Token>>(key).is_ok(),
             Certificates(_) => figment.extract_inner::<BTreeMap<String, Certificate>>(key).is_ok(),
             Issuer(_) => figment.extract_inner::<Jwt>(key).is_ok(),
@@ -261,6 +289,17 @@ pub(super) const HEADERS: &str =
 
 pub(super) fn are_headers(text: &str) -> bool {
     crate::traces::parse_headers(text).is_some()
+}
+
+pub(super) const SECRETS: &str =
+    "whsec_ and at least 16 random bytes in Base64, or two of these with a space between";
+
+pub(super) fn are_secrets(text: &str) -> bool {
+    crate::calls::Keys::parse(text).is_some()
+}
+
+fn is_call_name(name: &str) -> bool {
+    crate::core::CommandName::new(name).is_ok()
 }
 
 pub(super) fn is_sink_name(name: &str) -> bool {

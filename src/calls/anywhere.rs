@@ -1,0 +1,101 @@
+//! Calls to URLs that handlers give.
+//!
+//! A name is looked up once, and the connection goes to the very address that was judged, so a
+//! second answer of a name server changes nothing. Hence no proxy either, which would look it up
+//! again. Each call has a connection of its own.
+
+use super::public::is_public;
+use super::reply::{self, Reply, cause};
+use crate::tls::{Address, Connector};
+use async_trait::async_trait;
+use bytes::Bytes;
+use http_body_util::Full;
+use hyper::Request;
+use hyper::header::{HOST, HeaderMap, HeaderValue};
+use hyper_util::rt::TokioIo;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpStream, lookup_host};
+use tokio::time::{Instant, timeout, timeout_at};
+use tokio_util::task::AbortOnDropHandle;
+use url::{Host, Position, Url};
+
+/// How long an address may keep silent where there is another one to try.
+const CONNECT_MAX: Duration = Duration::from_secs(3);
+
+pub(super) trait Wire: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Wire for T {}
+
+/// All that such a call asks of the outside; tests bring their own.
+#[async_trait]
+pub(super) trait Network: Send + Sync {
+    async fn resolve(&self, name: &str) -> io::Result<Vec<IpAddr>>;
+    async fn connect(&self, address: SocketAddr) -> io::Result<Box<dyn Wire>>;
+}
+
+pub(super) struct System;
+
+#[async_trait]
+impl Network for System {
+    async fn resolve(&self, name: &str) -> io::Result<Vec<IpAddr>> {
+        Ok(lookup_host((name, 0)).await?.map(|found| found.ip()).collect())
+    }
+
+    async fn connect(&self, address: SocketAddr) -> io::Result<Box<dyn Wire>> {
+        let stream = TcpStream::connect(address).await?;
+        let _ = stream.set_nodelay(true);
+        Ok(Box::new(stream))
+    }
+}
+
+/// None where the time is up before an answer begins.
+pub(super) async fn post(
+    network: &dyn Network,
+    tls: &Connector,
+    url: &Url,
+    (mut headers, body): (HeaderMap, Bytes),
+    deadline: Instant,
+) -> Option<Result<Reply, String>> {
+    let begun = async {
+        let address = Address::of(url).ok_or("the host can have no certificate")?;
+        let wire = connect(network, url).await?;
+        let wire = tls.secure(&address, wire).await.map_err(|error| cause(&error))?;
+        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(wire))
+            .await
+            .map_err(|error| cause(&error))?;
+        let connection = AbortOnDropHandle::new(tokio::spawn(connection));
+        let host = HeaderValue::from_str(&url[Position::BeforeHost..Position::AfterPort]);
+        headers.insert(HOST, host.map_err(|error| cause(&error))?);
+        let mut request = Request::post(&url[Position::BeforePath..Position::AfterQuery])
+            .body(Full::new(body))
+            .map_err(|error| cause(&error))?;
+        *request.headers_mut() = headers;
+        let response = sender.send_request(request).await.map_err(|error| cause(&error))?;
+        Ok((response, connection))
+    };
+    Some(match timeout_at(deadline, begun).await.ok()? {
+        Ok((response, _connection)) => Ok(reply::read(response, deadline).await),
+        Err(reason) => Err(reason),
+    })
+}
+
+async fn connect(network: &dyn Network, url: &Url) -> Result<Box<dyn Wire>, String> {
+    let mut addresses = match url.host() {
+        Some(Host::Domain(name)) => network.resolve(name).await.map_err(|error| cause(&error))?,
+        Some(Host::Ipv4(address)) => vec![address.into()],
+        Some(Host::Ipv6(address)) => vec![address.into()],
+        None => Vec::new(),
+    };
+    addresses.retain(|address| is_public(*address));
+    let last = addresses.pop().ok_or("the host has no public address")?;
+    let port = url.port().unwrap_or(443);
+    for address in addresses {
+        if let Ok(Ok(wire)) = timeout(CONNECT_MAX, network.connect((address, port).into())).await {
+            return Ok(wire);
+        }
+    }
+    network.connect((last, port).into()).await.map_err(|error| cause(&error))
+}

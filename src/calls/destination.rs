@@ -1,0 +1,190 @@
+//! One `[calls.NAME]`, and a try of a call to it.
+
+use super::anywhere::{self, Network, System};
+use super::reply::{self, Reply, cause};
+use super::signature::Keys;
+use super::target;
+use crate::proxy;
+use crate::tls::{Connector, pem};
+use bytes::Bytes;
+use humantime_serde::re::humantime::format_duration;
+use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue, USER_AGENT};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use tokio::sync::OnceCell;
+use tokio::time::{Instant, timeout_at};
+use url::Url;
+
+/// Shorter than common servers keep an idle connection, so that none is used as they close it.
+const IDLE_MAX: Duration = Duration::from_millis(1500);
+
+/// What the configuration says of a destination.
+#[derive(Clone)]
+pub struct Options {
+    /// Where calls go; none where handlers say so.
+    pub url: Option<Url>,
+    /// What they are signed with.
+    pub keys: Option<Keys>,
+    /// Sent with each.
+    pub headers: HeaderMap,
+    /// The authorities that are trusted in place of the system's.
+    pub ca: Option<PathBuf>,
+    /// How long a try may take, from the look-up of the name to the end of the answer.
+    pub timeout: Duration,
+    /// For how long a call is tried.
+    pub give_up: Duration,
+    /// The most tries at once.
+    pub running_max: usize,
+}
+
+/// What is sent.
+#[derive(Debug, Clone, Copy)]
+pub struct Call<'a> {
+    /// The same for every try.
+    pub id: &'a str,
+    /// Of the entity, after the event that made the call.
+    pub version: u64,
+    /// The handler's, to go behind the configured URL.
+    pub path: Option<&'a str>,
+    /// The handler's, where none is configured.
+    pub url: Option<&'a str>,
+    /// JSON.
+    pub body: &'a str,
+}
+
+/// Why a try has no answer.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Failure {
+    /// Nothing was sent, nor will be: the call may not go where it wants to.
+    Refused(&'static str),
+    /// It may have arrived.
+    Unanswered(String),
+}
+
+/// Where calls of one name go.
+pub struct Destination {
+    options: Options,
+    network: Arc<dyn Network>,
+    /// Made for the first call: the system's authorities take memory.
+    client: OnceCell<Client>,
+}
+
+enum Client {
+    Named(reqwest::Client),
+    Anywhere(Connector),
+}
+
+/// One of these headers that only quokka may set.
+pub fn reserved_header(headers: &HeaderMap) -> Option<&'static str> {
+    let of_calls = [
+        "webhook-id",
+        "webhook-timestamp",
+        "webhook-signature",
+        "quokka-version",
+        "idempotency-key",
+    ];
+    let of_http = ["host", "content-length", "transfer-encoding", "connection", "upgrade"];
+    of_calls.into_iter().chain(of_http).find(|name| headers.contains_key(*name))
+}
+
+impl Destination {
+    /// Nothing is read or connected before the first call.
+    pub fn new(options: Options) -> Destination {
+        Destination::on(Arc::new(System), options)
+    }
+
+    pub(super) fn on(network: Arc<dyn Network>, options: Options) -> Destination {
+        Destination { options, network, client: OnceCell::new() }
+    }
+
+    /// What it was made with.
+    pub fn options(&self) -> &Options {
+        &self.options
+    }
+
+    /// Where a call goes, or why it may not.
+    pub fn url_of(&self, call: &Call<'_>) -> Result<Url, &'static str> {
+        match (&self.options.url, call.url, call.path) {
+            (Some(base), None, path) => target::below(base, path.unwrap_or_default()),
+            (Some(_), Some(_), _) => Err("the call has a url, which takes any = true"),
+            (None, Some(url), None) => target::anywhere(url),
+            (None, _, _) => Err("with any = true, a call has a url and no path"),
+        }
+    }
+
+    /// Tries a call once.
+    pub async fn send(&self, call: &Call<'_>) -> Result<Reply, Failure> {
+        let deadline = Instant::now() + self.options.timeout;
+        let url = self.url_of(call).map_err(Failure::Refused)?;
+        let headers = self.headers(call).ok_or(Failure::Refused("the id fits no header"))?;
+        let body = Bytes::copy_from_slice(call.body.as_bytes());
+        let outcome = match self.client().await.map_err(Failure::Unanswered)? {
+            Client::Anywhere(tls) => {
+                anywhere::post(&*self.network, tls, &url, (headers, body), deadline).await
+            }
+            Client::Named(client) => {
+                let sent = client.post(url).headers(headers).body(body).send();
+                match timeout_at(deadline, sent).await {
+                    Ok(Ok(response)) => Some(Ok(reply::read(response.into(), deadline).await)),
+                    Ok(Err(error)) => Some(Err(cause(&error.without_url()))),
+                    Err(_) => None,
+                }
+            }
+        };
+        let reason = match outcome {
+            Some(Ok(reply)) => return Ok(reply),
+            Some(Err(cause)) => format!("no answer: {cause}"),
+            None => format!("no answer within {}", format_duration(self.options.timeout)),
+        };
+        Err(Failure::Unanswered(reason))
+    }
+
+    fn headers(&self, call: &Call<'_>) -> Option<HeaderMap> {
+        let mut headers = HeaderMap::new();
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        headers.insert(USER_AGENT, HeaderValue::from_static("quokka"));
+        headers.extend(self.options.headers.clone());
+        // The receiver compares it with its own clock, which no test has moved.
+        let seconds = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+        headers.insert("webhook-id", call.id.try_into().ok()?);
+        headers.insert("webhook-timestamp", seconds.into());
+        headers.insert("idempotency-key", call.id.try_into().ok()?);
+        headers.insert("quokka-version", call.version.into());
+        if let Some(keys) = &self.options.keys {
+            let signature = keys.sign(call.id, seconds, call.body.as_bytes());
+            headers.insert("webhook-signature", signature.try_into().ok()?);
+        }
+        Some(headers)
+    }
+
+    async fn client(&self) -> Result<&Client, String> {
+        let make = || async {
+            let options = self.options.clone();
+            let made = tokio::task::spawn_blocking(move || Client::new(&options)).await;
+            made.map_err(|error| error.to_string())?
+        };
+        self.client.get_or_try_init(make).await
+    }
+}
+
+impl Client {
+    fn new(options: &Options) -> Result<Client, String> {
+        let Some(url) = &options.url else {
+            let tls = Connector::to_servers(options.ca.as_deref());
+            return tls.map(Client::Anywhere).map_err(|error| error.to_string());
+        };
+        let mut client = proxy::client_for(url)
+            .redirect(reqwest::redirect::Policy::none())
+            .http1_only()
+            .pool_idle_timeout(IDLE_MAX)
+            .tls_built_in_root_certs(url.scheme() == "https" && options.ca.is_none());
+        if let Some(ca) = &options.ca {
+            for authority in pem::certificates(ca).map_err(|error| error.to_string())? {
+                let authority = reqwest::Certificate::from_der(&authority);
+                client = client.add_root_certificate(authority.map_err(|error| cause(&error))?);
+            }
+        }
+        client.build().map(Client::Named).map_err(|error| cause(&error))
+    }
+}

@@ -1,0 +1,97 @@
+//! What came back, within bounds.
+
+use bytes::Bytes;
+use http_body_util::BodyExt;
+use hyper::Response;
+use hyper::header::RETRY_AFTER;
+use std::error::Error;
+use std::time::{Duration, SystemTime};
+use tokio::time::{Instant, timeout_at};
+
+/// How much of a body is read.
+pub(super) const BODY_BYTES_MAX: usize = 64 << 10;
+
+/// The answer to one try.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Reply {
+    /// Its status.
+    pub status: u16,
+    /// How long the receiver asks to be left alone.
+    pub retry_after: Option<Duration>,
+    /// What followed.
+    pub body: Body,
+}
+
+/// The body of a [`Reply`].
+#[derive(Debug, PartialEq, Eq)]
+pub enum Body {
+    /// All of it.
+    Whole(Vec<u8>),
+    /// The first 64 KiB of more.
+    Cut(Vec<u8>),
+    /// The connection or the time ended before it did.
+    Broken,
+}
+
+pub(super) async fn read<B>(response: Response<B>, deadline: Instant) -> Reply
+where
+    B: hyper::body::Body<Data = Bytes> + Unpin,
+{
+    let (head, body) = response.into_parts();
+    let asked = head.headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok());
+    Reply {
+        status: head.status.as_u16(),
+        retry_after: asked.and_then(|text| retry_after(text, SystemTime::now())),
+        body: timeout_at(deadline, read_body(body)).await.unwrap_or(Body::Broken),
+    }
+}
+
+async fn read_body(mut body: impl hyper::body::Body<Data = Bytes> + Unpin) -> Body {
+    let mut bytes = Vec::new();
+    while let Some(frame) = body.frame().await {
+        let Ok(frame) = frame else { return Body::Broken };
+        let Some(data) = frame.data_ref() else { continue };
+        let room = BODY_BYTES_MAX - bytes.len();
+        bytes.extend_from_slice(&data[..data.len().min(room)]);
+        if data.len() > room {
+            return Body::Cut(bytes);
+        }
+    }
+    Body::Whole(bytes)
+}
+
+/// Seconds, or a date (RFC 9110, 10.2.3).
+fn retry_after(text: &str, now: SystemTime) -> Option<Duration> {
+    if let Ok(seconds) = text.trim().parse() {
+        return Some(Duration::from_secs(seconds));
+    }
+    let time = jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(text).ok()?;
+    SystemTime::from(time).duration_since(now).ok()
+}
+
+/// The innermost cause of an error. Those around it say little, or quote the URL.
+pub(super) fn cause(mut error: &(dyn Error + 'static)) -> String {
+    while let Some(inner) = error.source() {
+        error = inner;
+    }
+    error.to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pause_is_asked_for_in_seconds_or_by_a_date() {
+        let now = SystemTime::UNIX_EPOCH + Duration::from_secs(784_111_717);
+        for (text, seconds) in [
+            ("120", Some(120)),
+            ("Sun, 06 Nov 1994 08:49:37 GMT", Some(60)),
+            ("Sun, 06 Nov 1994 08:00:00 GMT", None),
+            ("-1", None),
+            ("soon", None),
+        ] {
+            assert_eq!(retry_after(text, now), seconds.map(Duration::from_secs), "{text}");
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! The URL of a call, from what the configuration and the handler say.
+
+use super::public::is_public;
+use percent_encoding::percent_decode;
+use url::{Host, Url};
+
+/// The configured URL with a handler's path behind it, and the handler's query behind its own.
+pub(super) fn below(base: &Url, path: &str) -> Result<Url, &'static str> {
+    if path.contains(|character: char| character.is_control() || "\\#".contains(character)) {
+        return Err("the path has a backslash, a # or a control character");
+    }
+    let (path, query) = path.split_once('?').unwrap_or((path, ""));
+    if path.starts_with("//") || path.contains("://") {
+        return Err("the path names a host, which only the configuration does");
+    }
+    if climbs(path) {
+        return Err("the path has . or .. as a part");
+    }
+    let mut url = base.clone();
+    if !path.is_empty() {
+        let above = base.path().trim_end_matches('/');
+        url.set_path(&format!("{above}/{}", path.trim_start_matches('/')));
+    }
+    match base.query() {
+        _ if query.is_empty() => {}
+        Some(own) => url.set_query(Some(&format!("{own}&{query}"))),
+        None => url.set_query(Some(query)),
+    }
+    Ok(url)
+}
+
+/// Whether a server could take a part for `.` or `..`. Some decode before they split, behind
+/// proxies more than once, and some leave out what follows a `;`.
+fn climbs(path: &str) -> bool {
+    const DECODINGS_MAX: usize = 4;
+    let mut path = path.as_bytes().to_vec();
+    for _ in 0..DECODINGS_MAX {
+        let decoded: Vec<u8> = percent_decode(&path).collect();
+        if decoded == path {
+            return path.split(|byte| b"/\\".contains(byte)).any(|part| {
+                let name = part.split(|byte| b";?#\0".contains(byte)).next().unwrap_or(part);
+                matches!(name.trim_ascii(), b"." | b"..")
+            });
+        }
+        path = decoded;
+    }
+    true
+}
+
+/// The URL that a handler gave. Where it has a name, that has still to be looked up and judged.
+pub(super) fn anywhere(url: &str) -> Result<Url, &'static str> {
+    // Decimal, octal and shortened forms of an address are addresses after this.
+    let url = Url::parse(url).map_err(|_| "the url cannot be read")?;
+    if url.scheme() != "https" {
+        return Err("the url is not https");
+    }
+    if !url.username().is_empty() || url.password().is_some() {
+        return Err("the url has a user or a password");
+    }
+    match url.host() {
+        Some(Host::Domain(_)) => Ok(url),
+        Some(Host::Ipv4(address)) if is_public(address.into()) => Ok(url),
+        Some(Host::Ipv6(address)) if is_public(address.into()) => Ok(url),
+        _ => Err("the url has no public address"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    #[test]
+    fn a_path_goes_behind_the_configured_one() {
+        for (base, path, expected) in [
+            ("https://a.test/v1", "", "https://a.test/v1"),
+            ("https://a.test/v1", "pay", "https://a.test/v1/pay"),
+            ("https://a.test/v1/", "/pay/", "https://a.test/v1/pay/"),
+            ("https://a.test", "/a b/ü..x", "https://a.test/a%20b/%C3%BC..x"),
+            ("https://a.test", "@b.test/x", "https://a.test/@b.test/x"),
+            ("https://a.test", ":8080/x", "https://a.test/:8080/x"),
+            ("https://a.test/v1", "a%2Fb?to=../x", "https://a.test/v1/a%2Fb?to=../x"),
+            ("https://a.test/v1?key=1", "?a=2", "https://a.test/v1?key=1&a=2"),
+        ] {
+            assert_eq!(below(&base.parse().unwrap(), path).unwrap().as_str(), expected);
+        }
+    }
+
+    #[test]
+    fn a_path_cannot_leave_the_configured_one() {
+        let base = "https://a.test/v1/mail".parse().unwrap();
+        let paths = ".. /../x a/../../x ./x %2e%2e/x .%2E/x ..%2fx a%2f..%2f..%2fx %252e%252e/x \
+            %25252525252e. ..;/x ..%5cx ..%00/x ..%20/x //b.test/x https://b.test \\b.test a\\..\\x \
+            .\t./x a\r\nb a#b";
+        for path in paths.split(' ') {
+            assert!(below(&base, path).is_err(), "{path:?}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn no_path_changes_where_a_call_goes(path in r"([/\\.@:?#;\t a]|%2[eEfF5]|%5c){0,12}") {
+            if let Ok(url) = below(&"https://a.test:8443/v1/".parse().unwrap(), &path) {
+                let sent = Url::parse(url.as_str()).unwrap();
+                prop_assert!(sent.as_str().starts_with("https://a.test:8443/v1/"), "{sent}");
+            }
+        }
+    }
+}

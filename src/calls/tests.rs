@@ -1,0 +1,209 @@
+//! Calls to any address meet a network that is played here: no name is looked up, and nothing is
+//! dialled. Those to a named one go to a listener of the test.
+
+use super::anywhere::{Network, Wire};
+use super::reply::BODY_BYTES_MAX;
+use super::*;
+use crate::tls::issue::{self, Holder};
+use crate::tls::{install_provider, pem};
+use async_trait::async_trait;
+use hyper::HeaderMap;
+use parking_lot::Mutex;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpListener;
+use tokio_rustls::TlsAcceptor;
+
+const CALL: Call<'static> = Call { id: "msg_1", version: 7, path: None, url: None, body: "{}" };
+const OK: &str = "HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok";
+const GIGABYTE: &str = "HTTP/1.1 200 OK\r\ncontent-length: 1000000000\r\n\r\n";
+
+/// What a receiver sends: a beginning, and then so many bytes again and again, after a pause.
+#[derive(Clone, Copy)]
+struct Script(&'static str, Option<(usize, Duration)>);
+
+/// Both ends of what lies outside.
+struct World {
+    folder: tempfile::TempDir,
+    tls: TlsAcceptor,
+    script: Script,
+    /// What each look-up finds, the last one first.
+    found: Mutex<Vec<&'static str>>,
+    dialled: Mutex<Vec<String>>,
+    requests: Arc<Mutex<Vec<String>>>,
+}
+
+impl World {
+    fn new(script: Script, found: &[&'static str]) -> Arc<World> {
+        install_provider();
+        let folder = tempfile::tempdir().unwrap();
+        issue::authority(folder.path()).unwrap();
+        let holder = Holder::Node(vec!["shop.test".into(), "127.0.0.1".into()]);
+        let own = issue::certificate(folder.path(), "shop", &holder).unwrap();
+        let (chain, key) = (pem::certificates(&own.certificate), pem::key(&own.key));
+        let tls = rustls::ServerConfig::builder().with_no_client_auth();
+        let tls = Arc::new(tls.with_single_cert(chain.unwrap(), key.unwrap()).unwrap()).into();
+        let found = Mutex::new(found.iter().rev().copied().collect());
+        let (dialled, requests) = Default::default();
+        Arc::new(World { folder, tls, script, found, dialled, requests })
+    }
+
+    fn destination(self: &Arc<World>, url: Option<&str>, timeout: Duration) -> Destination {
+        let options = Options {
+            url: url.map(|url| url.parse().unwrap()),
+            keys: Keys::parse("whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"),
+            headers: HeaderMap::new(),
+            ca: Some(self.folder.path().join("ca.pem")),
+            timeout,
+            give_up: Duration::ZERO,
+            running_max: 1,
+        };
+        Destination::on(self.clone(), options)
+    }
+
+    async fn call(self: &Arc<World>, url: &str) -> Result<Reply, Failure> {
+        let destination = self.destination(None, Duration::from_secs(600));
+        destination.send(&Call { url: Some(url), ..CALL }).await
+    }
+
+    async fn call_named(self: &Arc<World>, timeout: Duration) -> Result<Reply, Failure> {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("https://{}/hooks", listener.local_addr().unwrap());
+        let world = self.clone();
+        tokio::spawn(async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                world.answer(stream);
+            }
+        });
+        self.destination(Some(&url), timeout).send(&Call { path: Some("/paid"), ..CALL }).await
+    }
+
+    fn answer(&self, wire: impl Wire + 'static) {
+        let (accepted, requests) = (self.tls.accept(wire), self.requests.clone());
+        let Script(beginning, more) = self.script;
+        tokio::spawn(async move {
+            let (mut wire, mut request) = (accepted.await?, String::new());
+            while !request.ends_with("\r\n\r\n{}") {
+                request.push(wire.read_u8().await?.into());
+            }
+            requests.lock().push(request);
+            wire.write_all(beginning.as_bytes()).await?;
+            while let Some((count, pause)) = more {
+                wire.write_all(&vec![b'x'; count]).await?;
+                wire.flush().await?;
+                tokio::time::sleep(pause).await;
+            }
+            wire.shutdown().await
+        });
+    }
+}
+
+#[async_trait]
+impl Network for World {
+    async fn resolve(&self, _: &str) -> io::Result<Vec<IpAddr>> {
+        let found = self.found.lock().pop().expect("a look-up too many");
+        Ok(found.split_whitespace().map(|address| address.parse().unwrap()).collect())
+    }
+
+    async fn connect(&self, address: SocketAddr) -> io::Result<Box<dyn Wire>> {
+        self.dialled.lock().push(address.to_string());
+        if address.is_ipv6() {
+            return std::future::pending().await;
+        }
+        let (near, far) = tokio::io::duplex(4096);
+        self.answer(far);
+        Ok(Box::new(near))
+    }
+}
+
+#[tokio::test]
+async fn a_url_of_a_handler_reaches_no_address_inside() {
+    let world = World::new(Script(OK, None), &[]);
+    let hosts = "127.0.0.1 127.1 2130706433 0x7f000001 0177.0.0.1 0 10.0.0.1. １０.0.0.1 %31%30.0.0.1 \
+        169.254.0.1 100.64.0.1 [::1] [::] [::ffff:10.0.0.1] [64:ff9b::a00:1] [2002:a00:1::] \
+        [fe80::1] [fe80::1%25eth0] [fd00::1] shop.test@10.0.0.1 10.0.0.1\\@shop.test a:b@shop.test";
+    let urls = hosts.split_whitespace().map(|host| format!("https://{host}/"));
+    for url in urls.chain(["http://shop.test/", "file:///x", "shop.test", ""].map(String::from)) {
+        assert!(matches!(world.call(&url).await, Err(Failure::Refused(_))), "{url}");
+    }
+    let found = ["127.0.0.1", "169.254.0.1 10.0.0.1", "::ffff:192.168.0.1", "fe80::1 ::1", ""];
+    world.found.lock().extend(found);
+    for _ in found {
+        let reason = "no answer: the host has no public address".to_string();
+        assert_eq!(world.call("https://shop.test/").await, Err(Failure::Unanswered(reason)));
+    }
+    assert_eq!(*world.dialled.lock(), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_connection_goes_to_the_address_that_was_judged() {
+    let world = World::new(Script(OK, None), &["10.0.0.1 2600::1 11.0.0.1 ::1", "127.0.0.1"]);
+    let reply = world.call("https://shop.test:8443/in?a=1#b").await.unwrap();
+    assert_eq!((reply.status, reply.body), (200, Body::Whole(b"ok".to_vec())));
+    assert_eq!(*world.dialled.lock(), ["[2600::1]:8443", "11.0.0.1:8443"]);
+    let request = world.requests.lock().remove(0);
+    assert!(request.starts_with("POST /in?a=1 HTTP/1.1\r\n"), "{request}");
+    for header in ["host: shop.test:8443", "webhook-id: msg_1", "webhook-signature: v1,"] {
+        assert!(request.contains(header), "{request}");
+    }
+}
+
+#[tokio::test]
+async fn a_receiver_has_to_have_the_certificate_of_its_name() {
+    let world = World::new(Script(OK, None), &["11.0.0.1"]);
+    let failure = world.call("https://other.test/").await.unwrap_err();
+    assert!(format!("{failure:?}").contains("certificate"), "{failure:?}");
+    assert!(world.requests.lock().is_empty());
+}
+
+#[tokio::test]
+async fn a_redirect_is_not_followed() {
+    let moved = "HTTP/1.1 307 Moved\r\nlocation: /inside\r\ncontent-length: 0\r\n\r\n";
+    let world = World::new(Script(moved, None), &["11.0.0.1"]);
+    assert_eq!(world.call("https://shop.test/").await.unwrap().status, 307);
+    assert_eq!(world.call_named(Duration::from_secs(600)).await.unwrap().status, 307);
+    let requests = world.requests.lock();
+    assert_eq!(requests.len(), 2);
+    assert!(requests[1].starts_with("POST /hooks/paid "), "{requests:?}");
+}
+
+#[tokio::test]
+async fn of_a_gigabyte_only_the_beginning_is_read() {
+    let world = World::new(Script(GIGABYTE, Some((10_000, Duration::ZERO))), &["11.0.0.1"]);
+    let beginning = Body::Cut(vec![b'x'; BODY_BYTES_MAX]);
+    assert!(world.call("https://shop.test/").await.unwrap().body == beginning);
+    assert!(world.call_named(Duration::from_secs(600)).await.unwrap().body == beginning);
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_byte_a_minute_ends_with_the_time_out() {
+    let slowly = Some((1, Duration::from_secs(60)));
+    let world = World::new(Script(GIGABYTE, slowly), &["11.0.0.1"]);
+    assert_eq!(world.call("https://shop.test/").await.unwrap().body, Body::Broken);
+    let world = World::new(Script("HTTP/1.1 200 OK\r\nx: ", slowly), &["11.0.0.1"]);
+    let late = Failure::Unanswered("no answer within 10m".into());
+    assert_eq!(world.call("https://shop.test/").await, Err(late));
+}
+
+#[tokio::test]
+async fn a_named_address_has_no_more_time() {
+    let slowly = Some((1, Duration::from_millis(50)));
+    let world = World::new(Script("HTTP/1.1 200 OK\r\nx: ", slowly), &[]);
+    let late = Failure::Unanswered("no answer within 300ms".into());
+    assert_eq!(world.call_named(Duration::from_millis(300)).await, Err(late));
+}
+
+#[test]
+fn a_url_is_taken_only_where_the_configuration_says_so() {
+    let world = World::new(Script(OK, None), &[]);
+    let with_url = Call { url: Some("https://other.test/"), ..CALL };
+    let named = world.destination(Some("https://shop.test/"), Duration::ZERO);
+    assert!(named.url_of(&with_url).is_err());
+    let any = world.destination(None, Duration::ZERO);
+    assert!(any.url_of(&with_url).is_ok());
+    assert!(any.url_of(&CALL).is_err());
+    assert!(any.url_of(&Call { path: Some("/x"), ..with_url }).is_err());
+}

@@ -1,0 +1,67 @@
+//! The sections `[calls.NAME]`: their keys, what these mean together, and secrets from files.
+
+use super::rules::{CALL_RULES, HEADERS, Rule, SECRETS, are_headers, are_secrets};
+use crate::calls::reserved_header;
+use crate::config::{Call, Secret};
+use crate::text_file;
+use crate::tls::pem;
+use crate::traces::parse_headers;
+use figment::Figment;
+use figment::value::Dict;
+use std::collections::BTreeMap;
+use std::path::Path;
+
+/// The whole key of everything in these sections, with its rule; none where there is no such key.
+pub(super) fn keys_of_calls(figment: &Figment) -> Vec<(String, Option<&'static Rule>)> {
+    let sections: BTreeMap<String, Dict> = figment.extract_inner("calls").unwrap_or_default();
+    let mut keys = Vec::new();
+    for (name, section) in sections {
+        for key in section.keys() {
+            let rule = CALL_RULES.iter().find(|(known, _)| known == key).map(|(_, rule)| rule);
+            keys.push((format!("calls.{name}.{key}"), rule));
+        }
+    }
+    keys
+}
+
+/// Calls `refuse` with the key within the section.
+pub(super) fn finish_call(call: &mut Call, refuse: &mut impl FnMut(&str, String)) {
+    let secret = read(&mut call.secret, call.secret_file.as_deref(), are_secrets, SECRETS);
+    secret.unwrap_or_else(|message| refuse("secret_file", message));
+    let headers = read(&mut call.headers, call.headers_file.as_deref(), are_headers, HEADERS);
+    headers.unwrap_or_else(|message| refuse("headers_file", message));
+    match (&call.url, call.any) {
+        (None, false) => refuse("url", "is missing; give it, or any = true".into()),
+        (Some(_), true) => refuse("any", "the url is set beside it; give one of the two".into()),
+        _ => {}
+    }
+    if let Some(headers) = call.headers.as_ref().and_then(|text| parse_headers(text.expose())) {
+        if call.any {
+            refuse("headers", "would be sent to everybody, since any = true".into());
+        } else if let Some(name) = reserved_header(&headers) {
+            refuse("headers", format!("has {name}, which quokka sets itself"));
+        }
+    }
+    if let Some(Err(error)) = call.ca.as_deref().map(pem::certificates) {
+        refuse("ca", error.to_string());
+    }
+}
+
+fn read(
+    secret: &mut Option<Secret>,
+    file: Option<&Path>,
+    is_allowed: fn(&str) -> bool,
+    allowed: &str,
+) -> Result<(), String> {
+    let Some(path) = file else { return Ok(()) };
+    if secret.is_some() {
+        return Err("what it would hold is set beside it; give one of the two".into());
+    }
+    let text = text_file::read(path)
+        .map_err(|error| format!("{} cannot be read: {error}", path.display()))?;
+    if !is_allowed(text.trim()) {
+        return Err(format!("{} holds something else than {allowed}", path.display()));
+    }
+    *secret = Some(Secret::new(text.trim()));
+    Ok(())
+}
