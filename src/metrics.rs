@@ -5,6 +5,7 @@
 //! force, never what a caller sent. Counters stand at 0 from the start, or `increase()` would miss
 //! the first fault.
 
+mod calls;
 mod commands;
 pub mod node;
 mod replica;
@@ -12,6 +13,7 @@ mod requests;
 mod spans;
 mod tasks;
 
+pub use calls::{count_call, expect_calls};
 pub use commands::{CommandCounters, CommandOutcome};
 pub use replica::{Answered, ReplicaMetrics};
 pub use requests::RequestMetrics;

@@ -5,7 +5,8 @@ use super::code::{in_folder, js_options, known, load, load_views, prepare_types,
 use super::error::ServeError;
 use super::local::{self, Ready};
 use super::options::{
-    certificate_files, feed_options, http_options, partition_options, sinks, trace_options,
+    call_options, certificate_files, feed_options, http_options, partition_options, sinks,
+    trace_options,
 };
 use super::reload::{Loaded, reload, versions};
 use super::replica::Watched;
@@ -49,6 +50,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 /// How long the start waits for views.
 const VIEWS_MAX: Duration = Duration::from_secs(10);
+/// How long a stop waits for calls under way.
+const CALLS_MAX: Duration = Duration::from_secs(5);
 
 /// Builds a server whose entity types are written in Rust.
 #[derive(Default)]
@@ -232,7 +235,9 @@ async fn run(
     let views = start_views(&feed, &cluster, &store, sinks, &js, modules);
     views.wait_until_ready(VIEWS_MAX).await;
     let background = CancellationToken::new();
-    let tasks = Tasks::new(tasks::Options::default(), store.clone(), cluster.clone());
+    let task_options = tasks::Options { running_max: config.tasks.running_max };
+    let tasks = Tasks::new(task_options, store.clone(), cluster.clone());
+    tasks.call_to(call_options(&config)?);
     tasks.start(background.clone()).await;
     let reshaper = Reshaper { store: store.clone(), cluster: cluster.clone() };
     let _following = follow_rules(keeper.clone(), reshaper.clone(), background.clone());
@@ -274,7 +279,7 @@ async fn run(
         archiver,
         eraser,
         reshaper,
-        tasks,
+        tasks: tasks.clone(),
         options: http_options(&config, &certificates),
         health: Health::new(store.clone()),
         reload: reload.clone(),
@@ -292,6 +297,7 @@ async fn run(
         reload,
         store: store.clone(),
         replica: watched,
+        tasks: tasks.clone(),
     };
     let shutdown = leave_when_told(cluster.clone(), app.health.clone(), again, stopping)?;
     // Served at once: the node has to answer under its own URL before it is ready.
@@ -300,8 +306,10 @@ async fn run(
         announce(&config, &cluster, &partitions, store.engine(), address, ready)
     );
     served?;
-    background.cancel();
     let (since, refused) = stopped.await.unwrap_or_else(|_| (Instant::now(), None));
+    let grace_left = config.shutdown.grace.saturating_sub(since.elapsed());
+    tasks.finish_calls(CALLS_MAX.min(grace_left / 2)).await;
+    background.cancel();
     finish(&cluster, &partitions, &views, since, config.shutdown.grace).await;
     tracing::info!("stopped");
     refused.map_or(Ok(()), |error| Err(ServeError::Cluster(error)))

@@ -1,6 +1,7 @@
 //! What signals do to a server that runs.
 
 use super::callers::{self, Reread};
+use super::options::call_options;
 use super::reload::reload_on_signal;
 use super::replica::Watched;
 use super::systemd::{notify, taking_time};
@@ -9,6 +10,7 @@ use crate::cluster::{Cluster, JoinError};
 use crate::config::Config;
 use crate::http::{Health, Reload};
 use crate::store::Store;
+use crate::tasks::Tasks;
 use crate::tls::Certificates;
 use sd_notify::NotifyState;
 use std::io;
@@ -28,6 +30,7 @@ pub(super) struct Again {
     pub reload: Option<Reload>,
     pub store: Arc<dyn Store>,
     pub replica: Option<Watched>,
+    pub tasks: Tasks,
 }
 
 impl Again {
@@ -55,7 +58,7 @@ impl Again {
         self.config.storage.url.expose().starts_with("mysql:")
     }
 
-    /// Reads the configuration, and puts in force who may ask and where the replica is.
+    /// Reads the configuration, and puts in force who may ask, where calls go and where the replica is.
     fn read_config(&self) -> Option<Config> {
         let config = callers::read_again(&self.callers, self.reread.as_ref())?;
         let mut rest = Config { auth: self.config.auth.clone(), ..config.clone() };
@@ -65,6 +68,10 @@ impl Again {
         if let (Some(replica), Some(url)) = (&self.replica, &config.storage.replica_url) {
             replica.open_again(url);
             rest.storage.replica_url = self.config.storage.replica_url.clone();
+        }
+        if let Ok(options) = call_options(&config) {
+            self.tasks.call_to(options);
+            rest.calls = self.config.calls.clone();
         }
         if rest != self.config {
             tracing::warn!(

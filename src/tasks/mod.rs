@@ -4,9 +4,13 @@
 //! and one for each address. It sends their commands the way of all commands. Nothing here decides
 //! whether a task runs: see [`crate::core::tasks`]. So two owners, or a frozen one, cost speed.
 
+mod addresses;
+mod calls;
 mod clock;
 mod fire;
+mod hosts;
 mod lane;
+mod replies;
 mod runner;
 mod timers;
 

@@ -2,16 +2,19 @@
 
 use super::lane::Lane;
 use super::timers::Timers;
+use crate::calls::Destination;
 use crate::cluster::Cluster;
 use crate::partition::{Alarms, Partitions};
 use crate::store::tasks::{self, TIMERS};
 use crate::store::{Store, StoreError};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
 /// How many statements note tries at once, so that they leave connections to commands.
 const NOTES_MAX: usize = 2;
@@ -43,15 +46,29 @@ pub(super) struct Inner {
     /// How many tries have begun, and how many ended.
     pub begun: AtomicU64,
     pub ended: AtomicU64,
+    /// Where calls go, by their names.
+    pub destinations: watch::Sender<BTreeMap<String, Arc<Destination>>>,
+    /// The calls under way; closed when the server stops.
+    pub calling: TaskTracker,
     has_tables: AtomicBool,
 }
 
 impl Tasks {
     /// Nothing runs before [`Tasks::start`].
     pub fn new(options: Options, store: Arc<dyn Store>, cluster: Cluster) -> Tasks {
-        let (begun, ended, has_tables) = Default::default();
+        let (begun, ended, destinations, calling, has_tables) = Default::default();
         let notes = Semaphore::new(NOTES_MAX);
-        Tasks(Arc::new(Inner { options, store, cluster, notes, begun, ended, has_tables }))
+        Tasks(Arc::new(Inner {
+            options,
+            store,
+            cluster,
+            notes,
+            begun,
+            ended,
+            destinations,
+            calling,
+            has_tables,
+        }))
     }
 
     pub(super) fn store(&self) -> &dyn Store {
@@ -60,6 +77,10 @@ impl Tasks {
 
     pub(super) fn partitions(&self) -> &Partitions {
         self.0.cluster.router().partitions()
+    }
+
+    pub(super) fn destination(&self, address: &str) -> Option<Arc<Destination>> {
+        self.0.destinations.borrow().get(address).cloned()
     }
 
     pub(super) fn alarms(&self) -> &Alarms {
@@ -92,7 +113,8 @@ impl Tasks {
             sleep(TABLES_EVERY).await;
         }
         self.retry_stuck().await;
-        Lane::new(self.clone(), TIMERS).run(Timers(self.clone())).await;
+        let timers = Lane::new(self.clone(), TIMERS).run(Timers(self.clone()));
+        tokio::join!(timers, self.follow_addresses());
     }
 
     /// For new handlers: has stuck commands tried once more.

@@ -82,9 +82,26 @@ pub async fn take(store: &dyn SqlStore, row: &Row, for_time: i64) -> Result<bool
 
 /// Has all stuck tasks of an address tried once more; how many there are.
 pub async fn retry_stuck(store: &dyn Store, address: &str) -> Result<u64, StoreError> {
-    let dialect = store.dialect();
-    let statement = |text: String| Sql { text, values: vec![self::text(address)] };
-    let (by, are_stuck) = (by(dialect), "WHERE address = ? AND due_at IS NULL");
+    retry_where(store, "WHERE address = ? AND due_at IS NULL", &[text(address)]).await
+}
+
+/// The same for those that are stuck for this reason.
+pub async fn retry_stuck_for(
+    store: &dyn Store,
+    address: &str,
+    reason: &str,
+) -> Result<u64, StoreError> {
+    let are_stuck = "WHERE address = ? AND due_at IS NULL AND reason = ?";
+    retry_where(store, are_stuck, &[text(address), text(reason)]).await
+}
+
+async fn retry_where(
+    store: &dyn Store,
+    are_stuck: &str,
+    values: &[Value],
+) -> Result<u64, StoreError> {
+    let (dialect, by) = (store.dialect(), by(store.dialect()));
+    let statement = |text: String| Sql { text, values: values.to_vec() };
     let any = statement(format!("SELECT 1 FROM quokka_tasks {by} {are_stuck} LIMIT 1"));
     if store.select_everywhere(any, 1).await?.concat().is_empty() {
         return Ok(0);

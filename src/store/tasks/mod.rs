@@ -9,7 +9,7 @@ mod due;
 mod released;
 mod row;
 
-pub use change::{Retry, erase, move_on, remove, retry, retry_stuck, take};
+pub use change::{Retry, erase, move_on, remove, retry, retry_stuck, retry_stuck_for, take};
 pub use due::{Due, addresses, due, first_due};
 pub use released::{RAISED_BY_ITSELF, are_calls_held, release};
 pub(super) use row::NOW;

@@ -1,0 +1,107 @@
+//! Keeps a lane for each address of the configuration, and has calls to all others be stuck.
+
+use super::calls::{Calls, UNKNOWN};
+use super::lane::Lane;
+use super::runner::Tasks;
+use crate::calls::{self, Destination};
+use crate::core::ShardId;
+use crate::metrics::expect_calls;
+use crate::store::StoreError;
+use crate::store::tasks::{self, Due};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+/// How often calls to unknown addresses are looked for where nobody tells of one, and the shortest
+/// time between two looks.
+const LOOK_EVERY: Duration = Duration::from_secs(15);
+const LOOK_PAUSE: Duration = Duration::from_millis(20);
+/// A look also finds those that are due within so many milliseconds, and so many of an address.
+const AHEAD: i64 = 1500;
+const ROWS_MAX: usize = 100;
+
+impl Tasks {
+    /// Puts in force where calls go. Tries that are under way end as they began.
+    pub fn call_to(&self, all: BTreeMap<String, calls::Options>) {
+        let mut destinations = BTreeMap::new();
+        for (name, options) in all {
+            expect_calls(&name);
+            destinations.insert(name, Arc::new(Destination::new(options)));
+        }
+        self.0.destinations.send_replace(destinations);
+    }
+
+    /// Begins no more calls, and waits for those under way, at most so long.
+    pub async fn finish_calls(&self, patience: Duration) {
+        self.0.calling.close();
+        if timeout(patience, self.0.calling.wait()).await.is_err() {
+            let count = self.0.calling.len();
+            tracing::warn!(count, "calls are cut off, and will be made again");
+        }
+    }
+
+    /// Runs for ever.
+    pub(super) async fn follow_addresses(&self) {
+        let mut destinations = self.0.destinations.subscribe();
+        let (mut lanes, mut with_lane) = (JoinSet::new(), BTreeSet::new());
+        let mut to_revive = Vec::new();
+        let mut has_changed = true;
+        loop {
+            if has_changed {
+                to_revive = destinations.borrow_and_update().keys().cloned().collect();
+            }
+            for address in to_revive.iter().filter(|name| with_lane.insert(String::clone(name))) {
+                let work = Calls::new(self.clone(), address.clone());
+                lanes.spawn(Lane::new(self.clone(), address).run(work));
+            }
+            let looked = async {
+                self.revive(&mut to_revive).await?;
+                self.stick_unknown(&with_lane).await
+            };
+            let wait = looked.await.unwrap_or_else(|error| {
+                tracing::debug!(%error, "the addresses of calls cannot be looked at now");
+                Duration::from_secs(1)
+            });
+            sleep(LOOK_PAUSE).await;
+            has_changed = tokio::select! {
+                () = sleep(wait) => false,
+                () = self.alarms().other.notified() => false,
+                _ = destinations.changed() => true,
+            };
+        }
+    }
+
+    /// Has the calls made that were stuck for want of these addresses. Those that were given up
+    /// stay: no start sends what is weeks old.
+    async fn revive(&self, addresses: &mut Vec<String>) -> Result<(), StoreError> {
+        while let Some(to) = addresses.last() {
+            let count = tasks::retry_stuck_for(self.store(), to, UNKNOWN).await?;
+            if count > 0 {
+                tracing::info!(to, count, "calls are made whose address was not known before");
+                self.alarms().ring(to);
+            }
+            addresses.pop();
+        }
+        Ok(())
+    }
+
+    /// Only in the shards of this node: others may know the address. Returns how long to wait.
+    async fn stick_unknown(&self, known: &BTreeSet<String>) -> Result<Duration, StoreError> {
+        let mut own: Vec<ShardId> = (0..self.store().shards().get()).map(ShardId).collect();
+        own.retain(|shard| self.0.cluster.handles(*shard));
+        let mut wait = LOOK_EVERY;
+        for address in tasks::addresses(self.store()).await? {
+            if known.contains(&address) || own.is_empty() {
+                continue;
+            }
+            let wanted = Due { address: &address, shards: Some(&own), from: 0 };
+            for row in tasks::due(self.store(), wanted, -AHEAD, ROWS_MAX).await? {
+                self.stick(&row, row.attempts, UNKNOWN).await?;
+                wait = Duration::ZERO;
+            }
+        }
+        Ok(wait)
+    }
+}

@@ -1,0 +1,214 @@
+//! The lane of one address: takes a call, tries it, and notes what came of it.
+//!
+//! A call is taken by moving `due_at` behind its time-out, so one whose node dies is due again by
+//! itself. The answer is recorded by the event of `then`, which takes the row away. Until that is
+//! committed the call may be made again, under the same id.
+
+use super::hosts::{Barred, Hosts, Turn};
+use super::lane::Work;
+use super::replies::{self, is_answer, is_success, millis};
+use super::runner::Tasks;
+use crate::calls::{Call, Destination, Failure};
+use crate::core::tasks::{Cause, OutsideCall, Wanted};
+use crate::core::{CommandName, Json};
+use crate::metrics::{TaskOutcome, count_call};
+use crate::store::StoreError;
+use crate::store::tasks::{self, Retry, Row};
+use async_trait::async_trait;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How many milliseconds a call stays taken beyond its time-out, for its answer to be recorded.
+const TAKEN_LONGER: i64 = 5000;
+/// Why a call is stuck until a configuration knows its `to`.
+pub(super) const UNKNOWN: &str = "the configuration has no section [calls.NAME] for this address";
+const NOT_TRIED: &str = "not tried, since other calls to its host were failing";
+
+pub(super) struct Calls {
+    tasks: Tasks,
+    address: String,
+    hosts: Hosts,
+    were_held: AtomicBool,
+}
+
+impl Calls {
+    pub fn new(tasks: Tasks, address: String) -> Calls {
+        Calls { tasks, address, hosts: Hosts::default(), were_held: AtomicBool::new(false) }
+    }
+}
+
+#[async_trait]
+impl Work for Calls {
+    async fn places(&self) -> Result<usize, StoreError> {
+        let are_held = tasks::are_calls_held(self.tasks.store()).await?;
+        if !self.were_held.swap(are_held, Ordering::Relaxed) && are_held {
+            let to = &self.address;
+            tracing::warn!(to, "a backup was restored: calls wait for `quokka tasks release`");
+        }
+        if are_held || self.tasks.0.calling.is_closed() {
+            return Ok(0);
+        }
+        Ok(self.tasks.destination(&self.address).map_or(1, |to| to.options().running_max))
+    }
+
+    async fn begin(&self, row: Row) -> BoxFuture<'static, Result<(), StoreError>> {
+        let (tasks, hosts, read_at) = (self.tasks.clone(), self.hosts.clone(), Instant::now());
+        let trying = async move {
+            match (tasks.destination(&row.address), row.wanted()) {
+                (None, _) => tasks.stick(&row, row.attempts, UNKNOWN).await,
+                (Some(to), Ok(Wanted::Call(wanted))) => {
+                    Try { tasks, row, wanted, to, read_at }.run(&hosts).await
+                }
+                (_, Ok(Wanted::Timer(_))) => tasks.stick(&row, row.attempts, "it is no call").await,
+                (_, Err(reason)) => tasks.stick(&row, row.attempts, &reason).await,
+            }
+        };
+        self.tasks.0.calling.track_future(trying).boxed()
+    }
+}
+
+/// A call that is due.
+struct Try {
+    tasks: Tasks,
+    row: Row,
+    wanted: OutsideCall,
+    to: Arc<Destination>,
+    read_at: Instant,
+}
+
+impl Try {
+    async fn run(&self, hosts: &Hosts) -> Result<(), StoreError> {
+        let (Try { row, wanted, .. }, options) = (self, self.to.options());
+        let call = Call {
+            id: row.webhook_id.as_deref().unwrap_or_default(),
+            version: row.version,
+            path: wanted.path.as_deref(),
+            url: wanted.url.as_deref(),
+            body: wanted.body.as_str(),
+        };
+        let (is_late, last_reason) = (self.time_left() <= 0, row.reason.as_deref());
+        let last_reason = last_reason.filter(|reason| *reason != UNKNOWN);
+        let share = options.running_max.div_ceil(if options.url.is_some() { 1 } else { 4 });
+        let turn = match self.to.url_of(&call) {
+            Err(reason) => Err(reason),
+            // One that was never tried still is, and so is a stuck one that an operator runs.
+            Ok(_) if is_late && row.attempts > 0 && wanted.then.is_some() => {
+                Err(last_reason.unwrap_or("no answer"))
+            }
+            Ok(url) => match hosts.enter(&url.origin().ascii_serialization(), share) {
+                Ok(turn) => Ok(turn),
+                Err(Barred::Failing) if is_late => Err(last_reason.unwrap_or(NOT_TRIED)),
+                Err(_) if is_late => return self.take(replies::wait(0)).await.map(drop),
+                Err(_) => {
+                    let wait = replies::wait(row.now - row.planned_at).min(self.time_left());
+                    return self.take(wait.max(1)).await.map(drop);
+                }
+            },
+        };
+        if !self.take(millis(options.timeout) + TAKEN_LONGER).await? {
+            TaskOutcome::Dropped.count();
+            return Ok(());
+        }
+        match turn {
+            Ok(turn) => self.send(&call, turn).await,
+            Err(reason) => self.give_up(row.attempts, reason).await,
+        }
+    }
+
+    /// Milliseconds until it is given up, by the clock of the database.
+    fn time_left(&self) -> i64 {
+        let age = self.row.now + millis(self.read_at.elapsed()) - self.row.planned_at;
+        millis(self.to.options().give_up) - age
+    }
+
+    async fn take(&self, for_time: i64) -> Result<bool, StoreError> {
+        let _turn = self.tasks.0.notes.acquire().await;
+        tasks::take(self.tasks.store(), &self.row, for_time).await
+    }
+
+    async fn send(&self, call: &Call<'_>, turn: Turn) -> Result<(), StoreError> {
+        let (to, attempts) = (&self.row.address, self.row.attempts.saturating_add(1));
+        let outcome = self.to.send(call).await;
+        let status = outcome.as_ref().ok().map(|reply| reply.status);
+        count_call(to, status);
+        if status.is_some_and(is_answer) {
+            turn.answered();
+        } else if turn.failed() {
+            tracing::warn!(to, status, "calls to a host keep failing: it gets one at a time");
+        }
+        let reply = match outcome {
+            Ok(reply) => reply,
+            Err(Failure::Refused(reason)) => return self.give_up(self.row.attempts, reason).await,
+            Err(Failure::Unanswered(reason)) => return self.retry(attempts, &reason, None).await,
+        };
+        let reason = match &self.wanted.then {
+            None if is_success(reply.status) => {
+                let _turn = self.tasks.0.notes.acquire().await;
+                let was_there = tasks::remove(self.tasks.store(), &self.row).await?;
+                if was_there { TaskOutcome::Done } else { TaskOutcome::Dropped }.count();
+                return Ok(());
+            }
+            Some(then) if is_answer(reply.status) => match replies::answered(&reply, attempts) {
+                Some(request) => return self.tell(then, request).await,
+                None => format!("status {}, but its body broke off", reply.status),
+            },
+            _ => format!("status {}", reply.status),
+        };
+        self.retry(attempts, &reason, reply.retry_after).await
+    }
+
+    async fn retry(
+        &self,
+        attempts: u32,
+        reason: &str,
+        asked_for: Option<Duration>,
+    ) -> Result<(), StoreError> {
+        let time_left = self.time_left();
+        if time_left <= 0 {
+            return self.give_up(attempts, reason).await;
+        }
+        let after = Some(replies::pause(attempts, asked_for).min(time_left));
+        let next = Retry { after, attempts, reason: Some(reason), answer: None };
+        let _turn = self.tasks.0.notes.acquire().await;
+        let is_there = tasks::retry(self.tasks.store(), &self.row, next).await?;
+        if is_there { TaskOutcome::Failed } else { TaskOutcome::Dropped }.count();
+        Ok(())
+    }
+
+    async fn give_up(&self, attempts: u32, reason: &str) -> Result<(), StoreError> {
+        let Some(then) = &self.wanted.then else {
+            return self.tasks.stick(&self.row, attempts, reason).await;
+        };
+        tracing::warn!(task = %self.row.task, reason, attempts, "a call is given up");
+        self.tell(then, replies::failed(reason, attempts)).await
+    }
+
+    async fn tell(&self, then: &CommandName, request: Json) -> Result<(), StoreError> {
+        let (firing, own) = (self.row.firing(Cause::Due), &self.row.task.entity);
+        let sent = self.tasks.send(&firing, own, then.clone(), request.clone()).await;
+        self.tasks.settle(&self.row, sent, Some(&request)).await
+    }
+}
+
+impl Tasks {
+    /// Keeps a call, and tries it no more until somebody asks.
+    pub(super) async fn stick(
+        &self,
+        row: &Row,
+        attempts: u32,
+        reason: &str,
+    ) -> Result<(), StoreError> {
+        let _turn = self.0.notes.acquire().await;
+        let next = Retry { after: None, attempts, reason: Some(reason), answer: None };
+        if tasks::retry(self.store(), row, next).await? {
+            let (task, to) = (&row.task, &row.address);
+            tracing::error!(%task, to, reason, "a call is stuck: see `quokka tasks list`");
+            TaskOutcome::Stuck.count();
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,131 @@
+//! How many calls a host gets at once: one after five failures in a row, until one is answered.
+
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+const FAILURES_MAX: u32 = 5;
+/// After so long without a try, nothing is known of a host.
+const FORGET_AFTER: Duration = Duration::from_secs(60);
+
+/// The hosts of one address, as this node has met them.
+#[derive(Clone, Default)]
+pub(super) struct Hosts(Arc<Mutex<Known>>);
+
+#[derive(Default)]
+struct Known {
+    by_name: HashMap<String, Host>,
+    swept_at: Option<Instant>,
+}
+
+#[derive(Default)]
+struct Host {
+    running: usize,
+    failures: u32,
+    failed_at: Option<Instant>,
+}
+
+/// Why a call has to wait.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Barred {
+    /// Its host has its share of calls.
+    Busy,
+    /// Its host fails, and another call is finding out whether it still does.
+    Failing,
+}
+
+/// The place of one try.
+pub(super) struct Turn {
+    hosts: Hosts,
+    name: String,
+}
+
+impl Host {
+    fn is_forgotten(&self) -> bool {
+        self.running == 0 && self.failed_at.is_none_or(|time| time.elapsed() > FORGET_AFTER)
+    }
+}
+
+impl Hosts {
+    pub fn enter(&self, name: &str, running_max: usize) -> Result<Turn, Barred> {
+        let mut known = self.0.lock();
+        if known.swept_at.is_none_or(|time| time.elapsed() > FORGET_AFTER) {
+            known.by_name.retain(|_, host| !host.is_forgotten());
+            known.swept_at = Some(Instant::now());
+        }
+        let host = known.by_name.entry(name.to_owned()).or_default();
+        if host.is_forgotten() {
+            *host = Host::default();
+        } else if host.failures >= FAILURES_MAX && host.running > 0 {
+            return Err(Barred::Failing);
+        } else if host.running >= running_max {
+            return Err(Barred::Busy);
+        }
+        host.running += 1;
+        Ok(Turn { hosts: self.clone(), name: name.to_owned() })
+    }
+}
+
+impl Turn {
+    pub fn answered(self) {
+        self.change(|host| (host.failures, host.failed_at) = (0, None));
+    }
+
+    /// Whether the host counts as failing from this try on.
+    pub fn failed(self) -> bool {
+        self.change(|host| {
+            host.failures = host.failures.saturating_add(1);
+            host.failed_at = Some(Instant::now());
+            host.failures == FAILURES_MAX
+        })
+    }
+
+    fn change<T>(&self, change: impl FnOnce(&mut Host) -> T) -> T {
+        change(self.hosts.0.lock().by_name.entry(self.name.clone()).or_default())
+    }
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        self.change(|host| host.running -= 1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn fail(hosts: &Hosts, count: usize) -> Vec<bool> {
+        (0..count).map(|_| hosts.enter("bad", 2).unwrap().failed()).collect()
+    }
+
+    fn second_at_once(hosts: &Hosts, name: &str) -> Option<Barred> {
+        let _first = hosts.enter(name, 2).unwrap();
+        hosts.enter(name, 2).err()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_host_that_fails_gets_one_call_at_a_time_and_holds_up_no_other() {
+        let hosts = Hosts::default();
+        assert_eq!(fail(&hosts, 4), [false; 4]);
+        assert_eq!(second_at_once(&hosts, "bad"), None);
+        assert_eq!(fail(&hosts, 2), [true, false]);
+        assert_eq!(second_at_once(&hosts, "bad"), Some(Barred::Failing));
+        assert_eq!(second_at_once(&hosts, "good"), None);
+        hosts.enter("bad", 2).unwrap().answered();
+        assert_eq!(second_at_once(&hosts, "bad"), None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_host_gets_its_share_and_is_forgotten_when_nobody_calls_it() {
+        let hosts = Hosts::default();
+        fail(&hosts, 5);
+        let _slow = hosts.enter("slow", 1).unwrap();
+        tokio::time::advance(FORGET_AFTER * 2).await;
+        assert_eq!(hosts.enter("slow", 1).err(), Some(Barred::Busy));
+        assert_eq!(hosts.0.lock().by_name.len(), 1);
+        assert_eq!(second_at_once(&hosts, "bad"), None);
+    }
+}
