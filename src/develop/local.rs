@@ -89,3 +89,20 @@ pub async fn start(wanted: &Config, folder: &Path) -> anyhow::Result<(Server, Se
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_server_for_development_calls_nobody_outside() {
+        let to = |url: &str| Call { url: Some(StorageUrl::new(url)), ..Call::default() };
+        let calls = [
+            ("mock".into(), to("http://127.0.0.1:9000/pay")),
+            ("real".into(), to("https://pay.test")),
+            ("customers".into(), Call { any: true, ..Call::default() }),
+        ];
+        let wanted = Config { calls: calls.into(), ..Config::default() };
+        assert_eq!(Vec::from_iter(config(&wanted, Path::new("data")).calls.into_keys()), ["mock"]);
+    }
+}

@@ -50,8 +50,6 @@ use tokio_util::task::AbortOnDropHandle;
 
 /// How long the start waits for views.
 const VIEWS_MAX: Duration = Duration::from_secs(10);
-/// How long a stop waits for calls under way.
-const CALLS_MAX: Duration = Duration::from_secs(5);
 
 /// Builds a server whose entity types are written in Rust.
 #[derive(Default)]
@@ -308,7 +306,7 @@ async fn run(
     served?;
     let (since, refused) = stopped.await.unwrap_or_else(|_| (Instant::now(), None));
     let grace_left = config.shutdown.grace.saturating_sub(since.elapsed());
-    tasks.finish_calls(CALLS_MAX.min(grace_left / 2)).await;
+    tasks.finish_calls(grace_left / 2).await;
     background.cancel();
     finish(&cluster, &partitions, &views, since, config.shutdown.grace).await;
     tracing::info!("stopped");

@@ -36,6 +36,9 @@ impl Tasks {
     /// Begins no more calls, and waits for those under way, at most so long.
     pub async fn finish_calls(&self, patience: Duration) {
         self.0.calling.close();
+        if !self.0.calling.is_empty() {
+            tracing::info!(count = self.0.calling.len(), "waiting for calls under way");
+        }
         if timeout(patience, self.0.calling.wait()).await.is_err() {
             let count = self.0.calling.len();
             tracing::warn!(count, "calls are cut off, and will be made again");

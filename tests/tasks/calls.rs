@@ -1,0 +1,414 @@
+//! Calls of real servers to a provider of the test. docs/calls.md has the promises.
+
+use super::provider::Provider;
+use crate::store::until;
+use crate::support::place::{Place, on_each_engine};
+use crate::support::quokka::{Server, Setup, client, get, post, send};
+use axum::http::StatusCode;
+use quokka::core::{EntityId, EntityKey, EntityType, ShardCount};
+use quokka::store::tasks::{self, Row};
+use quokka::store::{self, Sql, Store};
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::process::Command;
+use std::sync::Arc;
+use std::time::Duration;
+
+const SECRET: &str = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
+const NEW_SECRET: &str = "whsec_AAECAwQFBgcICQoLDA0ODw==";
+const INVOICE: &str = r#"
+export const commands = {
+  pay: { creates: "if-missing", handle(state, options, context) {
+    state.heard ??= [];
+    context.call("charge", { to: "bank", body: { of: context.entityId }, ...options });
+  } },
+  paid: { handle(state, outcome, context) {
+    if (state.isBroken) throw new Error("not yet");
+    state.heard.push({ ...outcome, after: context.now - context.task.planned });
+  } },
+  noted: { handle() {} },
+  break: { creates: "if-missing", handle(state, isBroken) { state.isBroken = isBroken; } },
+  cancel: { handle(state, request, context) { context.cancel("charge"); } },
+  refuse: { creates: "if-missing", handle() { throw reject("no", "not today"); } },
+};"#;
+
+/// A project whose `[calls.bank]` is the provider.
+struct Shop {
+    folder: tempfile::TempDir,
+    provider: Provider,
+}
+
+impl Shop {
+    async fn new(more: &str) -> Shop {
+        let shop = Shop { folder: tempfile::tempdir().unwrap(), provider: Provider::start().await };
+        std::fs::create_dir(shop.folder.path().join("entities")).unwrap();
+        std::fs::write(shop.folder.path().join("entities/invoice.js"), INVOICE).unwrap();
+        shop.configure(&shop.section("bank", SECRET, more));
+        shop
+    }
+
+    /// No try ends by itself while a test runs.
+    fn section(&self, name: &str, secret: &str, more: &str) -> String {
+        let url = &self.provider.url;
+        format!("[calls.{name}]\nurl = '{url}'\nsecret = '{secret}'\ntimeout = '5m'\n{more}\n")
+    }
+
+    fn configure(&self, text: &str) {
+        std::fs::write(self.folder.path().join("quokka.toml"), text).unwrap();
+    }
+
+    fn setup(&self, place: &Place) -> Setup {
+        let config = Some(self.folder.path().join("quokka.toml"));
+        Setup { config, ..place.setup().entities(&self.folder.path().join("entities")) }
+    }
+
+    /// A server whose clock can be moved. Killed, it leaves its data in TMPDIR.
+    fn throw_away_server(&self) -> Server {
+        let program = "echo quokka listens on $QUOKKA_URL; while kill -0 $PPID; do sleep 0.1; done";
+        let mut command = Command::new(env!("CARGO_BIN_EXE_quokka"));
+        command.current_dir(&self.folder).env("TMPDIR", self.folder.path());
+        command.env("QUOKKA_HANDLERS__TIME_LIMIT", "2s");
+        command.args(["test", "--config", "quokka.toml", "--", "sh", "-c", program]);
+        Server::run(command).unwrap()
+    }
+}
+
+/// The table of tasks.
+struct Table(Arc<dyn Store>);
+
+impl Table {
+    async fn of(place: &Place) -> Table {
+        let options = store::Options {
+            url: place.url(),
+            shards: ShardCount::new(64).unwrap(),
+            pool: 1,
+            statement_timeout: Duration::from_secs(30),
+        };
+        Table(store::open(&options).await.unwrap())
+    }
+
+    async fn row(&self, id: &str) -> Option<Row> {
+        let entity_type = EntityType::new("invoice").unwrap();
+        let entity = EntityKey { entity_type, entity_id: EntityId::new(id, 20).unwrap() };
+        tasks::of_entity(&*self.0, &entity, "", 1).await.unwrap().pop()
+    }
+
+    async fn once(&self, id: &str, is_so: impl Fn(&Row) -> bool) -> Row {
+        until("the row is so", async || self.row(id).await.is_some_and(|row| is_so(&row))).await;
+        self.row(id).await.unwrap()
+    }
+
+    async fn is_done(&self, id: &str) {
+        until("the row is gone", async || self.row(id).await.is_none()).await;
+    }
+
+    /// Spares the test the time until the next try.
+    async fn hurry(&self, id: &str) {
+        assert!(tasks::take(&*self.0, &self.row(id).await.unwrap(), 0).await.unwrap());
+    }
+}
+
+async fn command(server: &Server, path: &str, request: Value) {
+    let path = format!("invoice/{path}");
+    let reply = post(&client(), &server.base, &path, "", &request.to_string()).await.unwrap();
+    assert_eq!(reply.status, 200, "{}\n{}", reply.body, server.log());
+}
+
+async fn pay(server: &Server, id: &str) {
+    command(server, &format!("{id}/pay"), json!({"then": "paid"})).await;
+}
+
+async fn read(server: &Server, path: &str) -> String {
+    get(&client(), &server.base, path).await.unwrap().body
+}
+
+/// What `paid` has got, each with how many milliseconds after the call that was.
+async fn heard_after(server: &Server, id: &str) -> Vec<(Value, i64)> {
+    let document = read(server, &format!("/v1/entities/invoice/{id}")).await;
+    let document: Value = serde_json::from_str(&document).unwrap();
+    let mut all = Vec::new();
+    for mut outcome in document["state"]["heard"].as_array().unwrap().clone() {
+        let after = outcome.as_object_mut().unwrap().remove("after").unwrap();
+        all.push((outcome, after.as_i64().unwrap()));
+    }
+    all
+}
+
+async fn heard(server: &Server, id: &str) -> Vec<Value> {
+    heard_after(server, id).await.into_iter().map(|(outcome, _)| outcome).collect()
+}
+
+async fn has_counted(server: &Server, line: &str) {
+    until(line, async || read(server, "/metrics").await.lines().any(|one| one == line)).await;
+}
+
+on_each_engine!(a_call_is_signed_tried_again_and_answered_once, answered, on_vitess);
+async fn answered(place: Place) {
+    let mut shop = Shop::new("headers = 'authorization=Bearer hush'").await;
+    let (server, table) = (shop.setup(&place).start(), Table::of(&place).await);
+    command(&server, "a/pay", json!({"then": "paid", "path": "/charges?now=1"})).await;
+    let first = shop.provider.next().await;
+    assert_eq!((&*first.path, &*first.body), ("/v1/charges?now=1", r#"{"of":"a"}"#));
+    assert!(first.is_signed_with(SECRET) && !first.is_signed_with(NEW_SECRET));
+    assert_eq!(first.header("authorization"), "Bearer hush");
+    assert_eq!(first.header("quokka-version"), "1");
+    let later = [("retry-after", "3600")];
+    let id = first.answer_with((StatusCode::TOO_MANY_REQUESTS, later, "hush"));
+    let row = table.once("a", |row| row.attempts == 1).await;
+    assert_eq!(row.reason.as_deref(), Some("status 429"));
+    assert!(row.due_at.unwrap() >= row.planned_at + 3_600_000, "{row:?}");
+    table.hurry("a").await;
+    assert_eq!(shop.provider.next().await.answer(201, r#"{"charge": 7}"#), id);
+    table.is_done("a").await;
+    assert_eq!(
+        heard(&server, "a").await,
+        [json!({"status": 201, "body": {"charge": 7}, "attempts": 2})]
+    );
+    has_counted(&server, r#"quokka_calls_total{to="bank",status="429"} 1"#).await;
+
+    // A no is an answer. Where its command fails, it is kept, and nobody is asked again.
+    command(&server, "b/break", json!(true)).await;
+    pay(&server, "b").await;
+    assert_ne!(shop.provider.next().await.answer(402, "no funds"), id);
+    table.once("b", |row| row.answer.is_some()).await;
+    command(&server, "b/break", json!(false)).await;
+    table.is_done("b").await;
+    let declined = json!({"status": 402, "body": "no funds", "attempts": 1});
+    assert_eq!(heard(&server, "b").await, [declined]);
+
+    command(&server, "c/pay", json!({})).await;
+    shop.provider.next().await.answer(204, "");
+    table.is_done("c").await;
+
+    command(&server, "d/pay", json!({"then": "paid", "path": "/%2e%2e/admin"})).await;
+    table.is_done("d").await;
+    let refused = json!({"failed": "the path has . or .. as a part", "attempts": 0});
+    assert_eq!(heard(&server, "d").await, [refused]);
+    assert!(shop.provider.is_idle());
+    assert!(!server.log().contains("hush") && !server.log().contains(SECRET), "{}", server.log());
+}
+
+on_each_engine!(what_is_cancelled_erased_or_refused_has_no_answer_recorded, unwanted);
+async fn unwanted(place: Place) {
+    let mut shop = Shop::new("").await;
+    let (server, table) = (shop.setup(&place).start(), Table::of(&place).await);
+    let part = |id: &str, command: &str| {
+        json!({"entity_type": "invoice", "entity_id": id, "command": command, "command_id": id,
+            "request": {"then": "paid"}})
+    };
+    let bundle = async |commands: Value| {
+        let request = client().post(format!("{}/v1/bundles", server.base));
+        send(request.json(&json!({"commands": commands}))).await.unwrap().status
+    };
+    assert_eq!(bundle(json!([part("refused", "pay"), part("other", "refuse")])).await, 422);
+    assert_eq!(table.row("refused").await, None);
+
+    assert_eq!(bundle(json!([part("cancelled", "pay"), part("erased", "pay")])).await, 200);
+    let under_way = [shop.provider.next().await, shop.provider.next().await];
+    command(&server, "cancelled/cancel", json!(null)).await;
+    let erased = format!("{}/v1/entities/invoice/erased", server.base);
+    assert!(send(client().delete(&erased)).await.unwrap().status < 300);
+    for request in under_way {
+        assert!(!request.body.contains("refused"));
+        request.answer(200, "");
+    }
+    has_counted(&server, r#"quokka_tasks_total{outcome="dropped"} 2"#).await;
+    assert!(heard(&server, "cancelled").await.is_empty());
+    assert_eq!(send(client().get(&erased)).await.unwrap().told(), "410 erased");
+    assert_eq!((table.row("cancelled").await, table.row("erased").await), (None, None));
+
+    // The answer to a call that was replaced is not taken for that of the new one.
+    pay(&server, "twice").await;
+    let old = shop.provider.next().await;
+    pay(&server, "twice").await;
+    let old = old.answer(200, "old");
+    assert_ne!(shop.provider.next().await.answer(200, "new"), old);
+    table.is_done("twice").await;
+    let new = json!({"status": 200, "body": "new", "attempts": 1});
+    assert_eq!(heard(&server, "twice").await, [new]);
+    assert!(shop.provider.is_idle());
+}
+
+on_each_engine!(a_call_outlives_a_kill_and_waits_after_a_restore, interrupted);
+async fn interrupted(place: Place) {
+    let mut shop = Shop::new("").await;
+    let (server, table) = (shop.setup(&place).start(), Table::of(&place).await);
+    pay(&server, "a").await;
+    let first = shop.provider.next().await;
+    // So the answer arrives, and its command does not run.
+    server.signal(Signal::STOP);
+    let stat = format!("/proc/{}/stat", server.pid());
+    until("it stands", async || std::fs::read_to_string(&stat).unwrap().contains(") T ")).await;
+    let id = first.answer(200, "first");
+    server.kill();
+    let row = table.row("a").await.unwrap();
+    assert!(row.due_at.unwrap() > row.planned_at + 300_000, "{row:?}");
+    table.hurry("a").await;
+
+    let restored = Sql::plain("UPDATE quokka_log SET restored = restored + 1");
+    table.0.execute(vec![restored]).await.unwrap();
+    let due = table.row("a").await.unwrap().due_at;
+    let server = shop.setup(&place).start();
+    server.has_logged("calls wait for").await;
+    command(&server, "a/noted", json!(null)).await;
+    assert_eq!(table.row("a").await.unwrap().due_at, due);
+    assert!(shop.provider.is_idle());
+
+    tasks::release(&*table.0).await.unwrap();
+    assert_eq!(shop.provider.next().await.answer(200, "second"), id);
+    table.is_done("a").await;
+    let second = json!({"status": 200, "body": "second", "attempts": 1});
+    assert_eq!(heard(&server, "a").await, [second]);
+}
+
+on_each_engine!(two_owners_make_each_call_once, two_owners);
+async fn two_owners(place: Place) {
+    let mut shop = Shop::new("").await;
+    let servers = [shop.setup(&place).start(), shop.setup(&place).start()];
+    let table = Table::of(&place).await;
+    let ids: Vec<String> = (0..20).map(|number| format!("i{number}")).collect();
+    let paying = ids.iter().zip(servers.iter().cycle()).map(|(id, server)| pay(server, id));
+    futures_util::future::join_all(paying).await;
+    let mut called = BTreeSet::new();
+    for _ in &ids {
+        let request = shop.provider.next().await;
+        let body = request.body.clone();
+        assert!(called.insert(request.answer(200, &body)));
+    }
+    for id in &ids {
+        table.is_done(id).await;
+        let own = json!({"status": 200, "body": {"of": id}, "attempts": 1});
+        assert_eq!(heard(&servers[0], id).await, [own]);
+    }
+    assert!(shop.provider.is_idle());
+}
+
+on_each_engine!(a_call_is_stuck_until_its_address_is_known_or_once_it_is_given_up, stuck);
+async fn stuck(place: Place) {
+    let mut shop = Shop::new("").await;
+    shop.configure("");
+    let (server, table) = (shop.setup(&place).start(), Table::of(&place).await);
+    command(&server, "a/pay", json!({})).await;
+    command(&server, "b/pay", json!({"to": "post"})).await;
+    for id in ["a", "b"] {
+        let row = table.once(id, |row| row.due_at.is_none()).await;
+        assert!(row.reason.unwrap().contains("no section [calls.NAME]"));
+    }
+
+    // Without `then`, a no is a failure.
+    let bank = shop.section("bank", &format!("{NEW_SECRET} {SECRET}"), "give_up = '1s'");
+    shop.configure(&bank);
+    server.signal(Signal::HUP);
+    let request = shop.provider.next().await;
+    assert!(request.is_signed_with(SECRET) && request.is_signed_with(NEW_SECRET));
+    let is_late = |row: &Row| row.now > row.planned_at + 1100;
+    table.once("a", is_late).await;
+    request.answer(400, "");
+    let given_up = table.once("a", |row| row.attempts == 1).await;
+    assert_eq!((given_up.due_at, given_up.reason.as_deref()), (None, Some("status 400")));
+
+    server.kill();
+    shop.configure(&format!("{bank}{}", shop.section("post", SECRET, "")));
+    let _server = shop.setup(&place).start();
+    let request = shop.provider.next().await;
+    assert_eq!(request.body, r#"{"of":"b"}"#);
+    request.answer(200, "");
+    table.is_done("b").await;
+    assert_eq!(table.row("a").await.unwrap().due_at, None);
+    assert!(shop.provider.is_idle());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_host_that_keeps_failing_gets_one_call_at_a_time() {
+    let (mut shop, place) = (Shop::new("").await, Place::sqlite().unwrap());
+    let (server, table) = (shop.setup(&place).start(), Table::of(&place).await);
+    for id in ["a", "b", "c", "d", "e"] {
+        pay(&server, id).await;
+        let later = [("retry-after", "3600")];
+        shop.provider.next().await.answer_with((StatusCode::SERVICE_UNAVAILABLE, later));
+        table.once(id, |row| row.attempts == 1).await;
+    }
+    pay(&server, "probe").await;
+    let probe = shop.provider.next().await;
+    for id in ["f", "g"] {
+        pay(&server, id).await;
+        let waiting = table.once(id, |row| row.due_at != Some(row.planned_at)).await;
+        assert!(waiting.due_at.unwrap() < waiting.planned_at + 300_000, "{waiting:?}");
+    }
+    assert!(shop.provider.is_idle());
+
+    // Those who wait are given up at their time.
+    let long_ago = "UPDATE quokka_tasks SET planned_at = 1 WHERE entity_id = 'f'";
+    table.0.execute(vec![Sql::plain(long_ago)]).await.unwrap();
+    table.is_done("f").await;
+    let failed = "not tried, since other calls to its host were failing";
+    assert_eq!(heard(&server, "f").await, [json!({"failed": failed, "attempts": 0})]);
+
+    probe.answer(200, "");
+    table.is_done("probe").await;
+    pay(&server, "h").await;
+    let at_once = [shop.provider.next().await, shop.provider.next().await];
+    let bodies = BTreeSet::from(at_once.each_ref().map(|request| &*request.body));
+    assert_eq!(bodies, [r#"{"of":"g"}"#, r#"{"of":"h"}"#].into());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_server_that_stops_records_the_answer_of_a_call_under_way() {
+    let (mut shop, place) = (Shop::new("").await, Place::sqlite().unwrap());
+    let server = shop.setup(&place).set("shutdown.grace", "5m").start();
+    pay(&server, "a").await;
+    let request = shop.provider.next().await;
+    server.signal(Signal::TERM);
+    server.has_logged("waiting for calls").await;
+    request.answer(200, "");
+    let (status, log) = server.ended().await;
+    assert!(status.success(), "{log}");
+    let server = shop.setup(&place).start();
+    assert_eq!(heard(&server, "a").await, [json!({"status": 200, "body": "", "attempts": 1})]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_clock_of_a_test_runs_through_three_days_of_tries() {
+    let mut shop = Shop::new("").await;
+    let server = shop.throw_away_server();
+    pay(&server, "a").await;
+    let clock = client().post(format!("{}/v1/admin/clock", server.base));
+    let mut moved = Box::pin(send(clock.json(&json!({"advance": "4days"}))));
+    let mut ids = Vec::new();
+    let moved = loop {
+        tokio::select! {
+            moved = &mut moved => break moved.unwrap(),
+            request = shop.provider.next() => {
+                assert!(request.is_signed_with(SECRET));
+                ids.push(request.answer(500, ""));
+            }
+        }
+    };
+    assert_eq!(moved.status, 200, "{}", moved.body);
+    let [(outcome, after)] = &heard_after(&server, "a").await[..] else { panic!("not once") };
+    assert_eq!(outcome, &json!({"failed": "status 500", "attempts": ids.len()}));
+    assert_eq!(after / 3_600_000, 72);
+    assert!((45..=56).contains(&ids.len()) && ids.iter().all(|id| *id == ids[0]), "{ids:?}");
+
+    command(&server, "b/pay", json!({"then": "noted"})).await;
+    shop.provider.next().await.answer(200, r#"{"id": 9007199254740993}"#);
+    let is_exact = async || {
+        let events = read(&server, "/v1/entities/invoice/b/events").await;
+        events.contains(r#"{"attempts":1,"body":{"id":9007199254740993},"status":200}"#)
+    };
+    until("the answer is recorded as it came", is_exact).await;
+}
+
+#[tokio::test]
+async fn check_lists_the_addresses_without_their_secrets() {
+    let (shop, place) = (Shop::new("headers = 'a=hush'").await, Place::sqlite().unwrap());
+    let file = shop.folder.path().join("quokka.toml");
+    let run = |name| shop.setup(&place).run(&[name, "--config", file.to_str().unwrap()]);
+    let ((is_valid, checked), (_, printed)) = (run("check"), run("config"));
+    let line = format!("calls to bank: {}, signed", shop.provider.url.trim_end_matches("/v1"));
+    assert!(is_valid && checked.contains(&line), "{checked}");
+    assert!(printed.contains("[calls.bank]"), "{printed}");
+    let all = checked + &printed;
+    assert!(!all.contains("hush") && !all.contains("whsec_"), "{all}");
+}

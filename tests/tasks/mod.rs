@@ -1,0 +1,4 @@
+//! Timers and calls, on real servers.
+
+mod calls;
+mod provider;

@@ -1,0 +1,78 @@
+//! Whom calls go to in tests. It hands each request to the test, which answers it or does not.
+
+use axum::http::{HeaderMap, StatusCode, Uri};
+use axum::response::{IntoResponse, Response};
+use data_encoding::BASE64;
+use ring::hmac;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use tokio::sync::{mpsc, oneshot};
+use tokio_util::task::AbortOnDropHandle;
+
+pub struct Provider {
+    pub url: String,
+    requests: mpsc::UnboundedReceiver<Request>,
+    _task: AbortOnDropHandle<std::io::Result<()>>,
+}
+
+pub struct Request {
+    pub path: String,
+    pub body: String,
+    headers: HeaderMap,
+    answer: oneshot::Sender<Response>,
+}
+
+impl Provider {
+    pub async fn start() -> Provider {
+        let (tell, requests) = mpsc::unbounded_channel();
+        let take = move |uri: Uri, headers: HeaderMap, body: String| {
+            let (answer, answered) = oneshot::channel();
+            let _ = tell.send(Request { path: uri.to_string(), body, headers, answer });
+            async move { answered.await.unwrap_or(StatusCode::BAD_GATEWAY.into_response()) }
+        };
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}/v1", listener.local_addr().unwrap());
+        let router = axum::Router::new().fallback(axum::routing::post(take));
+        let serving = tokio::spawn(axum::serve(listener, router).into_future());
+        Provider { url, requests, _task: AbortOnDropHandle::new(serving) }
+    }
+
+    pub async fn next(&mut self) -> Request {
+        let next = tokio::time::timeout(Duration::from_secs(60), self.requests.recv());
+        next.await.expect("no call comes").unwrap()
+    }
+
+    /// Whether no request has come that the test has not taken.
+    pub fn is_idle(&self) -> bool {
+        self.requests.is_empty()
+    }
+}
+
+impl Request {
+    pub fn header(&self, name: &str) -> &str {
+        self.headers[name].to_str().unwrap()
+    }
+
+    /// As docs/calls.md tells receivers to.
+    pub fn is_signed_with(&self, secret: &str) -> bool {
+        let key = BASE64.decode(secret.trim_start_matches("whsec_").as_bytes()).unwrap();
+        let key = hmac::Key::new(hmac::HMAC_SHA256, &key);
+        let sent = self.header("webhook-timestamp");
+        let signed = format!("{}.{sent}.{}", self.header("webhook-id"), self.body);
+        let expected =
+            format!("v1,{}", BASE64.encode(hmac::sign(&key, signed.as_bytes()).as_ref()));
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
+        self.header("webhook-signature").split(' ').any(|one| one == expected)
+            && now.abs_diff(sent.parse().unwrap()) < 300
+    }
+
+    /// Returns its `webhook-id`.
+    pub fn answer(self, status: u16, body: &str) -> String {
+        self.answer_with((StatusCode::from_u16(status).unwrap(), body.to_owned()))
+    }
+
+    pub fn answer_with(self, response: impl IntoResponse) -> String {
+        let id = self.header("webhook-id").to_owned();
+        let _ = self.answer.send(response.into_response());
+        id
+    }
+}
