@@ -1,6 +1,8 @@
-//! Timers and outside calls.
+//! Timers and calls, on real servers.
 
+mod calls;
 mod faults;
 mod life;
+mod provider;
 mod timed;
 mod timers;
