@@ -1,5 +1,6 @@
 //! Timers and calls, on real servers.
 
+mod appends;
 mod calls;
 mod faults;
 mod life;

@@ -211,6 +211,9 @@ pub fn check(
     writes: impl Fn(&CommandName) -> bool,
 ) -> Result<(), String> {
     let changes = changes(tasks);
+    if changes.is_empty() {
+        return Err("the names of its tasks cannot be read".into());
+    }
     if changes.len() > CHANGES_MAX {
         return Err(format!("a command sets and cancels at most {CHANGES_MAX} tasks"));
     }

@@ -111,6 +111,7 @@ async fn run(entity: Entity, state: Option<&str>, commands: &[(&str, &str)]) -> 
     };
     let outcomes = handlers.run(work).await.unwrap().outcomes;
     let show = |outcome| match outcome {
+        Outcome::Accepted { tasks: Some(tasks), .. } => format!("tasks {tasks}"),
         Outcome::Accepted { response, state: Change::Whole(state), .. } => {
             format!("{response} {state}")
         }
@@ -224,4 +225,34 @@ fn the_version_is_given_or_made_from_the_commands() {
     assert_eq!(version(account()).len(), 16);
     assert_eq!(version(account()), version(account()));
     assert_ne!(version(account()), version(account().command("more", charge)));
+}
+
+#[tokio::test]
+async fn timers_and_calls_have_the_options_and_rules_of_those_in_javascript() {
+    fn plan(run: String, _: &mut Balance, context: &Context<'_>) -> Result<(), Rejection> {
+        let hour = std::time::Duration::from_secs(3600);
+        context.schedule("b", Timer::after(hour).then_every(hour).run(&run).request([u64::MAX]));
+        context.schedule("c", Timer::daily("03:00", "UTC").spread(hour).on("shop", "main"));
+        context.schedule("d", Timer::every(hour));
+        context.cancel("d");
+        context.call("a", Call::to("mail").path("/send").body("hi").then("put"));
+        assert_eq!(context.task(), None);
+        Ok(())
+    }
+    let entity = account().command("plan", plan).reads("look", plan);
+    let commands = [("plan", r#""put""#), ("plan", r#""look""#), ("look", r#""put""#)];
+    let set = json!({
+        "a": {"body": "hi", "path": "/send", "then": "put", "to": "mail"},
+        "b": {"every": 3_600_000, "in": 3_600_000, "request": [u64::MAX], "run": "put"},
+        "c": {"daily": "03:00", "on": ["shop", "main"], "spread": 3_600_000, "zone": "UTC"},
+        "d": null,
+    });
+    assert_eq!(
+        run(entity, Some(r#"{"balance":1}"#), &commands).await,
+        [
+            &format!("tasks {set}"),
+            "Exception task \"b\": account has no command look that writes",
+            "Exception tasks: the command only reads"
+        ]
+    );
 }

@@ -383,9 +383,6 @@ pub fn write_line(out: &mut String, partition: &Partition, stored: &StoredEvent)
         }
         (None, None) => out.push_str(",\"state\":null"),
     }
-    if let Some(tasks) = &event.tasks {
-        let _ = write!(out, ",\"tasks\":{tasks}");
-    }
     out.push_str("}\n");
 }
 

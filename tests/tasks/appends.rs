@@ -1,0 +1,85 @@
+//! What each store does with the tasks of an append.
+
+use crate::support::place::{Place, on_each_engine};
+use quokka::core::tasks::{Cause, Firing};
+use quokka::core::{EntityKey, Event, Json, Partition};
+use quokka::store::conformance::{account, event, id, store};
+use quokka::store::tasks::{self, Row};
+use quokka::store::{AppendError, Store};
+
+/// The next event of an entity, which is alone in its partition.
+async fn next(
+    store: &dyn Store,
+    entity: &str,
+    fired: Option<&Firing>,
+    tasks: &str,
+) -> (Partition, Vec<Event>) {
+    let partition =
+        Partition { entity_type: account(), shard: store.shards().shard_of(&id(entity)) };
+    let version = store.head(&partition).await.unwrap() + 1;
+    let mut event = event(version, entity, version, &format!("c{version}"));
+    event.command_id = fired.map_or(event.command_id, Firing::command_id);
+    event.tasks = Some(Json::trusted(tasks.to_owned())).filter(|_| !tasks.is_empty());
+    (partition, vec![event])
+}
+
+async fn needs_its_task(place: Place) {
+    let store = &*store(&place.url()).await;
+    tasks::create(store).await.unwrap();
+    // In shards of different parity, so on both servers of Vitess.
+    let parity = |name: &str| store.shards().shard_of(&id(name)).0 % 2;
+    let other =
+        ["b", "c", "d", "e", "f", "g"].into_iter().find(|it| parity(it) != parity("a")).unwrap();
+    let setter = EntityKey { entity_type: account(), entity_id: id("a") };
+    let pending = async || tasks::of_entity(store, &setter, "", 10).await.unwrap();
+    let names =
+        async || pending().await.iter().map(|row| row.task.name.to_string()).collect::<Vec<_>>();
+    let append = async |entity, fired: Option<&Firing>, tasks: &str| {
+        let (partition, events) = next(store, entity, fired, tasks).await;
+        match store.append(&partition, &events).await {
+            Ok(()) => true,
+            Err(AppendError::KeyTaken) => false,
+            Err(error) => panic!("{error}"),
+        }
+    };
+    let three = r#"{"call":{"to":"mail"},"once":{"in":1},"tick":{"every":1000}}"#;
+    assert!(append("a", None, three).await);
+    let [call, once, tick]: [Row; 3] = pending().await.try_into().unwrap();
+    assert_eq!((call.address.as_str(), call.webhook_id.is_some()), ("mail", true));
+    assert_eq!((tick.planned_at - once.planned_at, tick.due_at), (999, Some(tick.planned_at)));
+    let [call, once, tick] = [call, once, tick].map(|row| row.firing(Cause::Due));
+    let tick = Firing { next: Some(tick.planned + 3_600_000), ..tick };
+
+    for entity in ["a", other] {
+        for stale in [Firing { version: 7, ..once.clone() }, Firing { planned: 7, ..once.clone() }]
+        {
+            assert!(!append(entity, Some(&stale), r#"{"call":null}"#).await, "{stale:?}");
+        }
+    }
+    assert!(append(other, Some(&tick), "").await);
+    assert!(!append("a", Some(&tick), "").await);
+    assert_eq!(pending().await[2].due_at, tick.next);
+    assert!(append("a", None, r#"{"call":null}"#).await);
+    assert!(!append("a", Some(&call), "").await && !append(other, Some(&call), "").await);
+    assert_eq!(names().await, ["once", "tick"]);
+    let are_pending = store.are_pending(&[call.clone(), once.clone(), tick]).await.unwrap();
+    assert_eq!(are_pending, [false, true, false]);
+
+    // All of a bundle, or nothing.
+    let mut both = [
+        next(store, "a", None, r#"{"tick":null}"#).await,
+        next(store, other, Some(&call), "").await,
+    ];
+    both.sort_by_key(|(partition, _)| partition.clone());
+    assert!(matches!(store.append_all(&both).await, Err(AppendError::KeyTaken)));
+    // A fired command may set its own name again.
+    assert!(append("a", Some(&once), r#"{"once":{"in":0}}"#).await);
+    let [again, _]: [Row; 2] = pending().await.try_into().unwrap();
+    assert_eq!((again.version, again.due_at), (3, Some(again.planned_at + 100)));
+}
+
+on_each_engine!(
+    the_event_of_a_fired_command_needs_its_task_and_takes_it,
+    needs_its_task,
+    on_vitess
+);
