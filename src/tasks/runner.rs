@@ -102,7 +102,7 @@ impl Tasks {
     /// serves all that needs none.
     pub async fn start(&self, stop: CancellationToken) {
         if let Err(error) = self.make_tables().await {
-            tracing::warn!(%error, "the table quokka_tasks cannot be made: commands that set or cancel tasks fail until it is there");
+            tracing::warn!(%error, "the table quokka_tasks cannot be made: commands that set or cancel tasks are refused until it is there");
         }
         let tasks = self.clone();
         tokio::spawn(async move { stop.run_until_cancelled(tasks.run()).await });

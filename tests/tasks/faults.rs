@@ -101,9 +101,9 @@ async fn frozen_and_killed(place: Place) {
 
 on_each_engine!(timers_go_on_when_their_owner_is_frozen_or_killed, frozen_and_killed);
 
-/// The other node of a static cluster is never there, and keeps its shards.
+/// In a static cluster, a node that is gone keeps its shards.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_overdue_by_a_minute_is_taken_by_any_node() {
+async fn timers_cross_nodes_and_any_takes_what_is_overdue_by_a_minute() {
     let (place, code) = (Place::sqlite().unwrap(), Code::new());
     let setup = code.on(&place).set("cluster.topology", "static");
     let mut nodes = Nodes::start_knowing(vec![setup; 2], |_, setup, urls| {
@@ -111,13 +111,23 @@ async fn what_is_overdue_by_a_minute_is_taken_by_any_node() {
         setup.set("cluster.nodes", &list)
     })
     .await;
-    set_many(&Bells::at(&nodes.nodes[0].base), 300).await;
+    let bells = Bells::at(&nodes.nodes[0].base);
+    set_many(&bells, 300).await;
+    // A bundle runs where it arrives, whoever owns its entities.
+    let on_next = |number: u64| {
+        let timer = json!({"in": 0, "on": ["bell", format!("e{}", number + 1)]});
+        line(&format!("e{number}"), "change", json!({"ring": timer}))
+    };
+    let bundle = json!({"commands": (0..20).map(on_next).collect::<Vec<_>>()});
+    assert_eq!(bells.post("bundles", "application/json", bundle.to_string()).await.status, 200);
+    until_pending(&place, "name = 'ring'", 0).await;
+    assert!(nodes.metric(1, "quokka_forwarded_total").await > 0.0, "{}", nodes.logs());
     nodes.kill(0);
     nodes.kill(1);
     make_due(&place, 61_000).await;
     nodes.restart(0).await;
     until_pending(&place, "1 = 1", 0).await;
-    assert_eq!(runs(&place).await, 300);
+    assert_eq!(runs(&place).await, 320);
 }
 
 async fn clocks_are_off(place: Place) {
