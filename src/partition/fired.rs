@@ -1,74 +1,15 @@
-//! What workers have to do with tasks: they drop a fired command whose task is gone, and tell
-//! whoever fires of tasks that are due soon.
+//! Commands that tasks have fired: one whose task is gone is dropped, without an event.
 
 use super::batch::{Batch, Verdict};
-use super::command::{CommandError, handler_time};
+use super::command::CommandError;
 use super::run::Run;
 use super::shared::PartitionContext;
-use crate::core::tasks::{Effects, Firing, first_overtaken};
+use crate::core::tasks::{Firing, first_overtaken};
 use crate::core::{Event, Failure, Partition};
-use parking_lot::Mutex;
-use std::collections::HashMap;
-use std::sync::Arc;
-use std::time::Duration;
-use tokio::sync::Notify;
-use tokio::time::Instant;
-
-/// Tasks that are due in more milliseconds than these are found by the look of each second.
-const SOON: i64 = 1500;
 
 /// What a fired command is told whose task is gone. It has no precondition, so this says nothing
 /// else.
 pub const TASK_IS_GONE: Failure = Failure::VersionMismatch { version: 0 };
-
-/// Wakes those who wait for tasks. It is a hint: whoever misses it is late.
-#[derive(Default)]
-pub struct Alarms {
-    by_address: Mutex<HashMap<String, Arc<Notify>>>,
-    /// Rings for addresses that nobody listens for.
-    pub other: Notify,
-    /// When a command was committed last that no task has fired.
-    last_client: Mutex<Option<Instant>>,
-}
-
-impl Alarms {
-    /// For the one who looks after an address.
-    pub fn of(&self, address: &str) -> Arc<Notify> {
-        self.by_address.lock().entry(address.to_owned()).or_default().clone()
-    }
-
-    /// A task of this address may be due.
-    pub fn ring(&self, address: &str) {
-        self.by_address.lock().get(address).map_or(&self.other, Arc::as_ref).notify_one();
-    }
-
-    /// Any may be.
-    pub fn ring_all(&self) {
-        self.by_address.lock().values().for_each(|alarm| alarm.notify_one());
-        self.other.notify_one();
-    }
-
-    /// Whether commands that no task has fired were committed within the last second.
-    pub fn has_clients(&self) -> bool {
-        self.last_client.lock().is_some_and(|last| last.elapsed() < Duration::from_secs(1))
-    }
-
-    /// After the commit of these events.
-    pub(super) fn hear(&self, partition: &Partition, events: &[Event]) {
-        if events.iter().any(|event| Firing::of(&event.command_id).is_none()) {
-            *self.last_client.lock() = Some(Instant::now());
-        }
-        if events.iter().all(|event| event.tasks.is_none()) {
-            return;
-        }
-        let now = handler_time();
-        for new in Effects::of(partition, events).changes.values().flatten() {
-            if new.first.planned(now) < now + SOON {
-                self.ring(&new.address);
-            }
-        }
-    }
-}
 
 impl Batch {
     /// Drops those of these commands, whose tasks are gone, that are not recorded.

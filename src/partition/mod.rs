@@ -16,6 +16,7 @@
 //! `group`.
 
 mod ahead;
+mod alarms;
 mod batch;
 mod bundle;
 mod bundle_guards;
@@ -58,11 +59,12 @@ mod under_way;
 mod unique;
 mod worker;
 
+pub use alarms::Alarms;
 pub use bundles::BUNDLE_LATE_MAX;
 pub use command::{
     BundleError, BundleResult, Bundled, Command, CommandError, CommandResult, Refusal, WhenFull,
 };
-pub use fired::{Alarms, TASK_IS_GONE};
+pub use fired::TASK_IS_GONE;
 pub use handlers::keeps;
 pub use partitions::Partitions;
 pub use queue::{HeldUntilAnswered, Pending};

@@ -2,9 +2,9 @@
 //! they are first needed.
 
 use super::ahead::Shown;
+use super::alarms::Alarms;
 use super::cache::Caches;
 use super::command::{Command, CommandError, WhenFull};
-use super::fired::Alarms;
 use super::handlers::HandlersInForce;
 use super::held::Held;
 use super::line::Line;

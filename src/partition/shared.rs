@@ -1,8 +1,8 @@
 //! What the tasks of all partitions share, and what the tasks of one partition do.
 
+use super::alarms::Alarms;
 use super::cache::Caches;
 use super::command::CommandError;
-use super::fired::Alarms;
 use super::handlers::{HandlersInForce, keeps};
 use super::queue::WaitsForStorage;
 use super::under_way::UnderWay;

@@ -12,6 +12,7 @@ mod hosts;
 mod lane;
 mod replies;
 mod runner;
+mod start;
 mod timers;
 
 pub use runner::{Options, Tasks};

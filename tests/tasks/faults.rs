@@ -44,7 +44,7 @@ async fn both_fire(place: Place) {
                 node(0).rung(&id, 1).await;
             }
             tokio::time::sleep(std::time::Duration::from_millis(number * 4)).await;
-            if number % 3 > 0 || step == 3 {
+            if !number.is_multiple_of(3) || step == 3 {
                 node(step + 1).ok(&path, json!({"ring": null})).await;
             }
         }

@@ -10,11 +10,9 @@ use std::collections::BTreeMap;
 
 /// How many tasks one DELETE names: the servers plan longer lists in other ways.
 const NAMED_MAX: usize = 400;
-const INSERT: &str = "INSERT INTO quokka_tasks \
-    (entity_type, entity_id, name, shard, version, address, webhook_id, options, planned_at, due_at) VALUES ";
-const TIMES_ANEW: &str = " ON DUPLICATE KEY UPDATE \
-    planned_at = VALUES(planned_at), due_at = VALUES(due_at), attempts = 0, reason = NULL";
-const ALL_ANEW: &str = ", version = VALUES(version), address = VALUES(address), \
+const TIMES_ANEW: &str =
+    "planned_at = VALUES(planned_at), due_at = VALUES(due_at), attempts = 0, reason = NULL";
+const REST_ANEW: &str = "version = VALUES(version), address = VALUES(address), \
     webhook_id = VALUES(webhook_id), options = VALUES(options), answer = NULL";
 
 /// For appends that share a transaction: about the tasks of those entities that are `here`.
@@ -40,21 +38,27 @@ pub(super) fn statements(all: &[&Effects], is_here: impl Fn(&EntityId) -> bool) 
         statements.push(Statement::new(&format!("SET @quokka_now = {NOW}")));
     }
     if !moved.is_empty() {
-        let mut update = Statement::new(INSERT);
-        update.list(&moved, |update, (firing, next)| {
-            stand_in(update, firing).sql(&format!("{next},GREATEST({next},@quokka_now))"));
-        });
-        update.sql(TIMES_ANEW);
-        statements.push(update);
+        statements.push(upsert(&moved, TIMES_ANEW, |statement, (firing, next)| {
+            stand_in(statement, firing).sql(&format!("{next},GREATEST({next},@quokka_now))"));
+        }));
     }
     statements.extend(gone.chunks(NAMED_MAX).map(delete));
     if !set.is_empty() {
-        let mut insert = Statement::new(INSERT);
-        insert.list(&set, |insert, (task, new)| row(insert, task, new));
-        insert.sql(TIMES_ANEW).sql(ALL_ANEW);
-        statements.push(insert);
+        let all_anew = format!("{TIMES_ANEW}, {REST_ANEW}");
+        statements
+            .push(upsert(&set, &all_anew, |statement, (task, new)| row(statement, task, new)));
     }
     statements
+}
+
+/// Writes a row for each item; one that is there gets the `changes`.
+fn upsert<T>(items: &[T], changes: &str, row: impl Fn(&mut Statement, &T)) -> Statement {
+    let mut statement = Statement::new(
+        "INSERT INTO quokka_tasks (entity_type, entity_id, name, shard, version, address, \
+         webhook_id, options, planned_at, due_at) VALUES ",
+    );
+    statement.list(items, row).sql(" ON DUPLICATE KEY UPDATE ").sql(changes);
+    statement
 }
 
 /// Locks the rows of fired tasks, and fails where one is gone or another: `version` takes no NULL.
@@ -62,15 +66,11 @@ pub(super) fn statements(all: &[&Effects], is_here: impl Fn(&EntityId) -> bool) 
 /// the second finds.
 fn lock(fired: &[&Firing]) -> Statement {
     let twice: Vec<&Firing> = fired.iter().flat_map(|firing| [*firing; 2]).collect();
-    let mut insert = Statement::new(INSERT);
-    insert.list(&twice, |insert, firing| {
-        stand_in(insert, firing).sql(&format!("{},NULL)", firing.planned));
-    });
-    insert.sql(
-        " ON DUPLICATE KEY UPDATE version = IF(LENGTH(options) > 0 AND version = VALUES(version) \
-         AND planned_at = VALUES(planned_at), version, NULL)",
-    );
-    insert
+    let if_same = "version = IF(LENGTH(options) > 0 AND version = VALUES(version) \
+        AND planned_at = VALUES(planned_at), version, NULL)";
+    upsert(&twice, if_same, |statement, firing| {
+        stand_in(statement, firing).sql(&format!("{},NULL)", firing.planned));
+    })
 }
 
 fn delete(tasks: &[&TaskKey]) -> Statement {
