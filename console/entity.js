@@ -7,6 +7,7 @@ import {
   remember, repeat, search, size, time,
 } from "./dom.js";
 import { brief, isObject, keyText, stringify } from "./json.js";
+import { pending } from "./tasks.js";
 import { tree } from "./tree.js";
 
 /** How many versions are listed, and how many changes or finds are shown at first. */
@@ -102,10 +103,11 @@ export async function entity({ offer, query, signal }, type, id) {
       remember(documentHref(type.name, id, version < slider.newest ? version : undefined));
     }, 300);
   });
-  await load();
+  const [tasks] =
+    await Promise.all([type.hasHistory && pending(offer, signal, type.name, id), load()]);
   repeat(2000, signal, lost, async () => slider.grow(await versions.newest(slider.newest)));
   return main(title, senders(true), slider.node, trouble, lost, h("div.columns.entity",
-    h("div", told, changed), state.node, type.hasHistory && list.node));
+    h("div", told, changed), h("div", state.node, tasks), type.hasHistory && list.node));
 }
 
 /**
@@ -188,6 +190,9 @@ function historyCard(versions, slider) {
 /** @param {any} event */
 function commandCard(event) {
   const { command, command_id, rejected, caller, bundle } = event;
+  const tasks = Object.entries(event.tasks ?? {});
+  const set = tasks.filter(([, options]) => options);
+  const cancelled = tasks.filter(([, options]) => !options).map(([name]) => name).join(", ");
   /** @type {(name: string, value: any) => any} */
   const fact = (name, value) => value && [h("dt", name), h("dd", value)];
   return card(
@@ -198,7 +203,9 @@ function commandCard(event) {
       fact("sent by", caller?.subject),
       fact("bundle", bundle && [h("code", bundle.id), `, ${bundle.index + 1} of ${bundle.size}`]),
       fact("request", tree(event.request)),
-      fact(rejected ? "rejection" : "answer", tree(event.response))));
+      fact(rejected ? "rejection" : "answer", tree(event.response)),
+      fact("sets", set.length > 0 && tree(Object.fromEntries(set))),
+      fact("cancels", cancelled && h("code", cancelled))));
 }
 
 /** @type {(found: Change[], before: any, after: any) => HTMLElement} */

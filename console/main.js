@@ -7,9 +7,10 @@ import { health } from "./health.js";
 import { live } from "./live.js";
 import { currentOffer } from "./offer.js";
 import { send } from "./send.js";
+import { tasks } from "./tasks.js";
 import { views } from "./views.js";
 
-const SCREENS = new Map(Object.entries({ documents, send, live, views, health }));
+const SCREENS = new Map(Object.entries({ documents, send, live, views, tasks, health }));
 
 /** @type {(selector: string) => HTMLElement} */
 const one = (selector) => /** @type {HTMLElement} */ (document.querySelector(selector));

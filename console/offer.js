@@ -15,7 +15,8 @@ export class Offer {
     this.views = new Map();
     for (const [path, { get, post }] of Object.entries(openapi.paths)) {
       const [, , kind, name, id, command] = path.split("/");
-      if (kind === "entities" && id === "{id}") this.#addType(name, command, get, post);
+      const isOfType = kind === "entities" && name !== "{type}" && id === "{id}";
+      if (isOfType) this.#addType(name, command, get, post);
       if (kind === "views" && name && !id) {
         const page = this.resolve(get.responses[200].content["application/json"].schema);
         const { key, ...columns } = this.resolve(page.properties.documents.items).properties;

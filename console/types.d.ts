@@ -74,5 +74,10 @@ type Columns = Record<string, any>;
 /** Gives what a button of dead letters does; without `entity`, to all. */
 type Settle = (how: "retry" | "skip", entity?: string) => () => Promise<void>;
 
+/** Gives what a button of tasks does: it asks first, and says in the end what the answer means. */
+type Act = (
+  method: string, target: string, question: string, done: (answer: any) => string,
+) => () => Promise<void>;
+
 /** A line of the metrics. */
 type Sample = { name: string; labels: Record<string, string>; value: number };

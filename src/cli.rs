@@ -3,6 +3,7 @@
 mod cert;
 mod develop;
 mod send;
+mod tasks;
 mod transfer;
 mod verify;
 
@@ -16,6 +17,7 @@ pub use develop::{
 pub use send::SendArgs;
 use std::path::PathBuf;
 use std::time::Duration;
+pub use tasks::{NamedTask, TaskFilter, TasksAction, TasksArgs};
 pub use transfer::{Database, ExportArgs, ImportArgs};
 pub use verify::VerifyArgs;
 
@@ -107,6 +109,9 @@ pub enum Command {
     /// Show the views of a server, build one anew, or settle what it could not take
     #[command(after_help = VIEW_EXAMPLES)]
     View(ViewArgs),
+    /// Show pending timers and calls, run or cancel one, or let calls go after a restore
+    #[command(after_help = tasks::EXAMPLES)]
+    Tasks(TasksArgs),
     /// Make certificates for servers, nodes and clients
     #[command(after_help = cert::EXAMPLES)]
     Cert(CertArgs),

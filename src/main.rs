@@ -42,6 +42,7 @@ fn main() -> ExitCode {
         Command::Send(args) => ask(quokka::send::send(&args)),
         Command::Cluster(args) => ask(operate::cluster(&args)),
         Command::View(args) => ask(operate::view(&args)),
+        Command::Tasks(args) => ask(operate::tasks(&args)),
         Command::Archive(args) => ask(operate::archive(&args)),
         Command::Token(TokenArgs { action: TokenAction::New { name, roles } }) => {
             new_token(&name, &roles)

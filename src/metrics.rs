@@ -16,7 +16,7 @@ pub use commands::{CommandCounters, CommandOutcome};
 pub use replica::{Answered, ReplicaMetrics};
 pub use requests::RequestMetrics;
 pub(crate) use spans::SpanMetrics;
-pub use tasks::TaskOutcome;
+pub use tasks::{TaskFigures, TaskOutcome, count_failed_task_command};
 
 use crate::core::EntityType;
 use metrics::{

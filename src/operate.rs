@@ -1,16 +1,20 @@
-//! What operators ask of a running server: its cluster, its views, its archive, its shapes,
-//! and what other modules would change for its callers.
+//! What operators ask of a running server: its cluster, its views, its tasks, its archive, its
+//! shapes, and what other modules would change for its callers.
 
 use super::print;
 use anyhow::Context;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use quokka::api::Declared;
 use quokka::api::changes::{self, Change, Verdict};
 use quokka::archive::status::{ArchiveStatus, Files, Job};
 use quokka::cli::{ArchiveAction, ArchiveArgs, ClusterArgs, Trust, ViewAction, ViewArgs};
+use quokka::cli::{NamedTask, TaskFilter, TasksAction, TasksArgs};
 use quokka::cluster::Status;
-use quokka::cluster::peer::{PeerError, Server, get, post};
+use quokka::cluster::peer::{PeerError, Server, delete, get, post};
 use quokka::config::Config;
 use quokka::rules::{self, TypeStatus};
+use quokka::tasks::status::TaskList;
+use serde_json::Value;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -20,6 +24,10 @@ const PROGRESS_EVERY: Duration = Duration::from_millis(200);
 const STUCK_MAX: Duration = Duration::from_secs(5);
 /// How long a node is given to answer a question about its cluster or its modules.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+/// The most tasks that a server puts on a page.
+const PAGE_MAX: usize = 1000;
+/// Names and ids stay as they are, so that the server's log shows them.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_');
 /// How `quokka check --url` ends where nothing surely breaks, and not all is surely safe.
 const UNDECIDED: u8 = 3;
 
@@ -154,6 +162,72 @@ pub async fn view(args: &ViewArgs) -> anyhow::Result<()> {
             }
         }
     }
+}
+
+/// `quokka tasks`.
+pub async fn tasks(args: &TasksArgs) -> anyhow::Result<()> {
+    let url = &server(&args.url, &args.trust)?;
+    let failed = |error| failed(url, error);
+    let path = |NamedTask { entity, name }: &NamedTask| {
+        let named = entity.split_once('/').context("name the entity as type/id, such as order/o-1");
+        let [entity_type, id, name] = named.map(|(of, id)| [of, id, name].map(escaped))?;
+        anyhow::Ok(format!("/v1/entities/{entity_type}/{id}/tasks/{name}"))
+    };
+    let (answer, told): (Value, String) = match &args.action {
+        TasksAction::List(filter) => {
+            let list = list_tasks(url, filter).await.map_err(failed)?;
+            let text = if args.json { serde_json::to_string(&list)? } else { list.to_string() };
+            return print(text.trim_end());
+        }
+        TasksAction::Run(task) => {
+            let path = format!("{}/run", path(task)?);
+            let answer: Value = post(url, &path, &()).await.map_err(failed)?;
+            let then = match answer["held"].as_bool() {
+                Some(true) => "calls are held until `quokka tasks release`",
+                Some(false) | None => "`quokka tasks list` shows it for as long as it is pending",
+            };
+            (answer, format!("{} of {} is due now; {then}", task.name, task.entity))
+        }
+        TasksAction::Cancel(task) => {
+            let answer: Value = delete(url, &path(task)?).await.map_err(failed)?;
+            let version = &answer["version"];
+            let told =
+                format!("{} of {} is cancelled, by version {version}", task.name, task.entity);
+            (answer, told)
+        }
+        TasksAction::Release => {
+            let answer: Value = post(url, "/v1/admin/tasks/release", &()).await.map_err(failed)?;
+            let told =
+                if answer["released"] == true { "calls go on" } else { "no calls were held" };
+            (answer, told.into())
+        }
+    };
+    print(&if args.json { answer.to_string() } else { told })
+}
+
+/// As many pages as it takes, as one.
+async fn list_tasks(url: &Server, filter: &TaskFilter) -> Result<TaskList, PeerError> {
+    let TaskFilter { state, entity_type, entity, before, limit } = filter;
+    let mut list = TaskList::default();
+    loop {
+        let left = limit.get() - list.tasks.len();
+        let mut path = format!("/v1/tasks?limit={}", left.min(PAGE_MAX));
+        let names = ["state", "type", "entity", "before", "cursor"];
+        for (name, value) in names.iter().zip([state, entity_type, entity, before, &list.next]) {
+            path.extend(value.iter().map(|value| format!("&{name}={}", escaped(value))));
+        }
+        let page: TaskList = get(url, &path).await?;
+        list.tasks.extend(page.tasks);
+        (list.next, list.calls_held) = (page.next, page.calls_held);
+        if list.next.is_none() || list.tasks.len() >= limit.get() {
+            return Ok(list);
+        }
+    }
+}
+
+/// A text as one part of a URL.
+fn escaped(text: &str) -> String {
+    utf8_percent_encode(text, ESCAPED).to_string()
 }
 
 /// `quokka archive`.

@@ -14,6 +14,7 @@ mod replica;
 mod running;
 mod store;
 mod support;
+mod tasks;
 mod tls;
 mod transfer;
 mod view;

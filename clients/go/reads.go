@@ -283,6 +283,8 @@ type FeedEvent struct {
 	Shape       int             `json:"shape,omitempty"`
 	CommittedAt time.Time       `json:"committed_at"`
 	Caller      json.RawMessage `json:"caller,omitempty"`
+	// Tasks has the options of each timer and call that it set, and null for each that it cancelled.
+	Tasks json.RawMessage `json:"tasks,omitempty"`
 	// Bundle is nil for a command that came alone.
 	Bundle *struct {
 		ID    string `json:"id"`

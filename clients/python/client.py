@@ -85,6 +85,8 @@ class FeedEvent(TypedDict, Generic[Name, T]):
     #: `id`, `size` and `index`, where it came in a bundle.
     bundle: NotRequired[dict[str, Any]]
     caller: NotRequired[dict[str, Any]]
+    #: The options of each timer and call that it set, and None for each that it cancelled.
+    tasks: NotRequired[dict[str, Any]]
 
 
 @dataclass(slots=True)

@@ -43,6 +43,9 @@ pub struct FeedEvent {
     /// Who sent it; `null` where that is not known.
     #[serde(default)]
     pub caller: Value,
+    /// The options of each timer and call that it set, and `null` for each that it cancelled.
+    #[serde(default, skip_serializing_if = "Value::is_null")]
+    pub tasks: Value,
 }
 
 impl FeedEvent {

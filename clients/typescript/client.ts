@@ -30,6 +30,8 @@ export interface FeedEvent<Name extends string, Value> {
   readonly committed_at: string;
   readonly bundle?: { readonly id: string; readonly size: number; readonly index: number };
   readonly caller?: Table<unknown>;
+  /** The options of each timer and call that it set, and null for each that it cancelled. */
+  readonly tasks?: Table<Table<unknown> | null>;
 }
 
 /** A page of the feed. Store `next` together with what you made of the events. */

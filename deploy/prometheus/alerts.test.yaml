@@ -31,6 +31,9 @@ tests:
       - { series: 'quokka_archive_failures_total', values: 0x30 }
       - { series: 'quokka_view_lag_seconds', values: 0.1x30 }
       - { series: 'quokka_view_dead_letters', values: 0x30 }
+      - { series: 'quokka_tasks_overdue_seconds', values: 0x9 75 0x19 }
+      - { series: 'quokka_tasks_stuck', values: 0x30 }
+      - { series: 'quokka_task_commands_failed_total', values: 0 3x29 }
       - { series: 'up{job="other"}', values: 0x30 }
     promql_expr_test:
       - expr: count_over_time(ALERTS{alertstate="firing"}[1h])
@@ -201,3 +204,21 @@ tests:
         exp_samples:
           - { labels: '{alertname="QuokkaViewBehind", view="a"}', value: 1 }
           - { labels: '{alertname="QuokkaViewBehind", view="b"}', value: 1 }
+
+  - name: tasks are late, fail again and again, and are stuck
+    interval: 1m
+    input_series:
+      - { series: 'up{job="quokka"}', values: 1x30 }
+      - { series: 'quokka_tasks_overdue_seconds{instance="a"}', values: 0+60x30 }
+      - { series: 'quokka_tasks_overdue_seconds{instance="b"}', values: 0+60x30 }
+      - { series: 'quokka_tasks_stuck{instance="a"}', values: 1x30 }
+      - { series: 'quokka_tasks_stuck{instance="b"}', values: 1x30 }
+      # One task, tried after 1 s, 2 s, 4 s and so on.
+      - { series: 'quokka_task_commands_failed_total', values: 0 6 7 8x1 9x3 10x8 11x12 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 22m
+        exp_samples:
+          - { labels: '{alertname="QuokkaTasksOverdue"}', value: 1 }
+          - { labels: '{alertname="QuokkaTasksFail"}', value: 1 }
+          - { labels: '{alertname="QuokkaTasksStuck"}', value: 1 }

@@ -92,3 +92,26 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: A view is over a minute behind, or has events that it cannot take.
+
+      # Each node tells of the tasks of all. Other nodes take over a node's tasks after a minute.
+      - alert: QuokkaTasksOverdue
+        expr: max without (instance) (quokka_tasks_overdue_seconds) > 120
+        for: 3m
+        labels: { severity: critical }
+        annotations:
+          summary: Timers or calls are over two minutes late, or calls are held. See docs/tasks.md.
+
+      # Pauses between tries double, so one task that always fails is enough for it.
+      - alert: QuokkaTasksFail
+        expr: sum without (instance) (increase(quokka_task_commands_failed_total[10m])) > 0
+        for: 20m
+        labels: { severity: warning }
+        annotations:
+          summary: Commands of tasks keep failing. `quokka tasks list` says why.
+
+      - alert: QuokkaTasksStuck
+        expr: max without (instance) (quokka_tasks_stuck) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: Timers or calls are tried no more. Run `quokka tasks list --state stuck`.

@@ -41,10 +41,12 @@ pub enum Area {
     Handlers,
     /// Who is in the cluster.
     Cluster,
+    /// Timers and calls: listing, running and cancelling them.
+    Tasks,
 }
 
 impl Area {
-    const ALL: [Area; 4] = [Area::Views, Area::Archive, Area::Handlers, Area::Cluster];
+    const ALL: [Area; 5] = [Area::Views, Area::Archive, Area::Handlers, Area::Cluster, Area::Tasks];
 
     fn name(self) -> &'static str {
         match self {
@@ -52,6 +54,7 @@ impl Area {
             Area::Archive => "archive",
             Area::Handlers => "handlers",
             Area::Cluster => "cluster",
+            Area::Tasks => "tasks",
         }
     }
 }
@@ -110,7 +113,9 @@ impl Rule {
             let form = match kind {
                 "command" => "command:account.deposit, command:account.* or command:*",
                 "view" => "view:by_owner, or view:by_owner.owner where a role is bound to entities",
-                "admin" => "admin:views, admin:archive, admin:handlers, admin:cluster or admin:*",
+                "admin" => {
+                    "admin:views, admin:archive, admin:handlers, admin:cluster, admin:tasks or admin:*"
+                }
                 "metrics" | ANY => "metrics, or *",
                 _ => "read:account or read:*",
             };

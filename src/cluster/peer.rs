@@ -210,6 +210,13 @@ pub async fn post<T: Serialize, R: DeserializeOwned>(
     read(server.send(path, posting(document)?).await?).await
 }
 
+/// Has a server delete something, and reads the document that is answered.
+pub async fn delete<R: DeserializeOwned>(server: &Server, path: &str) -> Result<R, PeerError> {
+    let mut request = Request::new(Either::Left(Full::default()));
+    *request.method_mut() = Method::DELETE;
+    read(server.send(path, request).await?).await
+}
+
 fn posting<T: Serialize>(document: &T) -> Result<Request<Body>, PeerError> {
     let text =
         serde_json::to_vec(document).map_err(|error| PeerError::Unreadable(error.to_string()))?;

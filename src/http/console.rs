@@ -1,4 +1,5 @@
-//! The console: the files of the folder `console`, which are built in as they stand.
+//! The console: the files of the folder `console`, as they stand but for the comments that state
+//! types.
 //!
 //! They hold no data, so anybody may read them. The page asks for all that it shows by the public
 //! routes, with the token of whoever looks.
@@ -43,9 +44,24 @@ const FILES: &[(&str, &str)] = files![
     "send.js",
     "snippets.js",
     "style.css",
+    "tasks.js",
     "tree.js",
     "views.js",
 ];
+
+/// A script without the comments `/** … */` that have lines of their own. Those lines stay, empty,
+/// so that a browser names the lines of the source.
+fn without_types(script: &str) -> String {
+    let (mut served, mut is_comment) = (String::new(), false);
+    for line in script.lines() {
+        let opens = line.trim_start().starts_with("/**");
+        is_comment |= opens && line.find("*/").is_none_or(|end| end + 2 == line.len());
+        served.push_str(if is_comment { "" } else { line });
+        served.push('\n');
+        is_comment &= !line.ends_with("*/");
+    }
+    served
+}
 
 /// What all of its paths answer where it is off.
 pub fn is_off() -> Problem {
@@ -72,7 +88,8 @@ pub fn file(name: Option<&str>, parts: &Parts) -> Result<Response<Body>, Problem
         Some("svg") => "image/svg+xml",
         _ => "text/html; charset=utf-8",
     };
-    let mut response = tagged(text.as_bytes().to_vec(), parts);
+    let text = if name.ends_with(".js") { without_types(text) } else { (*text).to_owned() };
+    let mut response = tagged(text.into_bytes(), parts);
     for (name, value) in [
         (CONTENT_TYPE, media),
         (CONTENT_SECURITY_POLICY, POLICY),
@@ -82,4 +99,21 @@ pub fn file(name: Option<&str>, parts: &Parts) -> Result<Response<Body>, Problem
         response.headers_mut().insert(name, HeaderValue::from_static(value));
     }
     Ok(response)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_comments_with_lines_of_their_own_are_left_out() {
+        for (script, expected) in [
+            ("/** a */\nb\n", "\nb\n"),
+            ("  /**\n   * a\n   */\n  b\n", "\n\n\n  b\n"),
+            ("/** a */ (b)\nc\n", "/** a */ (b)\nc\n"),
+            ("/** a */ b /** c */\nd /** e */\n", "/** a */ b /** c */\nd /** e */\n"),
+        ] {
+            assert_eq!(without_types(script), expected, "{script}");
+        }
+    }
 }

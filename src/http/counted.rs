@@ -29,6 +29,10 @@ pub fn label(route: Option<&Route<'_>>, method: &Method) -> &'static str {
         | Route::DeadLetters(_)
         | Route::SettleDeadLetters(..)
         | Route::Rebuild(_)
+        | Route::Tasks
+        | Route::Task(..)
+        | Route::RunTask(..)
+        | Route::ReleaseCalls
         | Route::Archive
         | Route::ArchivedFiles
         | Route::ActOnArchive(_) => "admin",

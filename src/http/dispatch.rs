@@ -16,7 +16,7 @@ use super::traced::RequestSpan;
 use super::unread::Outgoing;
 use super::{
     App, Shared, answers, archive, bulk, bundles, clock, cluster, console, counted, description,
-    documents, explanations, feed, listing, minimum, operations, reads, views,
+    documents, explanations, feed, listing, minimum, operations, reads, tasks, views,
 };
 use crate::access::{Access, Credentials, Right};
 use crate::cluster::peer::FORWARDED;
@@ -182,6 +182,15 @@ async fn lead(
         (Route::ActOnArchive(task), &Method::POST) => {
             Box::pin(archive::act(shared, *task, query)).await
         }
+        (Route::Task(entity_type, entity_id, name), &Method::DELETE) => {
+            let task = tasks::named(app, access, [entity_type, entity_id, name], parts)?;
+            Box::pin(tasks::cancel(app, access, task, request_id)).await
+        }
+        (Route::RunTask(entity_type, entity_id, name), &Method::POST) => {
+            let task = tasks::named(app, access, [entity_type, entity_id, name], parts)?;
+            Box::pin(tasks::run(app, access, task)).await
+        }
+        (Route::ReleaseCalls, &Method::POST) => Box::pin(tasks::release(app, parts)).await,
         (Route::Heartbeat, &Method::POST) => cluster::heartbeat(shared, parts, body).await,
         (Route::ViewQuestion, &Method::POST) => {
             cluster::answer_view_question(shared, parts, body).await
@@ -292,6 +301,13 @@ async fn read(
             let turn = Outgoing::page_turn(parts, &shared.stop).await?;
             reads::history(&source, &entity, query).await.map(|response| turn.with(response))
         }
+        Route::Command(entity_type, entity_id, name) if name == "tasks" => {
+            let right = Right::History(entity_type);
+            let entity = app.types(access).entity(entity_type, entity_id, right)?;
+            let turn = Outgoing::page_turn(parts, &shared.stop).await?;
+            tasks::of_entity(app, access, entity, query).await.map(|response| turn.with(response))
+        }
+        Route::Tasks => tasks::list(app, access, query).await,
         Route::Answer(entity_type, entity_id, command_id) => {
             let right = Right::SomeCommand(entity_type);
             let entity = app.types(access).entity(entity_type, entity_id, right)?;
@@ -301,6 +317,9 @@ async fn read(
         | Route::SettleDeadLetters(..)
         | Route::Rebuild(_)
         | Route::ActOnArchive(_)
+        | Route::Task(..)
+        | Route::RunTask(..)
+        | Route::ReleaseCalls
         | Route::Reload
         | Route::Commands
         | Route::Reads

@@ -63,6 +63,7 @@ mod serve;
 #[cfg(test)]
 mod serve_tests;
 mod spill;
+mod tasks;
 #[cfg(test)]
 mod tests_support;
 #[cfg(test)]

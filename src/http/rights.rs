@@ -57,6 +57,9 @@ impl Route<'_> {
             Route::Archive | Route::ArchivedFiles | Route::ActOnArchive(_) => {
                 Needs::Right(Right::Admin(Area::Archive))
             }
+            Route::Tasks | Route::Task(..) | Route::RunTask(..) | Route::ReleaseCalls => {
+                Needs::Right(Right::Admin(Area::Tasks))
+            }
             Route::View(view) | Route::Document(view, _) => Needs::Right(Right::View(view)),
             Route::Entities(entity_type) => Needs::Right(Right::Read(entity_type)),
             // The command is for a new entity, whose id is not known yet.

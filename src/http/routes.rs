@@ -66,11 +66,20 @@ pub enum Route<'p> {
     ActOnArchive(Task),
     /// Builds a view anew.
     Rebuild(Cow<'p, str>),
+    /// Timers and calls that are pending.
+    Tasks,
+    /// One of them, by the entity that set it and its name.
+    Task(Cow<'p, str>, Cow<'p, str>, Cow<'p, str>),
+    /// Has it run now.
+    RunTask(Cow<'p, str>, Cow<'p, str>, Cow<'p, str>),
+    /// Lets calls go after a restore.
+    ReleaseCalls,
     /// The entities of a type.
     Entities(Cow<'p, str>),
     /// With GET an entity of a type; with POST a command for a new one.
     Entity(Cow<'p, str>, Cow<'p, str>),
-    /// A command for an entity; with GET, where the name is `events`, its history.
+    /// A command for an entity; with GET its history where the name is `events`, and what it has
+    /// pending where it is `tasks`.
     Command(Cow<'p, str>, Cow<'p, str>, Cow<'p, str>),
     /// What a command was answered.
     Answer(Cow<'p, str>, Cow<'p, str>, Cow<'p, str>),
@@ -128,6 +137,8 @@ impl<'p> Route<'p> {
             "/v1/admin/reshape" => Some(Route::Reshape),
             "/v1/feed" => Some(Route::Feed),
             "/v1/views" => Some(Route::Views),
+            "/v1/tasks" => Some(Route::Tasks),
+            "/v1/admin/tasks/release" => Some(Route::ReleaseCalls),
             "/v1/cluster" => Some(Route::Cluster),
             heartbeat::PATH => Some(Route::Heartbeat),
             cluster::VIEW_QUESTION => Some(Route::ViewQuestion),
@@ -148,6 +159,13 @@ impl<'p> Route<'p> {
             (None, _) => Some(Route::Command(entity_type, second, third)),
             (Some(command_id), None) if third == "commands" => {
                 Some(Route::Answer(entity_type, second, command_id))
+            }
+            (Some(name), action) if third == "tasks" && !name.is_empty() => {
+                match (action.as_deref(), segments.next()) {
+                    (None, _) => Some(Route::Task(entity_type, second, name)),
+                    (Some("run"), None) => Some(Route::RunTask(entity_type, second, name)),
+                    (Some(_), _) => None,
+                }
             }
             (Some(_), _) => None,
         }
@@ -172,11 +190,13 @@ impl<'p> Route<'p> {
             | Route::DeadLetters(_)
             | Route::Archive
             | Route::ArchivedFiles
+            | Route::Tasks
             | Route::Entities(_)
             | Route::Answer(..) => "GET, HEAD",
             Route::Reshape | Route::Clock => "GET, HEAD, POST",
             Route::Entity(..) => "GET, HEAD, POST, DELETE",
-            Route::Command(_, _, name) if name == "events" => "GET, HEAD, POST",
+            Route::Command(_, _, name) if name == "events" || name == "tasks" => "GET, HEAD, POST",
+            Route::Task(..) => "DELETE",
             Route::Command(..)
             | Route::Commands
             | Route::Bundles
@@ -184,6 +204,8 @@ impl<'p> Route<'p> {
             | Route::SettleDeadLetters(..)
             | Route::Rebuild(_)
             | Route::ActOnArchive(_)
+            | Route::RunTask(..)
+            | Route::ReleaseCalls
             | Route::Reload
             | Route::Heartbeat
             | Route::ViewQuestion
@@ -205,6 +227,9 @@ pub const RESOURCES: &[&str] = &[
     "/v1/entities/{type}/{id}/{command}",
     "/v1/entities/{type}/{id}/events",
     "/v1/entities/{type}/{id}/commands/{command_id}",
+    "/v1/entities/{type}/{id}/tasks",
+    "/v1/entities/{type}/{id}/tasks/{name}",
+    "/v1/entities/{type}/{id}/tasks/{name}/run",
     "/v1/entities/{type}/{command}",
     "/v1/commands",
     "/v1/bundles",
@@ -217,6 +242,8 @@ pub const RESOURCES: &[&str] = &[
     "/v1/admin/views/{view}/dead-letters/retry",
     "/v1/admin/views/{view}/dead-letters/skip",
     "/v1/admin/views/{view}/rebuild",
+    "/v1/tasks",
+    "/v1/admin/tasks/release",
     "/v1/cluster",
     "/v1/admin/archive",
     "/v1/admin/archive/files",
@@ -275,6 +302,10 @@ mod tests {
                 r#"Command("account", "a1", "events")"#,
                 "GET, HEAD, POST",
             ),
+            ("/v1/entities/a/b/tasks", r#"Command("a", "b", "tasks")"#, "GET, HEAD, POST"),
+            ("/v1/entities/a/b/tasks/run", r#"Task("a", "b", "run")"#, "DELETE"),
+            ("/v1/entities/a/b/tasks/run/run", r#"RunTask("a", "b", "run")"#, "POST"),
+            ("/v1/entities/a/tasks/run", r#"Command("a", "tasks", "run")"#, "POST"),
             ("/v1/entities/account//charge", r#"Command("account", "", "charge")"#, "POST"),
             (
                 "/v1/entities/account/a%2F1/ch%61rge",
@@ -340,6 +371,9 @@ mod tests {
             "/v1/entities/account/a1/charge/more",
             "/v1/entities/account/a1/charge/",
             "/v1/entities/account/a1/commands/k/more",
+            "/v1/entities/a/b/tasks/",
+            "/v1/entities/a/b/tasks/c/stop",
+            "/v1/entities/a/b/tasks/c/run/more",
             "/v1/entities/a/b/c/d/e/f",
         ] {
             assert_eq!(Route::find(path), None, "{path}");

@@ -113,6 +113,11 @@ fn template<'p>(route: &Route<'_>, parts: &'p Parts) -> &'p str {
         Route::Command(_, _, name) if !is_post && name == "events" => {
             "/v1/entities/{type}/{id}/events"
         }
+        Route::Command(_, _, name) if !is_post && name == "tasks" => {
+            "/v1/entities/{type}/{id}/tasks"
+        }
+        Route::Task(..) => "/v1/entities/{type}/{id}/tasks/{name}",
+        Route::RunTask(..) => "/v1/entities/{type}/{id}/tasks/{name}/run",
         Route::Command(..) => "/v1/entities/{type}/{id}/{command}",
         Route::Answer(..) => "/v1/entities/{type}/{id}/commands/{command_id}",
         Route::View(_) => "/v1/views/{view}",
@@ -143,6 +148,8 @@ fn template<'p>(route: &Route<'_>, parts: &'p Parts) -> &'p str {
         | Route::Bundles
         | Route::Feed
         | Route::Views
+        | Route::Tasks
+        | Route::ReleaseCalls
         | Route::Archive
         | Route::ArchivedFiles
         | Route::ActOnArchive(_) => parts.uri.path(),

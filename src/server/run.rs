@@ -234,6 +234,7 @@ async fn run(
     let background = CancellationToken::new();
     let tasks = Tasks::new(tasks::Options::default(), store.clone(), cluster.clone());
     tasks.start(background.clone()).await;
+    tokio::spawn(background.clone().run_until_cancelled_owned(tasks.clone().keep_gauges()));
     let reshaper = Reshaper { store: store.clone(), cluster: cluster.clone() };
     let _following = follow_rules(keeper.clone(), reshaper.clone(), background.clone());
     let archiver = archive.folder.as_ref().map(|_| {

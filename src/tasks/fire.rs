@@ -4,7 +4,7 @@ use super::runner::Tasks;
 use crate::cluster::{Asker, Pending};
 use crate::core::tasks::{Firing, Timer, Wanted};
 use crate::core::{CommandName, EntityKey, EventOutcome, Failure, Json, Replay};
-use crate::metrics::TaskOutcome;
+use crate::metrics::{TaskOutcome, count_failed_task_command};
 use crate::partition::{Command, CommandError, TASK_IS_GONE, WhenFull};
 use crate::store::StoreError;
 use crate::store::tasks::{self, Retry, Row, TIMERS};
@@ -127,6 +127,9 @@ impl Tasks {
                 return Ok(());
             }
         };
+        if is_fault {
+            count_failed_task_command();
+        }
         // The tries of a call do not count for the command that gets its answer.
         let attempts = if answer.is_some() { 0 } else { row.attempts } + u32::from(is_fault);
         let after = match is_fault {

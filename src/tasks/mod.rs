@@ -7,7 +7,10 @@
 mod clock;
 mod fire;
 mod lane;
+mod measure;
+mod operate;
 mod runner;
+pub mod status;
 mod timers;
 
 pub use runner::{Options, Tasks};

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { execFileSync, spawnSync } from "node:child_process";
 import { createHash } from "node:crypto";
-import { copyFileSync, readFileSync, writeFileSync } from "node:fs";
+import { copyFileSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { after, test } from "node:test";
 import { setTimeout } from "node:timers/promises";
 import { binary, newProject, serve } from "./server.mjs";
@@ -24,6 +24,20 @@ writeFileSync(`${project}/entities/note.js`, `
     pay: { creates: "if-missing", request: { type: "object", properties }, handle: put },
     mark: { handle: (state, { at }) => ((state.items[at].price = 1), {}) },
   };`);
+const ALARM = `
+  export const commands = {
+    set: { creates: "if-missing", handle(state, tasks, context) {
+      for (const [name, options] of Object.entries(tasks)) {
+        if (!options) context.cancel(name);
+        else if (options.to) context.call(name, options);
+        else context.schedule(name, { run: "ring", ...options });
+      }
+    } },
+    ring: { handle(state, request, context) { state.rung = context.task.name; } },
+    jam: { handle(state, request) { throw new Error(request); } },
+    tasks: { handle() {} },
+  };`;
+writeFileSync(`${project}/entities/alarm.js`, ALARM);
 writeFileSync(`${project}/views/picky.js`, `
   export default {
     from: ["customer"], columns: { name: "string" },
@@ -78,6 +92,8 @@ await send("account/ann/deposit", { amount: 5 });
 const order = { event: "jazz", category: "stalls", seats: [1] };
 await send("order/o-1/place", { ...order, customer: "ann", total: 2500 });
 await send("order/o-2/place", { ...order, customer: "bob", total: 700 });
+
+await send("alarm/phone/set", { wake_up_everybody: { in: "9days", request: { text: MARKUP } } });
 
 test("a request that is not described would be noticed", async () => {
   const openapi = JSON.parse(await server.ask("/v1/openapi.json"));
@@ -365,6 +381,77 @@ signedIn("dead letters are tried again and skipped", {}, async (page, open) => {
   await page.locator("h2", { hasText: "Dead letters" }).waitFor({ state: "detached" });
 });
 
+/** Presses a button of the task that holds this text, and answers its question. */
+async function actOn(page, text, name, answer = "accept") {
+  page.once("dialog", (dialog) => dialog[answer]());
+  await page.locator(".task", { hasText: text }).getByRole("button", { name }).click();
+}
+
+signedIn("the tasks of an entity are shown, run and cancelled", {}, async (page, open) => {
+  const later = { in: "9days" };
+  await send("alarm/a/set", { early: later, needless: later, old: later });
+  await send("alarm/a/set", { daily: { daily: "03:00", zone: "UTC", run: "tasks" }, old: null });
+  await send("alarm/a/set", { daily: null, weekly: { every: "7days" } });
+  await open("documents/alarm/a");
+  assert.deepEqual(await page.locator(".senders a").allInnerTexts(), ["jam", "ring", "set", "tasks"]);
+  await sees(page, "dl", /sets.*weekly.*every: "7days".*cancelsdaily/s);
+  assert.deepEqual(await page.locator(".task b").allInnerTexts(), ["early", "needless", "weekly"]);
+  await actOn(page, "weekly", "Cancel", "dismiss");
+  await actOn(page, "early", "Run now");
+  await sees(page, ".changes", 'rung"early"');
+  await actOn(page, "needless", "Cancel");
+  await sees(page, ".notice", "needless of alarm/a is cancelled, by version 5");
+  await sees(page, "dl", /sent byadmin.*cancelsneedless/s);
+  await page.locator(".task", { hasText: "needless" }).waitFor({ state: "detached" });
+  assert.deepEqual(await page.locator(".task b").allInnerTexts(), ["weekly"]);
+});
+
+signedIn("tasks are paged, and show why they fail", { failures: /404/ }, async (page, open) => {
+  const many = Array.from({ length: 60 }, (_, at) => [`t${100 + at}`, { in: "9days" }]);
+  await send("alarm/many/set", Object.fromEntries(many));
+  await send("alarm/jammed/set", { bell: { in: 0, run: "jam", request: MARKUP } });
+  await open("tasks/waiting?of=alarm/many");
+  assert.equal(await page.locator(".task").count(), 50);
+  await follow(page, "Next page");
+  await sees(page, ".task:first-child", "t150");
+  await follow(page, "stuck");
+  await sees(page, ".empty", "None.");
+  await open("tasks");
+  await field(page, "type, or type/id").fill("nothing");
+  await page.keyboard.press("Enter");
+  await sees(page, ".notice", "There is no such entity type");
+  await open("tasks?of=alarm/jammed");
+  await sees(page, ".reason", /failed attempt.*handler-failed.*<img src=x/);
+  assert.equal(await page.locator("main img").count(), 0);
+  await actOn(page, "bell", "Cancel");
+  await sees(page, ".empty", "None.");
+});
+
+test("after a restore, calls are said to be held, and released", async (t) => {
+  const project = newProject();
+  writeFileSync(`${project}/entities/alarm.js`, ALARM);
+  const restored = await serve(project);
+  t.after(restored.stop);
+  await restored.send("alarm/a/set", { bell: { in: "9days" } });
+  const [file] = readdirSync(project, { recursive: true }).filter((it) => it.endsWith(".sqlite"));
+  const script = "import sqlite3, sys; sqlite3.connect(sys.argv[1], 60).executescript(sys.argv[2])";
+  execFileSync("python3", ["-c", script, `${project}/${file}`, `
+    UPDATE quokka_log SET restored = restored + 1;
+    UPDATE quokka_tasks SET due_at = NULL, attempts = 36, reason = 'it broke';`]);
+  await restored.send("alarm/a/set", { mail: { to: "nowhere", body: { text: "Wake up" } } });
+  await visit(browser, restored.base, { name: t.name }, async (page) => {
+    await page.goto(`${restored.base}/console#/tasks?of=alarm`);
+    await sees(page, ".task", /bellstuck.*36 failed attempts\. it broke/);
+    await sees(page, ".task", /mailoverduecall.*msg_/);
+    await actOn(page, "mail", "Run now");
+    await sees(page, ".notice", "runs once calls are released");
+    page.once("dialog", (dialog) => dialog.accept());
+    await press(page, "Release");
+    await page.locator(".notice", { hasText: "Calls are held" }).waitFor({ state: "detached" });
+    assert.equal(JSON.parse(await restored.ask("/v1/tasks")).calls_held, false);
+  });
+});
+
 signedIn("health shows nodes and commands", {}, async (page, open) => {
   await open("health");
   await sees(page, ".notice", "The node node-1 is ready");
@@ -391,6 +478,7 @@ signedIn("a customer sees what is hers, and is told what is not", { token: ANN, 
       ["documents/event", /no event here that your token allows.*read:event/],
       ["live", "You may not do this"],
       ["health", /You may not see the nodes.*admin:cluster/],
+      ["tasks", /You may not see the timers and calls.*admin:tasks/],
       ["views", /You may not see how far views are.*admin:views/],
     ]) {
       await open(place);
@@ -461,6 +549,8 @@ for (const colorScheme of ["light", "dark"]) {
       ["send/event/announce", "pre", "announce"],
       ["live?type=event", "tbody", "sold_out"],
       ["views/order?customer=ann", ".top", "running"],
+      ["tasks?of=alarm/phone", ".task", "wake_up"],
+      ["documents/alarm/phone", ".task", "wake_up"],
       ["health", ".tiles", "memory"],
       ["documents/event/jazz", ".changes", "stalls"],
     ]) {

@@ -4,7 +4,7 @@ use super::access::new_token;
 use crate::support::place::Place;
 use crate::support::quokka::{client, get, send};
 
-/// All files together, so that the console stays something that one can read.
+/// All files together as they are served, so that the console stays something that one can read.
 const BYTES_MAX: usize = 100_000;
 
 #[tokio::test]
@@ -40,7 +40,12 @@ async fn strangers_get_the_files_of_the_console_and_no_data() {
         }
         let url = format!("{base}/console/{}", path.file_name().unwrap().to_str().unwrap());
         let told = send(client.get(&url)).await.unwrap();
-        assert!(told.body == std::fs::read_to_string(&path).unwrap(), "{url}: {}", told.told());
+        let source = std::fs::read_to_string(&path).unwrap();
+        assert_eq!(told.body.lines().count(), source.lines().count(), "{url}: {}", told.told());
+        for (served, written) in told.body.lines().zip(source.lines()) {
+            let is_comment = ["/**", "* ", "*/"].iter().any(|it| written.trim().starts_with(it));
+            assert!(served == written || served.is_empty() && is_comment, "{url}: {written}");
+        }
         bytes += told.body.len();
         let policy = told.header("content-security-policy").unwrap();
         assert!(policy.starts_with("default-src 'self'; frame-ancestors 'none'"), "{policy}");

@@ -28,6 +28,13 @@ pub fn add(draft: &mut Draft<'_>, name: &str, entity: &DeclaredEntity) {
             .parameters(&["AfterVersion", "Limit", "Order", "Include", "MinOfRead"])
             .answers(named("History"))
     });
+    draft.add(&format!("GET {path}/{{id}}/tasks"), &format!("pending_tasks_of_{name}"), |it, _| {
+        it.about(name, "List the timers and calls that an entity has pending")
+            .parameter(id.clone())
+            .parameters(&["Cursor", "Limit"])
+            .answers(named("PendingTasks"))
+            .problems(&[404])
+    });
     let route = format!("GET {path}/{{id}}/commands/{{command_id}}");
     draft.add(&route, &format!("get_{name}_answer"), |it, _| {
         of_entity(it, "Look up what a command was answered")

@@ -11,6 +11,7 @@ pub fn add(draft: &mut Draft<'_>) {
     add_for_callers(draft);
     add_for_anybody(draft);
     add_for_views(draft);
+    add_for_tasks(draft);
     add_for_operators(draft);
 }
 
@@ -109,6 +110,32 @@ fn add_for_views(draft: &mut Draft<'_>) {
     });
     draft.add("POST /v1/admin/views/{view}/rebuild", "rebuild_view", |it, _| {
         of_view(it, "Build a view anew, beside the one that readers see", "Rebuilding")
+    });
+}
+
+/// For all types at once: operators need not know of any.
+fn add_for_tasks(draft: &mut Draft<'_>) {
+    let of_task = |it: Operation, summary, answer| {
+        it.about("admin", summary)
+            .parameters(&["TypeOfTask", "IdOfTask", "TaskName"])
+            .answers(named(answer))
+            .problems(&[404, 504])
+    };
+    draft.add("GET /v1/tasks", "pending_tasks", |it, _| {
+        it.about("admin", "List timers and calls that are pending")
+            .parameters(&["TaskState", "Type", "Entity", "DueBefore", "Cursor", "Limit"])
+            .answers(named("PendingTasks"))
+            .problems(&[404])
+    });
+    draft.add("DELETE /v1/entities/{type}/{id}/tasks/{name}", "cancel_task", |it, _| {
+        of_task(it, "Cancel one, by an event of its entity", "TaskCancelled").problems(&[410])
+    });
+    draft.add("POST /v1/entities/{type}/{id}/tasks/{name}/run", "run_task", |it, _| {
+        of_task(it, "Have one run now, in the place of its next time", "TaskDue")
+    });
+    draft.add("POST /v1/admin/tasks/release", "release_calls", |it, _| {
+        it.about("admin", "Let the calls go that wait since a backup was restored")
+            .answers(named("CallsReleased"))
     });
 }
 

@@ -50,6 +50,8 @@ pub enum Code {
     VersionNotFound,
     /// The entity never got that command.
     CommandNotFound,
+    /// The entity has no such task pending.
+    TaskNotFound,
     /// No such view.
     UnknownView,
     /// The view has no such document.
@@ -126,6 +128,7 @@ impl Code {
         Code::EntityNotFound,
         Code::VersionNotFound,
         Code::CommandNotFound,
+        Code::TaskNotFound,
         Code::UnknownView,
         Code::NotInView,
         Code::NotFound,
@@ -204,6 +207,9 @@ impl Code {
                 "command-not-found",
                 "The entity never handled that command",
             ),
+            Code::TaskNotFound => {
+                (StatusCode::NOT_FOUND, "task-not-found", "No such task is pending")
+            }
             Code::UnknownView => (StatusCode::NOT_FOUND, "unknown-view", "There is no such view"),
             Code::NotInView => {
                 (StatusCode::NOT_FOUND, "not-in-view", "The view has no such document")

@@ -6,11 +6,13 @@
 
 mod change;
 mod due;
+mod listing;
 mod released;
 mod row;
 
 pub use change::{Retry, erase, move_on, remove, retry, retry_stuck, take};
 pub use due::{Due, addresses, due, first_due};
+pub use listing::{Filter, Page, Place, State, all_addresses, count_stuck, list};
 pub use released::{RAISED_BY_ITSELF, are_calls_held, release};
 pub(super) use row::NOW;
 pub use row::{Row, TIMERS, are_pending, create, exists, of_entity};

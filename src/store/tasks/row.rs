@@ -92,7 +92,7 @@ impl Row {
     }
 }
 
-fn read_key(cells: &mut Reader) -> Result<TaskKey, StoreError> {
+pub(super) fn read_key(cells: &mut Reader) -> Result<TaskKey, StoreError> {
     let entity = EntityKey {
         entity_type: EntityType::trusted(&cells.text("entity_type")?),
         entity_id: EntityId::trusted(&cells.text("entity_id")?),

@@ -1,0 +1,326 @@
+//! Lists of tasks. A page reads a bounded piece of one index, and then the rows that it shows, so it
+//! takes as long with ten million tasks as with ten.
+
+use super::due::{addresses, by};
+use super::row::{IS_TASK, Row, TIMERS, key_values, now, read_key};
+use crate::core::ids::ENTITY_ID_LIMIT;
+use crate::core::tasks::TaskKey;
+use crate::core::{CommandName, EntityId, EntityKey, EntityType};
+use crate::store::scan::Reader;
+use crate::store::table::text;
+use crate::store::{Cells, Dialect, Sql, SqlStore, StoreError, Whereabouts};
+use sea_query::Value;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::ops::Range;
+
+/// How many entries of an index a page looks at, where not all of them are wanted.
+const SCANNED_MAX: usize = 5000;
+/// How many rows one statement reads.
+const ROWS_MAX: usize = 50;
+/// A page ends with the task that reaches so many bytes.
+const PAGE_BYTES: usize = 2 << 20;
+/// About how many a task takes beside its options and its reason.
+const TASK_BYTES: usize = 500;
+/// How many stuck tasks of one address are counted.
+const COUNTED_MAX: usize = 10_000;
+const PLACES: &str = "SELECT due_at, shard, entity_type, entity_id, name FROM quokka_tasks";
+
+/// How a pending task stands.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum State {
+    /// It is not tried until somebody asks.
+    Stuck,
+    /// Its time has come.
+    Overdue,
+    /// It has not.
+    Waiting,
+}
+
+impl State {
+    /// That of a task that is due then.
+    pub fn of(due_at: Option<i64>, now: i64) -> State {
+        match due_at {
+            None => State::Stuck,
+            Some(due_at) if due_at <= now => State::Overdue,
+            Some(_) => State::Waiting,
+        }
+    }
+
+    /// As lists write it.
+    pub fn name(self) -> &'static str {
+        match self {
+            State::Stuck => "stuck",
+            State::Overdue => "overdue",
+            State::Waiting => "waiting",
+        }
+    }
+}
+
+/// Which tasks are listed.
+#[derive(Debug, Clone, Default)]
+pub struct Filter {
+    /// Those that this entity has set.
+    pub entity: Option<EntityKey>,
+    /// Those that entities of this type have.
+    pub entity_type: Option<EntityType>,
+    /// Those that stand so.
+    pub state: Option<State>,
+    /// Those that are due before this time, which no stuck one is.
+    pub before: Option<i64>,
+}
+
+impl Filter {
+    fn has_stuck(&self) -> bool {
+        self.before.is_none() && self.state.is_none_or(|state| state == State::Stuck)
+    }
+
+    /// When the others are due.
+    fn times(&self, now: i64) -> Range<i64> {
+        let (start, end) = match self.state {
+            None => (0, i64::MAX),
+            Some(State::Stuck) => (0, 0),
+            Some(State::Overdue) => (0, now + 1),
+            Some(State::Waiting) => (now + 1, i64::MAX),
+        };
+        start..end.min(self.before.unwrap_or(i64::MAX))
+    }
+
+    fn holds(&self, task: &TaskKey, due_at: Option<i64>, now: i64) -> bool {
+        self.entity_type.as_ref().is_none_or(|wanted| *wanted == task.entity.entity_type)
+            && due_at.map_or(self.has_stuck(), |due_at| self.times(now).contains(&due_at))
+    }
+}
+
+/// Where a task stands in both indexes. Places compare as in that of times.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Place {
+    due_at: Option<i64>,
+    shard: u16,
+    task: TaskKey,
+}
+
+impl Place {
+    /// Reads what it is shown as.
+    pub fn parse(text: &str) -> Option<Place> {
+        let parts: Vec<&str> = text.split('.').collect();
+        let [due_at, shard, entity_type, entity_id, name] = parts[..] else { return None };
+        let entity = EntityKey {
+            entity_type: EntityType::new(entity_type).ok()?,
+            entity_id: EntityId::new(entity_id, ENTITY_ID_LIMIT).ok()?,
+        };
+        Some(Place {
+            due_at: if due_at == "stuck" { None } else { Some(due_at.parse().ok()?) },
+            shard: shard.parse().ok()?,
+            task: TaskKey { entity, name: CommandName::new(name).ok()? },
+        })
+    }
+
+    fn read(cells: Cells) -> Result<Place, StoreError> {
+        let mut cells = Reader(cells.into_iter());
+        let (due_at, shard) = (cells.optional("due_at")?, cells.number("shard")?);
+        Ok(Place { due_at, shard, task: read_key(&mut cells)? })
+    }
+
+    /// Its columns in the index of times. The last three are the primary key.
+    fn columns(&self) -> Vec<(&'static str, Value)> {
+        let numbers = [Value::BigInt(self.due_at), Value::SmallUnsigned(Some(self.shard))];
+        let values = numbers.into_iter().chain(key_values(&self.task));
+        ["due_at", "shard", "entity_type", "entity_id", "name"].into_iter().zip(values).collect()
+    }
+}
+
+impl fmt::Display for Place {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Place { due_at, shard, task: TaskKey { entity, name } } = self;
+        let due_at = due_at.map_or("stuck".into(), |due_at| due_at.to_string());
+        write!(f, "{due_at}.{shard}.{}.{}.{name}", entity.entity_type, entity.entity_id)
+    }
+}
+
+/// A piece of a list. It may be short, or empty, and still not the last one.
+#[derive(Debug, Clone, Default)]
+pub struct Page {
+    /// Their `now` is the time that the filter was held against.
+    pub rows: Vec<Row>,
+    /// Behind what the list goes on; none at its end.
+    pub next: Option<Place>,
+}
+
+/// At most `limit` tasks. Those of an entity, and all of a type, come by their keys; others stuck
+/// first, and then as they are due.
+pub async fn list(
+    store: &dyn SqlStore,
+    filter: &Filter,
+    after: Option<&Place>,
+    limit: usize,
+) -> Result<Page, StoreError> {
+    let clock = store.select(Sql::plain(format!("SELECT {}", now(store.dialect()))), 1).await?;
+    let now: i64 = Reader(clock.concat().into_iter()).number("now")?;
+    let asks_time = filter.state.is_some() || filter.before.is_some();
+    let asks_key = filter.entity.is_some() || filter.entity_type.is_some();
+    let scanned = if asks_time && asks_key { SCANNED_MAX.max(limit) } else { limit };
+    // One more shows that the list goes on.
+    let mut places = match (&filter.entity, &filter.entity_type) {
+        (Some(EntityKey { entity_type, entity_id }), _) => {
+            by_key(store, entity_type, Some(entity_id), after, scanned + 1).await?
+        }
+        (None, Some(entity_type)) if !asks_time => {
+            by_key(store, entity_type, None, after, scanned + 1).await?
+        }
+        (None, _) => by_time(store, filter, now, after, scanned + 1).await?,
+    };
+    let mut next = cut(&mut places, scanned);
+    places.retain(|place| filter.holds(&place.task, place.due_at, now));
+    next = cut(&mut places, limit).or(next);
+    let (mut rows, mut bytes) = (Vec::new(), 0);
+    for places in places.chunks(ROWS_MAX) {
+        let mut found = rows_at(store, places).await?;
+        // Some may have run meanwhile.
+        found.retain(|row| filter.holds(&row.task, row.due_at, now));
+        for place in places {
+            let Some(at) = found.iter().position(|row| row.task == place.task) else { continue };
+            let row = Row { now, ..found.swap_remove(at) };
+            bytes += TASK_BYTES + row.options.len() + row.reason.as_ref().map_or(0, String::len);
+            rows.push(row);
+            if bytes >= PAGE_BYTES {
+                return Ok(Page { rows, next: Some(place.clone()) });
+            }
+        }
+    }
+    Ok(Page { rows, next })
+}
+
+/// Keeps so many places; the last of them, where there were more.
+fn cut(places: &mut Vec<Place>, count: usize) -> Option<Place> {
+    let are_more = places.len() > count;
+    places.truncate(count);
+    places.last().filter(|_| are_more).cloned()
+}
+
+/// Has a statement take only what comes behind these values. Each engine finds the beginning in
+/// an index from one of the two forms only.
+fn push_behind(select: &mut Sql, dialect: Dialect, columns: &[(&str, Value)]) {
+    let names: Vec<&str> = columns.iter().map(|(name, _)| *name).collect();
+    let values: Vec<Value> = columns.iter().map(|(_, value)| value.clone()).collect();
+    if dialect == Dialect::Sqlite {
+        let marks = vec!["?"; names.len()].join(", ");
+        select.text.push_str(&format!(" AND ({}) > ({marks})", names.join(", ")));
+        select.values.extend(values);
+        return;
+    }
+    let mut cases = Vec::new();
+    for (at, name) in names.iter().enumerate() {
+        let same: String = names[..at].iter().map(|name| format!("{name} = ? AND ")).collect();
+        cases.push(format!("{same}{name} > ?"));
+        select.values.extend_from_slice(&values[..=at]);
+    }
+    select.text.push_str(&format!(" AND ({})", cases.join(" OR ")));
+}
+
+/// The first places of a type, or of one of its entities, in the primary key.
+async fn by_key(
+    store: &dyn SqlStore,
+    entity_type: &EntityType,
+    entity_id: Option<&EntityId>,
+    after: Option<&Place>,
+    count: usize,
+) -> Result<Vec<Place>, StoreError> {
+    let mut select = Sql {
+        text: format!("{PLACES} WHERE entity_type = ?"),
+        values: vec![text(entity_type.as_str())],
+    };
+    if let Some(entity_id) = entity_id {
+        select.text.push_str(" AND entity_id = ?");
+        select.values.push(text(entity_id.as_str()));
+    }
+    if let Some(after) = after {
+        let first = if entity_id.is_some() { 4 } else { 3 };
+        push_behind(&mut select, store.dialect(), &after.columns()[first..]);
+    }
+    select.text.push_str(&format!(" ORDER BY entity_type, entity_id, name LIMIT {count}"));
+    let found = match entity_id {
+        Some(id) => store.select_at(Whereabouts::Entity(id), select, usize::MAX).await?,
+        None => store.select_everywhere(select, usize::MAX).await?.concat(),
+    };
+    let mut places = found.into_iter().map(Place::read).collect::<Result<Vec<_>, _>>()?;
+    places.sort_by(|one, other| one.task.cmp(&other.task));
+    Ok(places)
+}
+
+/// The first places in the index of times, of all addresses together.
+async fn by_time(
+    store: &dyn SqlStore,
+    filter: &Filter,
+    now: i64,
+    after: Option<&Place>,
+    count: usize,
+) -> Result<Vec<Place>, StoreError> {
+    let (dialect, times) = (store.dialect(), filter.times(now));
+    let mut pieces = Vec::new();
+    if filter.has_stuck() && after.is_none_or(|after| after.due_at.is_none()) {
+        let mut stuck = Sql::plain("due_at IS NULL");
+        if let Some(after) = after {
+            push_behind(&mut stuck, dialect, &after.columns()[1..]);
+        }
+        pieces.push(stuck);
+    }
+    if !times.is_empty() {
+        let mut due = Sql::plain(format!("due_at < {}", times.end));
+        match after.filter(|after| after.due_at >= Some(times.start)) {
+            Some(after) => push_behind(&mut due, dialect, &after.columns()),
+            None => due.text.push_str(&format!(" AND due_at >= {}", times.start)),
+        }
+        pieces.push(due);
+    }
+    let mut places = Vec::new();
+    for address in all_addresses(store).await? {
+        for piece in &pieces {
+            let select = Sql {
+                text: format!(
+                    "{PLACES} {} WHERE address = ? AND {} \
+                     ORDER BY due_at, shard, entity_type, entity_id, name LIMIT {count}",
+                    by(dialect),
+                    piece.text
+                ),
+                values: [vec![text(&address)], piece.values.clone()].concat(),
+            };
+            for cells in store.select_everywhere(select, usize::MAX).await?.into_iter().flatten() {
+                places.push(Place::read(cells)?);
+            }
+        }
+        places.sort();
+        places.truncate(count);
+    }
+    Ok(places)
+}
+
+async fn rows_at(store: &dyn SqlStore, places: &[Place]) -> Result<Vec<Row>, StoreError> {
+    let named = vec![IS_TASK; places.len()].join(") OR (");
+    let select = Sql {
+        text: format!("{} WHERE ({named})", Row::select(store.dialect())),
+        values: places.iter().flat_map(|place| key_values(&place.task)).collect(),
+    };
+    let found = store.select_everywhere(select, usize::MAX).await?;
+    found.into_iter().flatten().map(Row::read).collect()
+}
+
+/// That of timers, and those that calls wait for.
+pub async fn all_addresses(store: &dyn SqlStore) -> Result<Vec<String>, StoreError> {
+    Ok([vec![TIMERS.to_owned()], addresses(store).await?].concat())
+}
+
+/// How many tasks of an address are stuck, as far as they are counted.
+pub async fn count_stuck(store: &dyn SqlStore, address: &str) -> Result<u64, StoreError> {
+    let select = Sql {
+        text: format!(
+            "SELECT COUNT(*) FROM (SELECT 1 AS one FROM quokka_tasks {} \
+             WHERE address = ? AND due_at IS NULL LIMIT {COUNTED_MAX}) AS stuck",
+            by(store.dialect())
+        ),
+        values: vec![text(address)],
+    };
+    let found = store.select_everywhere(select, usize::MAX).await?.into_iter().flatten();
+    found.map(|cells| Reader(cells.into_iter()).number::<u64>("count")).sum()
+}

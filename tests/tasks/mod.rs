@@ -1,0 +1,3 @@
+//! Timers and calls.
+
+mod operating;
