@@ -264,6 +264,8 @@ async fn by_time(
         if let Some(after) = after {
             push_behind(&mut stuck, dialect, &after.columns()[1..]);
         }
+        // With `due_at` in the order, MariaDB would sort all that are stuck.
+        stuck.text.push_str(" ORDER BY shard, entity_type, entity_id, name");
         pieces.push(stuck);
     }
     if !times.is_empty() {
@@ -272,6 +274,7 @@ async fn by_time(
             Some(after) => push_behind(&mut due, dialect, &after.columns()),
             None => due.text.push_str(&format!(" AND due_at >= {}", times.start)),
         }
+        due.text.push_str(" ORDER BY due_at, shard, entity_type, entity_id, name");
         pieces.push(due);
     }
     let mut places = Vec::new();
@@ -279,8 +282,7 @@ async fn by_time(
         for piece in &pieces {
             let select = Sql {
                 text: format!(
-                    "{PLACES} {} WHERE address = ? AND {} \
-                     ORDER BY due_at, shard, entity_type, entity_id, name LIMIT {count}",
+                    "{PLACES} {} WHERE address = ? AND {} LIMIT {count}",
                     by(dialect),
                     piece.text
                 ),
