@@ -1,4 +1,4 @@
-// Tasks: timers and calls that are pending, of all entities or of one, and what operators do to them.
+// Tasks: timers and calls that are pending, of all entities or of one, and their buttons.
 
 import { path, request, withQuery } from "./api.js";
 import {
@@ -62,7 +62,8 @@ async function watched(offer, signal, source, wanted, draw) {
     await look().catch(() => {});
   };
   const release = act("POST", "/v1/admin/tasks/release",
-    "Let all calls go? Those that were made since the backup are made again.", () => "Calls go on.");
+    "Let all calls go? Those that were made since the backup are made again.",
+    () => "Calls go on.");
   async function look() {
     const { tasks, next, calls_held } = await request(source, { ...wanted, limit: PAGE }, signal);
     renew(held, calls_held && notice("warn", "Calls are held, since a backup was restored",

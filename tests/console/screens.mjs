@@ -393,7 +393,8 @@ signedIn("the tasks of an entity are shown, run and cancelled", {}, async (page,
   await send("alarm/a/set", { daily: { daily: "03:00", zone: "UTC", run: "tasks" }, old: null });
   await send("alarm/a/set", { daily: null, weekly: { every: "7days" } });
   await open("documents/alarm/a");
-  assert.deepEqual(await page.locator(".senders a").allInnerTexts(), ["jam", "ring", "set", "tasks"]);
+  const commands = await page.locator(".senders a").allInnerTexts();
+  assert.deepEqual(commands, ["jam", "ring", "set", "tasks"]);
   await sees(page, "dl", /sets.*weekly.*every: "7days".*cancelsdaily/s);
   assert.deepEqual(await page.locator(".task b").allInnerTexts(), ["early", "needless", "weekly"]);
   await actOn(page, "weekly", "Cancel", "dismiss");
