@@ -4,11 +4,15 @@
 //! and one for each address. It sends their commands the way of all commands. Nothing here decides
 //! whether a task runs: see [`crate::core::tasks`]. So two owners, or a frozen one, cost speed.
 
+mod addresses;
+mod calls;
 mod clock;
 mod fire;
+mod hosts;
 mod lane;
 mod measure;
 mod operate;
+mod replies;
 mod runner;
 pub mod status;
 mod timers;

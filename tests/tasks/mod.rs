@@ -1,3 +1,9 @@
-//! Timers and calls.
+//! Timers and calls, on real servers.
 
+mod calls;
+mod faults;
+mod life;
 mod operating;
+mod provider;
+mod timed;
+mod timers;

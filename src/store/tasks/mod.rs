@@ -11,7 +11,7 @@ mod moving;
 mod released;
 mod row;
 
-pub use change::{Retry, erase, move_on, remove, retry, retry_stuck, take};
+pub use change::{Retry, erase, move_on, remove, retry, retry_stuck, retry_stuck_for, take};
 pub use due::{Due, addresses, due, first_due};
 pub use listing::{Filter, Page, Place, State, all_addresses, count_stuck, list};
 pub(crate) use moving::{clear, each, put};
