@@ -3,7 +3,9 @@
 import assert from "node:assert/strict";
 import { execFileSync, spawnSync } from "node:child_process";
 import { createHash } from "node:crypto";
-import { copyFileSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { once } from "node:events";
+import { appendFileSync, copyFileSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { createServer } from "node:http";
 import { after, test } from "node:test";
 import { setTimeout } from "node:timers/promises";
 import { binary, newProject, serve } from "./server.mjs";
@@ -431,6 +433,13 @@ signedIn("tasks are paged, and show why they fail", { failures: /404/ }, async (
 test("after a restore, calls are said to be held, and released", async (t) => {
   const project = newProject();
   writeFileSync(`${project}/entities/alarm.js`, ALARM);
+  const post = createServer((request, response) => response.end()).listen(0, "127.0.0.1");
+  t.after(() => (post.close(), post.closeAllConnections()));
+  await once(post, "listening");
+  appendFileSync(`${project}/quokka.toml`, `
+    [calls.post]
+    url = "http://127.0.0.1:${post.address().port}"
+    secret = "whsec_AAECAwQFBgcICQoLDA0ODw=="`);
   const restored = await serve(project);
   t.after(restored.stop);
   await restored.send("alarm/a/set", { bell: { in: "9days" } });
@@ -439,7 +448,7 @@ test("after a restore, calls are said to be held, and released", async (t) => {
   execFileSync("python3", ["-c", script, `${project}/${file}`, `
     UPDATE quokka_log SET restored = restored + 1;
     UPDATE quokka_tasks SET due_at = NULL, attempts = 36, reason = 'it broke';`]);
-  await restored.send("alarm/a/set", { mail: { to: "nowhere", body: { text: "Wake up" } } });
+  await restored.send("alarm/a/set", { mail: { to: "post", body: { text: "Wake up" } } });
   await visit(browser, restored.base, { name: t.name }, async (page) => {
     await page.goto(`${restored.base}/console#/tasks?of=alarm`);
     await sees(page, ".task", /bellstuck.*36 failed attempts\. it broke/);
@@ -449,7 +458,7 @@ test("after a restore, calls are said to be held, and released", async (t) => {
     page.once("dialog", (dialog) => dialog.accept());
     await press(page, "Release");
     await page.locator(".notice", { hasText: "Calls are held" }).waitFor({ state: "detached" });
-    assert.equal(JSON.parse(await restored.ask("/v1/tasks")).calls_held, false);
+    await page.locator(".task", { hasText: "mail" }).waitFor({ state: "detached" });
   });
 });
 

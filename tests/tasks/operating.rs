@@ -1,5 +1,6 @@
 //! What operators do to tasks: lists, cancelling, running now, releasing calls, and who may.
 
+use super::provider::Provider;
 use crate::e2e::access::new_token;
 use crate::running::says;
 use crate::store::until;
@@ -153,10 +154,13 @@ fn sorted(mut names: Vec<String>) -> Vec<String> {
 on_each_engine!(tasks_are_listed_cancelled_run_and_released, operate, on_vitess);
 
 async fn operate(place: Place) {
-    let stage = Stage::new(place, "");
+    let mut provider = Provider::start().await;
+    let secret = "whsec_AAECAwQFBgcICQoLDA0ODw==";
+    let settings = format!("[calls.post]\nurl = '{}'\nsecret = '{secret}'", provider.url);
+    let stage = Stage::new(place, &settings);
     let store = stage.store().await;
     restore(&*store).await;
-    stage.set("alarm/caller", json!({"mail": {"to": "nowhere", "body": {"n": 1}}})).await;
+    stage.set("alarm/caller", json!({"mail": {"to": "post", "body": {"n": 1}}})).await;
     for id in ["stuck-1", "stuck-2"] {
         stage.set(&format!("alarm/{id}"), json!({"a": {"in": LATER}, "b": {"in": LATER}})).await;
         make_stuck(&*store, id).await;
@@ -173,13 +177,17 @@ async fn operate(place: Place) {
     .await;
     let call = stage.task("alarm/caller").await;
     assert_eq!((&call["kind"], &call["state"]), (&json!("call"), &json!("overdue")), "{call}");
-    assert!(call["webhook_id"].as_str().unwrap().starts_with("msg_"));
+    stage.set("alarm/unwanted", json!({"mail": {"to": "post"}})).await;
+    stage.told("DELETE /v1/entities/alarm/unwanted/tasks/mail").await;
     assert_eq!(stage.told("POST /v1/entities/alarm/caller/tasks/mail/run").await["held"], true);
     assert_eq!(stage.told("GET /v1/tasks").await["calls_held"], true);
     for were_held in [true, false] {
         assert_eq!(stage.told("POST /v1/admin/tasks/release").await["released"], were_held);
         assert_eq!(stage.told("GET /v1/tasks").await["calls_held"], false);
     }
+    assert_eq!(provider.next().await.answer(200, ""), call["webhook_id"]);
+    until("the call ends", async || stage.task("alarm/caller").await.is_null()).await;
+    assert!(provider.is_idle(), "what was cancelled while it was held is not sent");
 }
 
 async fn list(stage: &Stage) {
