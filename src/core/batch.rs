@@ -9,7 +9,7 @@ use super::chore::Chore;
 use super::event::{EventOutcome, LoadedEntity, ROW_OVERHEAD, State};
 use super::ids::{CommandId, CommandName, EntityId, Version};
 use super::json::Json;
-use super::tasks::{CANCELLED, cancellation};
+use super::tasks::{CANCELLED, Firing, cancellation};
 use super::unique::{UniqueChange, UniqueValue, ValueHash};
 use serde::{Deserialize, Serialize};
 
@@ -474,7 +474,8 @@ fn decide(
     if entity.is_erased {
         return Err(Failure::Erased);
     }
-    if task.command.as_str() == CANCELLED {
+    // Callers can send that name, but no such id.
+    if task.command.as_str() == CANCELLED && Firing::of(&task.command_id).is_some() {
         return Ok(Outcome::Rejected { rejection: cancellation() });
     }
     let creates = handlers.creates(&task.command).ok_or(Failure::UnknownCommand)?;

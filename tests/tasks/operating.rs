@@ -108,7 +108,7 @@ impl Stage {
 
     /// The first task of an entity.
     async fn task(&self, entity: &str) -> Value {
-        self.told(&format!("GET /v1/entities/{entity}/tasks")).await["tasks"][0].take()
+        self.told(&format!("GET /v1/entities/{entity}/tasks")).await["tasks"][0].clone()
     }
 
     async fn rung(&self, entity: &str) -> Value {
