@@ -21,7 +21,7 @@ export async function tasks({ offer, parts, query, signal }) {
   const [of, cursor] = [query.get("of"), query.get("cursor")];
   const links = ["", ...MOODS.keys()].map((it) =>
     link(withQuery(`#/tasks/${it}`, { of }), it === state, it || "all"));
-  const only = search("type, or type/id", { id: "of", value: of });
+  const only = search("type or type/id", { id: "of", value: of });
   const go = () => (location.hash = withQuery(`#/tasks/${state}`, { of: only.value.trim() }));
   const wanted = { state, [of?.includes("/") ? "entity" : "type"]: of, cursor };
   const list = await watched(offer, signal, "/v1/tasks", wanted, (rows, next) => [

@@ -386,7 +386,9 @@ signedIn("dead letters are tried again and skipped", {}, async (page, open) => {
 /** Presses a button of the task that holds this text, and answers its question. */
 async function actOn(page, text, name, answer = "accept") {
   page.once("dialog", (dialog) => dialog[answer]());
-  await page.locator(".task", { hasText: text }).getByRole("button", { name }).click();
+  const task = page.locator(".task", { hasText: text });
+  // The list may be drawn anew between pressing a mouse button and letting it go.
+  await task.getByRole("button", { name }).dispatchEvent("click");
 }
 
 signedIn("the tasks of an entity are shown, run and cancelled", {}, async (page, open) => {
@@ -420,7 +422,7 @@ signedIn("tasks are paged, and show why they fail", { failures: /404/ }, async (
   await follow(page, "stuck");
   await sees(page, ".empty", "None.");
   await open("tasks");
-  await field(page, "type, or type/id").fill("nothing");
+  await field(page, "type or type/id").fill("nothing");
   await page.keyboard.press("Enter");
   await sees(page, ".notice", "There is no such entity type");
   await open("tasks?of=alarm/jammed");
