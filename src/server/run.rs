@@ -237,6 +237,7 @@ async fn run(
     let tasks = Tasks::new(task_options, store.clone(), cluster.clone());
     tasks.call_to(call_options(&config)?);
     tasks.start(background.clone()).await;
+    tokio::spawn(background.clone().run_until_cancelled_owned(tasks.clone().keep_gauges()));
     let reshaper = Reshaper { store: store.clone(), cluster: cluster.clone() };
     let _following = follow_rules(keeper.clone(), reshaper.clone(), background.clone());
     let archiver = archive.folder.as_ref().map(|_| {

@@ -10,9 +10,12 @@ mod clock;
 mod fire;
 mod hosts;
 mod lane;
+mod measure;
+mod operate;
 mod replies;
 mod runner;
 mod start;
+pub mod status;
 mod timers;
 
 pub use runner::{Options, Tasks};

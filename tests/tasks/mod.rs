@@ -4,6 +4,7 @@ mod appends;
 mod calls;
 mod faults;
 mod life;
+mod operating;
 mod provider;
 mod timed;
 mod timers;
