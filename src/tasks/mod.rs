@@ -14,6 +14,7 @@ mod measure;
 mod operate;
 mod replies;
 mod runner;
+mod start;
 pub mod status;
 mod timers;
 
