@@ -17,6 +17,8 @@ pub struct Happened {
     pub answer: Json,
     /// The state after it, in the shape of the code. Looked at where it was accepted.
     pub after: Option<Json>,
+    /// What it set and cancelled. Looked at where it was accepted.
+    pub tasks: Option<Json>,
 }
 
 /// For handlers that run commands again. They keep no states: one batch has an entity many times.
@@ -86,6 +88,9 @@ fn compare(then: &Happened, now: &Outcome, state: Option<Json>) -> String {
             if outcome == EventOutcome::Accepted {
                 lines +=
                     &differences(["the state had", "now"], [then.after.as_ref(), state.as_ref()]);
+                let none = Json::empty_object();
+                let tasks = [then.tasks.as_ref(), now.tasks()].map(|one| one.or(Some(&none)));
+                lines += &differences(["the tasks had", "now"], tasks);
             }
             lines
         }

@@ -4,6 +4,7 @@ use super::again::{self, Happened};
 use super::show::{counted, say, short};
 use super::{project, recorded};
 use crate::cli::ReplayArgs;
+use crate::core::tasks::{CANCELLED, Firing};
 use crate::core::{
     Chore, CommandName, EntityId, EntityKey, Event, EventOutcome, LoadedEntity, Partition, ShardId,
     State, Task,
@@ -29,7 +30,7 @@ const READS_MAX: usize = 4;
 /// More than any server takes: its limit for events is not known here.
 const ROW_BYTES_MAX: usize = 64 << 20;
 
-/// Lists the commands whose answer or state would differ, and fails where there is one.
+/// Lists the commands whose answer, state or tasks would differ, and fails where there is one.
 pub async fn replay(args: &ReplayArgs) -> anyhow::Result<()> {
     let mut config = recorded::find_in(&args.folders, args.storage.clone())?;
     let store = recorded::open(&mut config).await?;
@@ -101,9 +102,10 @@ struct Replay<'r> {
     args: &'r ReplayArgs,
 }
 
-/// Events that quokka itself writes have names that no command can have.
+/// Events that quokka itself writes have names that no command can have. An operator's cancelling
+/// has one, too, but goes the way of commands.
 fn is_command(event: &Event) -> bool {
-    CommandName::new(event.command.as_str()).is_ok()
+    CommandName::new(event.command.as_str()).is_ok() || event.command.as_str() == CANCELLED
 }
 
 impl Replay<'_> {
@@ -147,10 +149,11 @@ impl Replay<'_> {
     fn heading(&self, Happened { before, task, .. }: &Happened) -> String {
         let (entity_type, version) = (self.handlers.entity_type(), before.version + 1);
         let (Task { command, command_id, .. }, request) = (task, short(Some(&task.request)));
-        format!(
-            "{entity_type}/{} version {version}, id {command_id}: {command} {request}",
-            before.id
-        )
+        let origin = match Firing::of(command_id) {
+            Some(firing) => format!("by the task {}", firing.task),
+            None => format!("id {command_id}"),
+        };
+        format!("{entity_type}/{} version {version}, {origin}: {command} {request}", before.id)
     }
 
     /// Of each partition, after which event id to begin, and the last one.
@@ -252,5 +255,6 @@ fn happened(event: &Event, before: Option<&Event>) -> Happened {
         outcome: event.outcome,
         answer: event.response.clone(),
         after: event.state.clone(),
+        tasks: event.tasks.clone(),
     }
 }

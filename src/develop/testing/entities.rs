@@ -59,7 +59,7 @@ impl Entities {
         &mut self,
         key: &EntityKey,
         code: &Description,
-        Happened { task, outcome, answer, after, .. }: &Happened,
+        Happened { task, outcome, answer, after, tasks, .. }: &Happened,
         values: Option<Vec<ValueHash>>,
     ) {
         let before = self.stored(key);
@@ -80,7 +80,7 @@ impl Entities {
             bundle: None,
             caller: task.caller.clone(),
             shape,
-            tasks: None,
+            tasks: tasks.clone(),
             needs: Needs::default(),
         };
         let state = after.clone().map(State::Whole);

@@ -1,5 +1,6 @@
 //! `quokka test`: files of tests, with the real handlers and with states in memory.
 
+mod agenda;
 mod command;
 mod entities;
 mod report;

@@ -1,11 +1,15 @@
 //! Answers what `quokka:test` asks. Each command goes to a handler process at once, and later to
 //! a second one, where it has to come to the same bytes.
 
+mod tasks;
+
+use super::agenda::Agenda;
 use super::entities::Entities;
 use super::views::Views;
 use crate::api::Declared;
 use crate::api::declared::document_schema;
 use crate::config::Config;
+use crate::core::tasks::{Pending, TaskKey};
 use crate::core::{
     BundleId, Chore, CommandId, CommandName, EntityId, EntityKey, EntityType, EventOutcome,
     Failure, Json, LoadedEntity, Outcome, Precondition, State, Task,
@@ -46,6 +50,9 @@ pub struct World {
 #[derive(Default)]
 struct Test {
     entities: Entities,
+    agenda: Agenda,
+    /// The task that is about to be fired.
+    due: Option<(TaskKey, Pending)>,
     /// How many ids were made for commands and bundles.
     ids: u64,
     bundle: Option<Bundle>,
@@ -161,8 +168,17 @@ impl World {
                     self.test.entities.take_back();
                 }
                 let id = BundleId(self.next_id().into());
-                self.views.hear(self.test.entities.commit(Some(id)));
+                self.commit(Some(id));
                 return Ok(refusal.unwrap_or(Json::null().into()));
+            }
+            ("move", [by]) => {
+                ensure!(self.test.bundle.is_none(), "no time passes within a bundle");
+                self.test.agenda.begin();
+                return Ok(plain(tasks::duration(by)?.into()));
+            }
+            ("due", [now, end]) => return self.due(read(now, "a time")?, read(end, "a time")?),
+            ("fire", [now, answer]) => {
+                return self.fire(read(now, "a time")?, read(answer, "an answer")?).await;
             }
             ("view", [name, query]) => {
                 let (name, query): (String, String) =
@@ -180,12 +196,15 @@ impl World {
 
     fn key(&self, entity_type: &Option<Json>, id: &Option<Json>) -> anyhow::Result<EntityKey> {
         let name: String = read(entity_type, "an entity type")?;
-        let handlers = self.handlers.get(name.as_str()).with_context(|| {
+        self.known(&name, &read::<String>(id, "an entity id as a text")?)
+    }
+
+    fn known(&self, name: &str, id: &str) -> anyhow::Result<EntityKey> {
+        let handlers = self.handlers.get(name).with_context(|| {
             let known: Vec<&str> = self.handlers.keys().map(EntityType::as_str).collect();
             format!("there is no entity type {name}; there are: {}", known.join(", "))
         })?;
-        let id: String = read(id, "an entity id as a text")?;
-        let entity_id = EntityId::new(&id, handlers.entity_id_max())?;
+        let entity_id = EntityId::new(id, handlers.entity_id_max())?;
         Ok(EntityKey { entity_type: handlers.entity_type().clone(), entity_id })
     }
 
@@ -212,6 +231,10 @@ impl World {
                 return Ok(plain(Value::Object(all.collect())));
             }
             ("version", []) => return Ok(plain(entity.version.into())),
+            ("tasks", []) => {
+                ensure!(self.test.bundle.is_none(), "tasks are known once the bundle has ended");
+                return self.test.agenda.of(key).map(plain);
+            }
             ("state", []) => {
                 return Ok(match entity.state.as_ref().and_then(State::text) {
                     Some(state) => self.typed(state.clone().into(), key.entity_type.as_str()),
@@ -251,12 +274,16 @@ impl World {
                 _ = bundle.refusal.get_or_insert(reply.clone())
             }
             Some(_) => {}
-            None => self.views.hear(self.test.entities.commit(None)),
+            None => self.commit(None),
         }
-        if self.test.unsettled_bytes > UNSETTLED_MAX {
-            self.settle().await?;
-        }
+        self.settle_where_much_waits().await?;
         Ok(reply)
+    }
+
+    /// Tasks and views learn of events only here, so a bundle that is taken back leaves them alone.
+    fn commit(&mut self, bundle: Option<BundleId>) {
+        let Test { entities, agenda, .. } = &mut self.test;
+        self.views.hear(entities.commit(bundle).inspect(|(key, event)| agenda.hear(key, event)));
     }
 
     /// Holds a command to the rules of the bundle that is open, if one is.
@@ -340,9 +367,10 @@ impl World {
             Err((code, message)) => return Ok(refusal(code, message, place_of(&made))),
         };
         let reply = self.told(key, &task.command, outcome, &answer)?;
-        let sizes = [&task.request, &answer].into_iter().chain(&after).map(Json::len);
+        let tasks = made.tasks().cloned();
+        let sizes = [&task.request, &answer].into_iter().chain(&after).chain(&tasks).map(Json::len);
         self.test.unsettled_bytes += COMMAND_OVERHEAD + sizes.sum::<usize>();
-        let happened = Happened { before, task, outcome, answer, after };
+        let happened = Happened { before, task, outcome, answer, after, tasks };
         if made.event_outcome().is_some() {
             let values =
                 made.unique().map(|change| change.after.iter().map(|one| one.hash).collect());
@@ -350,6 +378,10 @@ impl World {
         }
         self.test.unrepeated.entry(key.entity_type.clone()).or_default().push(happened);
         Ok(reply)
+    }
+
+    async fn settle_where_much_waits(&mut self) -> anyhow::Result<()> {
+        if self.test.unsettled_bytes > UNSETTLED_MAX { self.settle().await } else { Ok(()) }
     }
 
     /// Checks that all commands so far can be repeated, and that all views take them.

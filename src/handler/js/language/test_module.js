@@ -6,17 +6,25 @@ const BEGINNING = Date.parse("2026-01-01T00:00:00Z");
 const OPTIONS = ["id", "ifVersion"];
 const tests = [];
 // What commands are sent with.
-const circumstances = { now: BEGINNING, caller: null };
+const circumstances = { now: BEGINNING, caller: null, isMoving: false };
+// By the names of addresses, for the test that runs.
+const standIns = new Map();
 let isRunning = false;
+
+// Has an error begin where a handler has failed.
+const placed = (error, code, details) => {
+  if (code === "handler-failed" && details?.place) {
+    error.stack = `at ${details.place}\n${error.stack}`;
+  }
+  return error;
+};
 
 class Refusal extends Error {
   constructor(code, message, details, of) {
     super(`${of} was refused with ${code}: ${message}`);
     this.code = code;
     this.told = { code, message, details };
-    if (code === "handler-failed" && details?.place) {
-      this.stack = `at ${details.place}\n${this.stack}`;
-    }
+    placed(this, code, details);
   }
 }
 
@@ -92,6 +100,9 @@ export function entity(type, id) {
     get version() {
       return ask("version", type, id)[0];
     },
+    get tasks() {
+      return ask("tasks", type, id)[0];
+    },
     is(wanted, options = {}) {
       compare(`${name} is not as wanted`, part(ask("state", type, id)[0], wanted), wanted);
       const { version } = only(options, ["version"]);
@@ -161,6 +172,54 @@ export function together(body) {
   return returned;
 }
 
+const later = (by, name) => {
+  if (!isRunning) throw new Error(`${name} stands outside of a test; each one has its own clock`);
+  if (circumstances.isMoving) throw new Error(`${name} cannot stand in the stand-in of a call`);
+  return circumstances.now + ask("move", by)[0];
+};
+
+const answerTo = ({ task, to, call: sent }) => {
+  const standIn = standIns.get(to);
+  if (!standIn) {
+    const example = `answer("${to}", (call) => ({ status: 200 }))`;
+    throw new Error(`the task ${task} calls ${to}, which has no stand-in: ${example}`);
+  }
+  const given = call(() => standIn(sent), "answer");
+  if (given === null) return null;
+  if (!Number.isInteger(given?.status) || given.status < 100 || given.status > 599) {
+    const wanted = "{ status, body }, or null for no answer";
+    throw new TypeError(`the stand-in of ${to} has to return ${wanted}, not ${show(given)}`);
+  }
+  const { status, body = "" } = only(given, ["status", "body"]);
+  return { status, body };
+};
+
+export function advance(by) {
+  const end = later(by, "advance");
+  const runAll = () => {
+    for (let due; (due = ask("due", circumstances.now, end)[0]); ) {
+      circumstances.now = due.time;
+      const [details, code, message] = ask("fire", due.time, due.call ? answerTo(due) : null);
+      // It is no Refusal: nobody has sent it, and a server would try it again and again.
+      if (code !== undefined) throw placed(new Error(message), code, details);
+    }
+  };
+  under("isMoving", true, runAll, "advance");
+  circumstances.now = end;
+}
+
+export function pause(by) {
+  circumstances.now = later(by, "pause");
+}
+
+export function answer(to, standIn) {
+  if (!isRunning) throw new Error("answer stands outside of a test; each one begins with nothing");
+  if (typeof to !== "string" || typeof standIn !== "function") {
+    throw new TypeError('answer takes an address and a function: ("mail", (call) => …)');
+  }
+  standIns.set(to, standIn);
+}
+
 export function view(name, query = "") {
   const pair = (entry) => entry.map(encodeURIComponent).join("=");
   const text = typeof query === "string" ? query : Object.entries(query).map(pair).join("&");
@@ -197,7 +256,8 @@ Object.assign(runner, {
   unbox: (value) => (value instanceof Map || value instanceof Set ? undefined : value),
   run(place) {
     const { body, stack } = tests[place];
-    Object.assign(circumstances, { now: BEGINNING, caller: null });
+    Object.assign(circumstances, { now: BEGINNING, caller: null, isMoving: false });
+    standIns.clear();
     isRunning = true;
     ask("forget");
     try {

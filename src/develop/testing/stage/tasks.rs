@@ -1,0 +1,188 @@
+//! Runs the tasks of a test as a server would, one at a time. The test asks what is `due`, lets its
+//! stand-in answer where that is a call, and has it fired. No request is ever sent.
+
+use super::{World, plain, read, refusal};
+use crate::calls::{Call, Destination, Options};
+use crate::core::tasks::{Cause, Firing, OutsideCall, Pending, TaskKey, Timer, Wanted};
+use crate::core::{CommandName, EntityKey, Json, Task};
+use crate::develop::show;
+use crate::handler::js::test_file::Reply;
+use anyhow::{Context, ensure};
+use humantime_serde::re::humantime::parse_duration;
+use serde_json::{Value, json};
+
+/// Milliseconds between two tries of a call, doubling from the first to the second.
+const PAUSE_FIRST: i64 = 5000;
+const PAUSE_MAX: i64 = 2 * 3_600_000;
+/// A hundred years.
+const MOVE_MAX: f64 = 36_525.0 * 86_400_000.0;
+
+/// By how many milliseconds the clock is moved.
+pub(super) fn duration(by: &Option<Json>) -> anyhow::Result<i64> {
+    let found = match read(by, "a time")? {
+        Value::String(text) => parse_duration(&text).ok().map(|time| time.as_millis() as f64),
+        other => other.as_f64(),
+    };
+    let found = found.filter(|time| (0.0..=MOVE_MAX).contains(time));
+    found.map(|time| time.ceil() as i64).with_context(|| {
+        let got = show::short(by.as_ref());
+        format!("the clock moves forwards, by milliseconds or a text such as \"10m\", not by {got}")
+    })
+}
+
+fn firing(task: &TaskKey, Pending { set, planned, .. }: &Pending) -> Firing {
+    let (task, version, planned) = (task.clone(), set.version, *planned);
+    Firing { task, version, planned, next: None, missed: 0, cause: Cause::Due }
+}
+
+impl World {
+    /// The next task up to `end`: when it runs, and what a stand-in is to answer.
+    pub(super) fn due(&mut self, now: i64, end: i64) -> anyhow::Result<Reply> {
+        self.test.due = self.test.agenda.next(end)?;
+        let Some((task, pending)) = &self.test.due else { return Ok(Json::null().into()) };
+        let mut told = json!({"time": pending.due.max(now), "task": task.to_string()});
+        if let Wanted::Call(call) = wanted(task, pending)?
+            && self.why_not_sent(task, pending, &call, pending.due.max(now)).is_none()
+        {
+            told["to"] = call.to.into();
+            told["call"] = json!({
+                "id": pending.set.webhook_id,
+                "path": call.path,
+                "url": call.url,
+                "body": call.body.parse::<Value>()?,
+                "attempt": self.test.agenda.attempts(task) + 1,
+            });
+        }
+        Ok(plain(told))
+    }
+
+    /// Runs that task, unless the stand-in has ended it meanwhile. `answer` is that of the stand-in.
+    /// The refusal is that of a command which has failed.
+    pub(super) async fn fire(&mut self, now: i64, answer: Value) -> anyhow::Result<Reply> {
+        let due = self.test.due.take().filter(|(task, seen)| self.test.agenda.has(task, seen));
+        let Some((task, pending)) = due else { return Ok(Json::null().into()) };
+        let (own, firing) = (&task.entity, firing(&task, &pending));
+        match wanted(&task, &pending)? {
+            Wanted::Timer(Timer { on: None, .. })
+                if self.test.entities.get(own).state.is_none() =>
+            {
+                self.test.agenda.remove(&task);
+            }
+            Wanted::Timer(Timer { times, run, request, on }) => {
+                let (next, missed) = times.next(own, pending.planned, now).unzip();
+                let firing = Firing { next, missed: missed.unwrap_or(0), ..firing };
+                return self.send(&firing, on.as_ref().unwrap_or(own), run, request, now).await;
+            }
+            Wanted::Call(call) => {
+                let told = self.note_try(&task, &pending, &call, answer, now);
+                if let Some((then, request)) = call.then.zip(told) {
+                    let request = Json::from_serialize(&request).map_err(anyhow::Error::msg)?;
+                    return self.send(&firing, own, then, request, now).await;
+                }
+            }
+        }
+        Ok(Json::null().into())
+    }
+
+    fn give_up_at(&self, pending: &Pending, call: &OutsideCall) -> i64 {
+        let settings = self.config.calls.get(&call.to).cloned().unwrap_or_default();
+        pending.planned + settings.give_up.as_millis() as i64
+    }
+
+    /// Why a call that is due is given up without a try.
+    fn why_not_sent(
+        &self,
+        task: &TaskKey,
+        pending: &Pending,
+        call: &OutsideCall,
+        now: i64,
+    ) -> Option<String> {
+        let settings = self.config.calls.get(&call.to);
+        let is_anywhere = settings.map_or(call.url.is_some(), |settings| settings.any);
+        let settings = settings.cloned().unwrap_or_default();
+        // It is only asked whether the call may go where it wants to.
+        let destination = Destination::new(Options {
+            url: "http://stand-in.invalid".parse().ok().filter(|_| !is_anywhere),
+            keys: None,
+            headers: Default::default(),
+            ca: None,
+            timeout: settings.timeout,
+            give_up: settings.give_up,
+            running_max: settings.running_max,
+        });
+        let (path, url) = (call.path.as_deref(), call.url.as_deref());
+        if let Err(reason) = destination.url_of(&Call { id: "", version: 0, path, url, body: "" }) {
+            return Some(reason.into());
+        }
+        let is_late = now >= self.give_up_at(pending, call) && call.then.is_some();
+        self.test.agenda.reason(task).filter(|_| is_late).map(str::to_owned)
+    }
+
+    /// Notes what came of a call that was due; the request of `then`, where it has ended.
+    fn note_try(
+        &mut self,
+        task: &TaskKey,
+        pending: &Pending,
+        call: &OutsideCall,
+        mut answer: Value,
+        now: i64,
+    ) -> Option<Value> {
+        let (not_sent, end) =
+            (self.why_not_sent(task, pending, call, now), self.give_up_at(pending, call));
+        let attempts = self.test.agenda.attempts(task) + u32::from(not_sent.is_none());
+        let has_ended = not_sent.is_some() || now >= end;
+        let reason = match (not_sent, answer["status"].as_u64(), &call.then) {
+            (Some(reason), ..) => reason,
+            (_, Some(200..300), None) => {
+                self.test.agenda.remove(task);
+                return None;
+            }
+            (_, Some(status @ (200..300 | 400..500)), Some(_))
+                if !matches!(status, 408 | 425 | 429) =>
+            {
+                answer["attempts"] = attempts.into();
+                return Some(answer);
+            }
+            (_, Some(status), _) => format!("status {status}"),
+            (_, None, _) => "no answer".into(),
+        };
+        if has_ended && call.then.is_some() {
+            return Some(json!({"failed": reason, "attempts": attempts}));
+        }
+        let pause = (PAUSE_FIRST << attempts.saturating_sub(1).min(20)).min(PAUSE_MAX);
+        let due = (!has_ended).then(|| end.min(now + pause));
+        self.test.agenda.retry(task, (attempts, reason), due);
+        None
+    }
+
+    async fn send(
+        &mut self,
+        firing: &Firing,
+        key: &EntityKey,
+        command: CommandName,
+        request: Json,
+        now: i64,
+    ) -> anyhow::Result<Reply> {
+        let EntityKey { entity_type, entity_id } = key;
+        let what = format!("the task {} runs {entity_type}/{entity_id} {command}", firing.task);
+        self.known(entity_type.as_str(), entity_id.as_str()).context(what.clone())?;
+        let reads = &self.handlers[entity_type].description().reads;
+        ensure!(!reads.contains(&command), "{what}, which only reads");
+        self.commands += 1;
+        let task = Task { now, ..Task::new(firing.command_id(), command, request) };
+        let reply = self.run(key, self.test.entities.get(key), task).await?;
+        // A rejection is recorded, and so an answer.
+        let is_recorded = self.test.entities.recorded(key, &firing.command_id()).is_some();
+        if let Some((code, message)) = reply.refusal.filter(|_| !is_recorded) {
+            let message = format!("{what}, which fails with {code}: {message}");
+            return Ok(refusal(&code, message, reply.document.parse()?));
+        }
+        self.commit(None);
+        self.settle_where_much_waits().await?;
+        Ok(Json::null().into())
+    }
+}
+
+fn wanted(task: &TaskKey, pending: &Pending) -> anyhow::Result<Wanted> {
+    Wanted::parse(&task.name, pending.set.options.as_str()).map_err(anyhow::Error::msg)
+}
