@@ -31,7 +31,7 @@ pub async fn dev(args: &DevArgs) -> anyhow::Result<()> {
     }
     config.console.enabled = true;
     project::entities(&config)?;
-    project::start_log(&config)?;
+    project::start_log_with(&config, ",quokka::fired=debug")?;
     let _lock = take_data(args)?;
     let settings = args.folders.config.clone().unwrap_or("quokka.toml".into());
     let watch = Watch::new(&config, vec![seeds::FILE.into(), settings.clone()]);

@@ -47,10 +47,15 @@ pub fn entities(config: &Config) -> anyhow::Result<&Path> {
 
 /// Logs only what went wrong and what handlers print, unless another level was asked for.
 pub fn start_log(config: &Config) -> anyhow::Result<()> {
+    start_log_with(config, "")
+}
+
+/// The same, and what `more` of a filter asks for.
+pub fn start_log_with(config: &Config, more: &str) -> anyhow::Result<()> {
     let mut level = config.log.level.clone();
     if level == Config::default().log.level {
         // Modules are loaded several times, and their warnings are shown once.
-        level = "warn,quokka::handler::console=debug,quokka::handler::js::load=off".into();
+        level = format!("warn,quokka::handler::console=debug,quokka::handler::js::load=off{more}");
     }
     Ok(logging::init(&logging::Options { format: config.log.format, level })?)
 }

@@ -6,7 +6,7 @@ use super::command::{CommandError, handler_time};
 use super::run::Run;
 use super::shared::PartitionContext;
 use crate::core::tasks::{Effects, Firing, first_overtaken};
-use crate::core::{Event, Failure, Partition};
+use crate::core::{Event, EventOutcome, Failure, Partition};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -55,6 +55,9 @@ impl Alarms {
 
     /// After the commit of these events.
     pub(super) fn hear(&self, partition: &Partition, events: &[Event]) {
+        if tracing::enabled!(target: "quokka::fired", tracing::Level::DEBUG) {
+            events.iter().for_each(|event| log_fired(partition, event));
+        }
         if events.iter().any(|event| Firing::of(&event.command_id).is_none()) {
             *self.last_client.lock() = Some(Instant::now());
         }
@@ -68,6 +71,20 @@ impl Alarms {
             }
         }
     }
+}
+
+/// What `quokka dev` shows of a command that a task has fired.
+fn log_fired(Partition { entity_type, .. }: &Partition, event: &Event) {
+    let Some(Firing { task, .. }) = Firing::of(&event.command_id) else { return };
+    let outcome = match event.outcome {
+        EventOutcome::Accepted => "accepted".to_owned(),
+        EventOutcome::Rejected => {
+            let rejection: serde_json::Value = event.response.parse().unwrap_or_default();
+            format!("rejected with {}", rejection["code"].as_str().unwrap_or_default())
+        }
+    };
+    let Event { entity_id, command, .. } = event;
+    tracing::debug!(target: "quokka::fired", "the task {task} ran {entity_type}/{entity_id} {command}: {outcome}");
 }
 
 impl Batch {

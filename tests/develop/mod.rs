@@ -3,5 +3,6 @@
 mod dev;
 mod project;
 mod replay;
+mod tasks;
 mod testing;
 mod typed;

@@ -1,6 +1,6 @@
 //! A folder in which somebody works, and the program run there.
 
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, PipeWriter};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
@@ -62,8 +62,18 @@ impl Project {
     }
 
     pub fn start(&self, arguments: &[&str]) -> Running {
-        let mut child = self.command(arguments).stdout(Stdio::piped()).spawn().unwrap();
-        let (printed, (tell, lines)) = (BufReader::new(child.stdout.take().unwrap()), channel());
+        self.start_piped(arguments, |_| Stdio::inherit())
+    }
+
+    /// With its log among what it prints, as in a terminal.
+    pub fn start_with_log(&self, arguments: &[&str]) -> Running {
+        self.start_piped(arguments, |pipe| pipe.try_clone().unwrap().into())
+    }
+
+    fn start_piped(&self, arguments: &[&str], log: fn(&PipeWriter) -> Stdio) -> Running {
+        let (printed, pipe) = std::io::pipe().unwrap();
+        let child = self.command(arguments).stderr(log(&pipe)).stdout(pipe).spawn().unwrap();
+        let (printed, (tell, lines)) = (BufReader::new(printed), channel());
         std::thread::spawn(move || {
             printed.lines().map_while(Result::ok).try_for_each(|line| tell.send(line))
         });

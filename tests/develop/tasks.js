@@ -1,0 +1,108 @@
+// Follows the lines that `tasks.rs` puts before it.
+
+const BEGINNING = Date.parse("2026-01-01T00:00:00Z");
+const times = (one) => one.state.runs.map(({ at }) => at);
+const requests = (one) => one.state.runs.map(({ request }) => request);
+
+test("timers run in their order, each at its time, with what they set", () => {
+  by({ subject: "ann" }, () => {
+    a.set(["late", { in: "3s", run: "note", request: 3 }]);
+    a.set(["early", { at: BEGINNING + 1000, run: "note", request: 1 }]);
+    a.set(["relay", { in: "2s", request: { in: 0, request: 2 } }]);
+    b.set(["note", { in: 2500, on: ["clock", "a"], request: "of b" }]);
+    advance(2999);
+  });
+  equal([times(a), requests(a)], [[1000, 2100, 2500], [1, 2, "of b"]]);
+  const task = { name: "early", planned: BEGINNING + 1000, missed: 0 };
+  equal(a.state.runs[0], { at: 1000, request: 1, task, caller: null });
+  const options = { in: "3s", run: "note", request: 3 };
+  const planned = BEGINNING + 3000;
+  equal([a.tasks, b.tasks], [{ late: { options, planned, due: planned, attempts: 0 } }, {}]);
+  advance(1);
+  a.note();
+  equal([times(a).slice(3), Date.now(), a.tasks], [[3000, 3000], planned, {}]);
+});
+
+test("a timer is cancelled, replaced, rejected, or goes with its entity", () => {
+  a.set(["note", { in: 1 }]);
+  a.set(["note", { in: 5 }]);
+  a.set(["fail", { in: 1 }]);
+  a.cancel("fail");
+  a.set(["refuse", { in: 1 }]);
+  b.set(["fail", { every: "1s" }]);
+  b.remove();
+  advance("1h");
+  equal([times(a), a.version, a.tasks, b.tasks], [[5], 7, {}, {}]);
+  b.is(null);
+});
+
+test("a bundle that is taken back sets and cancels nothing, nor does a repeated command", () => {
+  a.set(["note", { in: 1 }], { id: "x" });
+  const bundle = () => [a.cancel("note"), b.set(["note", { in: 1 }])];
+  refuses(() => together(() => [bundle(), a.refuse()]), "no");
+  equal([Object.keys(a.tasks), b.tasks], [["note"], {}]);
+  together(bundle);
+  a.set(["note", { in: 1 }], { id: "x" });
+  equal([a.tasks, Object.keys(b.tasks)], [{}, ["note"]]);
+});
+
+test("after a pause, a repeated timer runs once and is told what it missed", () => {
+  a.set(["note", { every: "1s" }]);
+  advance("2s");
+  pause(3500);
+  equal(times(a), [1000, 2000]);
+  advance(500);
+  equal(a.state.runs.slice(2).map(({ at, task }) => [at, task.missed]), [[5500, 2], [6000, 0]]);
+});
+
+test("a daily timer keeps to its zone", () => {
+  at("2026-03-28T00:00:00Z", () => {
+    a.set(["note", { daily: "12:00", zone: "Europe/Berlin" }]);
+    advance("2days");
+  });
+  const shown = times(a).map((at) => new Date(BEGINNING + at).toISOString().slice(5, 13));
+  equal(shown, ["03-28T11", "03-29T10"]);
+});
+
+test("a call is tried under one id until it is answered", () => {
+  const [calls, big] = [[], 2n ** 60n + 1n];
+  const answers = [null, { status: 429 }, { status: 503 }, { status: 404, body: big }];
+  answer("mail", (call) => answers[calls.push({ ...call, at: Date.now() - BEGINNING }) - 1]);
+  a.call(["send", { to: "mail", path: "/x", body: [big], then: "note" }]);
+  advance("1h");
+  const { id } = calls[0];
+  const sent = (at, index) => ({ id, path: "/x", url: null, body: [big], attempt: index + 1, at });
+  equal(calls, [0, 5000, 15_000, 35_000].map(sent));
+  equal([requests(a), a.tasks], [[{ status: 404, body: big, attempts: 4 }], {}]);
+});
+
+test("a call is given up after three days, or when the configuration says", () => {
+  answer("mail", () => null);
+  answer("hasty", () => ({ status: 500 }));
+  a.call(["slow", { to: "mail", then: "note" }]);
+  a.call(["fast", { to: "hasty", then: "note" }]);
+  advance("3days");
+  equal(times(a), [60_000, 3 * 86_400_000]);
+  equal(requests(a), [{ failed: "status 500", attempts: 4 }, { failed: "no answer", attempts: 46 }]);
+});
+
+test("without then, only 2xx ends a call, and else it gets stuck", () => {
+  answer("mail", ({ body }) => ({ status: body }));
+  a.call(["good", { to: "mail", body: 204 }]);
+  a.call(["bad", { to: "mail", body: 404 }]);
+  advance("10days");
+  equal([Object.keys(a.tasks), a.tasks.bad.due, a.version], [["bad"], null, 2]);
+});
+
+test("a path that a server would not call fails at once", () => {
+  a.call(["send", { to: "mail", path: "/../x", then: "note" }]);
+  advance(0);
+  equal(requests(a), [{ failed: "the path has . or .. as a part", attempts: 0 }]);
+});
+
+test("the answer to a call that was cancelled meanwhile is dropped", () => {
+  answer("mail", () => (a.cancel("send"), { status: 200 }));
+  a.call(["send", { to: "mail", then: "fail" }]);
+  advance(0);
+  a.is({}, { version: 2 });
+});
