@@ -16,7 +16,7 @@ const RESERVED: &[&str] = &[
     "Options", "Partial", "Query", "Record", "Recorded", "Reshape", "Schema", "Tested", "View",
 ];
 /// The members of `Tested`.
-const OF_TESTED: [&str; 4] = ["state", "version", "is", "given"];
+const OF_TESTED: [&str; 5] = ["state", "version", "tasks", "is", "given"];
 
 /// The text of `quokka.d.ts`.
 pub fn print(declared: &Declared) -> String {

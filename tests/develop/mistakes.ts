@@ -1,7 +1,7 @@
 // Beside the example bank, each marked line has to be an error, and no other.
 
-import { entity } from "quokka:test";
-import type { Account, View } from "../quokka";
+import { advance, answer, entity, pause } from "quokka:test";
+import type { Account, Context, View } from "../quokka";
 
 export const charge: Account.Commands["charge"]["handle"] = (state, request, context) => {
   // @ts-expect-error: a BigInt does not mix with a Number
@@ -35,3 +35,36 @@ entity("acount", "a");
 entity("account", "a").charge();
 // @ts-expect-error: misspelt
 entity("account", "a").is({ balanse: 1n });
+
+export function tasks(context: Context<Account.State>, answered: Context.Answer<{ id: string }>) {
+  context.schedule("a", { in: "10m", run: "charge", request: { amount: 1n }, on: ["account", "b"] });
+  context.schedule("a", { at: new Date(), every: 1000, spread: "1m" });
+  context.schedule("a", { daily: "03:00", zone: "UTC" });
+  context.call("a", { to: "mail", path: "/send", body: {}, then: "sent" });
+  context.cancel("a");
+  // @ts-expect-error: it does not say when
+  context.schedule("a", { run: "charge" });
+  // @ts-expect-error: one or the other
+  context.schedule("a", { in: 1, at: 1 });
+  // @ts-expect-error: the zone is missing
+  context.schedule("a", { daily: "03:00" });
+  // @ts-expect-error: misspelt
+  context.schedule("a", { in: 1, requets: 1 });
+  // @ts-expect-error: the id is missing
+  context.schedule("a", { in: 1, on: ["account"] });
+  // @ts-expect-error: it does not say whom
+  context.call("a", { path: "/send" });
+  // @ts-expect-error: one or the other
+  context.call("a", { to: "mail", path: "/send", url: "/send" });
+  // @ts-expect-error: somebody may have sent the command
+  context.task.missed;
+  // @ts-expect-error: the call may have been given up
+  answered.body.id;
+  return answered.failed === undefined ? answered.body.id : answered.failed;
+}
+
+advance("10m");
+pause(entity("account", "a").tasks.expire.planned - Date.now());
+answer("mail", ({ attempt }) => (attempt < 3 ? null : { status: 200 }));
+// @ts-expect-error: no answer is `null`
+answer("mail", () => {});

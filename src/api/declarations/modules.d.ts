@@ -41,6 +41,59 @@ export interface Context<State> {
   replaceState(state: State): void;
   /** Deletes the document, where the command is accepted. */
   delete(): void;
+  /** The timer or call that has fired this command; `null` where somebody has sent it. */
+  readonly task: Context.Task | null;
+  /** Has a command run later. It replaces this entity's timer or call of that name. */
+  schedule(name: string, options: Context.Timer): void;
+  /** Has a request sent after the commit, at least once. It replaces as `schedule` does. */
+  call(name: string, options: Context.Call): void;
+  /** Ends this entity's timer or call of that name, where there is one. */
+  cancel(name: string): void;
+}
+
+export declare namespace Context {
+  interface Task {
+    readonly name: string;
+    /** The time that this run is for, in milliseconds since 1970. */
+    readonly planned: number;
+    /** How many later times of a repeated timer it stands for as well. */
+    readonly missed: number;
+  }
+
+  /** Milliseconds, or a text such as `"10m"` or `"3days"`. */
+  type Duration = number | bigint | string;
+  /** Milliseconds since 1970, or RFC 3339. */
+  type Time = number | bigint | string | Date;
+
+  /** Once, `in` or `at`; `every`, from then on where one of those is given; or `daily`. */
+  type Timer = (
+    | { in: Duration; at?: never; every?: Duration; daily?: never; zone?: never }
+    | { in?: never; at: Time; every?: Duration; daily?: never; zone?: never }
+    | { in?: never; at?: never; every: Duration; daily?: never; zone?: never }
+    | { in?: never; at?: never; every?: never; daily: string; zone: string }
+  ) & {
+    /** Up to how much later, by the entity's id. */
+    spread?: Duration;
+    /** The command; by default, that of the timer's name. */
+    run?: string;
+    request?: unknown;
+    /** Its entity; by default, this one. */
+    on?: readonly [type: string, id: string];
+  };
+
+  /** A `path` goes behind the address; a `url` is for one that has `any = true`. */
+  type Call = ({ path?: string; url?: never } | { path?: never; url: string }) & {
+    /** A `[calls.NAME]` of the configuration. */
+    to: string;
+    body?: unknown;
+    /** The command of this entity that gets the `Answer`. */
+    then?: string;
+  };
+
+  /** The request of `then`. After `failed`, the receiver may have acted all the same. */
+  type Answer<Body = any> =
+    | { status: number; body: Body; truncated?: true; failed?: undefined; attempts: number }
+    | { status?: undefined; body?: undefined; truncated?: undefined; failed: string; attempts: number };
 }
 
 /** A command. One that creates may be given `{}`. */
@@ -80,6 +133,8 @@ export interface Accepted<Type, Name, Request, Response, State> {
   bundle?: { id: string; size: number; index: number };
   caller?: Caller;
   shape?: number;
+  /** What it set, and with `null` what it cancelled. */
+  tasks?: { [name: string]: Context.Timer | Context.Call | null };
 }
 
 /** What an event does to one document of a view. */

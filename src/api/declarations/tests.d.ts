@@ -15,6 +15,18 @@ declare module "quokka:test" {
     readonly state: State;
     /** 0 before its first event. */
     readonly version: number;
+    /** Its pending timers and calls. Times are milliseconds since 1970. */
+    readonly tasks: {
+      [name: string]: {
+        /** As the handler gave them. */
+        options: any;
+        planned: number;
+        /** `null` where it is stuck. */
+        due: number | null;
+        /** Of a call: the tries in vain. */
+        attempts: number;
+      };
+    };
     /** Fails unless these members of its state are so; `null`: unless it does not exist. */
     is(wanted: Partial<State> | null, options?: { version?: number }): void;
     /** Gives it a state without a command. */
@@ -47,6 +59,26 @@ declare module "quokka:test" {
 
   /** Sends the commands in `body` as one bundle: all happen, or none. */
   export function together<Result>(body: () => Result): Result;
+
+  /** Moves the clock by milliseconds or a text such as `"10m"`, and runs the tasks that fall due. */
+  export function advance(by: string | number): void;
+
+  /** Moves the clock and runs nothing, as while no server runs. */
+  export function pause(by: string | number): void;
+
+  /** Stands in for an address of calls from here on. `null` is no answer. */
+  export function answer(
+    to: string,
+    standIn: (call: {
+      /** The same for every try. */
+      id: string;
+      path: string | null;
+      url: string | null;
+      body: any;
+      /** From 1. */
+      attempt: number;
+    }) => { status: number; body?: unknown } | null,
+  ): void;
 
   /** Fails unless both are the same JSON. */
   export function equal(got: unknown, wanted: unknown): void;
