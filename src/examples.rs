@@ -33,8 +33,8 @@ pub const TEMPLATES: [Template; 6] = [
         "entities/tests/order.js", "seed.jsonl"),
     template!("stock": "entities/item.ts", "entities/tests/item.ts", "views/stock.ts", "seed.jsonl"),
     template!("tickets": "entities/customer.js", "entities/event.js", "entities/order.js",
-        "entities/payment.js", "entities/tests/sale.js", "views/category.js", "views/order.js",
-        "seed.jsonl"),
+        "entities/payment.js", "entities/tests/payment.js", "entities/tests/sale.js",
+        "views/category.js", "views/order.js", "seed.jsonl"),
 ];
 
 #[cfg(test)]

@@ -87,4 +87,12 @@ request 200 GET "/v1/views/order?status=paid&by=event&order=-sum.total&limit=3"
 request 200 GET "/v1/views/order?customer=bob&order=-placed_at&limit=1"
 
 echo
+echo "# Expiry and the payment provider, on servers of their own whose clock can be moved"
+if command -v "${QUOKKA:-quokka}" >/dev/null; then
+  "$(dirname "$0")/provider/try.sh"
+else
+  echo "left out, since quokka is not on the path: QUOKKA=target/release/quokka $(dirname "$0")/provider/try.sh"
+fi
+
+echo
 echo "All answers are as they should be."

@@ -1,4 +1,4 @@
-// Seats that a customer has reserved, until the order is paid or cancelled.
+// Seats that a customer has reserved, until the order is paid or cancelled, or expires after ten minutes.
 
 /** @import { Order } from "./quokka" */
 
@@ -8,24 +8,32 @@ const seats = { type: "array", items: { type: "integer", minimum: 1 }, minItems:
 const total = { type: "integer", minimum: 0, description: "whole cents" };
 const placed = { customer: id, event: id, category, seats, total };
 const members = Object.keys(placed);
-const status = { enum: ["reserved", "paid", "cancelled"] };
+const status = { enum: ["reserved", "paid", "cancelled", "expired"] };
+const nothing = { type: ["object", "null"], additionalProperties: false };
+const rejects = { not_reserved: { type: "object", properties: { status }, required: ["status"] } };
 
 export const state = {
   type: "object",
-  properties: { ...placed, status },
+  properties: { ...placed, status, payment: id },
   required: [...members, "status"],
   additionalProperties: false,
 };
 
+/** @type {(state: Order.State) => void} */
+function mustBeReserved({ status }) {
+  if (status !== "reserved") throw reject("not_reserved", `the order is ${status}`, { status });
+}
+
 /** @type {(to: Order.State["status"]) => Order.Commands["pay"]} */
 function move(to) {
   return {
-    request: { type: ["object", "null"], additionalProperties: false },
+    request: nothing,
     response: { type: "object", properties: { category, seats, total }, required: ["category", "seats", "total"] },
-    rejects: { not_reserved: { type: "object", properties: { status }, required: ["status"] } },
-    handle(state) {
-      if (state.status !== "reserved") throw reject("not_reserved", `the order is ${state.status}`, { status: state.status });
+    rejects,
+    handle(state, request, context) {
+      mustBeReserved(state);
       state.status = to;
+      context.cancel("expire");
       return { category: state.category, seats: state.seats, total: state.total };
     },
   };
@@ -37,11 +45,49 @@ export const commands = {
     creates: true,
     request: { type: "object", properties: placed, required: members, additionalProperties: false },
     response: { type: "object", properties: { status }, required: ["status"] },
-    handle(state, request) {
+    handle(state, request, context) {
       Object.assign(state, request, { status: "reserved" });
+      context.schedule("expire", { in: "10m" });
       return { status: "reserved" };
     },
   },
   pay: move("paid"),
   cancel: move("cancelled"),
+
+  due: {
+    reads: true,
+    request: nothing,
+    response: { type: "object", properties: { total }, required: ["total"] },
+    rejects,
+    handle(state) {
+      mustBeReserved(state);
+      return { total: state.total };
+    },
+  },
+
+  expire: {
+    request: nothing,
+    rejects,
+    handle(state, request, context) {
+      mustBeReserved(state);
+      state.status = "expired";
+      context.schedule("release", { in: 0, on: ["event", state.event], request: { category: state.category, seats: state.seats } });
+    },
+  },
+
+  // A payment says that the provider has taken money. The order keeps it, or has it given back.
+  settle: {
+    request: { type: "object", properties: { payment: id, amount: total }, required: ["payment", "amount"], additionalProperties: false },
+    rejects: { not_a_task: { type: "null" } },
+    handle(state, { payment, amount }, context) {
+      if (!context.task) throw reject("not_a_task", "only a payment sends this");
+      if (state.status === "reserved" && amount === state.total) {
+        Object.assign(state, { status: "paid", payment });
+        context.cancel("expire");
+      } else {
+        // A name of its own: under the same one, the refund of a second payment would replace that of the first.
+        context.schedule(`refund_${context.version}`, { in: 0, on: ["payment", payment], run: "refund" });
+      }
+    },
+  },
 };

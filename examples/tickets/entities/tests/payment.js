@@ -1,0 +1,119 @@
+import { advance, answer, entity, equal, refuses, test, together } from "quokka:test";
+
+const jazz = entity("event", "jazz");
+const order = entity("order", "o1");
+const [first, second, third] = ["p1", "p2", "p3"].map((id) => entity("payment", id));
+
+/** Reserves both seats for 5000 cents. Gives a provider that does as it is told, also where its answers get lost. */
+function begin() {
+  jazz.announce({ title: "Jazz", categories: [{ name: "stalls", price: 2500, seats: 2 }] });
+  together(() => order.place({ customer: "ann", event: "jazz", ...jazz.reserve({ category: "stalls", count: 2 }) }));
+  const provider = { holds: /** @type {Record<string, number>} */ ({}), silentOn: /** @type {string[]} */ ([]) };
+  const seen = new Set();
+  answer("provider", ({ id, path, body }) => {
+    const [, payment, action] = String(path).split("/");
+    if (body?.card === "empty") return { status: 402 };
+    if (action === "refund") delete provider.holds[payment];
+    else if (!seen.has(id)) provider.holds[payment] = (provider.holds[payment] ?? 0) + body.amount;
+    seen.add(id);
+    return provider.silentOn.includes(action) ? null : { status: 200 };
+  });
+  return provider;
+}
+
+const charge = (payment = first, card = "visa") => together(() => payment.charge({ order: "o1", amount: order.due().total, card }));
+const free = () => jazz.state.categories.stalls.free;
+
+test("a card pays in the last second, and the provider says so three times", () => {
+  const provider = begin();
+  advance("9m 59s");
+  charge();
+  advance(0);
+  first.confirm();
+  advance("1day");
+  first.confirm();
+  advance("1day");
+  order.is({ status: "paid", payment: "p1" });
+  first.is({ status: "received" });
+  equal([provider.holds, free()], [{ p1: 5000 }, 0]);
+});
+
+test("a notice pays where the answers get lost", () => {
+  const provider = begin();
+  provider.silentOn = ["charge"];
+  charge();
+  advance("1m");
+  first.confirm();
+  advance("4days");
+  order.is({ status: "paid" });
+  equal([provider.holds, free()], [{ p1: 5000 }, 0]);
+});
+
+test("an answer after the expiry leads to a refund", () => {
+  const provider = begin();
+  provider.silentOn = ["charge"];
+  charge();
+  advance("10m 1s");
+  equal([provider.holds, free()], [{ p1: 5000 }, 2]);
+  refuses(() => charge(second), "not_reserved", { status: "expired" });
+  provider.silentOn = [];
+  advance("1h");
+  order.is({ status: "expired" });
+  first.is({ status: "refunded" });
+  equal([provider.holds, free()], [{}, 2]);
+});
+
+test("without any answer, the money is asked back after three days, and again after a late notice", () => {
+  const provider = begin();
+  provider.silentOn = ["charge"];
+  charge();
+  advance("2days 23h");
+  first.is({ status: "asked" });
+  advance("2h");
+  first.is({ status: "refunded" });
+  equal([provider.holds, free()], [{}, 2]);
+  provider.holds.p1 = 5000;
+  first.confirm();
+  advance("1s");
+  equal(provider.holds, {});
+});
+
+test("a refund without an answer is left to a person", () => {
+  const provider = begin();
+  provider.silentOn = ["charge", "refund"];
+  charge();
+  advance("7days");
+  first.is({ status: "unclear" });
+  provider.silentOn = [];
+  first.confirm();
+  advance("1s");
+  first.is({ status: "refunded" });
+});
+
+test("after a card was declined, another one pays", () => {
+  const provider = begin();
+  charge(first, "empty");
+  advance("1s");
+  first.is({ status: "declined" });
+  charge(second);
+  advance("1h");
+  order.is({ status: "paid", payment: "p2" });
+  equal(provider.holds, { p2: 5000 });
+});
+
+test("of three payments at once, two go back", () => {
+  const provider = begin();
+  [first, second, third].forEach((payment) => charge(payment));
+  advance("1h");
+  equal(provider.holds, { [String(order.state.payment)]: 5000 });
+});
+
+test("neither too little money nor a caller's word pays", () => {
+  const provider = begin();
+  first.charge({ order: "o1", amount: 1, card: "visa" });
+  refuses(() => first.charge_answered({ status: 200 }), "not_a_task");
+  refuses(() => order.settle({ payment: "p1", amount: 5000 }), "not_a_task");
+  advance("1s");
+  order.is({ status: "reserved" });
+  equal(provider.holds, {});
+});
