@@ -12,7 +12,7 @@ mod hosts;
 mod lane;
 mod measure;
 mod operate;
-mod replies;
+pub(crate) mod replies;
 mod runner;
 mod start;
 pub mod status;

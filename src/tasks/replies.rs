@@ -11,12 +11,12 @@ const PAUSE_MAX: i64 = 2 * 3_600_000;
 /// The least that a call waits which was not let through to its host.
 const WAIT_MIN: i64 = 500;
 
-pub(super) fn is_success(status: u16) -> bool {
+pub(crate) fn is_success(status: u16) -> bool {
     (200..300).contains(&status)
 }
 
 /// Whether the receiver has dealt with the call, be it by a no.
-pub(super) fn is_answer(status: u16) -> bool {
+pub(crate) fn is_answer(status: u16) -> bool {
     is_success(status) || (400..500).contains(&status) && !matches!(status, 408 | 425 | 429)
 }
 
@@ -55,9 +55,14 @@ pub(super) fn millis(time: Duration) -> i64 {
     i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// Milliseconds until the next try, after so many have failed.
+/// The most milliseconds until the next try, after so many have failed.
+pub(crate) fn whole_pause(attempts: u32) -> i64 {
+    (PAUSE_FIRST << attempts.saturating_sub(1).min(20)).min(PAUSE_MAX)
+}
+
+/// A little less by chance, or as many as the receiver has asked for.
 pub(super) fn pause(attempts: u32, asked_for: Option<Duration>) -> i64 {
-    let whole = (PAUSE_FIRST << attempts.saturating_sub(1).min(20)).min(PAUSE_MAX);
+    let whole = whole_pause(attempts);
     rand::random_range(whole - whole / 5..=whole).max(asked_for.map_or(0, millis))
 }
 

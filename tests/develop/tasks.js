@@ -34,6 +34,11 @@ test("a timer is cancelled, replaced, rejected, or goes with its entity", () => 
   advance("1h");
   equal([times(a), a.version, a.tasks, b.tasks], [[5], 7, {}, {}]);
   b.is(null);
+  // A command that creates does run.
+  a.set(["note", { in: 1 }]);
+  a.remove();
+  advance("1s");
+  equal(times(a).length, 1);
 });
 
 test("a bundle that is taken back sets and cancels nothing, nor does a repeated command", () => {

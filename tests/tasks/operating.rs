@@ -35,7 +35,7 @@ struct Stage {
     /// Who asks, where the server wants to know.
     token: String,
     place: Place,
-    _folder: TempDir,
+    folder: TempDir,
 }
 
 impl Stage {
@@ -49,13 +49,7 @@ impl Stage {
         std::fs::write(&config, settings).unwrap();
         let mut setup = place.setup().entities(&entities);
         setup.config = Some(config);
-        Stage {
-            server: setup.start(),
-            client: client(),
-            token: String::new(),
-            place,
-            _folder: folder,
-        }
+        Stage { server: setup.start(), client: client(), token: String::new(), place, folder }
     }
 
     /// Sends a request such as `GET /v1/tasks`.
@@ -245,6 +239,9 @@ async fn cancel(stage: &Stage) {
     let event = &stage.told("GET /v1/entities/alarm/a/events").await["events"][1];
     let shown = ["command", "rejected", "tasks"].map(|member| event[member].clone());
     assert_eq!(shown, [json!("CANCELLED"), json!(true), json!({"x": null})]);
+    let setup = stage.place.setup().entities(&stage.folder.path().join("entities"));
+    let (is_same, said) = setup.run(&["replay"]);
+    assert!(is_same, "{said}");
 
     // Whoever is told "cancelled" has stopped it, and whoever is not has come too late.
     for id in 0..8 {

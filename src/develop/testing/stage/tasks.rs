@@ -4,16 +4,14 @@
 use super::{World, plain, read, refusal};
 use crate::calls::{Call, Destination, Options};
 use crate::core::tasks::{Cause, Firing, OutsideCall, Pending, TaskKey, Timer, Wanted};
-use crate::core::{CommandName, EntityKey, Json, Task};
+use crate::core::{CommandName, Creates, EntityKey, Json, Task};
 use crate::develop::show;
 use crate::handler::js::test_file::Reply;
+use crate::tasks::replies::{is_answer, is_success, whole_pause};
 use anyhow::{Context, ensure};
 use humantime_serde::re::humantime::parse_duration;
 use serde_json::{Value, json};
 
-/// Milliseconds between two tries of a call, doubling from the first to the second.
-const PAUSE_FIRST: i64 = 5000;
-const PAUSE_MAX: i64 = 2 * 3_600_000;
 /// A hundred years.
 const MOVE_MAX: f64 = 36_525.0 * 86_400_000.0;
 
@@ -63,8 +61,10 @@ impl World {
         let Some((task, pending)) = due else { return Ok(Json::null().into()) };
         let (own, firing) = (&task.entity, firing(&task, &pending));
         match wanted(&task, &pending)? {
-            Wanted::Timer(Timer { on: None, .. })
-                if self.test.entities.get(own).state.is_none() =>
+            Wanted::Timer(Timer { on: None, run, .. })
+                if self.test.entities.get(own).state.is_none()
+                    && self.handlers[&own.entity_type].commands().get(&run)
+                        == Some(&Creates::Never) =>
             {
                 self.test.agenda.remove(&task);
             }
@@ -131,15 +131,14 @@ impl World {
             (self.why_not_sent(task, pending, call, now), self.give_up_at(pending, call));
         let attempts = self.test.agenda.attempts(task) + u32::from(not_sent.is_none());
         let has_ended = not_sent.is_some() || now >= end;
-        let reason = match (not_sent, answer["status"].as_u64(), &call.then) {
+        let status = answer["status"].as_u64().and_then(|status| u16::try_from(status).ok());
+        let reason = match (not_sent, status, &call.then) {
             (Some(reason), ..) => reason,
-            (_, Some(200..300), None) => {
+            (_, Some(status), None) if is_success(status) => {
                 self.test.agenda.remove(task);
                 return None;
             }
-            (_, Some(status @ (200..300 | 400..500)), Some(_))
-                if !matches!(status, 408 | 425 | 429) =>
-            {
+            (_, Some(status), Some(_)) if is_answer(status) => {
                 answer["attempts"] = attempts.into();
                 return Some(answer);
             }
@@ -149,8 +148,7 @@ impl World {
         if has_ended && call.then.is_some() {
             return Some(json!({"failed": reason, "attempts": attempts}));
         }
-        let pause = (PAUSE_FIRST << attempts.saturating_sub(1).min(20)).min(PAUSE_MAX);
-        let due = (!has_ended).then(|| end.min(now + pause));
+        let due = (!has_ended).then(|| end.min(now + whole_pause(attempts)));
         self.test.agenda.retry(task, (attempts, reason), due);
         None
     }
