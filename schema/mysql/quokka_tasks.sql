@@ -10,6 +10,8 @@ CREATE TABLE IF NOT EXISTS quokka_tasks (
   due_at      BIGINT NULL COMMENT 'when it is tried next; NULL where it is stuck',
   attempts    INT UNSIGNED NOT NULL DEFAULT 0 COMMENT 'how often it was tried in vain',
   reason      VARCHAR(500) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NULL COMMENT 'why the last try was in vain',
+  first_at    BIGINT NOT NULL DEFAULT 0 COMMENT 'the time that the first run was for',
+  origin      BIGINT NOT NULL DEFAULT 0 COMMENT 'a hash of what has led to it, from which the calls of its commands get their ids',
   webhook_id  VARCHAR(36) CHARACTER SET ascii COLLATE ascii_bin NULL COMMENT 'of a call',
   options     MEDIUMTEXT CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NOT NULL COMMENT 'JSON: as the handler gave them',
   answer      MEDIUMTEXT CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NULL COMMENT 'JSON: what came of a call, while the command that gets it fails',

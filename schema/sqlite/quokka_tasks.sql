@@ -10,6 +10,8 @@ CREATE TABLE IF NOT EXISTS quokka_tasks (
   due_at      INTEGER,          -- when it is tried next; NULL where it is stuck
   attempts    INTEGER NOT NULL DEFAULT 0, -- how often it was tried in vain
   reason      TEXT,             -- why the last try was in vain
+  first_at    INTEGER NOT NULL DEFAULT 0, -- the time that the first run was for
+  origin      INTEGER NOT NULL DEFAULT 0, -- a hash of what has led to it, from which the calls of its commands get their ids
   webhook_id  TEXT,             -- of a call
   options     TEXT    NOT NULL, -- JSON: as the handler gave them
   answer      TEXT,             -- JSON: what came of a call, while the command that gets it fails

@@ -6,6 +6,7 @@ use crate::core::{Event, EventOutcome, Partition};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -19,6 +20,7 @@ pub struct Alarms {
     by_address: Mutex<HashMap<String, Arc<Notify>>>,
     /// Rings for addresses that nobody listens for.
     pub other: Notify,
+    news: AtomicU64,
     /// When a command was committed last that no task has fired.
     last_client: Mutex<Option<Instant>>,
 }
@@ -29,13 +31,20 @@ impl Alarms {
         self.by_address.lock().entry(address.to_owned()).or_default().clone()
     }
 
+    /// Changes whenever this node has set a task, or moved one.
+    pub fn news(&self) -> u64 {
+        self.news.load(Ordering::Acquire)
+    }
+
     /// A task of this address may be due.
     pub fn ring(&self, address: &str) {
+        self.news.fetch_add(1, Ordering::Release);
         self.by_address.lock().get(address).map_or(&self.other, Arc::as_ref).notify_one();
     }
 
     /// Any may be.
     pub fn ring_all(&self) {
+        self.news.fetch_add(1, Ordering::Release);
         self.by_address.lock().values().for_each(|alarm| alarm.notify_one());
         self.other.notify_one();
     }
@@ -56,6 +65,7 @@ impl Alarms {
         if events.iter().all(|event| event.tasks.is_none()) {
             return;
         }
+        self.news.fetch_add(1, Ordering::Release);
         let now = handler_time();
         for new in Effects::of(partition, events).changes.values().flatten() {
             if new.first.planned(now) < now + SOON {

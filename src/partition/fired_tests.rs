@@ -56,6 +56,7 @@ fn fired(task: &TaskKey, pending: &Pending, missed: u64) -> Command {
         next,
         missed: next.map_or(0, |_| missed),
         cause: Cause::Due,
+        origin: pending.set.origin,
     };
     let on = options["on"][1].as_str().unwrap_or(task.entity.entity_id.as_str());
     command(on, firing.command_id().as_str(), "ring")

@@ -1,6 +1,6 @@
 //! Keeps a lane for each address of the configuration, and has calls to all others be stuck.
 
-use super::calls::{Calls, UNKNOWN};
+use super::calls::{Calls, unknown};
 use super::lane::Lane;
 use super::runner::Tasks;
 use crate::calls::{self, Destination};
@@ -80,7 +80,7 @@ impl Tasks {
     /// stay: no start sends what is weeks old.
     async fn revive(&self, addresses: &mut Vec<String>) -> Result<(), StoreError> {
         while let Some(to) = addresses.last() {
-            let count = tasks::retry_stuck_for(self.store(), to, UNKNOWN).await?;
+            let count = tasks::retry_stuck_for(self.store(), to, &unknown(to)).await?;
             if count > 0 {
                 tracing::info!(to, count, "calls are made whose address was not known before");
                 self.alarms().ring(to);
@@ -101,7 +101,7 @@ impl Tasks {
             }
             let wanted = Due { address: &address, shards: Some(&own), from: 0 };
             for row in tasks::due(self.store(), wanted, -AHEAD, ROWS_MAX).await? {
-                self.stick(&row, row.attempts, UNKNOWN).await?;
+                self.stick(&row, row.attempts, &unknown(&address)).await?;
                 wait = Duration::ZERO;
             }
         }

@@ -24,9 +24,12 @@ use tokio::time::Instant;
 
 /// How many milliseconds a call stays taken beyond its time-out, for its answer to be recorded.
 const TAKEN_LONGER: i64 = 5000;
-/// Why a call is stuck until a configuration knows its `to`.
-pub(super) const UNKNOWN: &str = "the configuration has no section [calls.NAME] for this address";
 const NOT_TRIED: &str = "not tried, since other calls to its host were failing";
+
+/// Why a call is stuck until a configuration knows its `to`.
+pub(super) fn unknown(to: &str) -> String {
+    format!("the configuration has no section [calls.{to}]")
+}
 
 pub(super) struct Calls {
     tasks: Tasks,
@@ -59,7 +62,7 @@ impl Work for Calls {
         let (tasks, hosts, read_at) = (self.tasks.clone(), self.hosts.clone(), Instant::now());
         let trying = async move {
             match (tasks.destination(&row.address), row.wanted()) {
-                (None, _) => tasks.stick(&row, row.attempts, UNKNOWN).await,
+                (None, _) => tasks.stick(&row, row.attempts, &unknown(&row.address)).await,
                 (Some(to), Ok(Wanted::Call(wanted))) => {
                     Try { tasks, row, wanted, to, read_at }.run(&hosts).await
                 }
@@ -91,7 +94,7 @@ impl Try {
             body: wanted.body.as_str(),
         };
         let (is_late, last_reason) = (self.time_left() <= 0, row.reason.as_deref());
-        let last_reason = last_reason.filter(|reason| *reason != UNKNOWN);
+        let last_reason = last_reason.filter(|reason| *reason != unknown(&row.address));
         let share = options.running_max.div_ceil(if options.url.is_some() { 1 } else { 4 });
         let turn = match self.to.url_of(&call) {
             Err(reason) => Err(reason),

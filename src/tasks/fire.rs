@@ -70,8 +70,14 @@ impl Tasks {
         name: CommandName,
         request: Json,
     ) -> Result<Pending, Unrecorded> {
-        let most = self.partitions().handlers().get(entity_type).map(|code| code.entity_id_max());
-        if let Some(most) = most.filter(|most| entity_id.as_str().len() > *most) {
+        let Some(code) = self.partitions().handlers().get(entity_type).cloned() else {
+            return Err(format!("unknown entity type {entity_type}").into());
+        };
+        if !code.commands().contains_key(&name) {
+            return Err(format!("unknown-command: {entity_type} has no command {name}").into());
+        }
+        let most = code.entity_id_max();
+        if entity_id.as_str().len() > most {
             return Err(format!("ids of {entity_type} have at most {most} characters").into());
         }
         let command = Command {

@@ -53,6 +53,8 @@ pub(super) struct Lane {
     swept_at: Instant,
     /// Whether other nodes may have left tasks.
     is_helping: bool,
+    /// The news of this node when a look found no task at all, and no other node had shards.
+    empty_at: Option<u64>,
     running: JoinSet<Result<(), StoreError>>,
     under_way: HashMap<TaskKey, Id>,
     /// Whether a try could not be noted, so that its task is still due.
@@ -77,6 +79,7 @@ impl Lane {
             from: 0,
             swept_at: Instant::now(),
             is_helping: false,
+            empty_at: None,
             running: JoinSet::new(),
             under_way: HashMap::new(),
             has_failed: false,
@@ -132,7 +135,11 @@ impl Lane {
         let has_all = own.len() == usize::from(count);
         if own != self.own || self.swept_at.elapsed() > SWEEP_EVERY {
             (self.own, self.from, self.swept_at) = (own.clone(), 0, Instant::now());
-            self.is_helping = !has_all;
+            (self.is_helping, self.empty_at) = (!has_all, None);
+        }
+        let news = self.tasks.alarms().news();
+        if self.empty_at == Some(news) {
+            return Ok(LOOK_EVERY);
         }
         let address = self.address.clone();
         let all = Due { address: &address, shards: None, from: 0 };
@@ -141,6 +148,8 @@ impl Lane {
             let wanted =
                 Due { shards: Some(&own[..]).filter(|_| !has_all), from: self.from, ..all };
             let found = tasks::first_due(&*store, wanted).await?;
+            let is_empty = has_all && found.iter().all(|(_, first)| first.is_none());
+            self.empty_at = is_empty.then_some(news);
             let begins =
                 |(now, first): &(i64, Option<i64>)| first.unwrap_or(*now).min(now - LOOK_BACK);
             self.from = found.iter().map(begins).min().unwrap_or(0);

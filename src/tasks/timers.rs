@@ -2,7 +2,7 @@
 
 use super::lane::Work;
 use super::runner::Tasks;
-use crate::core::tasks::{Cause, Firing, OutsideCall, Timer, Wanted};
+use crate::core::tasks::{Cause, OutsideCall, Timer, Wanted};
 use crate::store::StoreError;
 use crate::store::tasks::Row;
 use async_trait::async_trait;
@@ -34,8 +34,7 @@ impl Work for Timers {
         let firing = row.firing(cause);
         let sent = match (row.wanted(), &row.answer) {
             (Ok(Wanted::Timer(Timer { times, run, request, on })), _) => {
-                let (next, missed) = times.next(own, row.planned_at, row.now).unzip();
-                let firing = Firing { next, missed: missed.unwrap_or(0), ..firing };
+                let firing = firing.by(&times, row.first_at, row.now);
                 tasks.send(&firing, on.as_ref().unwrap_or(own), run, request).await
             }
             (Ok(Wanted::Call(OutsideCall { then: Some(then), .. })), Some(answer)) => {

@@ -227,22 +227,26 @@ async fn an_idle_crowd(database: Database) {
     let polls: Vec<_> = (0..500).map(poll).collect();
     followers(&server, 1000.0).await;
     let mut admin = database.admin().await;
+    admin.query_drop("SET GLOBAL log_output = 'TABLE', GLOBAL general_log = 1").await.unwrap();
     // Those who have just come still read where they stand.
     let give_up = Instant::now() + Duration::from_secs(60);
     let mut before = reads(&mut admin).await;
     loop {
         tokio::time::sleep(Duration::from_secs(1)).await;
         let now = reads(&mut admin).await;
-        if now - std::mem::replace(&mut before, now) < 10 {
+        if now.0 - std::mem::replace(&mut before, now).0 < 10 {
             break;
         }
         assert!(Instant::now() < give_up, "they never come to rest");
     }
     let began = Instant::now();
     tokio::time::sleep(Duration::from_secs(5)).await;
-    let asked = reads(&mut admin).await - before;
+    let after = reads(&mut admin).await;
+    let (asked, of_tasks) = (after.0 - before.0, after.1 - before.1);
     let seconds = began.elapsed().as_secs_f64();
-    assert!((asked as f64) < 10.0 * seconds, "{asked} reads in {seconds} s");
+    admin.query_drop("SET GLOBAL general_log = 0").await.unwrap();
+    assert!(asked > 0 && (asked as f64) < 10.0 * seconds, "{asked} reads in {seconds} s");
+    assert!((of_tasks as f64) < 2.5 * seconds, "{of_tasks} looks for tasks in {seconds} s");
     // All of them hear of the next commit.
     post(&client(), &server.base, "account/a/deposit", "d-2", r#"{"amount":1}"#).await.unwrap();
     for stream in &mut streams {
@@ -255,12 +259,14 @@ async fn an_idle_crowd(database: Database) {
     }
 }
 
-/// Reads that the server was asked for. Opening a connection, as one that idled for too long is,
-/// asks for none.
-async fn reads(admin: &mut mysql_async::Conn) -> u64 {
-    let row: (String, u64) =
-        admin.query_first("SHOW GLOBAL STATUS LIKE 'Com_select'").await.unwrap().unwrap();
-    row.1
+/// Reads that the server was asked for: all but the looks for tasks, and those. Opening a
+/// connection, as one that idled for too long is, asks for none.
+async fn reads(admin: &mut mysql_async::Conn) -> (u64, u64) {
+    let count = "SELECT COUNT(*), COUNT(IF(argument LIKE '%quokka_tasks%', 1, NULL)) \
+        FROM mysql.general_log WHERE thread_id <> CONNECTION_ID() \
+        AND (argument LIKE 'SELECT%' OR argument LIKE '(SELECT%')";
+    let (all, of_tasks): (u64, u64) = admin.query_first(count).await.unwrap().unwrap();
+    (all - of_tasks, of_tasks)
 }
 
 async fn followers(server: &Server, count: f64) {

@@ -293,7 +293,7 @@ async fn stuck(place: Place) {
     command(&server, "b/pay", json!({"to": "post"})).await;
     for id in ["a", "b"] {
         let row = table.once(id, |row| row.due_at.is_none()).await;
-        assert!(row.reason.unwrap().contains("no section [calls.NAME]"));
+        assert!(row.reason.unwrap().contains("no section [calls."));
     }
 
     // Without `then`, a no is a failure.

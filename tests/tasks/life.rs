@@ -3,6 +3,7 @@
 use super::timed::*;
 use crate::archive::{archive, execute, rows, with_archive};
 use crate::support::place::{Place, on_each_engine};
+use crate::support::quokka::{client, get, post, send};
 use quokka::store;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -31,9 +32,8 @@ async fn erased_deleted_archived(place: Place) {
     assert_eq!(rows(&place, "bell WHERE entity_id = 'stays' AND version = 1").await, 0);
     assert_eq!(bells.events("stays").await[0]["tasks"]["other"], on("erased"));
 
-    let erase =
-        crate::support::quokka::client().delete(format!("{}/v1/entities/bell/erased", server.base));
-    let reply = crate::support::quokka::send(erase).await.unwrap();
+    let erase = client().delete(format!("{}/v1/entities/bell/erased", server.base));
+    let reply = send(erase).await.unwrap();
     assert_eq!(reply.status, 200, "{}", reply.body);
     assert_eq!(pending(&place, "entity_id = 'erased'").await, 0);
     assert_eq!(rows(&place, "bell WHERE entity_id = 'erased' AND tasks IS NOT NULL").await, 0);
@@ -140,3 +140,31 @@ async fn restored(place: Place) {
 }
 
 on_each_engine!(after_a_restore_timers_go_on_and_calls_are_held, restored);
+
+/// Two databases stand for one that went back: the same command leads to the same calls, at other
+/// times and versions. Nobody knows their address, so they stay.
+async fn handled_again(place: Place) {
+    let (code, mut ids) = (Code::new(), Vec::new());
+    for (detours, place) in [(0, Place::sqlite().unwrap()), (2, place)] {
+        let server = code.on(&place).start();
+        let bells = Bells::at(&server.base);
+        for _ in 0..detours {
+            bells.ok("a/set", Value::Null).await;
+        }
+        let bill = json!({"in": 0, "every": "1h", "request": {"then": {"charge": {"to": "bank"}}}});
+        let trial = json!({"trial": {"in": 0, "run": "ring", "request": {"then": {"ring": bill}}}});
+        let client = client();
+        let sent = post(&client, &server.base, "bell/a/change", "c-1", &trial.to_string()).await;
+        assert_eq!(sent.unwrap().status, 200);
+        for runs in [2, 3] {
+            bells.rung("a", runs).await;
+            let listed = get(&client, &server.base, "/v1/entities/bell/a/tasks").await.unwrap();
+            ids.push(listed.json()["tasks"][0]["webhook_id"].as_str().unwrap().to_owned());
+            let run = bells.post("entities/bell/a/tasks/ring/run", "application/json", "".into());
+            assert_eq!(run.await.status, 200);
+        }
+    }
+    assert!(ids[0] != ids[1] && ids[..2] == ids[2..], "{ids:?}");
+}
+
+on_each_engine!(a_call_behind_timers_has_the_same_id_when_all_happens_again, handled_again);

@@ -22,7 +22,9 @@ async fn own_and_other(place: Place) {
     let planned = seen(&rung, "planned");
     assert!(planned >= committed_at(&set) + 150, "{set} {rung}");
     assert!(seen(&rung, "now") >= planned && committed_at(&rung) >= planned, "{rung}");
-    assert_eq!(rung["command_id"], format!("bell/a ring 1 {planned}"));
+    assert!(
+        rung["command_id"].as_str().unwrap().starts_with(&format!("bell/a ring 1 {planned} #"))
+    );
     assert_eq!((&rung["response"]["name"], seen(&rung, "missed")), (&json!("ring"), 0));
     assert_eq!((&rung["response"]["caller"], rung.get("tasks")), (&Value::Null, None));
     assert_eq!(pending(&place, "name = 'ring'").await, 0);
@@ -114,7 +116,8 @@ async fn failing(place: Place) {
     let lost = json!({"in": 0, "on": ["nothing", "x"]});
     let early = json!({"in": 0, "on": ["bell", "b"], "run": "ring"});
     bells.ok("a/change", json!({"ring": {"in": 0}, "lost": lost, "early": early})).await;
-    for reason in ["handler-failed: %the bell is broken", "unknown entity type", "entity-not-found"]
+    for reason in
+        ["handler-failed: %the bell is broken", "unknown entity type nothing", "entity-not-found"]
     {
         until_pending(&place, &format!("attempts > 0 AND reason LIKE '{reason}%'"), 1).await;
     }

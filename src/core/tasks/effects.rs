@@ -24,8 +24,10 @@ pub struct NewTask {
     pub first: First,
     /// How many milliseconds after the commit it is due at the earliest.
     pub pause: i64,
-    /// The `webhook-id` of a call. It comes from the command id, so it is the same where a restored
-    /// database handles the command again.
+    /// Comes from its name and from the id of the command that set it; where that was fired, from
+    /// [`Firing::origin`].
+    pub origin: u64,
+    /// The `webhook-id` of a call, which comes from the same.
     pub webhook_id: Option<String>,
     /// As the event has them.
     pub options: Json,
@@ -53,6 +55,8 @@ pub struct Effects {
 pub struct Pending {
     /// As it was set.
     pub set: NewTask,
+    /// The time that its first run was for.
+    pub first_at: i64,
     /// The time that its next run is for.
     pub planned: i64,
     /// When that run is due.
@@ -83,23 +87,28 @@ impl Effects {
     pub fn add(&mut self, partition: &Partition, event: &Event) {
         let firing = Firing::of(&event.command_id);
         let pause = if firing.is_some() { CHAIN_PAUSE } else { 0 };
+        let fired_by = firing.as_ref().map(|firing| firing.origin);
         self.fired.extend(firing);
         for (task, options) in changed_by(partition, event) {
             let wanted = options.and_then(|options| Wanted::parse(&task.name, options).ok());
             let new = wanted.zip(options).map(|(wanted, options)| {
+                let hash = Sha256::digest(match fired_by {
+                    Some(origin) => format!("{task} fired {origin}"),
+                    None => format!("{task} {}", event.command_id),
+                });
+                let origin = hash.last_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes));
                 let (address, first, webhook_id) = match wanted {
                     Wanted::Timer(timer) => {
                         (String::new(), timer.times.first(&task.entity, event.handled_at), None)
                     }
                     Wanted::Call(call) => {
-                        let hash = Sha256::digest(format!("{task} {}", event.command_id));
                         let id = format!("msg_{}", data_encoding::HEXLOWER.encode(&hash[..16]));
                         (call.to, First::In(0), Some(id))
                     }
                 };
                 let (shard, version) = (partition.shard, event.version);
                 let options = Json::trusted(options);
-                NewTask { shard, version, address, first, pause, webhook_id, options }
+                NewTask { shard, version, address, first, pause, origin, webhook_id, options }
             });
             self.changes.insert(task, new);
         }
@@ -130,7 +139,7 @@ impl Effects {
             tasks.remove(task);
             if let Some(set) = change.clone() {
                 let (planned, due) = set.times(now);
-                tasks.insert(task.clone(), Pending { set, planned, due });
+                tasks.insert(task.clone(), Pending { set, first_at: planned, planned, due });
             }
         }
         true

@@ -1,5 +1,6 @@
 //! The ids of commands that tasks fire. They hold spaces, so no caller can send one.
 
+use super::times::Times;
 use crate::core::{CommandId, CommandName, EntityId, EntityKey, EntityType, Json, Version};
 use std::fmt;
 
@@ -39,7 +40,7 @@ pub enum Cause {
 }
 
 /// All that the id of a fired command says: `order/o1 release 3 1767225600000`, then
-/// `next TIME missed COUNT` where it is repeated, then `early` or `cancelled`.
+/// `next TIME missed COUNT` where it is repeated, then `early` or `cancelled`, then `#ORIGIN`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Firing {
     /// The task.
@@ -54,19 +55,30 @@ pub struct Firing {
     pub missed: u64,
     /// Why now.
     pub cause: Cause,
+    /// Stands for this run and all that has led to it, back to the command of a caller. Unlike
+    /// version and time, it is the same where a database that went back comes to the run again.
+    pub origin: u64,
 }
 
 impl Firing {
+    /// The run at `now` of a timer with these times, the first of which was `first_at`.
+    #[must_use]
+    pub fn by(self, times: &Times, first_at: i64, now: i64) -> Firing {
+        let (next, missed) = times.next(&self.task.entity, self.planned, now).unzip();
+        let origin = self.origin.wrapping_add_signed(times.name_of_run(first_at, self.planned));
+        Firing { next, missed: missed.unwrap_or(0), origin, ..self }
+    }
+
     /// The id of its command.
     pub fn command_id(&self) -> CommandId {
-        let Firing { task, version, planned, next, missed, cause } = self;
+        let Firing { task, version, planned, next, missed, cause, origin } = self;
         let repeated = next.map(|next| format!(" next {next} missed {missed}")).unwrap_or_default();
         let cause = match cause {
             Cause::Due => "",
             Cause::Early => " early",
             Cause::Cancelled => " cancelled",
         };
-        CommandId::trusted(&format!("{task} {version} {planned}{repeated}{cause}"))
+        CommandId::trusted(&format!("{task} {version} {planned}{repeated}{cause} #{origin:016x}"))
     }
 
     /// What a command id says; none for that of any other command.
@@ -75,7 +87,8 @@ impl Firing {
         let (entity, rest) = command_id.as_str().split_at(space);
         let (entity_type, entity_id) = entity.split_once('/')?;
         let words: Vec<&str> = rest[1..].split(' ').collect();
-        let [name, version, planned, rest @ ..] = words.as_slice() else { return None };
+        let [name, version, planned, rest @ .., origin] = words.as_slice() else { return None };
+        let origin = u64::from_str_radix(origin.strip_prefix('#')?, 16).ok()?;
         let (next, missed, rest) = match rest {
             ["next", next, "missed", missed, rest @ ..] => {
                 (Some(next.parse().ok()?), missed.parse().ok()?, rest)
@@ -94,7 +107,7 @@ impl Firing {
         };
         let task = TaskKey { entity, name: CommandName::trusted(name) };
         let (version, planned) = (version.parse().ok()?, planned.parse().ok()?);
-        Some(Firing { task, version, planned, next, missed, cause })
+        Some(Firing { task, version, planned, next, missed, cause, origin })
     }
 
     /// The time that its handler sees, on a node whose clock shows `now`.

@@ -102,6 +102,11 @@ impl Members<'_> {
     }
 
     fn duration(&self, name: &str) -> Result<Option<i64>, String> {
+        let text = self.0.get(name).map_or("", |raw| raw.get());
+        let mut units = text.split(|character: char| !character.is_ascii_alphabetic());
+        if units.any(|unit| unit == "M" || unit.starts_with("month") || unit.starts_with('y')) {
+            return Err(format!("{name} takes no months or years, which differ in length: use at"));
+        }
         let read = |text: &str| Some(parse_duration(text).ok()?.as_millis() as f64);
         match self.milliseconds(name, "milliseconds, or a text such as \"10m\"", read)? {
             Some(time) if time > AHEAD_MAX as f64 => Err(format!("{name} is over ten years")),

@@ -125,6 +125,9 @@ fn what_cannot_be_meant_is_refused() {
         (r#"{"delay":5}"#, "there is no option delay"),
         (r#"{"in":null}"#, "in must be milliseconds"),
         (r#"{"in":"soon"}"#, "in must be milliseconds"),
+        (r#"{"every":"1month"}"#, "no months or years"),
+        (r#"{"in":"1h 1M"}"#, "no months or years"),
+        (r#"{"in":"2years"}"#, "no months or years"),
         (r#"{"in":1e300}"#, "over ten years"),
         (r#"{"at":1798761600}"#, "at must be milliseconds since 1970"),
         (r#"{"at":"2027-01-01T00:00:00"}"#, "at must be"),
@@ -164,11 +167,20 @@ fn the_id_of_a_fired_command_says_all_and_fits_its_column() {
         entity_id: EntityId::trusted(&"i".repeat(64)),
     };
     let task = TaskKey { entity: longest, name: CommandName::trusted(&"n".repeat(48)) };
-    let far = Timestamp::MAX.as_millisecond();
+    let far = time("5000-01-01T00:00Z");
     for cause in [Cause::Due, Cause::Early, Cause::Cancelled] {
         for (next, missed) in [(None, 0), (Some(far), far as u64 / 100)] {
-            let task = task.clone();
-            let firing = Firing { task, version: u64::MAX, planned: far, next, missed, cause };
+            let (task, next) = (task.clone(), next.filter(|_| cause != Cause::Cancelled));
+            let missed = next.map_or(0, |_| missed);
+            let firing = Firing {
+                task,
+                version: 99_999_999_999_999,
+                planned: far,
+                next,
+                missed,
+                cause,
+                origin: u64::MAX,
+            };
             let id = firing.command_id();
             assert!(id.as_str().len() <= crate::core::ids::COMMAND_ID_MAX, "{id}");
             assert!(CommandId::new(id.as_str()).is_err());

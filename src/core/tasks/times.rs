@@ -88,6 +88,15 @@ impl Times {
         }
     }
 
+    /// Tells the run for `planned` from the others: by its day, or by how far it is from the first.
+    pub(super) fn name_of_run(&self, first_at: i64, planned: i64) -> i64 {
+        match self.rule {
+            Rule::Once(_) => 0,
+            Rule::Every(..) => planned - first_at,
+            Rule::Daily(..) => planned,
+        }
+    }
+
     fn offset(&self, EntityKey { entity_type, entity_id }: &EntityKey) -> i64 {
         if self.spread == 0 {
             return 0;

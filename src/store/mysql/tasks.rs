@@ -13,7 +13,8 @@ const NAMED_MAX: usize = 400;
 const TIMES_ANEW: &str =
     "planned_at = VALUES(planned_at), due_at = VALUES(due_at), attempts = 0, reason = NULL";
 const REST_ANEW: &str = "version = VALUES(version), address = VALUES(address), \
-    webhook_id = VALUES(webhook_id), options = VALUES(options), answer = NULL";
+    webhook_id = VALUES(webhook_id), options = VALUES(options), answer = NULL, \
+    origin = VALUES(origin), first_at = VALUES(first_at)";
 
 /// For appends that share a transaction: about the tasks of those entities that are `here`.
 pub(super) fn statements(all: &[&Effects], is_here: impl Fn(&EntityId) -> bool) -> Vec<Statement> {
@@ -39,7 +40,7 @@ pub(super) fn statements(all: &[&Effects], is_here: impl Fn(&EntityId) -> bool) 
     }
     if !moved.is_empty() {
         statements.push(upsert(&moved, TIMES_ANEW, |statement, (firing, next)| {
-            stand_in(statement, firing).sql(&format!("{next},GREATEST({next},@quokka_now))"));
+            stand_in(statement, firing).sql(&format!("{next},GREATEST({next},@quokka_now),0)"));
         }));
     }
     statements.extend(gone.chunks(NAMED_MAX).map(delete));
@@ -55,7 +56,7 @@ pub(super) fn statements(all: &[&Effects], is_here: impl Fn(&EntityId) -> bool) 
 fn upsert<T>(items: &[T], changes: &str, row: impl Fn(&mut Statement, &T)) -> Statement {
     let mut statement = Statement::new(
         "INSERT INTO quokka_tasks (entity_type, entity_id, name, shard, version, address, \
-         webhook_id, options, planned_at, due_at) VALUES ",
+         origin, webhook_id, options, planned_at, due_at, first_at) VALUES ",
     );
     statement.list(items, row).sql(" ON DUPLICATE KEY UPDATE ").sql(changes);
     statement
@@ -69,7 +70,7 @@ fn lock(fired: &[&Firing]) -> Statement {
     let if_same = "version = IF(LENGTH(options) > 0 AND version = VALUES(version) \
         AND planned_at = VALUES(planned_at), version, NULL)";
     upsert(&twice, if_same, |statement, firing| {
-        stand_in(statement, firing).sql(&format!("{},NULL)", firing.planned));
+        stand_in(statement, firing).sql(&format!("{},NULL,0)", firing.planned));
     })
 }
 
@@ -91,21 +92,23 @@ fn key<'s>(statement: &'s mut Statement, TaskKey { entity, name }: &TaskKey) -> 
 
 /// All but the times of a row that only stands for one that is there.
 fn stand_in<'s>(statement: &'s mut Statement, firing: &Firing) -> &'s mut Statement {
-    key(statement, &firing.task).sql(",0,").number(firing.version).sql(",'',NULL,'',")
+    key(statement, &firing.task).sql(",0,").number(firing.version).sql(",'',0,NULL,'',")
 }
 
 fn row(statement: &mut Statement, task: &TaskKey, new: &NewTask) {
-    let NewTask { shard, version, address, first, pause, webhook_id, options } = new;
+    let NewTask { shard, version, address, first, pause, origin, webhook_id, options } = new;
     key(statement, task).sql(",").number(shard.0.into()).sql(",").number(*version).sql(",");
-    statement.text(address).sql(",").text_or_null(webhook_id.as_deref()).sql(",");
+    statement.text(address).sql(",").sql(itoa::Buffer::new().format(origin.cast_signed()));
+    statement.sql(",").text_or_null(webhook_id.as_deref()).sql(",");
     statement.text(options.as_str()).sql(",");
     statement.sql(&match first {
-        First::In(wait) if wait >= pause => format!("@quokka_now+{wait},planned_at)"),
-        First::In(wait) => format!("@quokka_now+{wait},@quokka_now+{pause})"),
-        First::At(time) => format!("{time},GREATEST({time},@quokka_now+{pause}))"),
+        First::In(wait) if wait >= pause => format!("@quokka_now+{wait},planned_at"),
+        First::In(wait) => format!("@quokka_now+{wait},@quokka_now+{pause}"),
+        First::At(time) => format!("{time},GREATEST({time},@quokka_now+{pause})"),
         First::NextOf([first, second, third]) => format!(
             "IF(@quokka_now<{first},{first},IF(@quokka_now<{second},{second},{third})),\
-             GREATEST(planned_at,@quokka_now+{pause}))"
+             GREATEST(planned_at,@quokka_now+{pause})"
         ),
     });
+    statement.sql(",planned_at)");
 }

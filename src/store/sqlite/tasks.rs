@@ -11,8 +11,9 @@ const MOVE_ON: &str = "UPDATE quokka_tasks \
 const REMOVE: &str =
     "DELETE FROM quokka_tasks WHERE entity_type = ?1 AND entity_id = ?2 AND name = ?3";
 const SET: &str = "INSERT OR REPLACE INTO quokka_tasks \
-    (entity_type, entity_id, name, shard, version, address, webhook_id, options, planned_at, due_at) \
-    VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10)";
+    (entity_type, entity_id, name, shard, version, address, webhook_id, options, planned_at, due_at, \
+    origin, first_at) \
+    VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?9)";
 
 fn key(TaskKey { entity, name }: &TaskKey) -> [&str; 3] {
     [entity.entity_type.as_str(), entity.entity_id.as_str(), name.as_str()]
@@ -49,8 +50,13 @@ pub(super) fn write(connection: &Connection, effects: &Effects, now: i64) -> rus
             continue;
         };
         let ((planned, due), version) = (new.times(now), new.version.cast_signed());
+        let origin = new.origin.cast_signed();
         let (id, options) = (&new.webhook_id, new.options.as_str());
-        run(SET, task, &[&new.shard.0, &version, &new.address, id, &options, &planned, &due])?;
+        run(
+            SET,
+            task,
+            &[&new.shard.0, &version, &new.address, id, &options, &planned, &due, &origin],
+        )?;
     }
     Ok(())
 }

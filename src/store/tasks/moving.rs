@@ -13,7 +13,7 @@ const ROWS_MAX: usize = 2000;
 const BYTES_MAX: usize = 8 << 20;
 
 const KEYS: [&str; 3] = ["entity_type", "entity_id", "name"];
-const OTHERS: [&str; 10] = [
+const OTHERS: [&str; 12] = [
     "shard",
     "version",
     "address",
@@ -21,6 +21,8 @@ const OTHERS: [&str; 10] = [
     "due_at",
     "attempts",
     "reason",
+    "first_at",
+    "origin",
     "webhook_id",
     "options",
     "answer",
@@ -71,6 +73,8 @@ pub async fn put(store: &dyn Store, rows: &[Row]) -> Result<(), StoreError> {
             row.due_at.into(),
             row.attempts.into(),
             Value::String(row.reason.clone()),
+            row.first_at.into(),
+            row.origin.cast_signed().into(),
             Value::String(row.webhook_id.clone()),
             text(row.options.as_str()),
             Value::String(row.answer.as_ref().map(ToString::to_string)),

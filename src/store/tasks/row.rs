@@ -43,6 +43,10 @@ pub struct Row {
     pub attempts: u32,
     /// Why, the last time.
     pub reason: Option<String>,
+    /// The time that its first run was for.
+    pub first_at: i64,
+    /// As [`NewTask::origin`].
+    pub origin: u64,
     /// Of a call.
     pub webhook_id: Option<String>,
     /// As the handler gave them.
@@ -57,7 +61,7 @@ impl Row {
     /// As an event sets it that is committed at `now`.
     pub fn new(task: TaskKey, new: NewTask, now: i64) -> Row {
         let (planned_at, due_at) = new.times(now);
-        let NewTask { version, address, webhook_id, options, .. } = new;
+        let NewTask { version, address, origin, webhook_id, options, .. } = new;
         let (due_at, attempts, reason, answer) = (Some(due_at), 0, None, None);
         Row {
             task,
@@ -67,6 +71,8 @@ impl Row {
             due_at,
             attempts,
             reason,
+            first_at: planned_at,
+            origin,
             webhook_id,
             options,
             answer,
@@ -82,14 +88,14 @@ impl Row {
     /// Its last run.
     pub fn firing(&self, cause: Cause) -> Firing {
         let (task, version, planned) = (self.task.clone(), self.version, self.planned_at);
-        Firing { task, version, planned, next: None, missed: 0, cause }
+        Firing { task, version, planned, next: None, missed: 0, cause, origin: self.origin }
     }
 
     /// The beginning of a statement whose rows [`Row::read`] takes.
     pub(super) fn select(dialect: Dialect) -> String {
         format!(
             "SELECT entity_type, entity_id, name, version, address, planned_at, due_at, attempts, \
-             reason, webhook_id, options, answer, {} FROM {TABLE}",
+             reason, first_at, origin, webhook_id, options, answer, {} FROM {TABLE}",
             now(dialect)
         )
     }
@@ -104,6 +110,8 @@ impl Row {
             due_at: cells.optional("due_at")?,
             attempts: cells.number("attempts")?,
             reason: cells.optional("reason")?,
+            first_at: cells.number("first_at")?,
+            origin: cells.number::<i64>("origin")?.cast_unsigned(),
             webhook_id: cells.optional("webhook_id")?,
             options: Json::trusted(cells.text("options")?),
             answer: cells.optional::<String>("answer")?.map(Json::trusted),

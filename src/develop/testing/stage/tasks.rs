@@ -30,7 +30,7 @@ pub(super) fn duration(by: &Option<Json>) -> anyhow::Result<i64> {
 
 fn firing(task: &TaskKey, Pending { set, planned, .. }: &Pending) -> Firing {
     let (task, version, planned) = (task.clone(), set.version, *planned);
-    Firing { task, version, planned, next: None, missed: 0, cause: Cause::Due }
+    Firing { task, version, planned, next: None, missed: 0, cause: Cause::Due, origin: set.origin }
 }
 
 impl World {
@@ -69,8 +69,7 @@ impl World {
                 self.test.agenda.remove(&task);
             }
             Wanted::Timer(Timer { times, run, request, on }) => {
-                let (next, missed) = times.next(own, pending.planned, now).unzip();
-                let firing = Firing { next, missed: missed.unwrap_or(0), ..firing };
+                let firing = firing.by(&times, pending.first_at, now);
                 return self.send(&firing, on.as_ref().unwrap_or(own), run, request, now).await;
             }
             Wanted::Call(call) => {
