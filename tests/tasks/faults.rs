@@ -53,6 +53,7 @@ async fn both_fire(place: Place) {
     assert_eq!(pending(&place, "1 = 1").await, 0);
     let raced = runs(&place).await;
     set_many(&bells[0], 200).await;
+    set_many(&bells[1], 100).await;
     make_due(&place, 0).await;
     until_pending(&place, "1 = 1", 0).await;
     assert_eq!(runs(&place).await, raced + 200);

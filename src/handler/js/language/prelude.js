@@ -269,6 +269,7 @@
     },
   };
   [schedule, call, cancel].forEach(harden);
+  const notFired = { value: null };
 
   // Runs one command: [true, response, state, a rejection that was not thrown, whether it deletes, its tasks], or [false, code, message, details, the rejection made last]; whatever else is thrown is a failure.
   const invoke = (handle, command, state, request, entityId, version, commandId, commandTime, caller, task) => {
@@ -278,13 +279,12 @@
     noTasks = command.reads ? "the command only reads" : undefined;
     let isRunning = true;
     let isDeleted = false;
-    const context = freeze({
+    const context = {
       entityId,
       version,
       commandId,
       now: commandTime,
       caller: freezeDocument(caller),
-      task: freeze(task),
       random,
       schedule,
       call,
@@ -301,7 +301,10 @@
         }
         isDeleted = true;
       },
-    });
+    };
+    // Not enumerable, so that a handler which stores its context gets the members that it always got.
+    defineProperty(context, "task", task ? { value: freeze(task) } : notFired);
+    freeze(context);
     try {
       const response = apply(handle, command, [state, request, context]);
       isRunning = false;
