@@ -13,6 +13,11 @@ fn main() {
     let given = Some(setting("SOURCE_COMMIT")).filter(|commit| !commit.is_empty());
     let commit = given.or_else(checked_out).unwrap_or_else(|| "unknown".into());
     println!("cargo::rustc-env=BUILT_FROM={commit:.7}");
+    // Development builds have no debug assertions, and check what they have to by this.
+    println!("cargo::rustc-check-cfg=cfg(development)");
+    if setting("PROFILE") == "debug" {
+        println!("cargo::rustc-cfg=development");
+    }
     // Unoptimised code has megabytes of relocations, which each server and handler process would
     // read and apply. Tests hold this program to limits of memory.
     if setting("PROFILE") == "debug" && setting("TARGET").ends_with("-linux-gnu") {

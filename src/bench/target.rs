@@ -132,7 +132,7 @@ impl Target {
 /// Writes a new xid; allocates nothing.
 pub(super) fn fresh_id(id: &mut [u8; ID_LENGTH]) {
     let written = write!(&mut id[..], "{}", xid::new());
-    debug_assert!(written.is_ok(), "an xid has {ID_LENGTH} characters");
+    assert!(written.is_ok() || !cfg!(development), "an xid has {ID_LENGTH} characters");
 }
 
 /// Where ids go in the text of a template. Neither comes in any JSON or header.

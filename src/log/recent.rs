@@ -118,7 +118,8 @@ impl Recent {
         self.bytes += entries.iter().map(|entry| entry.weight()).sum::<usize>();
         self.order.extend(entries.iter().map(|_| partition.clone()));
         let end = self.end_mut(partition);
-        debug_assert!(
+        #[cfg(development)]
+        assert!(
             entries
                 .iter()
                 .zip(end.head + 1..)
