@@ -62,6 +62,11 @@ impl Alarms {
         if events.iter().any(|event| Firing::of(&event.command_id).is_none()) {
             *self.last_client.lock() = Some(Instant::now());
         }
+        self.expect_tasks(partition, events);
+    }
+
+    /// After an append of these events that has, or may have, committed.
+    pub(super) fn expect_tasks(&self, partition: &Partition, events: &[Event]) {
         if events.iter().all(|event| event.tasks.is_none()) {
             return;
         }

@@ -6,8 +6,9 @@
 //! told.
 //!
 //! What is there of a bundle's command ids tells whether it happened: all or none. Where only some
-//! are recorded, they were used outside of it.
+//! are recorded, they were used outside of it, or the database has lost the others (`bundle_id`).
 
+use super::bundle_id;
 use super::command::{BundleError, BundleResult, Bundled, CommandError, Refusal, handler_time};
 use super::handlers::HandlersInForce;
 use super::metrics;
@@ -38,6 +39,8 @@ pub(super) struct Bundle {
     pub looks_first: bool,
     /// Whether an append was sent whose outcome is not known, so that the bundle may be committed.
     pub is_unknown: bool,
+    /// Whether an append met a key that a repetition of it may have taken.
+    pub may_have_landed: bool,
     /// As [`super::batch::Batch::may_still_land`].
     pub may_still_land: bool,
     /// Whether it is known that no earlier try of the same command ids is recorded.
@@ -79,13 +82,14 @@ impl Bundle {
     ) -> Bundle {
         let began = Instant::now();
         Bundle {
-            id: BundleId(xid::new().to_string().into()),
+            id: bundle_id::new(&commands),
             now: handler_time(),
             deadline: began + limit,
             began,
             was_tried: false,
             looks_first: false,
             is_unknown: false,
+            may_have_landed: false,
             may_still_land: false,
             is_first: AtomicBool::new(commands.iter().all(|bundled| bundled.command.is_fresh_id)),
             goes_alone: false,

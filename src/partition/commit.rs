@@ -18,6 +18,8 @@ use tokio::time::Instant;
 /// How often an append that the database aborted (deadlock, lock time-out) is sent again before
 /// callers are told that it did not happen.
 const INTERRUPTIONS_MAX: u32 = 5;
+/// How often an append that stays undecided is logged.
+const WARN_EVERY: Duration = Duration::from_secs(30);
 
 /// The outcome of an append.
 pub(super) enum Commit {
@@ -53,7 +55,16 @@ impl PartitionContext {
     /// that certainly did not happen is given up where another try would end after `deadline`, so
     /// that callers are told while they still wait.
     pub(super) async fn commit(&self, events: &[Event], deadline: Instant) -> Commit {
+        let outcome = self.append_until_decided(events, deadline).await;
+        if matches!(outcome, Commit::Taken { .. } | Commit::GaveUp(CommandError::OutcomeUnknown)) {
+            self.shared.alarms.expect_tasks(&self.partition, events);
+        }
+        outcome
+    }
+
+    async fn append_until_decided(&self, events: &[Event], deadline: Instant) -> Commit {
         let started = Instant::now();
+        let mut warned_at: Option<Instant> = None;
         let _under_way = self.shared.under_way.begin();
         let mut patience = self.patience();
         let mut backoff = Backoff::new();
@@ -80,7 +91,8 @@ impl PartitionContext {
                     return Commit::Taken { was_unknown };
                 }
                 AppendError::Unknown(reason) => {
-                    if !was_unknown {
+                    if warned_at.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
+                        warned_at = Some(Instant::now());
                         tracing::warn!(partition = %self.partition, events = events.len(), reason, "outcome of an append unknown; appending again until it is decided");
                     }
                     was_unknown = true;

@@ -105,7 +105,11 @@ impl PartitionContext {
         own: &[Event],
     ) -> Result<Found, CommandError> {
         self.look_at_archive().await?;
-        if !self.may_have_landed(own) && self.shared.log.archived().edition != run.archive.edition {
+        // The next try does not look up ids that the server has made.
+        let is_fresh = |index: &usize| batch.leaders[*index].command.is_fresh_id;
+        let may_hold_fresh = self.may_have_landed(own) && run.indices.iter().any(is_fresh);
+        let is_outdated = self.shared.log.archived().edition != run.archive.edition;
+        if own.is_empty() && !may_hold_fresh && is_outdated {
             // The next try looks beside the batch for what is in files, and keys protect the rest.
             return Ok(Found { any_found: false, any_moved: true });
         }

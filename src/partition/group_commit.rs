@@ -15,6 +15,7 @@ use crate::store::{AppendError, StoreError};
 use futures_util::future::try_join3;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
@@ -75,6 +76,9 @@ impl Group {
                 drop(shown);
                 return self.answer(run, &appends).await;
             };
+            if matches!(error, AppendError::PositionTaken | AppendError::KeyTaken) {
+                self.note_conflict(&appends);
+            }
             match error {
                 // Whether it was another writer or these very bundles, the next look tells.
                 AppendError::PositionTaken if !was_unknown && tries_left > 0 => {
@@ -130,6 +134,20 @@ impl Group {
                 AppendError::Refused(reason) => {
                     return Ok(self.blame(BundleError::Whole(CommandError::Internal(reason))));
                 }
+            }
+        }
+    }
+
+    /// The key may have been taken by an earlier attempt of this append, or by a proxy that sent it
+    /// twice.
+    fn note_conflict(&mut self, appends: &Appends) {
+        for (partition, events) in appends {
+            self.inner.shared.alarms.expect_tasks(partition, events);
+        }
+        if self.inner.shared.store.may_repeat_appends() {
+            for bundle in &mut self.bundles {
+                bundle.may_have_landed = true;
+                bundle.is_first.store(false, Ordering::Relaxed);
             }
         }
     }

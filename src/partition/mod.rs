@@ -20,6 +20,7 @@ mod alarms;
 mod batch;
 mod bundle;
 mod bundle_guards;
+mod bundle_id;
 mod bundle_plan;
 mod bundle_run;
 #[cfg(test)]

@@ -5,9 +5,10 @@
 //! archived files. Else the keys tell when the group is appended, which costs new bundles nothing.
 
 use super::bundle::Recorded;
+use super::bundle_id;
 use super::bundle_plan::Part;
 use super::bundle_run::LeftOut;
-use super::command::{BundleError, Bundled, Refusal};
+use super::command::{BundleError, Bundled, CommandError, Refusal};
 use super::group::Group;
 use crate::core::{
     Answer, CommandId, EntityId, EntityType, EventOutcome, Failure, Json, LoadedEntity, Partition,
@@ -109,8 +110,8 @@ impl Group {
             let Bundled { entity_type, command, .. } = &of.commands[*index];
             // An id that the server has just made is not there, unless this bundle brought it
             // there.
-            if !reads && wanted(*bundle) && !of.is_told() && (of.is_unknown || !command.is_fresh_id)
-            {
+            let may_be_there = of.is_unknown || of.may_have_landed || !command.is_fresh_id;
+            if !reads && wanted(*bundle) && !of.is_told() && may_be_there {
                 by_type.entry(entity_type).or_default().push(number);
             }
         }
@@ -148,6 +149,31 @@ impl Group {
             }
         }
         answers
+    }
+
+    /// Whether `stored` is an event of an earlier attempt of this very bundle, some of whose other
+    /// events are missing.
+    async fn is_damaged(&self, bundle: usize, stored: &StoredEvent) -> Result<bool, StoreError> {
+        let of = &self.bundles[bundle];
+        let Some(part) = &stored.event.bundle else { return Ok(false) };
+        let is_fresh = |number: usize| {
+            of.commands[self.plan.commands[number].index].command.is_fresh_id
+        };
+        let is_retry = bundle_id::is_of(&part.id, &of.commands)
+            && !self.plan.writing(bundle).any(is_fresh)
+            && self.plan.writing(bundle).count() == part.size as usize;
+        if part.id != of.id && !is_retry {
+            return Ok(false);
+        }
+        // An erasure removes command ids too, and the cached states may not show it yet.
+        for Bundled { entity_type, command, .. } in &of.commands {
+            let id = std::slice::from_ref(&command.entity_id);
+            let newest = self.inner.shared.store.newest(entity_type, id, usize::MAX).await?;
+            if newest.iter().flatten().any(|stored| stored.event.is_erased()) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Answers a bundle whose command ids are recorded. False where it has to be looked at again.
@@ -190,6 +216,15 @@ impl Group {
                         index,
                         reason: Refusal::Failed(Failure::Erased),
                     }),
+                    None if self.is_damaged(bundle, &event).await? => {
+                        let id = event.event.bundle.as_ref().map(|part| part.id.0.as_str());
+                        tracing::error!(
+                            bundle = id,
+                            "the database holds only some events of a bundle: run `quokka verify`"
+                        );
+                        let reason = "only some events of the bundle are recorded";
+                        Err(BundleError::Whole(CommandError::Internal(reason.into())))
+                    }
                     None => {
                         let answer =
                             Answer::of(self.partition_of(commands.start + index), &event.event);

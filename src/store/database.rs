@@ -3,6 +3,7 @@
 use super::error::{OpenError, StoreError};
 use super::events::EventStore;
 use super::lease::Lease;
+use super::pin::ServerPin;
 use super::sql::{Cells, Dialect, Sql};
 use crate::core::{EntityId, EntityType, ShardCount, ShardId};
 use async_trait::async_trait;
@@ -93,8 +94,15 @@ pub trait SqlStore: Send + Sync + 'static {
     fn write_bytes_max(&self) -> usize;
 
     /// Runs statements one after another; returns how many rows they touched. Where one fails, those
-    /// before it may have happened.
+    /// before it may have happened. Fails if the database server has changed since
+    /// [`ServerPin::current`].
     async fn execute(&self, statements: Vec<Sql>) -> Result<u64, StoreError>;
+
+    /// Whether this node has seen a failover or a restart of the database server since the pin. If
+    /// so, whatever was read or written before may be lost.
+    fn has_server_changed(&self, _pin: ServerPin) -> bool {
+        false
+    }
 
     /// Reads rows, up to the one that reaches `bytes_max`.
     async fn select(&self, statement: Sql, bytes_max: usize) -> Result<Vec<Cells>, StoreError>;

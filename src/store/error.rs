@@ -112,6 +112,9 @@ mod mysql_code {
     /// and a binary log of statements alone, which takes nothing that was written at the isolation
     /// level READ COMMITTED.
     pub const NO_ACCESS: [u16; 4] = [1142, 1143, 1146, 1665];
+    /// A limit is exhausted before a statement runs: a quota of the user, or the number of prepared
+    /// statements, which all programs on the server share.
+    pub const EXHAUSTED: [u16; 2] = [1226, 1461];
     /// The table cannot grow, since the disk is full: the statement is undone.
     pub const FULL: u16 = 1114;
     /// There is no such procedure; and this user may not run it.
@@ -271,6 +274,7 @@ pub(super) fn mysql_append_error(error: &mysql_async::Error) -> AppendError {
             AppendError::Unavailable(text)
         }
         mysql_code::FULL => AppendError::Unavailable(text),
+        code if mysql_code::EXHAUSTED.contains(&code) => AppendError::Unavailable(text),
         code if mysql_code::DATA.contains(&code) => AppendError::Refused(text),
         _ => AppendError::Unknown(text),
     }
@@ -288,6 +292,19 @@ pub(super) fn mysql_call_error(error: &mysql_async::Error) -> AppendError {
         }
         error => mysql_append_error(error),
     }
+}
+
+/// The number of an error that may fail every append while the readiness probe succeeds. The probe
+/// itself finds a server that is read-only or full.
+pub(super) fn mysql_lasting_code(error: &mysql_async::Error) -> Option<u16> {
+    let is_refusal =
+        matches!(mysql_append_error(error), AppendError::Unavailable(_) | AppendError::Unknown(_));
+    mysql_code_of(error).filter(|_| is_refusal && !mysql_is_read_only(error) && !mysql_is_full(error))
+}
+
+/// Whether a statement put NULL into a column that takes none.
+pub(super) fn mysql_is_null(error: &mysql_async::Error) -> bool {
+    mysql_code_of(error) == Some(mysql_code::NULL)
 }
 
 /// Whether the statement was killed.

@@ -68,6 +68,12 @@ impl Sql {
     pub fn plain(text: impl Into<String>) -> Sql {
         Sql { text: text.into(), values: Vec::new() }
     }
+
+    /// Whether it creates or drops a table or a view. Comments may come first.
+    pub(super) fn changes_schema(&self) -> bool {
+        let first = self.text.lines().find(|line| !line.starts_with("--")).unwrap_or_default();
+        first.starts_with("CREATE ") || first.starts_with("DROP ")
+    }
 }
 
 /// A value, as each engine takes it.

@@ -28,7 +28,7 @@ fn of_tablet(error: &Error) -> Option<&str> {
 
 /// The error of the MySQL server behind the tablet. The statement that is quoted after it holds
 /// documents, which may look like errors.
-fn of_mysql(error: &Error) -> Option<ServerError> {
+pub(super) fn of_mysql(error: &Error) -> Option<ServerError> {
     let (said, _statement) = of_tablet(error)?.split_once(": Sql: \"")?;
     let (message, numbers) = said.split_once("(errno ")?;
     let (code, state) = numbers.split_once(") (sqlstate ")?;

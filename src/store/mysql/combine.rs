@@ -22,7 +22,7 @@ use crate::core::{EntityType, Event, Guards, Partition};
 use crate::store::error::AppendError;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use std::collections::{HashMap, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore, oneshot};
@@ -217,10 +217,18 @@ impl Inner {
         let Some(queue) = state.queues.get_mut(entity_type) else { return Vec::new() };
         let (mut bytes, mut count) = (0, 0);
         let archive = queue.front().map(|first| first.append.archive);
+        // A statement checks all fired tasks before it changes any, so two appends that share it
+        // could both take the same task.
+        let mut tasks = HashSet::new();
         let fits = queue
             .iter()
             .map(|queued| &queued.append)
             .take_while(|next| Some(next.archive) == archive)
+            .take_while(|next| {
+                let fired = next.effects.fired.iter().map(|firing| &firing.task);
+                let own: HashSet<_> = fired.chain(next.effects.changes.keys()).collect();
+                own.into_iter().all(|task| tasks.insert(task))
+            })
             .take_while(|next| {
                 bytes += next.rows.len();
                 count += next.count;
@@ -241,9 +249,8 @@ impl Inner {
         let shared: Vec<&Append> = appends.iter().map(|queued| &queued.append).collect();
         let outcome = self.send(&shared, LockWait::Short).await;
         drop(turn);
-        // vtgate may have sent it twice, so that the key was taken by the statement itself.
-        let may_have_landed = self.pool.is_vitess()
-            && matches!(outcome, Err(AppendError::PositionTaken | AppendError::KeyTaken));
+        // vtgate or a proxy may have sent it twice, so that the statement took the key itself.
+        let may_have_landed = matches!(outcome, Err(AppendError::PositionTaken | AppendError::KeyTaken));
         match outcome {
             Err(
                 AppendError::PositionTaken

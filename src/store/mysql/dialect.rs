@@ -43,12 +43,13 @@ const ALWAYS: &str = "SET NAMES utf8mb4, \
 /// - messages are in the language in which the name of a key stands last;
 /// - COMMIT neither begins another transaction, in which later appends would be lost, nor closes
 ///   the connection;
+/// - SHOW GRANTS quotes names;
 /// - statements have no time limits of the server's;
 /// - a frozen client loses its session.
 const ON_A_SERVER: &str = "lc_messages = 'en_US', \
     /*!80000 transaction_isolation = 'READ-COMMITTED', transaction_read_only = 0, max_execution_time = 0, */ \
     /*M! tx_isolation = 'READ-COMMITTED', tx_read_only = 0, max_statement_time = 0, */ \
-    foreign_key_checks = 1, completion_type = 'NO_CHAIN', \
+    foreign_key_checks = 1, sql_quote_show_create = 1, completion_type = 'NO_CHAIN', \
     sql_select_limit = 18446744073709551615, group_concat_max_len = 65536, \
     wait_timeout = 60, net_read_timeout = 30";
 /// By default, vtgate commits a transaction shard by shard, and may leave a part of it.

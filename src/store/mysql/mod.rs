@@ -27,6 +27,7 @@ mod open;
 mod over_shards;
 mod pool;
 mod privileges;
+mod refusals;
 mod rows;
 mod server;
 mod statement;

@@ -66,6 +66,7 @@ pub(super) async fn prepare(pool: &Pool, options: &Options) -> Result<LogIdentit
     warn_of_risks(pool);
     let prepared = async {
         create_tables(pool).await?;
+        pool.identify().await.map_err(unavailable)?;
         agree_on_settings(pool, options).await
     };
     naming_privileges(pool, prepared.await).await

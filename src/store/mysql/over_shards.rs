@@ -1,9 +1,14 @@
 //! Appends through vtgate.
 //!
-//! What is more than one INSERT is one text from BEGIN to COMMIT, which vtgate runs to its end
-//! without waiting for the sender. It goes from one database shard to the next in the order of their
-//! ranges, so that no two wait for each other on different servers, where nobody would see the
-//! deadlock. With more than one of them, the commit has two phases.
+//! An append is one text from BEGIN to COMMIT, which vtgate runs to its end without waiting for the
+//! sender. It goes from one database shard to the next in the order of their ranges, so that no two
+//! wait for each other on different servers, where nobody would see the deadlock. With more than one
+//! of them, the commit has two phases.
+//!
+//! Even a single INSERT needs the transaction. When a tablet dies, MySQL rolls back its prepared
+//! transactions, and Vitess redoes them later. An autocommit INSERT that was waiting for one of
+//! their locks would commit in between and take its keys, so half of a bundle would be lost. Only a
+//! keyspace of one shard never has a prepared transaction.
 
 use super::append_all::{archive_of, guards_of, inserts};
 use super::database_shard::DatabaseShard;
@@ -27,7 +32,7 @@ pub(super) async fn send_one(
 ) -> Result<(), AppendError> {
     let claims = guards::for_claims(guards);
     let unchanged = guards::for_unchanged(guards.iter().flat_map(|guards| &guards.unchanged));
-    if claims.is_empty() && unchanged.is_empty() && tasks.is_empty() {
+    if shard.is_alone() && claims.is_empty() && unchanged.is_empty() && tasks.is_empty() {
         let outcome = pool.append(insert.as_bytes(), LockWait::Long).await;
         return outcome.map_err(|failure| append_error_by(failure, insert_error));
     }

@@ -10,9 +10,13 @@
 //! `wait_timeout`, and a statement sent then would have an unknown outcome. Nothing is retried
 //! here.
 
+mod incarnation;
+mod writes;
+
 use super::address::Address;
 use super::database_shard::DatabaseShard;
 use super::dialect::{Dialect, select_for_vitess};
+use super::refusals::Refusals;
 use super::server::Server;
 use crate::store::error::{
     mysql_connect_text, mysql_is_duplicate_key, mysql_is_full, mysql_is_login_refused,
@@ -26,7 +30,7 @@ use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{timeout, timeout_at};
 
 /// How long a connection may lie idle and still be used again; well below the session's
@@ -45,6 +49,9 @@ const DISCONNECT_MAX: Duration = Duration::from_secs(1);
 /// How long a statement waits at most for a lock: of rows, or of the whole server, such as a backup
 /// takes.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// How long the settings of a server are trusted.
+const SETTINGS_AGE_MAX: Duration = Duration::from_secs(5);
 
 /// For how long a server that had no room on its disk is thought to have none.
 const FULL_FOR: Duration = Duration::from_secs(1);
@@ -182,6 +189,10 @@ struct Inner {
     losses: AtomicU64,
     statement_timeout: Duration,
     server: Mutex<Option<Arc<Server>>>,
+    /// When those settings were read.
+    server_read_at: Mutex<Instant>,
+    tracker: incarnation::Tracker,
+    refusals: Refusals,
     /// When the server last said that its disk is full.
     full_at: Mutex<Option<Instant>>,
 }
@@ -216,6 +227,9 @@ impl Inner {
             losses: AtomicU64::new(0),
             statement_timeout,
             server: Mutex::default(),
+            server_read_at: Mutex::new(Instant::now()),
+            tracker: incarnation::Tracker::new(),
+            refusals: Refusals::default(),
             full_at: Mutex::default(),
         }
     }
@@ -259,14 +273,6 @@ impl Pool {
     /// Runs one statement in the text protocol and returns its rows, in one round trip.
     pub(super) async fn query(&self, statement: &[u8]) -> Result<Vec<Row>, Failure> {
         self.read(statement, None, usize::MAX).await.map(|answer| answer.rows)
-    }
-
-    /// Runs one statement that changes rows beside the log; returns how many it changed, as the
-    /// server counts. Waits only shortly for locks: others may wait behind it.
-    pub(super) async fn execute(&self, statement: &[u8]) -> Result<u64, Failure> {
-        self.run(self.borrow_to_write(LockWait::Short).await, statement, None, usize::MAX)
-            .await
-            .map(|answer| answer.touched)
     }
 
     /// The same, with the first rows only: up to the one that reaches `bytes_max`. Says whether all
@@ -314,62 +320,6 @@ impl Pool {
         self.run(Ok(borrowed), statement, Some(patience), usize::MAX)
             .await
             .map(|answer| answer.rows)
-    }
-
-    /// Runs a statement that appends events. Not all connections are ever used for these.
-    pub(super) async fn append(
-        &self,
-        statement: &[u8],
-        lock_wait: LockWait,
-    ) -> Result<(), Failure> {
-        let _permit = self.write_permit().await?;
-        self.run(self.borrow_to_write(lock_wait).await, statement, None, usize::MAX).await.map(drop)
-    }
-
-    /// The same for several statements in one text, of which vtgate runs none after one that fails.
-    /// With a failure comes how many have succeeded, or one fewer.
-    pub(super) async fn append_in_steps(&self, text: &[u8]) -> Result<(), (usize, Failure)> {
-        let _permit = self.write_permit().await.map_err(|failure| (0, failure))?;
-        let borrowed = self.borrow_to_write(LockWait::Long).await;
-        let mut borrowed = borrowed.map_err(|reason| (0, Failure::NotSent(reason)))?;
-        let Some(conn) = &mut borrowed.conn else {
-            unreachable!("a connection is taken out only at its end")
-        };
-        let mut done = 0;
-        let steps = async {
-            let mut results = conn.query_iter(text).await?;
-            while !results.is_empty() {
-                results.for_each(drop).await?;
-                done += 1;
-            }
-            results.drop_result().await
-        };
-        // After a failure the connection is closed, which ends its transaction.
-        let failure = match timeout(self.0.statement_timeout, steps).await {
-            Ok(Ok(())) => {
-                borrowed.give_back();
-                return Ok(());
-            }
-            Ok(Err(error)) if !error.is_fatal() => return Err((done, Failure::Sent(error))),
-            Ok(Err(error)) => Failure::Sent(error),
-            Err(_) => Failure::TimedOut,
-        };
-        self.drop_idle();
-        Err((done, failure))
-    }
-
-    async fn write_permit(&self) -> Result<SemaphorePermit<'_>, Failure> {
-        let permit = timeout(self.0.statement_timeout, self.0.write_permits.acquire()).await;
-        permit.ok().and_then(Result::ok).ok_or_else(|| {
-            Failure::NotSent(NotConnected::Other("all connections for writing are busy".into()))
-        })
-    }
-
-    /// On Vitess, a session that changes its settings while it names a shard keeps a connection of
-    /// that server to itself, and cannot take part in a two-phase commit.
-    async fn borrow_to_write(&self, lock_wait: LockWait) -> Result<Borrowed, NotConnected> {
-        let lock_wait = if self.shard().is_some() { LockWait::Long } else { lock_wait };
-        self.borrow(Some(Mode::Waits(lock_wait))).await
     }
 
     /// Runs a statement that is likely to read.
@@ -433,11 +383,8 @@ impl Pool {
             Ok(Err(error)) => {
                 if mysql_is_duplicate_key(&error) && !is_asked.load(Ordering::Relaxed) {
                     borrowed.give_back();
-                } else if error.is_fatal() || mysql_is_read_only(&error) {
-                    self.drop_idle();
-                } else if mysql_is_full(&error) {
-                    *self.0.full_at.lock() = Some(Instant::now());
                 }
+                self.note_error(&error);
                 Err(Failure::Sent(error))
             }
             Err(_) => {
@@ -446,6 +393,14 @@ impl Pool {
                 self.drop_idle();
                 Err(Failure::TimedOut)
             }
+        }
+    }
+
+    fn note_error(&self, error: &mysql_async::Error) {
+        if error.is_fatal() || mysql_is_read_only(error) {
+            self.drop_idle();
+        } else if mysql_is_full(error) {
+            *self.0.full_at.lock() = Some(Instant::now());
         }
     }
 
@@ -494,6 +449,22 @@ impl Pool {
     /// What the server that was connected to last said about itself.
     pub(super) fn server(&self) -> Option<Arc<Server>> {
         self.0.server.lock().clone()
+    }
+
+    /// Reads the settings again if they are old: an operator may change them under open connections.
+    pub(super) async fn refresh_server(&self) -> Result<(), Failure> {
+        let is_old = self.0.server_read_at.lock().elapsed() >= SETTINGS_AGE_MAX;
+        let Some(dialect) = self.0.dialect.get().filter(|_| is_old) else { return Ok(()) };
+        let mut borrowed = self.borrow(None).await.map_err(Failure::NotSent)?;
+        let Some(conn) = &mut borrowed.conn else {
+            unreachable!("a connection is taken out only at its end")
+        };
+        let read = timeout(self.0.statement_timeout, Server::read(conn, dialect.clone())).await;
+        let read = read.map_err(|_| Failure::TimedOut).inspect_err(|_| self.drop_idle())?;
+        let server = read.inspect_err(|error| self.note_error(error)).map_err(Failure::Sent)?;
+        self.remember_server(server);
+        borrowed.give_back();
+        Ok(())
     }
 
     /// Whether the server said lately that its disk is full. A small write may get through all the
@@ -644,6 +615,7 @@ impl Pool {
     /// Keeps the settings that a new connection reported, and warns where they have changed and
     /// endanger commits.
     fn remember_server(&self, server: Server) {
+        *self.0.server_read_at.lock() = Instant::now();
         let mut known = self.0.server.lock();
         if known.as_deref() != Some(&server) {
             // Opening tells those of the first connection.

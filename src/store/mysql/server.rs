@@ -3,6 +3,7 @@
 use super::dialect::Dialect;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Row};
+use std::collections::HashMap;
 
 /// Settings of a server that bear on quokka's promises.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -18,6 +19,26 @@ pub(super) struct Server {
     sync_binlog: String,
     /// How many connections the user may have; 0 for any number.
     user_connections_max: usize,
+    /// Whether semi-synchronous replication shows a commit before a replica has acknowledged it.
+    waits_after_commit: bool,
+    /// Settings of group replication under which a member may lack acknowledged commits.
+    group_risks: Vec<&'static str>,
+}
+
+/// A number that identifies one run of one server. Above its lowest 24 bits, `UUID_SHORT()` holds
+/// the time at which the server started. Its counter carries into them once in 16 million calls,
+/// which looks like a restart and only makes background jobs reload their state.
+pub(super) const INCARNATION: &str = "((UUID_SHORT() >> 24) \
+    ^ (CRC32(CONCAT_WS(' ', @@server_id, @@port, @@hostname)) << 31))";
+/// 1 if the server is read-only. Some versions show the setting as a number, others as a word.
+pub(super) const IS_READ_ONLY: &str = "(CONCAT(@@global.read_only) NOT IN ('0', 'OFF'))";
+
+/// The server that has answered a read.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Responder {
+    /// See [`INCARNATION`].
+    pub incarnation: u64,
+    pub is_read_only: bool,
 }
 
 /// Vitess passes on messages of 16 MiB, with its own words around a statement.
@@ -25,8 +46,12 @@ pub(super) const VITESS_PACKET_MAX: usize = 12 << 20;
 
 const SETTINGS: &str = "SELECT VERSION(), @@max_allowed_packet, @@global.read_only, @@innodb_read_only, \
     @@global.innodb_flush_log_at_trx_commit, @@global.log_bin, @@global.sync_binlog, @@max_user_connections";
-/// From 12.3 on, MariaDB can keep its binary log in InnoDB, which then syncs once for both.
-const BINLOG_ENGINE: &str = "SHOW GLOBAL VARIABLES LIKE 'binlog_storage_engine'";
+/// Settings that only some versions and plugins have.
+const OPTIONAL: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('binlog_storage_engine', \
+    'rpl_semi_sync_master_enabled', 'rpl_semi_sync_master_wait_point', \
+    'rpl_semi_sync_source_enabled', 'rpl_semi_sync_source_wait_point', \
+    'group_replication_group_name', 'group_replication_single_primary_mode', \
+    'group_replication_consistency')";
 
 impl Server {
     pub(super) async fn read(
@@ -48,13 +73,40 @@ impl Server {
             has_binlog: is_on(&text()),
             sync_binlog: text(),
             user_connections_max: text().parse().unwrap_or(0),
+            waits_after_commit: false,
+            group_risks: Vec::new(),
         };
-        if server.has_binlog && server.is_mariadb() {
-            let found: Option<(String, Option<String>)> = conn.query_first(BINLOG_ENGINE).await?;
-            server.has_binlog =
-                found.and_then(|(_, engine)| engine).is_none_or(|name| name.is_empty());
+        if server.has_binlog && !server.dialect.is_vitess() {
+            let found: Vec<(String, Option<String>)> = conn.query(OPTIONAL).await?;
+            let found = found.into_iter().filter_map(|(name, value)| Some((name, value?)));
+            server.take_optional(&found.collect());
         }
         Ok(server)
+    }
+
+    fn take_optional(&mut self, settings: &HashMap<String, String>) {
+        let value = |name: &str| settings.get(name).map_or("", String::as_str);
+        // From 12.3 on, MariaDB can keep its binary log in InnoDB, which then syncs once for both.
+        self.has_binlog = value("binlog_storage_engine").is_empty();
+        self.waits_after_commit = ["master", "source"].iter().any(|role| {
+            is_on(value(&format!("rpl_semi_sync_{role}_enabled")))
+                && value(&format!("rpl_semi_sync_{role}_wait_point")) == "AFTER_COMMIT"
+        });
+        if value("group_replication_group_name").is_empty() {
+            return;
+        }
+        if !is_on(value("group_replication_single_primary_mode")) {
+            self.group_risks.push(
+                "group replication with several primaries is not supported: \
+                 set group_replication_single_primary_mode=ON",
+            );
+        }
+        if value("group_replication_consistency") == "EVENTUAL" {
+            self.group_risks.push(
+                "a new primary may take commands before it has applied all earlier ones: \
+                 set group_replication_consistency=BEFORE_ON_PRIMARY_FAILOVER",
+            );
+        }
     }
 
     /// How many connections the user may have, where that is limited.
@@ -88,9 +140,9 @@ impl Server {
     }
 
     /// Whether a row that can be read is durable already: the binary log is synced before a commit
-    /// becomes visible.
+    /// becomes visible, and a semi-synchronous replica has acknowledged it by then.
     pub(super) fn shows_only_durable_rows(&self) -> bool {
-        self.has_binlog && self.sync_binlog == "1" && self.flush_log_at_commit == "1"
+        self.has_binlog && self.sync_binlog == "1" && self.flush_log_at_commit == "1" && !self.waits_after_commit
     }
 
     /// Why quokka cannot use it.
@@ -116,7 +168,7 @@ impl Server {
                 "answered commands can be lost in a crash of the database: {name}={value}, set it to 1"
             )
         };
-        let mut risks = Vec::new();
+        let mut risks: Vec<String> = self.group_risks.iter().map(ToString::to_string).collect();
         // MariaDB's 3 syncs more often than 1.
         if !matches!(self.flush_log_at_commit.as_str(), "1" | "3") {
             risks.push(risk("innodb_flush_log_at_trx_commit", &self.flush_log_at_commit));
@@ -147,6 +199,8 @@ mod tests {
             has_binlog: true,
             sync_binlog: "1".into(),
             user_connections_max: 0,
+            waits_after_commit: false,
+            group_risks: Vec::new(),
         }
     }
 
@@ -165,6 +219,35 @@ mod tests {
         ] {
             assert_eq!(server(version).unsuitable().is_none(), fine, "{version}");
         }
+    }
+
+    fn with(settings: &str) -> Server {
+        let pairs = settings.split(' ').filter_map(|setting| setting.split_once('='));
+        let mut server = server("9.7.4");
+        server.take_optional(&pairs.map(|(name, value)| (name.into(), value.into())).collect());
+        server
+    }
+
+    #[test]
+    fn rows_that_are_visible_before_a_replica_has_them_are_not_durable() {
+        for role in ["master", "source"] {
+            for (enabled, point, is_durable) in [
+                ("ON", "AFTER_COMMIT", false),
+                ("ON", "AFTER_SYNC", true),
+                ("OFF", "AFTER_COMMIT", true),
+            ] {
+                let prefix = format!("rpl_semi_sync_{role}");
+                let settings = format!("{prefix}_enabled={enabled} {prefix}_wait_point={point}");
+                assert_eq!(with(&settings).shows_only_durable_rows(), is_durable, "{settings}");
+            }
+        }
+    }
+
+    #[test]
+    fn unsafe_group_replication_is_a_risk() {
+        let lax = "group_replication_single_primary_mode=OFF group_replication_consistency=EVENTUAL";
+        assert_eq!(with(lax).risks().len(), 0, "there is no group");
+        assert_eq!(with(&format!("group_replication_group_name=a {lax}")).risks().len(), 2);
     }
 
     #[test]

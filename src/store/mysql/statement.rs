@@ -8,6 +8,7 @@
 mod insert;
 mod text;
 
+use super::server::{INCARNATION, IS_READ_ONLY};
 use crate::core::{CommandId, EntityId, EntityType, Partition, Version};
 use crate::store::{Content, Lease};
 pub(super) use insert::{
@@ -51,7 +52,7 @@ pub(super) fn head(partition: &Partition, sight: Sight) -> Statement {
 }
 
 /// The heads of partitions, each with its place in `partitions`, 0 where one has no events; behind
-/// them what all nodes have to know of the log. Each MAX is one dive into the index before anything
+/// them what all nodes have to know of the log, and which server answers. Each MAX is one dive into the index before anything
 /// is run; a GROUP BY would be as good only where the server's statistics are, since one of the
 /// servers then reads the whole table instead of jumping.
 pub(super) fn heads(partitions: &[Partition]) -> Statement {
@@ -93,11 +94,15 @@ fn with_log(mut statement: Statement, heads: usize) -> Statement {
         statement.sql(" UNION ALL SELECT ").number(place).sql(", ").sql(column);
         statement.sql(" FROM quokka_log WHERE id = 1");
     }
+    for (place, value) in (heads as u64 + 3..).zip([INCARNATION, IS_READ_ONLY]) {
+        statement.sql(" UNION ALL SELECT ").number(place).sql(", ").sql(value);
+    }
     statement
 }
 
 /// Of each partition the newest event and the one at the place that is given, each behind the
-/// partition's place in `wanted`; at the end, what all nodes have to know of the log.
+/// partition's place in `wanted`; then what all nodes have to know of the log, and at the place
+/// after the last one, which server answers.
 pub(super) fn ends(wanted: &[(Partition, u64)]) -> Statement {
     let mut statement = Statement(Vec::new());
     for (place, (partition, known)) in wanted.iter().enumerate() {
@@ -120,6 +125,8 @@ pub(super) fn ends(wanted: &[(Partition, u64)]) -> Statement {
             .sql(")) UNION ALL ");
     }
     statement.sql("SELECT NULL, erased, NULL, restored, CAST(edition AS SIGNED), NULL FROM quokka_log WHERE id = 1");
+    statement.sql(" UNION ALL SELECT ").number(wanted.len() as u64);
+    statement.sql(&format!(", {INCARNATION}, NULL, {IS_READ_ONLY}, NULL, NULL"));
     statement
 }
 

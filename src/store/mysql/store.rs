@@ -10,7 +10,7 @@ use super::migrate::migrate;
 use super::open::{self, Changes};
 use super::pool::{Failure, Patience, Pool};
 use super::rows::Cells;
-use super::server;
+use super::server::{self, INCARNATION, IS_READ_ONLY, Responder};
 use super::statement;
 use super::statement::{Sight, Statement};
 use crate::core::tasks::Firing;
@@ -24,14 +24,14 @@ use crate::store::error::{
 use crate::store::lease::{read_member, write_member};
 use crate::store::{
     Cells as TextCells, Content, Dialect, EVENT_COLUMNS, End, EventStore, FIRST_READ, Findings,
-    Heads, KeptState, Lease, LeaseStore, Listing, LogNow, Options, Sql, SqlStore, Store, next_read,
+    Heads, KeptState, Lease, LeaseStore, Listing, LogNow, Options, ServerPin, Sql, SqlStore, Store, next_read,
 };
 use async_trait::async_trait;
 use mysql_async::Row;
 use rand::seq::IndexedRandom;
 use std::collections::{HashMap, HashSet};
 use std::ops::RangeInclusive;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// How many entities or commands one statement names.
 const CHUNK: usize = 500;
@@ -206,6 +206,11 @@ impl EventStore for MysqlStore {
 
     fn shards(&self) -> ShardCount {
         self.shards
+    }
+
+    /// Some proxies replay a statement whose connection broke.
+    fn may_repeat_appends(&self) -> bool {
+        true
     }
 
     fn append_bytes_max(&self) -> usize {
@@ -447,6 +452,7 @@ impl EventStore for MysqlStore {
         let select =
             if self.pool.is_vitess() { statement::heads_by_lists } else { statement::heads };
         for partitions in partitions.chunks(HEADS_CHUNK) {
+            let mut responder = Responder::default();
             for row in self.rows(select(partitions)).await? {
                 let mut cells = Cells::new(row);
                 let (place, head): (usize, u64) =
@@ -454,11 +460,16 @@ impl EventStore for MysqlStore {
                 match partitions.get(place) {
                     Some(partition) if head > 0 => heads.partitions.push((partition.clone(), head)),
                     Some(_) => {}
-                    None if place == partitions.len() => log.erased = head,
-                    None if place == partitions.len() + 1 => log.restored = head,
-                    None => log.edition = head,
+                    None => match place - partitions.len() {
+                        0 => log.erased = head,
+                        1 => log.restored = head,
+                        2 => log.edition = head,
+                        3 => responder.incarnation = head,
+                        _ => responder.is_read_only = head != 0,
+                    },
                 }
             }
+            self.pool.observe(responder).await?;
             heads.log = Some(log);
         }
         Ok(heads)
@@ -480,6 +491,13 @@ impl EventStore for MysqlStore {
                     continue;
                 };
                 let place: usize = place.parse().map_err(|_| StoreError::unreadable("place"))?;
+                if place == wanted.len() {
+                    let incarnation = cells.number("incarnation")?;
+                    cells.text_or_null("nothing")?;
+                    let is_read_only = server::is_on(&cells.text("read_only")?);
+                    self.pool.observe(Responder { incarnation, is_read_only }).await?;
+                    continue;
+                }
                 let (head, known) = (cells.head()?, wanted[place].1);
                 let end = &mut ends[number * HEADS_CHUNK + place];
                 if head.event_id == known {
@@ -520,7 +538,11 @@ impl EventStore for MysqlStore {
     }
 
     async fn barrier(&self) -> Result<(), StoreError> {
-        if self.pool.server().is_some_and(|server| server.shows_only_durable_rows()) {
+        let is_needless = || self.pool.server().is_some_and(|one| one.shows_only_durable_rows());
+        if is_needless() {
+            self.pool.refresh_server().await.map_err(read_error)?;
+        }
+        if is_needless() {
             return Ok(());
         }
         self.barrier
@@ -584,10 +606,18 @@ impl SqlStore for MysqlStore {
         for sql in &statements {
             // What prepares tables holds no user's data, so its errors may quote the server.
             let error = if sql.values.is_empty() { setup_error } else { read_error };
-            touched +=
-                self.pool.execute(statement::with_values(sql)?.as_bytes()).await.map_err(error)?;
+            let statement = statement::with_values(sql)?;
+            let outcome = match sql.changes_schema() {
+                true => self.pool.alter(statement.as_bytes()).await,
+                false => self.pool.execute(statement.as_bytes()).await,
+            };
+            touched += outcome.map_err(error)?;
         }
         Ok(touched)
+    }
+
+    fn has_server_changed(&self, pin: ServerPin) -> bool {
+        self.pool.has_server_changed(pin)
     }
 
     async fn select(&self, sql: Sql, bytes_max: usize) -> Result<Vec<TextCells>, StoreError> {
@@ -611,35 +641,30 @@ impl SqlStore for MysqlStore {
 #[async_trait]
 impl Store for MysqlStore {
     async fn ready(&self) -> Result<(), StoreError> {
-        let rows = self
-            .pool
-            .query(b"SELECT @@global.read_only, @@innodb_read_only")
-            .await
-            .map_err(read_error)?;
-        let row = rows.into_iter().next().ok_or_else(|| StoreError::unreadable("read_only"))?;
-        let mut cells = Cells::new(row);
-        let (read_only, innodb_read_only) =
-            (cells.text("read_only")?, cells.text("innodb_read_only")?);
-        if server::is_on(&read_only) || server::is_on(&innodb_read_only) {
+        let select = format!("SELECT {INCARNATION}, {IS_READ_ONLY} OR @@innodb_read_only");
+        let row = self.rows(Statement::new(&select)).await?.pop();
+        let mut cells = Cells::new(row.ok_or_else(|| StoreError::unreadable("read_only"))?);
+        let incarnation = cells.number("incarnation")?;
+        let is_read_only = server::is_on(&cells.text("read_only")?);
+        self.pool.observe(Responder { incarnation, is_read_only }).await?;
+        if is_read_only {
             return Err(StoreError::Unavailable("the server is read-only".into()));
+        }
+        if let Some(code) = self.pool.refuses_appends() {
+            return Err(StoreError::Unavailable(format!("appends keep failing with error {code}")));
         }
         if self.pool.is_full() {
             return Err(StoreError::Unavailable("the disk of the server is full".into()));
         }
         // Only a write shows whether writes get through: a backup's lock, for one, is seen in no
         // setting.
-        match self
-            .pool
-            .query_within(
-                statement::barrier(self.barrier.slot()).as_bytes(),
-                Patience::Time(PROBE_PATIENCE),
-            )
-            .await
-        {
-            Err(Failure::Sent(error)) if mysql_is_killed(&error) => {
-                Err(StoreError::Unavailable("a write does not get through in time".into()))
-            }
-            outcome => outcome.map(|_| ()).map_err(read_error),
+        let (probe, began) = (statement::barrier(self.barrier.slot()), Instant::now());
+        let too_slow = || StoreError::Unavailable("a write does not get through in time".into());
+        match self.pool.query_within(probe.as_bytes(), Patience::Time(PROBE_PATIENCE)).await {
+            Err(Failure::Sent(error)) if mysql_is_killed(&error) => Err(too_slow()),
+            // MariaDB reports success if the kill ends its wait for a semi-synchronous replica.
+            Ok(_) if began.elapsed() >= PROBE_PATIENCE => Err(too_slow()),
+            outcome => outcome.map(drop).map_err(read_error),
         }
     }
 

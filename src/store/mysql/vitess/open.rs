@@ -50,6 +50,8 @@ pub(in crate::store::mysql) async fn open(
     let layout = shards.now();
     open::connect_to(&layout.first().pool).await?;
     if changes == Changes::Allowed {
+        let identified = try_join_all(layout.stores.iter().map(|store| store.pool.identify()));
+        identified.await.map_err(open::unavailable)?;
         editions::spread(&layout).await.map_err(open_error)?;
         vindexes::keep(&shards.gateway, &first).await.map_err(open_error)?;
     }

@@ -364,9 +364,10 @@ impl EventStore for VitessStore {
         self.shards.repeating(read).await
     }
 
-    /// Connections to vtgate outlive the servers behind it, and say nothing about them.
+    /// Connections to vtgate outlive the servers behind it, and say nothing about them. What counts
+    /// here is that another server answers.
     fn connections_lost(&self) -> u64 {
-        0
+        self.shards.now().stores.iter().map(|store| store.pool.server_changes()).sum()
     }
 
     async fn barrier(&self) -> Result<(), StoreError> {

@@ -8,17 +8,11 @@ use crate::core::EntityType;
 use crate::store::error::{OpenError, StoreError};
 use crate::store::mysql::open;
 use crate::store::{
-    Cells, Dialect, EventStore, Findings, Lease, LeaseStore, Sql, SqlStore, Store, Whereabouts,
+    Cells, Dialect, EventStore, Findings, Lease, LeaseStore, ServerPin, Sql, SqlStore, Store, Whereabouts,
 };
 use async_trait::async_trait;
 use futures_util::future::try_join_all;
 use std::sync::Arc;
-
-/// Whether it makes or drops a table or a view. Comments may come first.
-fn changes_schema(sql: &Sql) -> bool {
-    let first = sql.text.lines().find(|line| !line.starts_with("--")).unwrap_or_default();
-    first.starts_with("CREATE ") || first.starts_with("DROP ")
-}
 
 /// A tablet refuses to change more than 10,000 rows by a statement that has no limit of its own.
 /// Those that `sea-query` builds here have none, and are of one table.
@@ -82,13 +76,17 @@ impl SqlStore for VitessStore {
     async fn execute(&self, statements: Vec<Sql>) -> Result<u64, StoreError> {
         let (layout, mut touched) = (self.shards.now(), 0);
         for sql in statements {
-            touched += if changes_schema(&sql) {
+            touched += if sql.changes_schema() {
                 self.once(&layout, self.change_schema(&layout, sql)).await?
             } else {
                 self.once(&layout, layout.first().execute(vec![with_limit(sql)])).await?
             };
         }
         Ok(touched)
+    }
+
+    fn has_server_changed(&self, pin: ServerPin) -> bool {
+        self.shards.now().stores.iter().any(|store| store.has_server_changed(pin))
     }
 
     async fn select(&self, sql: Sql, bytes_max: usize) -> Result<Vec<Cells>, StoreError> {

@@ -1,0 +1,37 @@
+//! Bundle ids: four bytes of time, four random bytes, and four of a hash of the commands' keys.
+//!
+//! No index finds the events of a bundle by its id. If a request finds only some of its command ids
+//! recorded, the hash tells whether another bundle has used them, which is the caller's mistake, or
+//! this one, which means that the database has lost events. Ids of versions up to 0.7.0 have no
+//! hash, and always count as another bundle's.
+
+use super::command::{Bundled, handler_time};
+use crate::core::BundleId;
+use sha2::{Digest, Sha256};
+
+pub(super) fn new(commands: &[Bundled]) -> BundleId {
+    let seconds = (handler_time() / 1000) as u32;
+    let mut bytes = [0; 12];
+    bytes[..4].copy_from_slice(&seconds.to_be_bytes());
+    bytes[4..8].copy_from_slice(&rand::random::<[u8; 4]>());
+    bytes[8..].copy_from_slice(&hash(commands));
+    BundleId(xid::Id(bytes).to_string().into())
+}
+
+/// Whether the id was made for these entities and command ids.
+pub(super) fn is_of(id: &BundleId, commands: &[Bundled]) -> bool {
+    id.0.parse::<xid::Id>().is_ok_and(|id| id.0[8..] == hash(commands))
+}
+
+fn hash(commands: &[Bundled]) -> [u8; 4] {
+    let mut hash = Sha256::new();
+    for Bundled { entity_type, command, .. } in commands {
+        // An id that the server has made differs from one attempt to the next.
+        let id = if command.is_fresh_id { "" } else { command.command_id.as_str() };
+        for part in [entity_type.as_str(), command.entity_id.as_str(), id] {
+            hash.update(part);
+            hash.update([0]);
+        }
+    }
+    hash.finalize().first_chunk().copied().unwrap_or_default()
+}
