@@ -6,12 +6,13 @@ use crate::core::{EntityType, Member, Partition};
 use crate::log::Log;
 use crate::log::archive::Archive;
 use crate::log::archive::folder::FolderError;
-use crate::store::{Store, StoreError};
+use crate::store::{ServerPin, Store, StoreError};
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -107,6 +108,8 @@ pub struct Archiver {
     running: tokio::sync::Mutex<()>,
     /// Held while a file is replaced by one without erased events.
     pub(super) rewriting: tokio::sync::Mutex<()>,
+    /// See [`Archiver::take_interrupted`].
+    pub(super) was_interrupted: AtomicBool,
     job: Mutex<Job>,
     /// The last partition of a run that gave up.
     pub(super) gave_up_at: Mutex<Option<Partition>>,
@@ -154,6 +157,7 @@ impl Archiver {
             policy,
             running: tokio::sync::Mutex::default(),
             rewriting: tokio::sync::Mutex::default(),
+            was_interrupted: AtomicBool::new(false),
             job: Mutex::default(),
             gave_up_at: Mutex::default(),
         }
@@ -234,7 +238,7 @@ impl Archiver {
     ) -> Result<Job, Stopped> {
         let _running = self.running.lock().await;
         self.update_job(|job| *job = Job::begin(task));
-        let ended = work.await;
+        let ended = ServerPin::now().scope(work).await;
         self.update_job(|job| job.end(ended.as_ref().err().map(ToString::to_string)));
         ended.map(|()| self.job())
     }

@@ -1,18 +1,40 @@
-//! Erases the events of entities in files. Their places stay, as in the tables.
+//! Erases the events of entities in files. Their positions stay, as in the tables.
+//!
+//! Files do not go back with the database. So before an entity's lines are emptied, an empty marker
+//! file records that in the archive itself. After a failover or a restore, the markers lead to the
+//! erasures that the database has lost.
 
 use super::archiver::{Archiver, Stopped};
 use super::clear;
 use super::files::folder_of;
 use super::prune::ENTITIES_MAX;
-use crate::core::{EntityId, EntityType, Partition, StoredEvent};
+use crate::core::{EntityId, EntityKey, EntityType, Partition, StoredEvent, Version};
 use crate::log::archive::file::Key;
 use crate::log::archive::folder::FolderError;
 use crate::log::archive::list::File;
-use crate::store::StoreError;
-use std::collections::HashSet;
+use crate::store::erasures::{self, Step};
+use crate::store::{StoreError, prune};
+use bytes::Bytes;
+use data_encoding::HEXLOWER;
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::atomic::Ordering;
 
+/// The directory of markers. Data tools skip names that start with an underscore.
+const MARKERS: &str = "_erased";
 /// How often a file is replaced that holds the same events afterwards.
 const TRIES_MAX: usize = 3;
+
+/// The id is encoded because some file systems ignore case.
+fn marker(entity_type: &EntityType, id: &EntityId) -> String {
+    format!("{MARKERS}/{entity_type}/{}", HEXLOWER.encode(id.as_str().as_bytes()))
+}
+
+fn marked_entity(name: &str) -> Option<EntityKey> {
+    let (entity_type, id) = name.strip_prefix(MARKERS)?.strip_prefix('/')?.split_once('/')?;
+    let id = String::from_utf8(HEXLOWER.decode(id.as_bytes()).ok()?).ok()?;
+    let entity_type = EntityType::new(entity_type).ok()?;
+    Some(EntityKey { entity_type, entity_id: EntityId::trusted(&id) })
+}
 
 impl Archiver {
     /// Erases an entity's events in all files that hold some; whether there were any. The files
@@ -71,19 +93,31 @@ impl Archiver {
         ids: &HashSet<EntityId>,
     ) -> Result<bool, Stopped> {
         let _rewriting = self.rewriting.lock().await;
+        let rewritten = self.rewrite(file, ids).await;
+        rewritten.inspect_err(|_| self.was_interrupted.store(true, Ordering::Release))
+    }
+
+    /// Whether erasing in a file has failed since the last call. It may have emptied lines after a
+    /// failover, and after the search for lost erasures that followed.
+    pub(crate) fn take_interrupted(&self) -> bool {
+        self.was_interrupted.swap(false, Ordering::AcqRel)
+    }
+
+    async fn rewrite(&self, file: &File, ids: &HashSet<EntityId>) -> Result<bool, Stopped> {
+        let entity_type = &file.partition.entity_type;
         let (mut has_changed, mut ids, mut tries) = (false, ids.clone(), 0);
         // Only reading the file shows that they are gone: S3 may say 200 to a copy that failed.
         loop {
             let mut events = self.archive.whole(file).await?;
-            let mut has_some = false;
+            let mut emptied = HashSet::new();
             for StoredEvent { event, .. } in events
                 .iter_mut()
                 .filter(|stored| ids.contains(&stored.event.entity_id) && !stored.event.is_erased())
             {
                 *event = event.erased();
-                has_some = true;
+                emptied.insert(event.entity_id.clone());
             }
-            if !has_some {
+            if emptied.is_empty() {
                 return Ok(has_changed);
             }
             if tries == TRIES_MAX {
@@ -91,6 +125,9 @@ impl Archiver {
                 return Err(Stopped::Folder(reason));
             }
             has_changed = true;
+            for id in &emptied {
+                self.folder()?.write(&marker(entity_type, id), Bytes::new()).await?;
+            }
             let others = events
                 .iter()
                 .filter(|stored| !stored.event.is_erased())
@@ -105,25 +142,82 @@ impl Archiver {
             self.archive.list.count_erased().await?;
             // Another node may have erased others between the read and the rename; their events are
             // back now.
-            let back = self.erased_of(&file.partition.entity_type, others).await?;
+            let back = self.closed_of(entity_type, others).await?;
+            let back = self.ready_for_files(entity_type, back).await?;
             tries = if back.is_empty() { tries + 1 } else { 0 };
             ids.extend(back);
         }
     }
 
-    /// Which of these entities were erased.
-    pub(super) async fn erased_of(
+    /// Which of these entities of one partition are closed, each with its last version.
+    pub(super) async fn closed_of(
         &self,
         entity_type: &EntityType,
         ids: HashSet<EntityId>,
-    ) -> Result<HashSet<EntityId>, Stopped> {
-        let mut erased = HashSet::new();
+    ) -> Result<HashMap<EntityId, Version>, Stopped> {
+        let mut closed = HashMap::new();
         for ids in ids.into_iter().collect::<Vec<_>>().chunks(ENTITIES_MAX) {
-            let needed = clear::needed(&*self.store, entity_type, ids).await?;
-            erased.extend(
-                needed.into_iter().filter(|(_, (_, is_erased))| *is_erased).map(|(id, _)| id),
-            );
+            let needed = clear::needed(&*self.store, entity_type, ids).await?.into_iter();
+            closed.extend(needed.filter_map(|(id, (last, is))| is.then_some((id, last))));
         }
-        Ok(erased)
+        Ok(closed)
+    }
+
+    /// Which of these closed entities no longer need their archived events. For the others, the
+    /// erasure itself will empty every file that exists by now.
+    pub(super) async fn ready_for_files(
+        &self,
+        entity_type: &EntityType,
+        closed: HashMap<EntityId, Version>,
+    ) -> Result<HashSet<EntityId>, Stopped> {
+        let mut ready = HashSet::new();
+        for (id, last) in closed {
+            let is_ready = match self.step_of(entity_type, &id).await? {
+                Some(step) => step >= Step::Files,
+                // Finished, unless a version that stored no steps was interrupted.
+                None => !prune::has_content(&*self.store, entity_type, &id, last - 1).await?,
+            };
+            ready.extend(is_ready.then_some(id));
+        }
+        Ok(ready)
+    }
+
+    /// The next step of an entity's erasure, if it has an unfinished one.
+    pub(super) async fn step_of(
+        &self,
+        entity_type: &EntityType,
+        id: &EntityId,
+    ) -> Result<Option<Step>, StoreError> {
+        let entity = EntityKey { entity_type: entity_type.clone(), entity_id: id.clone() };
+        Ok(erasures::of(&*self.store, &entity).await?.map(|erasure| erasure.step))
+    }
+
+    /// The entities that are not closed although listed files hold erased events of them. A marker
+    /// alone is no proof: it may come from another database that has used this directory.
+    pub(crate) async fn lost_erasures(&self) -> Result<Vec<EntityKey>, Stopped> {
+        let (known, mut lost) = (self.archive.refresh_all().await?, Vec::new());
+        if known.all().next().is_none() {
+            return Ok(lost);
+        }
+        let mut marked: BTreeMap<Partition, HashSet<EntityId>> = BTreeMap::new();
+        let names = self.folder()?.list(MARKERS).await?;
+        for entity in names.iter().filter_map(|name| marked_entity(name)) {
+            marked.entry(self.log.partition_of(&entity)).or_default().insert(entity.entity_id);
+        }
+        for (partition, ids) in marked.into_iter().filter(|(one, _)| known.end(one) > 0) {
+            let closed = self.closed_of(&partition.entity_type, ids.clone()).await?;
+            for entity_id in ids.into_iter().filter(|id| !closed.contains_key(id)) {
+                // The cached parts may be from before the erasure.
+                known.files(&partition).iter().for_each(|file| self.archive.forget(file));
+                if self
+                    .archive
+                    .has_erased_lines(&known, &partition, &entity_id, Version::MAX)
+                    .await?
+                {
+                    lost.push(EntityKey { entity_type: partition.entity_type.clone(), entity_id });
+                }
+            }
+        }
+        Ok(lost)
     }
 }

@@ -67,11 +67,17 @@ impl Archiver {
             for entities in entities.chunks(ENTITIES_MAX) {
                 let ids: Vec<EntityId> = entities.iter().map(|(id, ..)| (*id).clone()).collect();
                 let needed = clear::needed(&*self.store, &file.partition.entity_type, &ids).await?;
+                let closed = needed.iter().filter(|(_, (_, is_closed))| *is_closed);
+                let closed = closed.map(|(id, (last, _))| (id.clone(), *last)).collect();
+                erased.extend(self.ready_for_files(&file.partition.entity_type, closed).await?);
                 for (id, first, last) in entities {
                     // The newest version and those below that its state is put together from stay.
-                    let (needed, is_erased) = needed.get(*id).copied().unwrap_or_default();
+                    let (needed, is_closed) = needed.get(*id).copied().unwrap_or_default();
+                    if is_closed && !erased.contains(*id) {
+                        // Its erasure still needs its history.
+                        continue;
+                    }
                     let end = needed.min(last + 1);
-                    erased.extend(is_erased.then(|| (*id).clone()));
                     let mut from = 0;
                     while from < end && end > 1 {
                         // What is older than the file was left by a run before.

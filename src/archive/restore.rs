@@ -11,6 +11,7 @@ use super::status::{Job, Task};
 use crate::clock::micros;
 use crate::core::{EntityType, StoredEvent};
 use crate::log::archive::list::{File, TableRows};
+use crate::store::erasures::Step;
 use crate::store::restore;
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -74,7 +75,11 @@ impl Archiver {
         events: &[StoredEvent],
     ) -> Result<(), Stopped> {
         let ids = events.iter().map(|stored| stored.event.entity_id.clone()).collect();
-        for id in self.erased_of(entity_type, ids).await? {
+        for id in self.closed_of(entity_type, ids).await?.into_keys() {
+            if self.step_of(entity_type, &id).await?.is_some_and(|step| step < Step::Events) {
+                // Its erasure still needs these rows, and will empty them.
+                continue;
+            }
             let versions = || {
                 events
                     .iter()

@@ -46,14 +46,15 @@ impl Archiver {
         };
         let entity_type = &file.partition.entity_type;
         let mut lines = Vec::new();
-        for id in self.erased_of(entity_type, ids(false)).await? {
+        for id in self.closed_of(entity_type, ids(false)).await?.into_keys() {
             lines.push(format!(
                 "{} holds events of {id}, which was erased: erase it again",
                 file.name
             ));
         }
         let emptied: HashSet<EntityId> = ids(true);
-        for id in emptied.difference(&self.erased_of(entity_type, emptied.clone()).await?) {
+        let closed = self.closed_of(entity_type, emptied.clone()).await?;
+        for id in emptied.iter().filter(|id| !closed.contains_key(*id)) {
             lines.push(format!("{id} was erased in {}, and has come back with a backup of the database: erase it again", file.name));
         }
         lines.sort();

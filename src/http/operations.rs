@@ -82,6 +82,9 @@ pub(super) async fn ready(shared: &Shared, access: &Access) -> Result<Response<B
     if !shared.app.health.is_storage_ready().await {
         add(Code::StorageUnavailable, "the database does not answer, or takes no writes");
     }
+    if shared.app.partitions.check_code() {
+        add(Code::StorageUnavailable, "this node lacks the code for a type's reshape or unique");
+    }
     // What views stopped at quotes documents.
     let shows_views = access.allows(Right::Admin(Area::Views));
     let stopped = shared.app.views.stopped().into_iter().filter(|_| shows_views);

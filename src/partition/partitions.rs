@@ -5,7 +5,7 @@ use super::ahead::Shown;
 use super::alarms::Alarms;
 use super::cache::Caches;
 use super::command::{Command, CommandError, WhenFull};
-use super::handlers::HandlersInForce;
+use super::handlers::{HandlersInForce, keeps};
 use super::held::Held;
 use super::line::Line;
 use super::queue::{self, HeldUntilAnswered, Pending, Request, WaitsForStorage};
@@ -29,6 +29,8 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+/// How long a node may take to load the code of new rules and still count as ready.
+const LOADING_MAX: Duration = Duration::from_secs(5);
 /// How many groups of bundles are under way at most, where some are held up, and how many bundles
 /// that run by themselves.
 const GROUPS_MAX: usize = 8;
@@ -60,6 +62,8 @@ pub(super) struct Inner {
     /// Held while bundles take their places in the queues for the turns of their partitions.
     pub bundles: parking_lot::Mutex<()>,
     handlers: ArcSwap<HandlerSet>,
+    /// See [`Partitions::check_code`].
+    lacks_code_since: parking_lot::Mutex<Option<Instant>>,
     types: ArcSwap<BTreeMap<EntityType, Arc<TypeQueues>>>,
 }
 
@@ -111,6 +115,7 @@ impl Partitions {
             alone,
             bundles,
             handlers: ArcSwap::default(),
+            lacks_code_since: Default::default(),
             types,
         }));
         partitions.replace_handlers(handlers);
@@ -279,6 +284,17 @@ impl Partitions {
         let in_force = || self.0.handlers_of(entity_type);
         let found = self.0.shared.wait_for_rules(in_force, Instant::now() + self.timeout()).await?;
         Ok(found.map(|found| found.handlers.clone()))
+    }
+
+    /// Notes whether some type takes no commands because its code does not satisfy its rules. Returns
+    /// whether that has lasted longer than loading another node's code takes.
+    pub(crate) fn check_code(&self) -> bool {
+        let lacks_code = self.handlers().iter().any(|(entity_type, handlers)| {
+            !handlers.is_retired() && !keeps(&**handlers, &self.log().rules(entity_type))
+        });
+        let mut since = self.0.lacks_code_since.lock();
+        *since = lacks_code.then(|| since.unwrap_or_else(Instant::now));
+        since.is_some_and(|since| since.elapsed() > LOADING_MAX)
     }
 
     /// Returns once commands wait for other rules of their type, or for handlers that keep them.

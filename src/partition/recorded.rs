@@ -156,9 +156,8 @@ impl Group {
     async fn is_damaged(&self, bundle: usize, stored: &StoredEvent) -> Result<bool, StoreError> {
         let of = &self.bundles[bundle];
         let Some(part) = &stored.event.bundle else { return Ok(false) };
-        let is_fresh = |number: usize| {
-            of.commands[self.plan.commands[number].index].command.is_fresh_id
-        };
+        let is_fresh =
+            |number: usize| of.commands[self.plan.commands[number].index].command.is_fresh_id;
         let is_retry = bundle_id::is_of(&part.id, &of.commands)
             && !self.plan.writing(bundle).any(is_fresh)
             && self.plan.writing(bundle).count() == part.size as usize;

@@ -4,6 +4,7 @@
 //! served under earlier ones. Then this node is behind, and serves the code that the database has.
 
 use super::error::RulesError;
+use super::own::{self, Own, Standing};
 use super::stored::Stored;
 use super::switch::{self, HOLD_MAX, Switch};
 use super::{in_force, trial};
@@ -12,7 +13,7 @@ use crate::handler::js;
 use crate::handler::{HandlerSet, Handlers};
 use crate::partition::{Partitions, keeps};
 use crate::store::rules::Rules;
-use crate::store::{Store, StoreError, sources};
+use crate::store::{ServerPin, Store, StoreError, sources};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +23,8 @@ use tokio::time::{Instant, sleep};
 /// How often code and rules are compared where no command waits, and where one does.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(10);
+/// The longest pause between attempts to activate lost rules, each of which reads all documents.
+const BACKOFF_MAX: Duration = Duration::from_secs(600);
 /// How often code is tried to be put in force while other nodes do the same.
 const TRIES_MAX: usize = 5;
 
@@ -39,18 +42,10 @@ pub enum Occasion {
     },
 }
 
-/// The code that a node was given for a type.
-#[derive(Clone)]
-struct Own {
-    handlers: Arc<dyn Handlers>,
-    /// The last revision of the rules that it is known to have kept.
-    revision: u64,
-}
-
-impl Own {
-    fn is_behind(&self, rules: &Rules) -> bool {
-        self.revision < rules.revision && self.handlers.description().shape <= rules.shape
-    }
+/// When lost rules are activated again after an attempt was refused.
+struct Backoff {
+    next_at: Instant,
+    pause: Duration,
 }
 
 /// Puts code in force, and follows the rules that other nodes put in force.
@@ -92,23 +87,47 @@ impl Keeper {
         code: &HandlerSet,
         occasion: &Occasion,
     ) -> Result<Vec<String>, RulesError> {
+        let pin = ServerPin::now();
+        match pin.scope(self.activate(code, occasion)).await {
+            Err(_) if self.store.has_server_changed(pin) => Err(RulesError::Overtaken),
+            outcome => outcome,
+        }
+    }
+
+    async fn activate(
+        &self,
+        code: &HandlerSet,
+        occasion: &Occasion,
+    ) -> Result<Vec<String>, RulesError> {
         let (store, log) = (&*self.store, self.partitions.log());
         log.look_at_archive().await?;
         let (mut all, mut served, mut switches) = (BTreeMap::new(), code.clone(), Vec::new());
         let mut warnings = Vec::new();
         for (entity_type, handlers) in code {
             let rules = log.rules(entity_type);
-            let revision = self.admit(handlers, &rules, occasion, &mut warnings).await?;
-            if revision < rules.revision {
-                warnings.push(format!(
-                    "{entity_type}: this node's code is not served, since newer code has another \
-                     reshape or unique; to put it in force all the same, change its file"
-                ));
-                served.insert(entity_type.clone(), self.instead_of(handlers, &rules).await?);
-            } else if revision > rules.revision {
-                switches.push(Switch::new(Stored { store, log, entity_type }, &**handlers, rules));
+            let revision = match self.admit(handlers, &rules, occasion, &mut warnings).await? {
+                Standing::Active => rules.revision,
+                Standing::Next => {
+                    let stored = Stored { store, log, entity_type };
+                    switches.push(Switch::new(stored, &**handlers, rules.clone()));
+                    rules.revision + 1
+                }
+                Standing::Behind(own) => {
+                    warnings.push(format!(
+                        "{entity_type}: this node's code is not served, since newer code has another \
+                         reshape or unique; to put it in force all the same, change its file"
+                    ));
+                    served.insert(entity_type.clone(), self.instead_of(handlers, &rules).await?);
+                    all.insert(entity_type.clone(), Own { handlers: handlers.clone(), ..own });
+                    continue;
+                }
+            };
+            let before = self.own.lock().await.get(entity_type).map(|own| own.lineage.clone());
+            let mut lineage = before.unwrap_or_default();
+            if !lineage.contains(&own::identity(&rules)) {
+                lineage.push(own::identity(&rules));
             }
-            all.insert(entity_type.clone(), Own { handlers: handlers.clone(), revision });
+            all.insert(entity_type.clone(), Own { handlers: handlers.clone(), revision, lineage });
         }
         let switched = async {
             switch::prepare(&mut switches).await?;
@@ -125,20 +144,20 @@ impl Keeper {
             Ok(warnings)
         }
         .await;
-        switch::give_up(&switches).await;
+        // Also after a failover, which may have kept the hold.
+        ServerPin::now().scope(switch::give_up(&switches)).await;
         switched
     }
 
-    /// The revision of the rules that code belongs to: an earlier one, that in force, or the next.
     async fn admit(
         &self,
         handlers: &Arc<dyn Handlers>,
         rules: &Rules,
         occasion: &Occasion,
         warnings: &mut Vec<String>,
-    ) -> Result<u64, RulesError> {
+    ) -> Result<Standing, RulesError> {
         if handlers.is_retired() {
-            return Ok(rules.revision);
+            return Ok(Standing::Active);
         }
         let (store, entity_type, version) =
             (&*self.store, handlers.entity_type(), handlers.version());
@@ -158,14 +177,17 @@ impl Keeper {
                 // The user may not be allowed to make a table, and never had to be.
                 tracing::warn!(%entity_type, %error, "the code is not kept in quokka_handlers");
             }
-            return Ok(rules.revision);
+            return Ok(Standing::Active);
         }
         let shape = handlers.description().shape;
         let is_meant = is_asked_for || (*occasion == Occasion::StartAlone && shape >= rules.shape);
-        let known =
-            unchanged.or(noted.map(|revision| Own { handlers: handlers.clone(), revision }));
+        // A later revision is noted just before it is activated, so that proves nothing.
+        let served_earlier = noted
+            .filter(|revision| *revision < rules.revision)
+            .map(|revision| Own { handlers: handlers.clone(), revision, lineage: Vec::new() });
+        let known = unchanged.or(served_earlier);
         if let Some(known) = known.filter(|known| known.is_behind(rules) && !is_meant) {
-            return Ok(known.revision);
+            return Ok(Standing::Behind(known));
         }
         if let Occasion::Reload { old_nodes } = occasion
             && let Some(node) = old_nodes.first()
@@ -175,7 +197,7 @@ impl Keeper {
             return Err(RulesError::Refused(entity_type.clone(), vec![reason]));
         }
         warnings.extend(self.try_on_documents(&**handlers, rules, occasion).await?);
-        Ok(rules.revision + 1)
+        Ok(Standing::Next)
     }
 
     async fn try_on_documents(
@@ -239,6 +261,7 @@ impl Keeper {
     /// Follows the rules in force. Runs for ever.
     pub async fn follow(&self) {
         let (log, mut holds) = (self.partitions.log(), HashMap::new());
+        let (mut backoff, mut tables_checked) = (None, ServerPin::now());
         loop {
             let are_known = tokio::select! {
                 () = self.partitions.waits_for_rules() => false,
@@ -248,9 +271,11 @@ impl Keeper {
             // Others tell of a database that is away.
             if are_known || log.look_at_archive().await.is_ok() {
                 let followed = async {
+                    self.keep_tables(&mut tables_checked).await?;
                     self.end_old_holds(&mut holds).await?;
-                    self.keep_rules().await
+                    self.keep_rules(&mut backoff).await
                 };
+                self.partitions.check_code();
                 if let Err(error) = followed.await {
                     tracing::error!(%error, "this node has no code for the rules in force");
                     sleep(LOOK_EVERY).await;
@@ -258,6 +283,20 @@ impl Keeper {
             }
             sleep(PAUSE).await;
         }
+    }
+
+    /// Creates the tables of types again if a failover may have lost them.
+    async fn keep_tables(&self, checked: &mut ServerPin) -> Result<(), StoreError> {
+        let now = ServerPin::now();
+        if self.store.has_server_changed(*checked) {
+            let tables = self.store.tables().await?;
+            for entity_type in self.partitions.handlers().keys().filter(|one| !tables.contains(one))
+            {
+                self.store.create_type(entity_type).await?;
+            }
+            *checked = now;
+        }
+        Ok(())
     }
 
     async fn end_old_holds(&self, since: &mut HashMap<u64, Instant>) -> Result<(), StoreError> {
@@ -276,35 +315,70 @@ impl Keeper {
         Ok(())
     }
 
-    async fn keep_rules(&self) -> Result<(), RulesError> {
+    async fn keep_rules(&self, backoff: &mut Option<Backoff>) -> Result<(), RulesError> {
         let all = self.own.lock().await;
-        let mut went_back = false;
+        let mut lost = Vec::new();
         for (entity_type, own) in all.iter() {
-            let (rules, served) =
-                (self.partitions.log().rules(entity_type), self.partitions.handlers());
+            let rules = self.partitions.log().rules(entity_type);
             let is_right = |one: &Arc<dyn Handlers>| one.is_retired() || keeps(&**one, &rules);
-            let handlers = if served.get(entity_type).is_none_or(is_right) {
+            if !is_right(&own.handlers) && !own.is_behind(&rules) {
+                lost.push(own.handlers.clone());
+            } else if self.partitions.handlers().get(entity_type).is_none_or(is_right) {
                 continue;
             } else if is_right(&own.handlers) {
-                own.handlers.clone()
-            } else if own.is_behind(&rules) && own.handlers.files().is_none() {
-                continue;
-            } else if own.is_behind(&rules) {
-                self.instead_of(&own.handlers, &rules).await?
-            } else {
-                went_back = true;
-                continue;
-            };
-            if is_right(&handlers) {
-                let mut served = HandlerSet::clone(&served);
-                served.insert(entity_type.clone(), handlers);
-                self.partitions.replace_handlers(served);
+                self.serve_if_right(own.handlers.clone(), &rules);
+            } else if own.handlers.files().is_some() {
+                self.serve_if_right(self.instead_of(&own.handlers, &rules).await?, &rules);
             }
         }
-        if went_back && let Ok(_turn) = self.turn.try_lock() {
-            let code = all.iter().map(|(name, own)| (name.clone(), own.handlers.clone())).collect();
-            drop(all);
-            self.try_serve(&code, &Occasion::Join).await?;
+        if lost.is_empty() {
+            *backoff = None;
+            return Ok(());
+        }
+        let is_due = backoff.as_ref().is_none_or(|backoff| Instant::now() >= backoff.next_at);
+        let Some(_turn) = self.turn.try_lock().ok().filter(|_| is_due) else { return Ok(()) };
+        let code = all.iter().map(|(name, own)| (name.clone(), own.handlers.clone())).collect();
+        drop(all);
+        match self.try_serve(&code, &Occasion::Join).await {
+            Err(error @ RulesError::Refused(..)) => {
+                tracing::error!(%error, "the database has lost this node's reshape or unique, which cannot be activated again yet; serving the earlier code");
+                for own in lost.iter().filter(|own| own.files().is_some()) {
+                    self.serve_earlier_code(own.entity_type()).await?;
+                }
+                let pause = backoff.as_ref().map_or(LOOK_EVERY, |last| last.pause * 2);
+                let pause = pause.min(BACKOFF_MAX);
+                *backoff = Some(Backoff { next_at: Instant::now() + pause, pause });
+                Ok(())
+            }
+            outcome => outcome.map(drop),
+        }
+    }
+
+    fn serve_if_right(&self, handlers: Arc<dyn Handlers>, rules: &Rules) {
+        if handlers.is_retired() || keeps(&*handlers, rules) {
+            let mut served = HandlerSet::clone(&self.partitions.handlers());
+            served.insert(handlers.entity_type().clone(), handlers);
+            self.partitions.replace_handlers(served);
+        }
+    }
+
+    /// Serves the code that wrote the type's newest event, or else that of the active rules. A type
+    /// that never had rules has only the former.
+    async fn serve_earlier_code(&self, entity_type: &EntityType) -> Result<(), StoreError> {
+        let (store, log) = (&*self.store, self.partitions.log());
+        let rules = log.rules(entity_type);
+        let stored = Stored { store, log, entity_type };
+        let newest = stored.read(&mut &stored.changed_last().await?[..]).await?;
+        let versions = newest.into_iter().map(|event| event.handler_version).take(1);
+        for handler_version in versions.chain([rules.handler_version.clone()]) {
+            if self.partitions.handlers().get(entity_type).is_some_and(|one| keeps(&**one, &rules))
+            {
+                break;
+            }
+            let wanted = Rules { handler_version, ..rules.clone() };
+            if let Some(code) = in_force::code(store, entity_type, &wanted, &self.js).await? {
+                self.serve_if_right(code, &rules);
+            }
         }
         Ok(())
     }

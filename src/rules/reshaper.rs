@@ -9,7 +9,7 @@ use crate::cluster::{Asker, Cluster};
 use crate::core::{Chore, EntityId, EntityType, EventOutcome, Failure, Json, StoredEvent};
 use crate::partition::{Command, CommandError, Partitions, WhenFull};
 use crate::store::rules::{self, Progress, Rules};
-use crate::store::{Store, StoreError, unique};
+use crate::store::{ServerPin, Store, StoreError, unique};
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -174,7 +174,8 @@ impl Reshaper {
         let mut cleared = HashMap::new();
         loop {
             let began = Instant::now();
-            let has_worked = self.step(&mut cleared).await.unwrap_or_else(|error| {
+            let step = ServerPin::now().scope(self.step(&mut cleared));
+            let has_worked = step.await.unwrap_or_else(|error| {
                 tracing::warn!(%error, "documents cannot be reshaped now");
                 false
             });

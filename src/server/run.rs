@@ -297,6 +297,7 @@ async fn run(
         store: store.clone(),
         replica: watched,
         tasks: tasks.clone(),
+        views: views.clone(),
     };
     let shutdown = leave_when_told(cluster.clone(), app.health.clone(), again, stopping)?;
     // Served at once: the node has to answer under its own URL before it is ready.

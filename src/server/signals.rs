@@ -12,6 +12,7 @@ use crate::http::{Health, Reload};
 use crate::store::Store;
 use crate::tasks::Tasks;
 use crate::tls::Certificates;
+use crate::view::Views;
 use sd_notify::NotifyState;
 use std::io;
 use std::sync::Arc;
@@ -31,6 +32,7 @@ pub(super) struct Again {
     pub store: Arc<dyn Store>,
     pub replica: Option<Watched>,
     pub tasks: Tasks,
+    pub views: Views,
 }
 
 impl Again {
@@ -40,11 +42,15 @@ impl Again {
         let url = url.filter(|_| self.has_login());
         let (store, rest) =
             (self.store.clone(), reload_on_signal(self.certificates.clone(), self.reload.clone()));
+        let views = self.views.clone();
         // However long it takes, the server can be stopped.
         tokio::spawn(async move {
             if let Some(url) = url {
                 match store.log_in_again(url.expose()).await {
-                    Ok(()) => tracing::info!("logged in to the database again"),
+                    Ok(()) => {
+                        views.restart();
+                        tracing::info!("logged in to the database again")
+                    }
                     Err(error) => {
                         tracing::error!(%error, "storage.url is not taken; the one before stays")
                     }

@@ -299,7 +299,8 @@ pub(super) fn mysql_call_error(error: &mysql_async::Error) -> AppendError {
 pub(super) fn mysql_lasting_code(error: &mysql_async::Error) -> Option<u16> {
     let is_refusal =
         matches!(mysql_append_error(error), AppendError::Unavailable(_) | AppendError::Unknown(_));
-    mysql_code_of(error).filter(|_| is_refusal && !mysql_is_read_only(error) && !mysql_is_full(error))
+    mysql_code_of(error)
+        .filter(|_| is_refusal && !mysql_is_read_only(error) && !mysql_is_full(error))
 }
 
 /// Whether a statement put NULL into a column that takes none.

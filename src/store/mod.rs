@@ -14,6 +14,7 @@
 
 pub mod conformance;
 mod database;
+pub(crate) mod erasures;
 mod error;
 mod events;
 pub mod format;

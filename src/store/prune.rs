@@ -76,6 +76,24 @@ fn read(cells: Cells) -> Option<(EntityId, Version, Option<Version>, bool)> {
     Some((EntityId::trusted(&id?), version?.parse().ok()?, base, command? == ERASED))
 }
 
+/// Whether the table holds this version of an entity, and it is not erased.
+pub(crate) async fn has_content(
+    store: &dyn SqlStore,
+    entity_type: &EntityType,
+    id: &EntityId,
+    version: Version,
+) -> Result<bool, StoreError> {
+    let mut select = Query::select();
+    select
+        .from(name(&of_events(store.dialect(), entity_type)))
+        .column(name("version"))
+        .and_where(Expr::col(name("entity_id")).eq(id.as_str()))
+        .and_where(Expr::col(name("version")).eq(version))
+        .and_where(Expr::col(name("command_name")).ne(ERASED));
+    let rows = store.select_at(Whereabouts::Entity(id), store.dialect().query(&select), 1).await?;
+    Ok(!rows.is_empty())
+}
+
 /// Deletes the events of these versions, which are of one partition, as long as `condition` holds
 /// in the database.
 pub async fn delete(

@@ -177,7 +177,7 @@ fn row(cells: Cells) -> Result<Row, StoreError> {
 }
 
 /// The cells of a row, taken from left to right.
-pub(super) struct Reader(pub std::vec::IntoIter<Option<String>>);
+pub(crate) struct Reader(pub std::vec::IntoIter<Option<String>>);
 
 impl Reader {
     pub fn text(&mut self, column: &str) -> Result<String, StoreError> {

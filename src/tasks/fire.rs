@@ -3,7 +3,7 @@
 use super::runner::Tasks;
 use crate::cluster::{Asker, Pending};
 use crate::core::tasks::{Firing, Timer, Wanted};
-use crate::core::{CommandName, EntityKey, EventOutcome, Failure, Json, Replay};
+use crate::core::{Answer, CommandName, EntityKey, EventOutcome, Failure, Json, Replay};
 use crate::metrics::{TaskOutcome, count_failed_task_command};
 use crate::partition::{Command, CommandError, TASK_IS_GONE, WhenFull};
 use crate::store::StoreError;
@@ -123,6 +123,10 @@ impl Tasks {
             Err(Unrecorded::NoEntity) => ("entity-not-found: there is no such entity".into(), true),
             Err(Unrecorded::Fault(reason)) => (reason, true),
             Err(Unrecorded::Hindered(reason)) => (reason, false),
+            // The response may come from a node's memory of an event that a failover has lost.
+            Ok((answer, _)) if !self.is_stored(&answer).await? => {
+                ("the database has lost the event of its command".into(), false)
+            }
             // The row went with that event, unless an earlier program has written it.
             Ok((answer, _)) => {
                 let next = Firing::of(&answer.command_id).and_then(|firing| firing.next);
@@ -158,6 +162,13 @@ impl Tasks {
             self.alarms().ring(TIMERS);
         }
         Ok(())
+    }
+
+    async fn is_stored(&self, answer: &Answer) -> Result<bool, StoreError> {
+        let key = [(answer.entity_id.clone(), answer.command_id.clone())];
+        let found =
+            self.partitions().log().find(&answer.position.partition.entity_type, &key).await?;
+        Ok(found.iter().any(Option::is_some))
     }
 
     /// Ends a run without an event: the task goes, or waits for its `next` time.

@@ -6,8 +6,8 @@
 use super::runner::Tasks;
 use crate::core::ShardId;
 use crate::core::tasks::TaskKey;
-use crate::store::StoreError;
 use crate::store::tasks::{self, Due, Row};
+use crate::store::{ServerPin, StoreError};
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use std::collections::HashMap;
@@ -51,6 +51,8 @@ pub(super) struct Lane {
     /// None of their tasks is due before this time.
     from: i64,
     swept_at: Instant,
+    /// The start of the last look, and of the tries that it began.
+    pin: ServerPin,
     /// Whether other nodes may have left tasks.
     is_helping: bool,
     /// The news of this node when a look found no task at all, and no other node had shards.
@@ -78,6 +80,7 @@ impl Lane {
             own: Vec::new(),
             from: 0,
             swept_at: Instant::now(),
+            pin: ServerPin::now(),
             is_helping: false,
             empty_at: None,
             running: JoinSet::new(),
@@ -133,7 +136,10 @@ impl Lane {
         let own: Vec<ShardId> =
             (0..count).map(ShardId).filter(|one| cluster.handles(*one)).collect();
         let has_all = own.len() == usize::from(count);
-        if own != self.own || self.swept_at.elapsed() > SWEEP_EVERY {
+        // A failover brings back tasks whose events it has lost, with their old times.
+        let was = std::mem::replace(&mut self.pin, ServerPin::now());
+        if own != self.own || self.swept_at.elapsed() > SWEEP_EVERY || store.has_server_changed(was)
+        {
             (self.own, self.from, self.swept_at) = (own.clone(), 0, Instant::now());
             (self.is_helping, self.empty_at) = (!has_all, None);
         }
@@ -199,10 +205,10 @@ impl Lane {
             self.tasks.0.begun.fetch_add(1, Ordering::AcqRel);
             let (task, counted) = (row.task.clone(), Counted(self.tasks.clone()));
             let trying = work.begin(row).await;
-            let running = self.running.spawn(async move {
+            let running = self.running.spawn(self.pin.scope(async move {
                 let _counted = counted;
                 trying.await
-            });
+            }));
             self.under_way.insert(task, running.id());
         }
         Ok((Duration::ZERO, are_any))

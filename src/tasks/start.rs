@@ -3,8 +3,8 @@
 use super::lane::Lane;
 use super::runner::Tasks;
 use super::timers::Timers;
-use crate::store::StoreError;
 use crate::store::tasks::{self, TIMERS};
+use crate::store::{ServerPin, StoreError};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -12,6 +12,8 @@ use tokio_util::sync::CancellationToken;
 
 /// How often it is tried to make the tables, where the user of the database may not.
 const TABLES_EVERY: Duration = Duration::from_secs(10);
+/// How often the node checks whether the database server has changed. This costs no query.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 impl Tasks {
     async fn make_tables(&self) -> Result<(), StoreError> {
@@ -36,7 +38,19 @@ impl Tasks {
         }
         self.retry_stuck().await;
         let timers = Lane::new(self.clone(), TIMERS).run(Timers(self.clone()));
-        tokio::join!(timers, self.follow_addresses());
+        tokio::join!(timers, self.follow_addresses(), self.keep_tables());
+    }
+
+    /// Creates the tables again if a failover may have lost them.
+    async fn keep_tables(&self) {
+        let mut pin = ServerPin::now();
+        loop {
+            sleep(CHECK_EVERY).await;
+            let now = ServerPin::now();
+            if self.store().has_server_changed(pin) && self.make_tables().await.is_ok() {
+                pin = now;
+            }
+        }
     }
 
     /// For new handlers: has stuck commands tried once more.

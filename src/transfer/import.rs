@@ -9,6 +9,7 @@ use crate::core::event::ROW_OVERHEAD;
 use crate::core::{Json, Partition, ShardCount, StoredEvent};
 use crate::develop::{counted, recorded};
 use crate::server::store_options;
+use crate::store::ServerPin;
 use crate::store::tasks::Row;
 use crate::store::{self, OpenError, Store};
 use anyhow::{Context, anyhow, bail};
@@ -47,7 +48,10 @@ pub async fn import(args: &ImportArgs) -> anyhow::Result<()> {
     let (url, shards) = (&config.storage.url, reader.shards);
     let store = open_store(&config, shards).await?;
     let bytes_max = BYTES_MAX.min(store.write_bytes_max());
-    let mut target = Target::begin(store, &reader.header).await.with_context(|| url.to_string())?;
+    // After a failover, a new run finds out how much of the import is still there.
+    let pin = ServerPin::now();
+    let mut target =
+        pin.scope(Target::begin(store, &reader.header)).await.with_context(|| url.to_string())?;
     let bar = progress::of_events("importing", total)?;
     let (batches, mut read) = mpsc::channel(AHEAD);
     // Not a task of the runtime, whose end would wait for a pipe that has nothing to say.
@@ -57,16 +61,16 @@ pub async fn import(args: &ImportArgs) -> anyhow::Result<()> {
     while let Some(batch) = read.recv().await {
         match batch {
             Batch::Events(partition, events) => {
-                target.write(&partition, &events).await.context(unfinished)?;
+                pin.scope(target.write(&partition, &events)).await.context(unfinished)?;
                 bar.inc(events.len() as u64);
             }
-            Batch::Tasks(rows) => target.write_tasks(&rows).await.context(unfinished)?,
+            Batch::Tasks(rows) => pin.scope(target.write_tasks(&rows)).await.context(unfinished)?,
         }
     }
     let reader = reading.join().map_err(|_| anyhow!("the reader of {name} has failed"))?;
     let reader = reader.context(name).context(unfinished)?;
     let passed_over = target.passed_over;
-    target.finish(&reader.tally, &reader.types).await?;
+    pin.scope(target.finish(&reader.tally, &reader.types)).await?;
     drop(bar);
     let events = counted(reader.tally.events, "event");
     let (types, seconds) = (counted(reader.types.len(), "type"), began.elapsed().as_secs_f64());

@@ -11,6 +11,7 @@ use super::updater::{self, Stopped, Updater};
 use super::views::{LiveView, Views};
 use crate::core::{EntityType, Partition};
 use crate::metrics::ViewMetrics;
+use crate::store::ServerPin;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,9 +55,11 @@ enum Showing {
     Done,
 }
 
-/// Starts the task of a generation.
+/// Starts the task of a generation, as a part of the caller's job: after a change of the database
+/// server its writes fail, and the registry starts another one.
 pub fn start(views: Views, view: EntityType, generation: Generation) -> UpdateTask {
     let (status, current_status) = watch::channel(generation.status);
+    let (reason, stored_reason) = watch::channel(generation.reason.clone());
     let (reported, progress) = watch::channel(Progress::default());
     let (pause, stop) = (Arc::new(watch::Sender::new(false)), views.0.stop.child_token());
     let builder = Builder {
@@ -65,11 +68,12 @@ pub fn start(views: Views, view: EntityType, generation: Generation) -> UpdateTa
         view,
         generation,
         status: current_status,
+        stored_reason,
         progress: reported,
         pause: pause.subscribe(),
     };
-    views.0.tasks.spawn(builder.run(stop.clone()));
-    UpdateTask { status, progress, pause, _stop: stop.drop_guard() }
+    views.0.tasks.spawn(ServerPin::current().scope(builder.run(stop.clone())));
+    UpdateTask { status, reason, progress, pause, _stop: stop.drop_guard() }
 }
 
 /// Updates one generation, replaces the current one by it, and removes it once it was replaced
@@ -79,6 +83,8 @@ struct Builder {
     view: EntityType,
     generation: Generation,
     status: watch::Receiver<GenerationStatus>,
+    /// The reason in the catalog, as the registry last read it.
+    stored_reason: watch::Receiver<Option<String>>,
     progress: watch::Sender<Progress>,
     pause: watch::Receiver<bool>,
     metrics: ViewMetrics,
@@ -91,6 +97,14 @@ impl Builder {
         while !stop.is_cancelled() {
             let started = Instant::now();
             let Err(stopped) = self.follow(&stop, &mut reason).await else { break };
+            if stop.is_cancelled() {
+                // Another node may be updating it by now, and its reason is the one that counts.
+                break;
+            }
+            if self.views.0.parts.store.has_server_changed(ServerPin::current()) {
+                self.views.0.refresh_now.notify_one();
+                break;
+            }
             if started.elapsed() > RETRY_MAX {
                 wait = RETRY_MIN;
             }
@@ -114,11 +128,15 @@ impl Builder {
     }
 
     /// Logs and records why the view has stopped, or that it runs again, where that has changed.
-    async fn set_reason(&self, known: &mut Option<String>, reason: Option<String>) {
-        if *known == reason {
+    async fn set_reason(&mut self, known: &mut Option<String>, reason: Option<String>) {
+        // A former updater may have overwritten it.
+        let is_overwritten = self.stored_reason.has_changed().unwrap_or(false)
+            && *self.stored_reason.borrow_and_update() != reason;
+        if *known == reason && !is_overwritten {
             return;
         }
         match &reason {
+            _ if *known == reason => {}
             Some(reason) => {
                 tracing::warn!(view = %self.view, generation = self.generation.number, reason, "a view has stopped; retrying")
             }
@@ -222,6 +240,7 @@ impl Builder {
             module,
             generation: self.generation.number,
             sink: sink.clone(),
+            store: self.views.0.parts.store.clone(),
             catalog: self.views.0.catalog.clone(),
             tail,
             partitions: self.views.0.parts.partitions.clone(),
@@ -267,7 +286,7 @@ impl Builder {
     /// Whether this generation is as far as the one that readers see, and has taken as many of its
     /// events.
     async fn has_caught_up(
-        &self,
+        &mut self,
         switch: &mut Switch,
         updater: &Updater,
         reason: &mut Option<String>,

@@ -3,6 +3,7 @@
 
 use super::definition::Definition;
 use super::document::CROWDED;
+use super::fence;
 use crate::core::{EntityId, EntityKey, EntityType, Version};
 use crate::store::table::{IfExists, insert, name, number, text};
 use crate::store::{Cells, Dialect, Sql, SqlStore, StoreError};
@@ -113,7 +114,7 @@ impl Catalog {
     pub async fn prepare(&self) -> Result<(), StoreError> {
         let tables = if self.0.dialect() == Dialect::Sqlite { SQLITE } else { MYSQL };
         self.0.execute(tables.map(Sql::plain).to_vec()).await?;
-        Ok(())
+        fence::create(&*self.0).await
     }
 
     async fn select(&self, select: &SelectStatement) -> Result<Vec<Cells>, StoreError> {

@@ -5,13 +5,16 @@
 //! documents it has changed.
 
 use super::catalog::{Generation, GenerationStatus};
+use super::document::Document;
+use super::fence::{self, Fence};
 use super::mapper::{Mapper, Since};
 use super::module::Module;
 use super::sink::Sink;
 use super::updater::Stopped;
 use super::views::Views;
 use crate::core::{EntityId, EntityKey, EntityType, Partition, Version};
-use crate::store::StoreError;
+use crate::store::erasures::StaleViews;
+use crate::store::{SqlStore, StoreError};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How often a document is rebuilt because somebody else has changed it.
@@ -98,7 +101,7 @@ impl Views {
         last: Version,
         done: &mut Generations,
     ) -> Result<bool, Stopped> {
-        let (source, count) = (entity.to_string(), done.len());
+        let (store, count) = (&*self.0.parts.store, done.len());
         // Updaters may have known a later shape.
         self.0.parts.partitions.log().look_at_archive().await?;
         for (view, generation) in self.generations_of(&entity.entity_type).await? {
@@ -109,7 +112,7 @@ impl Views {
                 (self.module(&view, &generation).await?, self.sink(&view, &generation)?);
             sink.prepare().await?;
             let keys = self.mapper(&module).keys(entity, Since::Ever, last).await?;
-            self.rebuild_documents(&module, &*sink, &keys, &source).await?;
+            remove_source(store, self.mapper(&module), &*sink, &keys, entity).await?;
             done.insert((view, generation.number), keys);
         }
         self.0.catalog.delete_entity(entity).await?;
@@ -131,31 +134,36 @@ impl Views {
             };
             let (module, sink) =
                 (self.module(&view, &generation).await?, self.sink(&view, &generation)?);
-            self.rebuild_documents(&module, &*sink, keys, &entity.to_string()).await?;
+            remove_source(&*self.0.parts.store, self.mapper(&module), &*sink, keys, entity).await?;
         }
         Ok(())
     }
 
-    async fn rebuild_documents(
+    /// Stops all writers from adding an entity whose erasure has reached its views, and deletes its
+    /// dead letters. Returns the newest generation of each view that may already hold it.
+    pub(crate) async fn fence_off(&self, entity: &EntityKey) -> Result<StaleViews, StoreError> {
+        self.0.catalog.prepare().await?;
+        fence::raise(&*self.0.parts.store).await?;
+        self.0.catalog.delete_entity(entity).await?;
+        // The newest comes first, and has to be collected last.
+        let generations = self.generations_of(&entity.entity_type).await?.into_iter().rev();
+        Ok(generations.map(|(view, generation)| (view, generation.number)).collect())
+    }
+
+    /// Has stale generations rebuilt. Returns a view whose stale generation is not replaced yet.
+    pub(crate) async fn replace_stale(
         &self,
-        module: &Module,
-        sink: &dyn Sink,
-        keys: &BTreeSet<String>,
-        without: &str,
-    ) -> Result<(), Stopped> {
-        for key in keys {
-            let mut tries = 0;
-            while !self.rebuild_document(module, sink, key, without).await? {
-                tries += 1;
-                if tries == TRIES_MAX {
-                    return Err(Stopped::Unavailable(format!(
-                        "a document of the view {} is changed by others again and again",
-                        module.name
-                    )));
-                }
+        entity_type: &EntityType,
+        stale: &StaleViews,
+    ) -> Result<Option<EntityType>, StoreError> {
+        let mut waiting = None;
+        for (view, generation) in self.generations_of(entity_type).await? {
+            if let Some(last) = stale.get(&view).filter(|last| generation.number <= **last) {
+                self.replace_generation(&view, *last).await?;
+                waiting = Some(view);
             }
         }
-        Ok(sink.refresh().await?)
+        Ok(waiting)
     }
 
     /// Removes the documents of generations that were replaced before the entity could be taken out
@@ -205,38 +213,67 @@ impl Views {
     fn mapper<'m>(&'m self, module: &'m Module) -> Mapper<'m> {
         Mapper { module, partitions: &self.0.parts.partitions, skipped: None }
     }
+}
 
-    /// Rebuilds a document without one of its sources; false where somebody else has changed it
-    /// meanwhile.
-    async fn rebuild_document(
-        &self,
-        module: &Module,
-        sink: &dyn Sink,
-        key: &str,
-        without: &str,
-    ) -> Result<bool, Stopped> {
-        let Some(before) = sink
-            .read(&[key])
-            .await?
-            .documents
-            .pop()
-            .filter(|document| document.origin.sources.contains_key(without))
-        else {
-            return Ok(true);
-        };
-        let mut sources = before.origin.sources.clone();
-        sources.remove(without);
-        let rebuilt = self.mapper(module).rebuild(&before, sources).await?;
-        // Its key may tell of the entity, and stays only for somebody who has left something.
-        if rebuilt.origin.sources.values().all(|(_, time)| *time == 0) {
-            return Ok(sink.forget(&before).await?);
+/// Rebuilds the documents with these keys without one of their sources.
+pub(super) async fn remove_source(
+    store: &dyn SqlStore,
+    mapper: Mapper<'_>,
+    sink: &dyn Sink,
+    keys: &BTreeSet<String>,
+    entity: &EntityKey,
+) -> Result<(), Stopped> {
+    let mut fence = Fence::load(store).await?;
+    for key in keys {
+        let mut tries = 0;
+        loop {
+            let fenced = sink.fenced(fence.number);
+            let sink = fenced.as_deref().unwrap_or(sink);
+            let outcome = rebuild_document(mapper, sink, key, entity, &fence).await;
+            if matches!(outcome, Ok(true)) {
+                break;
+            }
+            let before = std::mem::replace(&mut fence, Fence::load(store).await?);
+            if before.number == fence.number {
+                outcome?;
+            }
+            tries += 1;
+            if tries == TRIES_MAX {
+                return Err(Stopped::Unavailable(format!(
+                    "a document of the view {} is changed by others again and again",
+                    mapper.module.name
+                )));
+            }
         }
-        let written = sink.write(&[rebuilt]).await?;
-        match written.refused.into_iter().next() {
-            Some((_, reason)) => Err(Stopped::Unavailable(format!(
-                "a document without the entity is refused: {reason}"
-            ))),
-            None => Ok(!written.has_conflicts),
+    }
+    Ok(sink.refresh().await?)
+}
+
+/// Returns false if somebody else has changed the document meanwhile.
+async fn rebuild_document(
+    mapper: Mapper<'_>,
+    sink: &dyn Sink,
+    key: &str,
+    without: &EntityKey,
+    fence: &Fence,
+) -> Result<bool, Stopped> {
+    let found = sink.read(&[key]).await?.documents.pop();
+    let has_it = |document: &Document| document.origin.sources.contains_key(&without.to_string());
+    let Some(before) = found.filter(has_it) else { return Ok(true) };
+    let mut sources = before.origin.sources.clone();
+    for entity in fence.erasing.iter().chain([without]) {
+        sources.remove(&entity.to_string());
+    }
+    let rebuilt = mapper.rebuild(&before, sources).await?;
+    // Its key may tell of the entity, and stays only for somebody who has left something.
+    if rebuilt.origin.sources.values().all(|(_, time)| *time == 0) {
+        return Ok(sink.forget(&before).await?);
+    }
+    let written = sink.write(&[rebuilt]).await?;
+    match written.refused.into_iter().next() {
+        Some((_, reason)) => {
+            Err(Stopped::Unavailable(format!("a document without the entity is refused: {reason}")))
         }
+        None => Ok(!written.has_conflicts),
     }
 }

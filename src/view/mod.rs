@@ -17,6 +17,7 @@ pub mod definition;
 mod deleted;
 pub mod document;
 mod erase;
+mod fence;
 mod imports;
 mod lag;
 mod mapper;
@@ -39,6 +40,7 @@ mod views;
 
 pub use catalog::{DeadLetter, Settle};
 pub use definition::Definition;
+pub(crate) use erase::Generations;
 pub use module::Module;
 pub use native::{RecordedEvent, View, ViewError};
 pub use owners::{Owners, Question};

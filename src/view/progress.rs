@@ -20,6 +20,8 @@ pub struct Progress {
 /// The task of a generation. Dropping it ends it, with its offsets written.
 pub struct UpdateTask {
     pub(super) status: watch::Sender<GenerationStatus>,
+    /// The reason that the catalog holds; sent each time it is read.
+    pub(super) reason: watch::Sender<Option<String>>,
     pub(super) progress: watch::Receiver<Progress>,
     /// Whether another generation wants it to pause.
     pub(super) pause: Arc<watch::Sender<bool>>,

@@ -7,12 +7,13 @@ use super::places::QueryPlaces;
 use super::sink::SinkError;
 use super::views::{Inner, LiveView, Parts, Views};
 use crate::core::EntityType;
-use crate::store::StoreError;
+use crate::store::{ServerPin, StoreError};
 use arc_swap::ArcSwap;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
@@ -39,6 +40,8 @@ impl Views {
             without_updater: Mutex::default(),
             slow: Mutex::default(),
             queries: QueryPlaces::default(),
+            own_generations: Mutex::default(),
+            restarts: AtomicBool::new(false),
             refresh_now: Notify::new(),
             refreshes: watch::Sender::new(0),
             stop: CancellationToken::new(),
@@ -55,6 +58,13 @@ impl Views {
         self.0.modules.store(Arc::new(
             modules.into_iter().map(|module| (module.name.clone(), Arc::new(module))).collect(),
         ));
+        self.0.refresh_now.notify_one();
+    }
+
+    /// Restarts the updaters of this node. They recreate their SQL views, which belong to the
+    /// database user who created them.
+    pub(crate) fn restart(&self) {
+        self.0.restarts.store(true, Ordering::Release);
         self.0.refresh_now.notify_one();
     }
 
@@ -91,7 +101,14 @@ impl Views {
     async fn run(self) {
         let inner = &self.0;
         let (mut is_prepared, mut is_failing, mut entered) = (false, false, Arc::default());
+        let mut pin = ServerPin::now();
         while !inner.stop.is_cancelled() {
+            let restarts = inner.restarts.swap(false, Ordering::AcqRel);
+            if restarts || inner.parts.store.has_server_changed(pin) {
+                // Documents, offsets, generations and even tables may be lost.
+                (pin, is_prepared) = (ServerPin::now(), false);
+                self.update_tasks().clear();
+            }
             let modules = inner.modules.load_full();
             if !modules.is_empty() || !inner.live.load().is_empty() {
                 let refreshed = async {
@@ -108,7 +125,7 @@ impl Views {
                     }
                     self.refresh(&modules).await.and(is_entered)
                 };
-                let refreshed = refreshed.await;
+                let refreshed = pin.scope(refreshed).await;
                 inner.refreshes.send_modify(|count| *count += 1);
                 match refreshed {
                     Ok(()) => is_failing = false,
@@ -160,16 +177,20 @@ impl Views {
             definition: module.definition.clone(),
             reason: None,
         };
-        self.0.catalog.insert_generation(&module.name, &generation, module.code.as_ref()).await
+        self.0.catalog.insert_generation(&module.name, &generation, module.code.as_ref()).await?;
+        self.0.own_generations.lock().insert(module.name.clone(), number);
+        Ok(())
     }
 
     /// Reads which generations there are. Shows readers the current ones, and has tasks update
     /// those that this node is to update.
     async fn refresh(&self, modules: &BTreeMap<EntityType, Arc<Module>>) -> Result<(), StoreError> {
         let mut generations = self.0.catalog.generations().await?;
-        for (_, module) in modules.iter().filter(|(view, _)| !generations.contains_key(*view)) {
-            // A failover has lost what was entered.
-            self.insert_next(module, None).await?;
+        for (view, module) in modules {
+            let newest = generations.get(view).and_then(|generations| generations.first());
+            if self.is_lost(module, newest) {
+                self.insert_next(module, newest).await?;
+            }
         }
         generations.retain(|view, _| modules.contains_key(view));
         let before = self.0.live.load_full();
@@ -208,6 +229,20 @@ impl Views {
         Ok(())
     }
 
+    /// Whether a failover has lost the generation of this node's code.
+    fn is_lost(&self, module: &Module, newest: Option<&Generation>) -> bool {
+        let Some(newest) = newest else { return true };
+        let mut own = self.0.own_generations.lock();
+        if newest.version == module.version {
+            own.insert(module.name.clone(), newest.number);
+        } else if own.get(&module.name).is_some_and(|own| *own > newest.number) {
+            return true;
+        } else {
+            own.remove(&module.name);
+        }
+        false
+    }
+
     /// A view as readers see it from now on; `before` is how they have seen it so far.
     async fn live_view(
         &self,
@@ -216,7 +251,10 @@ impl Views {
         building: Option<&Generation>,
         before: Option<&Arc<LiveView>>,
     ) -> Result<LiveView, SinkError> {
-        let sink = match before.filter(|before| before.generation == current.number) {
+        let is_same = |before: &&Arc<LiveView>| {
+            before.generation == current.number && before.definition == current.definition
+        };
+        let sink = match before.filter(is_same) {
             Some(before) => before.sink.clone(),
             None => {
                 let sink = self.sink(view, current)?;
@@ -248,6 +286,7 @@ impl Views {
             let is_kept = generation.is_some() && !task.has_ended();
             if let Some((_, generation)) = generation {
                 task.set_status(generation.status);
+                task.reason.send_replace(generation.reason.clone());
             }
             is_kept
         });

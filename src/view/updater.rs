@@ -6,12 +6,14 @@
 //! every event is in the view, a dead letter, or above the offset. Nothing here depends on being
 //! the only one: a second updater costs work.
 
+mod erasures;
 mod retries;
 
 use super::catalog::{Catalog, DeadLetter};
 use super::definition::Definition;
 use super::deleted;
 use super::document::{CROWDED, Sourced};
+use super::fence::Fence;
 use super::mapper::{Mapper, sourced};
 use super::module::Module;
 use super::sink::{self, Offset, Sink, SinkError};
@@ -20,7 +22,7 @@ use crate::core::{EntityKey, EntityType, EventOutcome, Partition, ShardId, Store
 use crate::handler::HandlersUnavailable;
 use crate::log::{self, Entry, Tail};
 use crate::partition::Partitions;
-use crate::store::StoreError;
+use crate::store::{Store, StoreError};
 use retries::RetryScan;
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeSet, HashMap, HashSet};
@@ -83,6 +85,7 @@ pub struct Parts {
     pub module: Arc<Module>,
     pub generation: u32,
     pub sink: Arc<dyn Sink>,
+    pub store: Arc<dyn Store>,
     pub catalog: Catalog,
     pub tail: Arc<Tail>,
     pub partitions: Partitions,
@@ -104,8 +107,11 @@ pub struct Updater {
     /// there was none, when it began.
     newest_at: i64,
     dead_letters: u64,
-    /// How many offsets the sink has to have.
-    saved: usize,
+    /// The offsets that the sink has to have at least.
+    saved: HashMap<Partition, Offset>,
+    fence: Fence,
+    /// The sink under that fence, if it can check one.
+    fenced: Option<Arc<dyn Sink>>,
     /// Partitions that cannot be read.
     unreadable: HashSet<Partition>,
     /// When dead letters are tried again.
@@ -127,8 +133,8 @@ pub struct Updater {
 ///
 /// A sink outside of the database may hold documents that were made of events behind its offsets.
 /// Where the log has lost such events, nothing there shows it. So the fingerprint changes with
-/// every loss (`restored`), and the view is rebuilt. What is in the database itself went back
-/// together with the log.
+/// every loss (`restored`), and the view is rebuilt. What is on the same database server went
+/// back together with the log.
 fn fingerprint(StoredEvent { event, committed_at }: &StoredEvent, restored: u64) -> String {
     let mut hash = Sha256::new();
     if restored > 0 {
@@ -146,12 +152,19 @@ impl Updater {
     /// Goes on from the offsets that are written. The tail has to follow the types by then.
     pub async fn new(parts: Parts) -> Result<Updater, Stopped> {
         parts.sink.prepare().await?;
+        let fence = Fence::load(&*parts.store).await?;
         let offsets = parts.sink.offsets().await?;
+        if !parts.tail.log().is_sure() {
+            // The tail may still hold events that a failover has lost.
+            parts.tail.log().look().await?;
+        }
         // Its code may have come together with a new shape.
         parts.tail.log().look_at_archive().await?;
         parts.tail.refresh().await?;
         let read_start = parts.tail.log().read_start();
-        let restored = if parts.sink.can_lose_writes() {
+        let mut shards = (0..parts.store.shards().get()).map(ShardId);
+        let has_several_servers = shards.any(|shard| parts.store.server_of(shard) > 0);
+        let restored = if parts.sink.can_lose_writes() || has_several_servers {
             parts.tail.log().identity().times_restored()
         } else {
             0
@@ -185,9 +198,11 @@ impl Updater {
         let types = types_of(&parts.module.definition);
         let now = Instant::now();
         Ok(Updater {
+            fenced: parts.sink.fenced(fence.number),
+            fence,
             parts,
             types,
-            saved: offsets.len(),
+            saved: offsets.clone(),
             offsets,
             unsaved: HashSet::new(),
             waiting,
@@ -235,7 +250,10 @@ impl Updater {
     /// Applies the next events; how many they were. Fails where the log has lost events: a new
     /// updater finds out what is still true.
     pub async fn step(&mut self) -> Result<usize, Stopped> {
-        let stepped = self.apply_next().await;
+        let mut stepped = self.apply_next().await;
+        while stepped.is_err() && matches!(self.reload_fence().await, Ok(true)) {
+            stepped = self.apply_next().await;
+        }
         if self.parts.tail.log().has_gone_on_since(self.read_start) {
             stepped
         } else {
@@ -272,8 +290,8 @@ impl Updater {
             if started.elapsed() >= FAILOVER_MIN || self.parts.tail.log().read_start() != before {
                 self.check_log(&entries).await?;
             }
-            if self.parts.sink.can_lose_writes() && self.offsets.len() > self.saved {
-                // By the number of its offsets it shows whether the sink still has what it was
+            if self.parts.sink.can_lose_writes() && self.offsets.len() > self.saved.len() {
+                // By its offsets it shows whether the sink still has what it was
                 // given.
                 self.save().await?;
             }
@@ -292,14 +310,19 @@ impl Updater {
         if log.has_gone_on_since(self.read_start) { Ok(()) } else { self.save().await }
     }
 
-    /// Writes the offsets. Not into a sink that was emptied: they would stand for documents that
-    /// are gone. (One that crashed has broken the connection.)
+    /// Writes the offsets. Not into a sink that has lost earlier ones: they would stand for
+    /// documents that are gone.
     pub async fn save(&mut self) -> Result<(), Stopped> {
-        if self.parts.sink.can_lose_writes() && self.parts.sink.offsets().await?.len() < self.saved
-        {
-            return Err(Stopped::Unavailable(
-                "the sink has lost what was written to it, which is written again".into(),
-            ));
+        if self.parts.sink.can_lose_writes() {
+            let stored = self.parts.sink.offsets().await?;
+            let is_lost = |(partition, saved): (&Partition, &Offset)| {
+                stored.get(partition).is_none_or(|stored| stored.event_id < saved.event_id)
+            };
+            if self.saved.iter().any(is_lost) {
+                return Err(Stopped::Unavailable(
+                    "the sink has lost what was written to it, which is written again".into(),
+                ));
+            }
         }
         let changed: Vec<(Partition, Offset)> = self
             .unsaved
@@ -311,7 +334,7 @@ impl Updater {
             self.parts.sink.save(&changed).await?;
         }
         self.unsaved.clear();
-        self.saved = self.offsets.len();
+        self.saved.extend(changed);
         self.saved_at = Instant::now();
         Ok(())
     }
@@ -389,8 +412,10 @@ impl Updater {
 
     /// Applies events, except those of entities with dead letters; returns the new dead letters.
     async fn apply(&self, entries: &[Arc<Entry>]) -> Result<Vec<DeadLetter>, Stopped> {
-        let accepted =
-            entries.iter().filter(|entry| entry.event().outcome == EventOutcome::Accepted);
+        let accepted = entries.iter().filter(|entry| {
+            entry.event().outcome == EventOutcome::Accepted
+                && !self.fence.erasing.contains(&entity_of(entry))
+        });
         let (blocked, due): (Vec<_>, Vec<_>) =
             accepted.cloned().partition(|entry| self.waiting.contains(&entity_of(entry)));
         let mut letters: Vec<DeadLetter> =
@@ -422,11 +447,16 @@ impl Updater {
                 }
             }
         }
-        let mut refused = deleted::take_out(self.mapper(), &*self.parts.sink, &deletions).await?;
+        let mut refused = deleted::take_out(self.mapper(), self.sink(), &deletions).await?;
         for (deletion, at) in deletions.iter().zip(places) {
             failures[at] = refused.remove(deletion);
         }
         Ok(failures)
+    }
+
+    /// The sink to write documents to.
+    fn sink(&self) -> &dyn Sink {
+        &**self.fenced.as_ref().unwrap_or(&self.parts.sink)
     }
 
     fn mapper(&self) -> Mapper<'_> {
@@ -444,6 +474,7 @@ impl Updater {
             let entity = entity_of(entry);
             match made {
                 _ if failed.contains(&entity)
+                    || self.fence.erasing.contains(&entity)
                     || self.skipped.contains(&(entity.clone(), entry.event().version)) => {}
                 Ok(made) => {
                     let source = entity.to_string();
@@ -456,7 +487,8 @@ impl Updater {
                 }
             }
         }
-        let refused = sink::apply(&*self.parts.sink, definition.columns.len(), &changes).await?;
+        let refused = sink::apply(self.sink(), definition.columns.len(), &changes).await?;
+        self.check_fence(entries, &changes, &causes).await?;
         if refused.is_empty() {
             return Ok(failures);
         }
@@ -487,7 +519,7 @@ impl Updater {
             {
                 continue;
             }
-            let refused = sink::apply(&*self.parts.sink, definition.columns.len(), &own).await?;
+            let refused = sink::apply(self.sink(), definition.columns.len(), &own).await?;
             let is_crowded = !refused.crowded.is_empty();
             let reason = refused.documents.into_values().next();
             if let Some(reason) = reason.or(is_crowded.then(|| CROWDED.to_owned())) {

@@ -17,6 +17,7 @@ use arc_swap::ArcSwap;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -63,6 +64,10 @@ pub(super) struct Inner {
     /// Places for queries, which may look at many documents: they leave connections to the
     /// commands.
     pub queries: QueryPlaces,
+    /// The generation that this node's code has, for the views where that is the newest one.
+    pub own_generations: Mutex<HashMap<EntityType, u32>>,
+    /// Whether all update tasks are to be restarted.
+    pub restarts: AtomicBool,
     /// Has the generations read again at once.
     pub refresh_now: Notify,
     /// How often they were read.

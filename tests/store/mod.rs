@@ -5,6 +5,7 @@ mod faults;
 mod literals;
 pub mod old_schemas;
 mod privileges;
+mod server_change;
 mod servers;
 mod sqlite;
 mod under_load;

@@ -407,6 +407,38 @@ impl Archive {
         }))
     }
 
+    /// Whether archived events of an entity below a version are erased. A file is erased as a
+    /// whole, so the first event in each file tells.
+    pub(crate) async fn has_erased_lines(
+        &self,
+        known: &FileList,
+        partition: &Partition,
+        id: &EntityId,
+        below: Version,
+    ) -> Result<bool, StoreError> {
+        for file in known.files(partition) {
+            if self.filter(file).await?.may_hold(Key::of_entity(id))
+                && self.is_erased_in(file, id, below).await?
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    async fn is_erased_in(
+        &self,
+        file: &File,
+        id: &EntityId,
+        below: Version,
+    ) -> Result<bool, StoreError> {
+        let index = self.index(file).await?;
+        let versions = index.versions(id).filter(|versions| versions.first < below);
+        let first = versions.and_then(|versions| versions.places.first().copied());
+        let events = self.events(file, first.into_iter(), usize::MAX).await?;
+        Ok(events.iter().any(|stored| stored.event.is_erased()))
+    }
+
     /// Which of these commands may have events in files. Looks at no file.
     pub async fn may_hold(
         &self,
@@ -433,7 +465,8 @@ impl Archive {
         Ok(found)
     }
 
-    /// The archived event of a command, without its state.
+    /// The archived event of a command, without its state. Fails if the event may have been emptied
+    /// by an erasure that the database has lost: the command must not pass for a new one.
     pub async fn find(
         &self,
         known: &FileList,
@@ -451,6 +484,16 @@ impl Archive {
                 if stored.event.command_id == *command_id {
                     (stored.event.state, stored.event.patch) = (None, None);
                     return Ok(Some(stored));
+                }
+            }
+            if self.is_erased_in(file, id, Version::MAX).await? {
+                let ids = std::slice::from_ref(id);
+                let newest = self.store.newest(&partition.entity_type, ids, usize::MAX).await?;
+                if newest.iter().flatten().any(|stored| !stored.event.is_erased()) {
+                    return Err(StoreError::Unavailable(format!(
+                        "the database has lost the erasure of {}/{id}, which has to be erased again",
+                        partition.entity_type
+                    )));
                 }
             }
         }

@@ -250,7 +250,8 @@ impl Inner {
         let outcome = self.send(&shared, LockWait::Short).await;
         drop(turn);
         // vtgate or a proxy may have sent it twice, so that the statement took the key itself.
-        let may_have_landed = matches!(outcome, Err(AppendError::PositionTaken | AppendError::KeyTaken));
+        let may_have_landed =
+            matches!(outcome, Err(AppendError::PositionTaken | AppendError::KeyTaken));
         match outcome {
             Err(
                 AppendError::PositionTaken

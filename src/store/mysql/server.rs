@@ -142,7 +142,10 @@ impl Server {
     /// Whether a row that can be read is durable already: the binary log is synced before a commit
     /// becomes visible, and a semi-synchronous replica has acknowledged it by then.
     pub(super) fn shows_only_durable_rows(&self) -> bool {
-        self.has_binlog && self.sync_binlog == "1" && self.flush_log_at_commit == "1" && !self.waits_after_commit
+        self.has_binlog
+            && self.sync_binlog == "1"
+            && self.flush_log_at_commit == "1"
+            && !self.waits_after_commit
     }
 
     /// Why quokka cannot use it.
@@ -245,7 +248,8 @@ mod tests {
 
     #[test]
     fn unsafe_group_replication_is_a_risk() {
-        let lax = "group_replication_single_primary_mode=OFF group_replication_consistency=EVENTUAL";
+        let lax =
+            "group_replication_single_primary_mode=OFF group_replication_consistency=EVENTUAL";
         assert_eq!(with(lax).risks().len(), 0, "there is no group");
         assert_eq!(with(&format!("group_replication_group_name=a {lax}")).risks().len(), 2);
     }

@@ -24,7 +24,8 @@ use crate::store::error::{
 use crate::store::lease::{read_member, write_member};
 use crate::store::{
     Cells as TextCells, Content, Dialect, EVENT_COLUMNS, End, EventStore, FIRST_READ, Findings,
-    Heads, KeptState, Lease, LeaseStore, Listing, LogNow, Options, ServerPin, Sql, SqlStore, Store, next_read,
+    Heads, KeptState, Lease, LeaseStore, Listing, LogNow, Options, ServerPin, Sql, SqlStore, Store,
+    next_read,
 };
 use async_trait::async_trait;
 use mysql_async::Row;

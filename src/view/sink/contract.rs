@@ -102,6 +102,12 @@ pub trait Sink: Send + Sync + 'static {
     /// written become visible together, as far as the sink can.
     async fn write(&self, documents: &[Document]) -> Result<Written, SinkError>;
 
+    /// The same sink, whose writes fail once an erasure has raised `quokka_views_fence` above
+    /// `number`. None if it cannot check that atomically.
+    fn fenced(&self, _number: u64) -> Option<Arc<dyn Sink>> {
+        None
+    }
+
     /// Removes a document, with all that is known of it, where it is still at its revision; whether
     /// it was.
     async fn forget(&self, document: &Document) -> Result<bool, SinkError>;

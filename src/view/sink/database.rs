@@ -10,10 +10,11 @@ mod tables;
 
 use super::{Documents, Groups, Offset, Read, Sink, SinkError, Written};
 use crate::core::{EntityType, Partition, ShardId};
-use crate::store::table::{IfExists, insert, name, number, text};
+use crate::store::table::{name, number, text};
 use crate::store::{Cells, Dialect, Sql, SqlStore, StoreError};
 use crate::view::definition::{Definition, KEY};
 use crate::view::document::Document;
+use crate::view::fence;
 use crate::view::query::{Field, Filter, GroupQuery, Index, Ordering, Plan, Query, Test};
 use crate::view::search;
 use crate::view::value::{Kind, Value};
@@ -35,6 +36,8 @@ const WRITE_BYTES_MAX: usize = 4 << 20;
 const WRITE_VALUES_MAX: usize = 30_000;
 /// How many documents are written at once, where each takes a statement of its own.
 const WRITES: usize = 4;
+/// How many offsets one statement writes.
+const OFFSETS_MAX: usize = 500;
 /// The columns that every table has besides the key.
 const ROW: &str = "_row";
 const DELETED: &str = "_deleted";
@@ -44,12 +47,15 @@ const WORDS: &str = "_words";
 const OFFSETS: &str = "quokka_views_offsets";
 
 /// The documents of one generation of a view.
+#[derive(Clone)]
 pub struct Database {
     store: Arc<dyn SqlStore>,
     view: EntityType,
     generation: u32,
     definition: Arc<Definition>,
     table: String,
+    /// See [`Sink::fenced`].
+    fence: Option<u64>,
 }
 
 impl From<StoreError> for SinkError {
@@ -73,6 +79,7 @@ impl Database {
             generation,
             definition,
             table: format!("quokka_v{generation}_{view}"),
+            fence: None,
         }
     }
 
@@ -286,8 +293,16 @@ impl Database {
     fn insert_new(&self, rows: Vec<Vec<SqlValue>>) -> InsertStatement {
         let mut insert = Statement::insert();
         insert.into_table(name(&self.table)).columns(self.written().into_iter().map(name));
-        for row in rows {
-            insert.values_panic(row.into_iter().map(Expr::val));
+        let mut unchecked = self.fence;
+        for mut row in rows {
+            // The revision comes last and takes no NULL, so one row can fail the whole statement.
+            let revision = match (row.pop(), unchecked.take()) {
+                (Some(SqlValue::BigUnsigned(Some(revision))), Some(number)) => {
+                    Some(Expr::cust(fence::value_if_at(self.store.dialect(), number, revision)))
+                }
+                (revision, _) => revision.map(Expr::val),
+            };
+            insert.values_panic(row.into_iter().map(Expr::val).chain(revision));
         }
         insert
     }
@@ -419,8 +434,12 @@ impl Sink for Database {
     }
 
     fn can_lose_writes(&self) -> bool {
-        // The log would have lost its newest events, too.
+        // Only together with the offsets, and then the updater's next write fails (`ServerPin`).
         false
+    }
+
+    fn fenced(&self, number: u64) -> Option<Arc<dyn Sink>> {
+        Some(Arc::new(Database { fence: Some(number), ..self.clone() }))
     }
 
     async fn offsets(&self) -> Result<HashMap<Partition, Offset>, SinkError> {
@@ -448,18 +467,37 @@ impl Sink for Database {
     }
 
     async fn save(&self, offsets: &[(Partition, Offset)]) -> Result<(), SinkError> {
-        let keys = ["view", "generation", "entity_type", "shard"];
-        let values = ["event_id", "mark"];
-        let rows = offsets.iter().map(|(partition, offset)| {
-            let partition =
-                [text(partition.entity_type.as_str()), number(partition.shard.0.into())];
-            [text(self.view.as_str()), number(self.generation.into())]
-                .into_iter()
-                .chain(partition)
-                .chain([number(offset.event_id), text(&offset.fingerprint)])
-                .collect()
-        });
-        Ok(insert(&*self.store, OFFSETS, &keys, &values, rows.collect(), IfExists::Update).await?)
+        // Offsets never move back: a statement may arrive long after its sender gave up on it.
+        let if_later = match self.store.dialect() {
+            Dialect::Sqlite => {
+                "ON CONFLICT DO UPDATE SET mark = excluded.mark, event_id = excluded.event_id \
+                 WHERE excluded.event_id >= event_id"
+            }
+            Dialect::MySql | Dialect::MariaDb => {
+                "ON DUPLICATE KEY UPDATE mark = IF(VALUES(event_id) >= event_id, VALUES(mark), mark), \
+                 event_id = GREATEST(VALUES(event_id), event_id)"
+            }
+        };
+        let statement = |offsets: &[(Partition, Offset)]| {
+            let columns = ["view", "generation", "entity_type", "shard", "event_id", "mark"];
+            let mut insert = Statement::insert();
+            insert.into_table(name(OFFSETS)).columns(columns.map(name));
+            for (partition, offset) in offsets {
+                let row = [
+                    text(self.view.as_str()),
+                    number(self.generation.into()),
+                    text(partition.entity_type.as_str()),
+                    number(partition.shard.0.into()),
+                    number(offset.event_id),
+                    text(&offset.fingerprint),
+                ];
+                insert.values_panic(row.map(Expr::val));
+            }
+            let Sql { text, values } = self.store.dialect().query(&insert);
+            Sql { text: format!("{text} {if_later}"), values }
+        };
+        self.store.execute(offsets.chunks(OFFSETS_MAX).map(statement).collect()).await?;
+        Ok(())
     }
 
     async fn find(&self, query: &Query) -> Result<Documents, SinkError> {

@@ -43,7 +43,9 @@ impl Tracker {
 /// A write that changes nothing, and fails if `condition` is true. The server does not run the
 /// statements that follow a failed one in the same packet.
 fn fail_if(condition: &str) -> String {
-    format!("INSERT INTO quokka_barrier (slot, writes) SELECT NULL, NULL FROM DUAL WHERE {condition}")
+    format!(
+        "INSERT INTO quokka_barrier (slot, writes) SELECT NULL, NULL FROM DUAL WHERE {condition}"
+    )
 }
 
 impl Pool {
@@ -98,9 +100,10 @@ impl Pool {
         let text = format!("{}; SELECT {INCARNATION}", fail_if("FALSE"));
         let answer = self.run_steps(text.as_bytes(), LockWait::Long).await;
         let row = answer.map_err(|(_, failure)| failure)?.rows.pop();
-        let id = row.and_then(|row| Cells::new(row).number("incarnation").ok()).ok_or_else(|| {
-            Failure::NotSent(NotConnected::Other("the server does not identify itself".into()))
-        })?;
+        let id =
+            row.and_then(|row| Cells::new(row).number("incarnation").ok()).ok_or_else(|| {
+                Failure::NotSent(NotConnected::Other("the server does not identify itself".into()))
+            })?;
         self.adopt(id);
         Ok(id)
     }

@@ -8,7 +8,8 @@ use crate::core::EntityType;
 use crate::store::error::{OpenError, StoreError};
 use crate::store::mysql::open;
 use crate::store::{
-    Cells, Dialect, EventStore, Findings, Lease, LeaseStore, ServerPin, Sql, SqlStore, Store, Whereabouts,
+    Cells, Dialect, EventStore, Findings, Lease, LeaseStore, ServerPin, Sql, SqlStore, Store,
+    Whereabouts,
 };
 use async_trait::async_trait;
 use futures_util::future::try_join_all;

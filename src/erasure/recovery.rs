@@ -1,0 +1,108 @@
+//! Finishes erasures without a request: those whose node died or gave up, and those that a failover
+//! or a restored backup has lost after they had emptied archived files.
+
+use super::steps::{EraseError, Eraser};
+use crate::core::EntityKey;
+use crate::store::ServerPin;
+use crate::store::erasures::{self, Erasure};
+use futures_util::{StreamExt, stream};
+use std::collections::HashMap;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// How often the node checks whether the database may have lost commits. This costs no query.
+const TICK: Duration = Duration::from_millis(500);
+/// How often unfinished erasures are listed. One whose heartbeat has not changed is abandoned.
+const POLL_EVERY: Duration = Duration::from_secs(5);
+/// The pause between two reads of the list of files while the database does not answer.
+const RETRY_AFTER: Duration = Duration::from_millis(20);
+/// How many erasures are resumed at once.
+const CONCURRENT_MAX: usize = 4;
+
+impl Eraser {
+    /// Drops this node's caches whenever any node has erased an entity, and finishes interrupted
+    /// erasures. Runs for ever.
+    pub async fn follow(&self) {
+        tokio::join!(self.drop_caches(), self.recover());
+    }
+
+    async fn drop_caches(&self) {
+        let mut erased = self.log().erased();
+        // The other end lives as long as the log.
+        while erased.changed().await.is_ok() {
+            while self.archive.refresh().await.is_err() {
+                sleep(RETRY_AFTER).await;
+            }
+            self.partitions.forget(|_| true);
+            self.tail.recent().forget();
+        }
+    }
+
+    async fn recover(&self) {
+        let (mut heartbeats, mut polled_at) = (HashMap::new(), Instant::now());
+        // The server and the count of restores as of the last search for lost erasures.
+        let mut searched: Option<(ServerPin, u64)> = None;
+        let mut search_at = Instant::now();
+        loop {
+            let now = (ServerPin::now(), self.log().identity().times_restored());
+            let was_interrupted = self.archiver.as_ref().is_some_and(|one| one.take_interrupted());
+            searched = searched.filter(|(pin, restored)| {
+                !was_interrupted && *restored == now.1 && !self.store.has_server_changed(*pin)
+            });
+            if searched.is_none() && Instant::now() >= search_at {
+                match now.0.scope(self.redo_lost()).await {
+                    Ok(()) => searched = Some(now),
+                    Err(error) => {
+                        tracing::warn!(%error, "cannot check for lost erasures; retrying");
+                        search_at = Instant::now() + POLL_EVERY;
+                    }
+                }
+            }
+            if polled_at.elapsed() >= POLL_EVERY {
+                // Others report a database that is unavailable.
+                let unfinished = erasures::unfinished(&*self.store).await.unwrap_or_default();
+                polled_at = Instant::now();
+                self.resume_abandoned(unfinished, &mut heartbeats).await;
+            }
+            sleep(TICK).await;
+        }
+    }
+
+    /// Closes the entities that are open although their archived events are empty, then erases them.
+    async fn redo_lost(&self) -> Result<(), EraseError> {
+        let Some(archiver) = &self.archiver else { return Ok(()) };
+        let lost = archiver.lost_erasures().await.map_err(EraseError::blocked)?;
+        for entity in &lost {
+            tracing::warn!(%entity, "the database has lost an erasure; erasing the entity again");
+            self.begin(entity).await?;
+            self.partitions.close(entity).await?;
+        }
+        stream::iter(&lost).for_each_concurrent(CONCURRENT_MAX, |entity| self.resume(entity)).await;
+        Ok(())
+    }
+
+    async fn resume_abandoned(
+        &self,
+        unfinished: Vec<Erasure>,
+        heartbeats: &mut HashMap<EntityKey, u64>,
+    ) {
+        let now = unfinished.into_iter().map(|erasure| (erasure.entity, erasure.heartbeat));
+        let before = std::mem::replace(heartbeats, now.collect());
+        let take_over = async |(entity, heartbeat): (&EntityKey, &u64)| {
+            if before.get(entity) == Some(heartbeat)
+                && matches!(erasures::beat(&*self.store, entity, Some(*heartbeat)).await, Ok(true))
+            {
+                self.resume(entity).await;
+            }
+        };
+        let attempts: Vec<_> = heartbeats.iter().map(|one| take_over(one)).collect();
+        stream::iter(attempts).buffer_unordered(CONCURRENT_MAX).count().await;
+    }
+
+    async fn resume(&self, entity: &EntityKey) {
+        match ServerPin::now().scope(self.run(entity)).await {
+            Ok(()) => tracing::info!(target: "quokka::audit", %entity, "an erasure was completed"),
+            Err(error) => tracing::warn!(%entity, %error, "an erasure is not complete; retrying"),
+        }
+    }
+}

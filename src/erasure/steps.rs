@@ -1,0 +1,313 @@
+//! The steps of an erasure.
+
+use crate::archive::Archiver;
+use crate::core::{EntityId, EntityKey, Partition, Place, Version};
+use crate::log::archive::Archive;
+use crate::log::{Log, Tail};
+use crate::partition::Partitions;
+use crate::store::erasures::{self, Erasure, StaleViews, Step};
+use crate::store::prune::{self, Versions};
+use crate::store::{ServerPin, SqlStore, StoreError, tasks, unique};
+use crate::view::{Generations, Views};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// After what time all nodes have noticed, where they reach the database.
+const NOTICED_WITHIN: Duration = Duration::from_secs(2);
+/// How long views may take to pass the last event.
+const VIEWS_MAX: Duration = Duration::from_secs(30);
+/// After what time a view that is not expected to go on is no longer waited for.
+const ABANDONED_AFTER: Duration = Duration::from_secs(5);
+/// How often they are asked.
+const VIEWS_PAUSE: Duration = Duration::from_millis(100);
+/// How many events one statement empties.
+const VERSIONS_MAX: u64 = 1000;
+/// How often a running erasure shows that it is not abandoned.
+const HEARTBEAT_EVERY: Duration = Duration::from_millis(1500);
+
+/// Why an entity is not completely erased yet. The call can be repeated.
+#[derive(Debug, thiserror::Error)]
+pub enum EraseError {
+    /// The database does not answer.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// A view, or the archive, does not let go.
+    #[error("{0}")]
+    Blocked(String),
+}
+
+impl EraseError {
+    pub(super) fn blocked(error: impl std::fmt::Display) -> EraseError {
+        EraseError::Blocked(error.to_string())
+    }
+}
+
+/// Erases entities.
+pub struct Eraser {
+    /// Where the events are.
+    pub store: Arc<dyn SqlStore>,
+    /// The workers of this node, and the log.
+    pub partitions: Partitions,
+    /// The end of the log.
+    pub tail: Arc<Tail>,
+    /// The list of files.
+    pub archive: Arc<Archive>,
+    /// What rewrites them; none where the configuration names no place.
+    pub archiver: Option<Arc<Archiver>>,
+    /// The views.
+    pub views: Views,
+}
+
+impl Eraser {
+    pub(super) fn log(&self) -> &Log {
+        self.partitions.log()
+    }
+
+    /// Erases an entity and returns its last version, or none if it has no events.
+    pub async fn erase(&self, entity: &EntityKey) -> Result<Option<Version>, EraseError> {
+        loop {
+            let pin = ServerPin::now();
+            match pin.scope(self.attempt(entity)).await {
+                // The database may have lost some of the steps, or all of them.
+                _ if self.store.has_server_changed(pin) => {}
+                outcome => return outcome,
+            }
+        }
+    }
+
+    async fn attempt(&self, entity: &EntityKey) -> Result<Option<Version>, EraseError> {
+        if erasures::of(&*self.store, entity).await?.is_none() {
+            self.check_possible(entity).await?;
+            if self.last(entity).await?.is_none() {
+                return Ok(None);
+            }
+            self.begin(entity).await?;
+        }
+        self.run(entity).await?;
+        Ok(self.last(entity).await?.map(|last| last.version))
+    }
+
+    /// There is no way back once an erasure is stored, so this tries everything that could keep it
+    /// from ever finishing.
+    async fn check_possible(&self, entity: &EntityKey) -> Result<(), EraseError> {
+        let partition = self.log().partition_of(entity);
+        self.archiver_for(&partition).await?;
+        let nothing = Versions { id: EntityId::trusted(""), from: 0, to: 0 };
+        prune::erase(&*self.store, &entity.entity_type, &nothing).await?;
+        self.views.check_erasable(&entity.entity_type).await.map_err(EraseError::blocked)?;
+        // Views cannot pass the events of an entity that has lost a part of its history.
+        if !self.has_erased_lines(entity, Version::MAX).await? {
+            self.wait_for_views(&partition, self.log().head_seen(&partition).await?).await?;
+        }
+        Ok(())
+    }
+
+    /// Stores the erasure of an entity that has events.
+    pub(super) async fn begin(&self, entity: &EntityKey) -> Result<(), EraseError> {
+        let EntityKey { entity_type, entity_id } = entity;
+        // They would take it for one that does not exist yet, and its commands for new ones.
+        self.store.fence_old_writers(entity_type).await?;
+        let last = self.last(entity).await?.map_or(0, |last| last.version);
+        let has_content =
+            |version| prune::has_content(&*self.store, entity_type, entity_id, version);
+        // Events are emptied from the newest down, and only after the entity has left all views.
+        let has_left_views =
+            !has_content(last).await? && !has_content(last.saturating_sub(1)).await?;
+        let step = if has_left_views { Step::Events } else { Step::Close };
+        Ok(erasures::begin(&*self.store, entity, step).await?)
+    }
+
+    /// Runs the remaining steps of a stored erasure.
+    pub(super) async fn run(&self, entity: &EntityKey) -> Result<(), EraseError> {
+        let steps = async {
+            let mut removed_from = None;
+            while let Some(erasure) = erasures::of(&*self.store, entity).await? {
+                let outcome = self.step(erasure.clone(), &mut removed_from).await;
+                // A step may fail because another node has moved on, and emptied what it reads.
+                let is_current = |now: Erasure| now.step == erasure.step;
+                if outcome.is_err()
+                    && erasures::of(&*self.store, entity).await?.is_some_and(is_current)
+                {
+                    return outcome;
+                }
+            }
+            // The row may also be gone because a failover has lost it. Then this write fails.
+            erasures::beat(&*self.store, entity, None).await?;
+            Ok(())
+        };
+        let heartbeat = async {
+            loop {
+                sleep(HEARTBEAT_EVERY).await;
+                // A missed heartbeat only makes another node do the same work.
+                let _ = erasures::beat(&*self.store, entity, None).await;
+            }
+        };
+        tokio::select! {
+            outcome = steps => outcome,
+            never = heartbeat => never,
+        }
+    }
+
+    /// Runs one step and stores the next. `removed_from` is set if this node has removed the entity
+    /// from views.
+    async fn step(
+        &self,
+        mut erasure: Erasure,
+        removed_from: &mut Option<Generations>,
+    ) -> Result<(), EraseError> {
+        let (entity, done) = (&erasure.entity, erasure.step);
+        let last = match done {
+            Step::Close => self.partitions.close(entity).await?,
+            _ => self.last(entity).await?,
+        };
+        let Some(last) = last else {
+            return Ok(erasures::finish(&*self.store, entity, done).await?);
+        };
+        erasure.step = match done {
+            Step::Close => {
+                tasks::erase(&*self.store, entity).await?;
+                Step::Views
+            }
+            Step::Views if self.has_erased_lines(entity, last.version).await? => {
+                let stale = self.views.fence_off(entity).await;
+                erasure.stale_views = stale.map_err(EraseError::blocked)?;
+                Step::Events
+            }
+            Step::Views => {
+                *removed_from = Some(self.remove_from_views(entity, last).await?);
+                Step::Events
+            }
+            Step::Events => {
+                self.empty_rows(entity, last.version).await?;
+                Step::Files
+            }
+            Step::Files => {
+                self.empty_files(entity).await?;
+                Step::Cleanup
+            }
+            Step::Cleanup => {
+                self.clean_up(entity, &erasure.stale_views, removed_from.as_ref()).await?;
+                return Ok(erasures::finish(&*self.store, entity, done).await?);
+            }
+        };
+        Ok(erasures::advance(&*self.store, done, &erasure).await?)
+    }
+
+    async fn last(&self, entity: &EntityKey) -> Result<Option<Place>, StoreError> {
+        let ids = std::slice::from_ref(&entity.entity_id);
+        Ok(self.log().newest_places_seen(&entity.entity_type, ids).await?.pop().flatten())
+    }
+
+    /// Whether archived events below a version are empty. Before the step that empties them, that
+    /// is the work of an erasure which the database has lost.
+    async fn has_erased_lines(
+        &self,
+        entity: &EntityKey,
+        below: Version,
+    ) -> Result<bool, StoreError> {
+        let (known, partition) = (self.archive.refresh().await?, self.log().partition_of(entity));
+        self.archive.has_erased_lines(&known, &partition, &entity.entity_id, below).await
+    }
+
+    /// None if the partition has no archived files and this node has no archive.
+    async fn archiver_for(&self, partition: &Partition) -> Result<Option<&Archiver>, EraseError> {
+        if self.archiver.is_none() && self.archive.refresh().await?.end(partition) > 0 {
+            return Err(EraseError::blocked("archive.url is not set on this node"));
+        }
+        Ok(self.archiver.as_deref())
+    }
+
+    async fn remove_from_views(
+        &self,
+        entity: &EntityKey,
+        last: Place,
+    ) -> Result<Generations, EraseError> {
+        let (partition, mut done) = (self.log().partition_of(entity), Generations::new());
+        self.views.fence_off(entity).await.map_err(EraseError::blocked)?;
+        // Another generation may have been started meanwhile.
+        loop {
+            self.wait_for_views(&partition, last.event_id).await?;
+            let were_more = self.views.take_out(entity, last.version - 1, &mut done).await;
+            if !were_more.map_err(EraseError::blocked)? {
+                return Ok(done);
+            }
+        }
+    }
+
+    async fn empty_rows(&self, entity: &EntityKey, last: Version) -> Result<(), StoreError> {
+        let EntityKey { entity_type, entity_id } = entity;
+        // From the newest down: a row may hold the change from the one below it.
+        for part in (0..=last / VERSIONS_MAX).rev() {
+            let (from, to) = (part * VERSIONS_MAX, (part + 1) * VERSIONS_MAX);
+            let versions = Versions { id: entity_id.clone(), from, to };
+            prune::erase(&*self.store, entity_type, &versions).await?;
+        }
+        // Indexes that are not active may have hashes of its values.
+        unique::erase(&*self.store, entity_type, entity_id).await
+    }
+
+    async fn empty_files(&self, entity: &EntityKey) -> Result<(), EraseError> {
+        let partition = self.log().partition_of(entity);
+        let archiver = self.archiver_for(&partition).await?;
+        let erase = async || match archiver {
+            Some(archiver) => archiver.erase(&partition, &entity.entity_id).await,
+            None => Ok(false),
+        };
+        erase().await.map_err(EraseError::blocked)?;
+        self.archive.list.count_erased().await?;
+        sleep(NOTICED_WITHIN).await;
+        // Another node may have written a file at the same time, with what it had read before.
+        while erase().await.map_err(EraseError::blocked)? {
+            sleep(NOTICED_WITHIN).await;
+        }
+        Ok(())
+    }
+
+    async fn clean_up(
+        &self,
+        entity: &EntityKey,
+        stale: &StaleViews,
+        removed_from: Option<&Generations>,
+    ) -> Result<(), EraseError> {
+        let (entity_type, began) = (&entity.entity_type, Instant::now());
+        while let Some(view) = self.views.replace_stale(entity_type, stale).await? {
+            if began.elapsed() > VIEWS_MAX {
+                return Err(EraseError::Blocked(format!("the view {view} is being rebuilt")));
+            }
+            sleep(VIEWS_PAUSE).await;
+        }
+        // During an upgrade, updaters of versions up to 0.7.0 run, which ignore the fence.
+        if let Some(done) = removed_from {
+            self.views.replace_newer(entity_type, done).await?;
+            self.views.take_out_again(entity, done).await.map_err(EraseError::blocked)?;
+        }
+        let none = Generations::new();
+        let removed = self.views.remove_replaced(entity_type, removed_from.unwrap_or(&none)).await;
+        // A program that copies the journal may never let go of it.
+        if let Err(error) = self.store.empty_journal().await {
+            tracing::warn!(%error, "what was erased stays in the database's journal for now");
+        }
+        removed.map_err(EraseError::blocked)
+    }
+
+    /// Updaters go through a partition in order: once they have passed an event, none holds an
+    /// older one.
+    async fn wait_for_views(&self, partition: &Partition, event_id: u64) -> Result<(), EraseError> {
+        let began = Instant::now();
+        loop {
+            let behind =
+                self.views.behind(partition, event_id).await.map_err(EraseError::blocked)?;
+            let expected = behind.iter().find(|(_, is_expected)| *is_expected);
+            if behind.is_empty() || (expected.is_none() && began.elapsed() > ABANDONED_AFTER) {
+                return Ok(());
+            }
+            if let Some((view, _)) = expected.filter(|_| began.elapsed() > VIEWS_MAX) {
+                return Err(EraseError::Blocked(format!(
+                    "the view {view} is behind, or stopped: see `quokka view list`"
+                )));
+            }
+            sleep(VIEWS_PAUSE).await;
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! The stored state of unfinished erasures: `quokka_erasures`. [`crate::erasure`] runs the steps;
+//! views and the archive read them.
+
+use super::scan::Reader;
+use super::table::{self, IfExists, number, text};
+use super::{Sql, SqlStore, StoreError};
+use crate::core::{EntityId, EntityKey, EntityType};
+use sea_query::Value;
+use std::collections::BTreeMap;
+
+const TABLE: &str = "quokka_erasures";
+const ON_SERVERS: &str = include_str!("../../schema/mysql/quokka_erasures.sql");
+const ON_SQLITE: &str = include_str!("../../schema/sqlite/quokka_erasures.sql");
+const SELECT: &str =
+    "SELECT entity_type, entity_id, step, heartbeat, stale_views FROM quokka_erasures";
+const IS_ENTITY: &str = "entity_type = ? AND entity_id = ?";
+
+/// What an erasure has to do next. All earlier steps are done.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Step {
+    /// Append the entity's last event, and remove its tasks.
+    Close,
+    /// Remove it from views. This needs its history. From here on, views skip its events.
+    Views,
+    /// Empty its events in the table. These may be stored as changes to archived states.
+    Events,
+    /// Empty its events in archived files, and in the memory of all nodes. Only from here on may
+    /// the archive touch the entity.
+    Files,
+    /// Remove the generations of views that it could not be removed from.
+    Cleanup,
+}
+
+const STEPS: [(Step, &str); 5] = [
+    (Step::Close, "close"),
+    (Step::Views, "views"),
+    (Step::Events, "events"),
+    (Step::Files, "files"),
+    (Step::Cleanup, "cleanup"),
+];
+
+impl Step {
+    fn value(self) -> Value {
+        text(STEPS[self as usize].1)
+    }
+}
+
+/// Views, each with the number of one of its generations.
+pub type StaleViews = BTreeMap<EntityType, u32>;
+
+/// An unfinished erasure.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Erasure {
+    pub entity: EntityKey,
+    pub step: Step,
+    /// Changes as long as a node works on it.
+    pub heartbeat: u64,
+    /// The views that have to be rebuilt because the entity's history was already gone, each with
+    /// the last generation that may hold the entity.
+    pub stale_views: StaleViews,
+}
+
+fn key(entity: &EntityKey) -> Vec<Value> {
+    vec![text(entity.entity_type.as_str()), text(entity.entity_id.as_str())]
+}
+
+/// Stores an erasure, unless the entity has an unfinished one.
+pub async fn begin(store: &dyn SqlStore, entity: &EntityKey, step: Step) -> Result<(), StoreError> {
+    table::create(store, TABLE, ON_SERVERS, &[ON_SQLITE]).await?;
+    let row = [key(entity), vec![step.value(), number(0), text("{}")]].concat();
+    let (keys, others) = (["entity_type", "entity_id"], ["step", "heartbeat", "stale_views"]);
+    table::insert(store, TABLE, &keys, &others, vec![row], IfExists::Keep).await
+}
+
+/// All unfinished erasures.
+pub async fn unfinished(store: &dyn SqlStore) -> Result<Vec<Erasure>, StoreError> {
+    select(store, Sql::plain(SELECT)).await
+}
+
+/// The unfinished erasure of an entity.
+pub async fn of(store: &dyn SqlStore, entity: &EntityKey) -> Result<Option<Erasure>, StoreError> {
+    let text = format!("{SELECT} WHERE {IS_ENTITY}");
+    Ok(select(store, Sql { text, values: key(entity) }).await?.pop())
+}
+
+async fn select(store: &dyn SqlStore, statement: Sql) -> Result<Vec<Erasure>, StoreError> {
+    if !table::exists(store, TABLE).await? {
+        return Ok(Vec::new());
+    }
+    let read = |cells: Vec<_>| {
+        let mut cells = Reader(cells.into_iter());
+        let entity_type = EntityType::trusted(&cells.text("entity_type")?);
+        let entity_id = EntityId::trusted(&cells.text("entity_id")?);
+        let step = cells.text("step")?;
+        let step = STEPS.iter().find(|(_, name)| *name == step);
+        Ok(Erasure {
+            entity: EntityKey { entity_type, entity_id },
+            step: step.ok_or_else(|| StoreError::unreadable("step"))?.0,
+            heartbeat: cells.number("heartbeat")?,
+            stale_views: serde_json::from_str(&cells.text("stale_views")?)
+                .map_err(|_| StoreError::unreadable("stale_views"))?,
+        })
+    };
+    store.select(statement, usize::MAX).await?.into_iter().map(read).collect()
+}
+
+/// Stores the step and the stale views of `next`, unless another node has moved on from `done`.
+pub async fn advance(store: &dyn SqlStore, done: Step, next: &Erasure) -> Result<(), StoreError> {
+    let stale_views = text(&serde_json::json!(next.stale_views).to_string());
+    let values = [vec![next.step.value(), stale_views], key(&next.entity), vec![done.value()]];
+    let text =
+        format!("UPDATE {TABLE} SET step = ?, stale_views = ? WHERE {IS_ENTITY} AND step = ?");
+    store.execute(vec![Sql { text, values: values.concat() }]).await.map(drop)
+}
+
+/// Deletes an erasure, unless it is at another step than `done`.
+pub async fn finish(
+    store: &dyn SqlStore,
+    entity: &EntityKey,
+    done: Step,
+) -> Result<(), StoreError> {
+    let text = format!("DELETE FROM {TABLE} WHERE {IS_ENTITY} AND step = ?");
+    let values = [key(entity), vec![done.value()]].concat();
+    store.execute(vec![Sql { text, values }]).await.map(drop)
+}
+
+/// Raises the heartbeat. With `seen`, only if it still has that value, so that one of several nodes
+/// takes an abandoned erasure over. Returns whether it did.
+pub async fn beat(
+    store: &dyn SqlStore,
+    entity: &EntityKey,
+    seen: Option<u64>,
+) -> Result<bool, StoreError> {
+    let is_still = seen.map(|seen| format!(" AND heartbeat = {seen}")).unwrap_or_default();
+    let text = format!("UPDATE {TABLE} SET heartbeat = heartbeat + 1 WHERE {IS_ENTITY}{is_still}");
+    Ok(store.execute(vec![Sql { text, values: key(entity) }]).await? > 0)
+}

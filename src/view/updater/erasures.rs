@@ -1,0 +1,71 @@
+//! How an updater respects erasures: see [`crate::view::fence`].
+
+use super::{Parts, Stopped, Updater, entity_of};
+use crate::core::{EntityId, EntityKey, Partition};
+use crate::log::Entry;
+use crate::store::prune;
+use crate::view::document::Sourced;
+use crate::view::erase::remove_source;
+use crate::view::fence::{self, Fence};
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+
+/// How many entities are looked up at once.
+const ENTITIES_MAX: usize = 200;
+
+impl Updater {
+    /// Loads the fence again; returns whether an erasure has raised it.
+    pub(super) async fn reload_fence(&mut self) -> Result<bool, Stopped> {
+        let Parts { store, sink, tail, .. } = &self.parts;
+        let fence = Fence::load(&**store).await?;
+        if fence.number == self.fence.number {
+            return Ok(false);
+        }
+        // An erasure may have begun and ended since the last load, and this node may not know yet.
+        tail.log().look_at_archive().await?;
+        tail.recent().forget();
+        let own = |partition| self.offsets.get(partition).map_or(0, |offset| offset.event_id);
+        let stored = sink.offsets().await?;
+        if stored.iter().any(|(partition, stored)| stored.event_id > own(partition)) {
+            return Err(Stopped::Unavailable("another node has updated the view meanwhile".into()));
+        }
+        self.fenced = sink.fenced(fence.number);
+        self.fence = fence;
+        Ok(true)
+    }
+
+    /// After a write to a sink without a fence: if an erasure has raised the fence, removes what the
+    /// changes of closed entities have made, and fails as a fenced write would have. `causes` has
+    /// the place in `entries` of each change.
+    pub(super) async fn check_fence(
+        &self,
+        entries: &[Arc<Entry>],
+        changes: &[Sourced],
+        causes: &[usize],
+    ) -> Result<(), Stopped> {
+        let Parts { store, sink, .. } = &self.parts;
+        if self.fenced.is_some()
+            || changes.is_empty()
+            || fence::number(&**store).await? == self.fence.number
+        {
+            return Ok(());
+        }
+        let mut written: HashMap<&Partition, HashMap<EntityKey, BTreeSet<String>>> = HashMap::new();
+        for (Sourced { change, .. }, at) in changes.iter().zip(causes) {
+            let of_partition = written.entry(&entries[*at].partition).or_default();
+            of_partition.entry(entity_of(&entries[*at])).or_default().insert(change.key.clone());
+        }
+        for (partition, keys) in written {
+            let ids: Vec<EntityId> = keys.keys().map(|entity| entity.entity_id.clone()).collect();
+            for ids in ids.chunks(ENTITIES_MAX) {
+                let newest = prune::needed(&**store, &partition.entity_type, ids).await?;
+                for (entity, keys) in &keys {
+                    if newest.get(&entity.entity_id).is_some_and(|(_, is_closed)| *is_closed) {
+                        remove_source(&**store, self.mapper(), &**sink, keys, entity).await?;
+                    }
+                }
+            }
+        }
+        Err(Stopped::Unavailable("an entity was erased while the view was written".into()))
+    }
+}
