@@ -157,11 +157,8 @@ impl Eraser {
         removed_from: &mut Option<Generations>,
     ) -> Result<(), EraseError> {
         let (entity, done) = (&erasure.entity, erasure.step);
-        let last = match done {
-            Step::Close => self.partitions.close(entity).await?,
-            _ => self.last(entity).await?,
-        };
-        let Some(last) = last else {
+        // In every step, because on Vitess a shard may lose the last event while the step is kept.
+        let Some(last) = self.partitions.close(entity).await? else {
             return Ok(erasures::finish(&*self.store, entity, done).await?);
         };
         erasure.step = match done {

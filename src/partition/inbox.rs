@@ -7,6 +7,7 @@ use super::prepared::Prepared;
 use super::quarantine::Quarantine;
 use super::queue::{Envelope, LookUp, RETRY_AFTER, Request};
 use super::shared::PartitionContext;
+use crate::core::tasks::Firing;
 use crate::core::{Answer, CommandId, EntityId};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -205,7 +206,8 @@ impl Inbox {
 
 impl PartitionContext {
     /// What the command was answered, where that is remembered and the log has surely not lost it
-    /// since.
+    /// since. Not for the commands of tasks: if one of these comes again, its row is back, which is
+    /// often the first sign of a failover.
     fn answer_in_memory(
         &self,
         entity_id: &EntityId,
@@ -215,7 +217,7 @@ impl PartitionContext {
         self.shared
             .caches
             .answer(log.published().beginning(), &self.partition, entity_id, command_id)
-            .filter(|_| log.is_sure())
+            .filter(|_| Firing::of(command_id).is_none() && log.is_sure())
     }
 
     async fn find_answer(

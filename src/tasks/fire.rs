@@ -123,7 +123,7 @@ impl Tasks {
             Err(Unrecorded::NoEntity) => ("entity-not-found: there is no such entity".into(), true),
             Err(Unrecorded::Fault(reason)) => (reason, true),
             Err(Unrecorded::Hindered(reason)) => (reason, false),
-            // The response may come from a node's memory of an event that a failover has lost.
+            // The command may have joined another attempt, whose commit a failover has lost.
             Ok((answer, _)) if !self.is_stored(&answer).await? => {
                 ("the database has lost the event of its command".into(), false)
             }

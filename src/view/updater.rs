@@ -487,8 +487,10 @@ impl Updater {
                 }
             }
         }
-        let refused = sink::apply(self.sink(), definition.columns.len(), &changes).await?;
+        let refused = sink::apply(self.sink(), definition.columns.len(), &changes).await;
+        // Also after an error: a part may have been written.
         self.check_fence(entries, &changes, &causes).await?;
+        let refused = refused?;
         if refused.is_empty() {
             return Ok(failures);
         }

@@ -4,6 +4,7 @@ use super::served::{admin, command, keys, until, view, with_views};
 use super::sinks::module;
 use crate::archive::erased::erase;
 use crate::archive::execute;
+use crate::store::until as wait_until;
 use crate::support::front::Front;
 use crate::support::place::Place;
 use crate::support::quokka::{Server, client, get};
@@ -62,6 +63,43 @@ async fn an_index_that_cannot_be_deleted_is_not_forgotten() {
         assert!(Instant::now() < give_up, "other programs are never led to the new index");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
+}
+
+/// A search server cannot check the fence, so the late writer has to undo its own write.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn erased_stays_erased_when_a_paused_updater_writes_to_a_search_server() {
+    let (Some(place), Some(search)) = (Place::sqlite(), SinkServer::search()) else { return };
+    let [is_paused, may_resume, has_written] = [(); 3].map(|()| Arc::new(AtomicBool::new(false)));
+    let flags = (is_paused.clone(), may_resume.clone(), has_written.clone());
+    let front = Front::before(search.url(), move |request, body| {
+        let (is_paused, may_resume, has_written) = &flags;
+        let body = String::from_utf8_lossy(body);
+        if request.uri.path().ends_with("/_mget") && body.contains("a1") {
+            is_paused.store(true, SeqCst);
+            let give_up = Instant::now() + Duration::from_secs(120);
+            while !may_resume.load(SeqCst) && Instant::now() < give_up {
+                tokio::task::block_in_place(|| std::thread::sleep(Duration::from_millis(10)));
+            }
+        }
+        has_written.fetch_or(body.contains("bob"), SeqCst);
+        None
+    })
+    .await;
+    let views = tempfile::tempdir().unwrap();
+    module(views.path(), "found", "other");
+    let paused = serve(&place, views.path(), "elasticsearch", &front.url);
+    command(&paused, "account/a1/open", &json!({ "owner": "bob", "amount": 1 })).await;
+    wait_until("the updater pauses", async || is_paused.load(SeqCst)).await;
+    let other = serve(&place, views.path(), "elasticsearch", &search.url());
+    assert_eq!(erase(&other, "account/a1").await.status, 200);
+    let status = async |path: &str| get(&client(), &search.url(), path).await.unwrap().status;
+    assert_eq!(status("/quokka-found-1/_doc/a1").await, 404);
+
+    may_resume.store(true, SeqCst);
+    wait_until("the late write is sent", async || has_written.load(SeqCst)).await;
+    wait_until("the updater notices", async || paused.log().contains("another node has updated"))
+        .await;
+    assert_eq!(status("/quokka-found-1/_doc/a1").await, 404);
 }
 
 /// Only what is refused for what it holds is put aside.

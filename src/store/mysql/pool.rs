@@ -453,8 +453,15 @@ impl Pool {
 
     /// Reads the settings again if they are old: an operator may change them under open connections.
     pub(super) async fn refresh_server(&self) -> Result<(), Failure> {
-        let is_old = self.0.server_read_at.lock().elapsed() >= SETTINGS_AGE_MAX;
-        let Some(dialect) = self.0.dialect.get().filter(|_| is_old) else { return Ok(()) };
+        let Some(dialect) = self.0.dialect.get() else { return Ok(()) };
+        {
+            let mut read_at = self.0.server_read_at.lock();
+            if read_at.elapsed() < SETTINGS_AGE_MAX {
+                return Ok(());
+            }
+            // Concurrent callers continue with the known settings.
+            *read_at = Instant::now();
+        }
         let mut borrowed = self.borrow(None).await.map_err(Failure::NotSent)?;
         let Some(conn) = &mut borrowed.conn else {
             unreachable!("a connection is taken out only at its end")
