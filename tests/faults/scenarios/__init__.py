@@ -1,0 +1,1 @@
+"""The scenarios, by topic. The name of each states the guarantee that it checks."""
