@@ -5,7 +5,7 @@ from harness.scenario import scenario
 from harness.waiting import background, eventually, expect, until
 
 EMAIL = "ann@example.com"
-CLOSING_EVENT = APPEND + r".*'ERASED'"
+CLOSING_EVENT = APPEND + r".*'ERASED\W"  # Quotes are escaped in the call of a procedure.
 
 
 def archiving_node(env, after):

@@ -40,7 +40,7 @@ def expect_task_to_run_again(env, node, gate):
     poll(lambda: proxy.count(LOG_CHECK, since), 3)
     checks, since = proxy.hold_all(LOG_CHECK), len(proxy.history)
     env.fail_over("moved")
-    poll(lambda: proxy.count(r"(DELETE FROM|INSERT INTO) .*'ann'", since), 3)
+    poll(lambda: proxy.count(r"(DELETE FROM|INSERT INTO) .*'ann\W", since), 3)
     checks.open()
     eventually("the number of tasks", lambda: env.tasks_of("ann"), 0)
     expect("the number of runs after the failover", node.count("ann"), 1)
