@@ -122,7 +122,7 @@ def erasure_succeeds_after_stale_view_offsets_arrive(env):
     node.retry("DELETE", "/v1/entities/thing/ann").expect("the erasure", 200)
 
 
-def lose_erasure_of_archived_events(env):
+def lose_erasure_of_archived_events(env, node_is="running"):
     """The database forgets the erasure, but the archived files stay emptied. Only those files
     showed that the entity has a row in the view."""
     node = archiving_node(env, after="0s")
@@ -134,13 +134,15 @@ def lose_erasure_of_archived_events(env):
     expect("the number of events in the table", env.number("SELECT COUNT(*) FROM thing"), 1)
     env.stop_replication()
     node.erase("ann").expect("the erasure", 200)
+    if node_is == "restarted":  # As when a backup is restored.
+        node.kill()
     env.fail_over()
-    return node
+    return node if node_is == "running" else node.start()
 
 
-@scenario()
-def lost_erasure_is_redone_and_no_archived_command_runs_twice(env):
-    node = lose_erasure_of_archived_events(env)
+@scenario(node_is=("running", "restarted"))
+def lost_erasure_is_redone_and_no_archived_command_runs_twice(env, node_is):
+    node = lose_erasure_of_archived_events(env, node_is)
 
     def is_rejected():
         retry = node.attempt("ann", "add", key="archived")
