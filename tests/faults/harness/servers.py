@@ -1,8 +1,8 @@
 """Database servers, shared by the scenarios of one engine, and copies of their schemas."""
 import os
 import pathlib
+import re
 import shutil
-import signal
 import subprocess
 import threading
 
@@ -10,7 +10,7 @@ import databases
 import wire
 
 from . import ROOT
-from .waiting import LOOP, on_loop, until
+from .waiting import LOOP, on_loop
 
 TOOLS = ROOT / "tests" / "tools"
 OPTIONS = {
@@ -34,8 +34,9 @@ def mysql_program(name, path=None):
     """Finds a program of MySQL. MariaDB installs its own under the same names."""
     for directory in (path or os.environ["PATH"]).split(":"):
         if program := shutil.which(name, path=directory):
-            version = subprocess.run([program, "--version"], capture_output=True, text=True)
-            if version.returncode == 0 and "MariaDB" not in version.stdout:
+            version = subprocess.run([program, "--version"], capture_output=True, text=True).stdout
+            # Some programs of MariaDB show only a version of their own, such as 3.5.
+            if re.search(r"Ver ([89]|\d\d)\.", version) and "MariaDB" not in version:
                 return program
     return None
 
@@ -117,33 +118,14 @@ class Vitess:
     """A keyspace in the shards -80 and 80-."""
 
     def __init__(self, directory):
-        self.directory, self.port, self.tablets = directory / "vitess", databases.free_port(), []
+        self.directory, self.port = directory / "vitess", databases.free_port()
         self.url = f"mysql://root@127.0.0.1:{self.port}/quokka"
 
-    def start(self):
-        subprocess.run([TOOLS / "vitess", "start", self.directory, str(self.port)],
+    def run(self, command, *arguments):
+        """Runs a command of tests/tools/vitess."""
+        subprocess.run([TOOLS / "vitess", command, self.directory, *arguments],
                        check=True, stdin=subprocess.DEVNULL, capture_output=True, text=True)
 
     def sql(self, shard, *statements):
         """Runs statements on the MySQL server of a shard, bypassing Vitess."""
         return sql(self.directory / shard, *statements)
-
-    def crash_tablet(self, shard):
-        """Kills the vttablet of a shard and starts it again. Its MySQL server keeps running."""
-        pid_file, home = self.directory / shard / "vttablet.pid", self.directory / "vt"
-        pid = int(pid_file.read_text())
-        process = pathlib.Path(f"/proc/{pid}")
-        command, owner = (process / "cmdline").read_text().split("\0")[:-1], home.stat()
-        os.kill(pid, signal.SIGKILL)
-        until("the vttablet has exited", lambda: not databases.is_running(pid))
-        user = {"user": owner.st_uid, "group": owner.st_gid} if os.getuid() == 0 else {}
-        with open(self.directory / shard / "vttablet.log", "ab") as log:
-            self.tablets.append(subprocess.Popen(
-                command, cwd=home, env={**os.environ, "HOME": str(home), "VTDATAROOT": str(home)},
-                stdin=subprocess.DEVNULL, stdout=log, stderr=log, **user))
-        pid_file.write_text(str(self.tablets[-1].pid))
-
-    def close(self):
-        subprocess.run([TOOLS / "vitess", "stop", self.directory], check=True)
-        for tablet in self.tablets:
-            tablet.wait()

@@ -9,8 +9,8 @@ def bundle_stays_atomic_when_a_vttablet_is_killed_between_the_phases(env):
     """MySQL rolls back the prepared half when its vttablet dies, and the new vttablet redoes it.
     An append that was waiting for the locks of that half must not take its event id."""
     vitess = Vitess(env.directory)
-    env.cleanup.callback(vitess.close)
-    vitess.start()
+    env.cleanup.callback(vitess.run, "stop")
+    vitess.run("start", str(vitess.port))
     node, other = (env.node(url=vitess.url, settings={"storage.shards": 4}) for _ in range(2))
     for number in range(8):
         node.send(f"account{number}", "add", {"amount": 100})
@@ -32,7 +32,8 @@ def bundle_stays_atomic_when_a_vttablet_is_killed_between_the_phases(env):
         competitor = background(other.send, target, "add", {"amount": 0})
         until("an append waits for the prepared half",
               lambda: count("80-", "performance_schema.data_lock_waits"))
-        vitess.crash_tablet("80-")
+        vitess.run("crash", "80-/vttablet")
+    vitess.run("restart", "80-/vttablet")
     bundle.result().expect("the bundle", 200, 503, 504)
     competitor.result()
     eventually("the status of the retry",
