@@ -117,11 +117,11 @@ class Node:
         self.process.send_signal(number)
 
     def kill(self):
-        if self.process:
+        process, self.process = self.process, None
+        if process:
             with contextlib.suppress(ProcessLookupError):
-                os.killpg(self.process.pid, signal.SIGKILL)
-            self.process.wait()
-            self.process = None
+                os.killpg(process.pid, signal.SIGKILL)
+            process.wait()
 
     def restart(self):
         self.kill()

@@ -6,6 +6,7 @@ import time
 
 # The longest that anything is waited for, in seconds. Only a failing scenario waits this long.
 timeout = 90.0
+interrupted = threading.Event()
 
 LOOP = asyncio.new_event_loop()
 threading.Thread(target=LOOP.run_forever, daemon=True).start()
@@ -34,7 +35,8 @@ def poll(condition, seconds):
     while not condition():
         if time.monotonic() > deadline:
             return False
-        time.sleep(pause)
+        if interrupted.wait(pause):
+            raise Failed("the run was interrupted")
         pause = min(pause * 1.5, 0.25)
     return True
 
