@@ -5,22 +5,31 @@ use super::definition::Definition;
 use super::document::CROWDED;
 use super::fence;
 use crate::core::{EntityId, EntityKey, EntityType, Version};
-use crate::store::table::{IfExists, insert, name, number, text};
-use crate::store::{Cells, Dialect, Sql, SqlStore, StoreError};
+use crate::store::table::{IfExists, create, insert, name, number, text};
+use crate::store::{Cells, SqlStore, StoreError};
 use sea_query::{CaseStatement, Expr, ExprTrait, Func, Order, Query, SelectStatement, Value};
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-const MYSQL: [&str; 3] = [
-    include_str!("../../schema/mysql/quokka_views.sql"),
-    include_str!("../../schema/mysql/quokka_views_offsets.sql"),
-    include_str!("../../schema/mysql/quokka_views_dead_letters.sql"),
+/// The name of each table, and its definition for servers and for SQLite.
+const TABLES: [(&str, &str, &str); 3] = [
+    (
+        VIEWS,
+        include_str!("../../schema/mysql/quokka_views.sql"),
+        include_str!("../../schema/sqlite/quokka_views.sql"),
+    ),
+    (
+        OFFSETS,
+        include_str!("../../schema/mysql/quokka_views_offsets.sql"),
+        include_str!("../../schema/sqlite/quokka_views_offsets.sql"),
+    ),
+    (
+        DEAD_LETTERS,
+        include_str!("../../schema/mysql/quokka_views_dead_letters.sql"),
+        include_str!("../../schema/sqlite/quokka_views_dead_letters.sql"),
+    ),
 ];
-const SQLITE: [&str; 3] = [
-    include_str!("../../schema/sqlite/quokka_views.sql"),
-    include_str!("../../schema/sqlite/quokka_views_offsets.sql"),
-    include_str!("../../schema/sqlite/quokka_views_dead_letters.sql"),
-];
+const OFFSETS: &str = "quokka_views_offsets";
 const VIEWS: &str = "quokka_views";
 const DEAD_LETTERS: &str = "quokka_views_dead_letters";
 /// The most bytes that are read of these tables at once.
@@ -112,8 +121,9 @@ impl Catalog {
 
     /// Makes the tables where they are missing.
     pub async fn prepare(&self) -> Result<(), StoreError> {
-        let tables = if self.0.dialect() == Dialect::Sqlite { SQLITE } else { MYSQL };
-        self.0.execute(tables.map(Sql::plain).to_vec()).await?;
+        for (table, on_servers, on_sqlite) in TABLES {
+            create(&*self.0, table, on_servers, &[on_sqlite]).await?;
+        }
         fence::create(&*self.0).await
     }
 
@@ -259,7 +269,7 @@ impl Catalog {
         view: &EntityType,
         generation: u32,
     ) -> Result<(), StoreError> {
-        for table in [DEAD_LETTERS, "quokka_views_offsets", VIEWS] {
+        for table in [DEAD_LETTERS, OFFSETS, VIEWS] {
             self.delete(table, is_of(view, generation)).await?;
         }
         Ok(())

@@ -156,6 +156,9 @@ impl Views {
         entity_type: &EntityType,
         stale: &StaleViews,
     ) -> Result<Option<EntityType>, StoreError> {
+        if stale.is_empty() {
+            return Ok(None);
+        }
         let mut waiting = None;
         for (view, generation) in self.generations_of(entity_type).await? {
             if let Some(last) = stale.get(&view).filter(|last| generation.number <= **last) {
