@@ -421,10 +421,11 @@ fn mariadb(dir: &Path) -> Option<Vec<String>> {
 
 /// Makes the data; returns the command, without its port. MySQL may be installed in the system, or
 /// unpacked with the libraries and the loader that it needs into `$MYSQL9_HOME/root` (by default
-/// `~/.cache/mysql9/root`).
+/// `~/.cache/mysql9/root`). `TEST_MYSQLD` names a `mysqld` to use instead: see `tests/tools/mysql8`.
 fn mysql(dir: &Path) -> Option<Vec<String>> {
     let shown = dir.display();
-    let mut command = unpacked_mysql().or_else(|| {
+    let named = std::env::var("TEST_MYSQLD").ok().map(|path| vec![path, "--no-defaults".into()]);
+    let mut command = named.or_else(unpacked_mysql).or_else(|| {
         let server = find_program("mysqld")?;
         let version = Command::new(&server).arg("--version").output().ok()?;
         (!String::from_utf8_lossy(&version.stdout).contains("MariaDB"))

@@ -1,4 +1,4 @@
-//! The store on MySQL (8.4 or newer) and MariaDB (10.11 or newer); and on several MySQL servers
+//! The store on MySQL (8.0.33 or newer) and MariaDB (10.11 or newer); and on several MySQL servers
 //! behind Vitess (`vitess`).
 //!
 //! An append is one multi-row INSERT in autocommit: one round trip, and no lock is ever held across

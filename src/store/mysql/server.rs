@@ -95,15 +95,16 @@ impl Server {
 
     /// Why quokka cannot use it.
     pub(super) fn unsuitable(&self) -> Option<String> {
-        let oldest = if self.is_mariadb() { (10, 11) } else { (8, 4) };
+        let oldest = if self.is_mariadb() { (10, 11, 0) } else { (8, 0, 33) };
         let mut numbers = self
             .version
             .split(|character: char| !character.is_ascii_digit())
             .map(|number| number.parse::<u32>().unwrap_or(0));
-        let version = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
+        let mut next = || numbers.next().unwrap_or(0);
+        let version = (next(), next(), next());
         (version < oldest).then(|| {
             format!(
-                "it is {}, but MySQL 8.4 or MariaDB 10.11 is the oldest that quokka supports",
+                "it is {}, but MySQL 8.0.33 or MariaDB 10.11 is the oldest that quokka supports",
                 self.name()
             )
         })
@@ -153,8 +154,11 @@ mod tests {
     #[test]
     fn old_servers_are_refused() {
         for (version, fine) in [
-            ("8.0.44", false),
-            ("8.3.0", false),
+            ("8.0.32", false),
+            ("8.0.4-rc-log", false),
+            ("8.0.33", true),
+            ("8.0.44-0ubuntu0.22.04.1", true),
+            ("8.3.0", true),
             ("8.4.0", true),
             ("9.7.4-2", true),
             ("5.7.44-log", false),
