@@ -3,7 +3,7 @@
 use super::{load, print, start_log};
 use anyhow::{Context, ensure};
 use quokka::cli::{Settings, VerifyArgs};
-use quokka::verify::{self, Options, Plan, Report, Saved};
+use quokka::verify::{self, DerivedOptions, DerivedReport, Options, Plan, Report, Saved};
 use std::io::IsTerminal;
 use std::path::Path;
 use std::pin::pin;
@@ -17,6 +17,7 @@ pub async fn run(args: &VerifyArgs) -> anyhow::Result<()> {
     let config = load(&Settings { config, storage, ..Settings::default() })?;
     start_log(&config)?;
     let earlier = |path: &Path| Saved::read(path).with_context(|| path.display().to_string());
+    let checks = quokka::server::derived_options(&config, args.views)?;
     let options = Options {
         store: quokka::server::store_options(&config)?,
         archive: config.archive.url,
@@ -26,12 +27,18 @@ pub async fn run(args: &VerifyArgs) -> anyhow::Result<()> {
         sample: args.sample,
         progress: Default::default(),
     };
-    let mut report = read(&options).await?;
+    let (mut report, mut derived) = read(&options, &checks).await?;
     if !report.plans.is_empty() {
         confirm(&report.plans, args)?;
         verify::mend(&options, &report.plans).await?;
         print("written; reading the log again")?;
-        report = read(&options).await?;
+        (report, derived) = read(&options, &checks).await?;
+    }
+    if args.mend && derived.repairs() > 0 {
+        confirm_repairs(derived.repairs(), args)?;
+        verify::mend_derived(&options, &checks, derived).await?;
+        print("repaired; reading the log again")?;
+        (report, derived) = read(&options, &checks).await?;
     }
     if let Some(path) = args.against.as_deref().map(Path::display) {
         // Nothing is saved then: it could take the place of the proof.
@@ -52,16 +59,24 @@ pub async fn run(args: &VerifyArgs) -> anyhow::Result<()> {
         print(&format!("saved to {}", path.display()))?;
     }
     ensure!(report.faults.is_empty(), "the log is damaged; faults: {}", report.faults.len());
+    ensure!(
+        derived.faults.is_empty(),
+        "derived data does not match the log; faults: {}",
+        derived.faults.len()
+    );
     print("no faults")
 }
 
 /// Reads the log, and prints what is found.
-async fn read(options: &Options) -> anyhow::Result<Report> {
+async fn read(
+    options: &Options,
+    checks: &DerivedOptions,
+) -> anyhow::Result<(Report, DerivedReport)> {
     let style = indicatif::ProgressStyle::with_template("{elapsed} {pos} events, {per_sec}")?;
     let (bar, began) = (indicatif::ProgressBar::no_length().with_style(style), Instant::now());
     options.progress.store(0, Ordering::Relaxed);
-    let mut reading = pin!(verify::verify(options));
-    let report = loop {
+    let mut reading = pin!(verify::verify_all(options, checks));
+    let (report, derived) = loop {
         match tokio::time::timeout(PROGRESS_EVERY, &mut reading).await {
             Ok(report) => break report?,
             Err(_) => bar.set_position(options.progress.load(Ordering::Relaxed)),
@@ -70,13 +85,15 @@ async fn read(options: &Options) -> anyhow::Result<Report> {
     bar.finish_and_clear();
     for line in [&report.faults, &report.notes, &report.differences, &report.not_comparable]
         .into_iter()
+        .chain([&derived.faults])
         .flatten()
     {
         print(line)?;
     }
+    derived.notes.iter().try_for_each(|note| print(&format!("note: {note}")))?;
     let (Report { events, partitions, .. }, seconds) = (&report, began.elapsed().as_secs_f64());
     print(&format!("read {events} events of {partitions} partitions in {seconds:.1} s"))?;
-    Ok(report)
+    Ok((report, derived))
 }
 
 /// Shows what mending means; fails unless it is wanted.
@@ -91,6 +108,19 @@ fn confirm(plans: &[Plan], args: &VerifyArgs) -> anyhow::Result<()> {
          Rows to write, for good: {rows}. Tables of an earlier schema are upgraded, views are \
          built anew,\nand followers of the feed have to begin anew."
     ))?;
+    ask(args)
+}
+
+fn confirm_repairs(count: usize, args: &VerifyArgs) -> anyhow::Result<()> {
+    print(&format!(
+        "\nRepairs to quokka_unique and quokka_tasks: {count}. Missing rows are restored, and stray \
+         rows are deleted.\nA restored task that is overdue runs at once, and a restored call may \
+         reach its receiver again.\nCommands of each affected type wait briefly during the repair."
+    ))?;
+    ask(args)
+}
+
+fn ask(args: &VerifyArgs) -> anyhow::Result<()> {
     let mut answer = String::new();
     if !args.yes && std::io::stdin().is_terminal() {
         eprint!("Type yes to write them: ");

@@ -15,8 +15,8 @@ const LAYERS: &[&[&str]] = &[
     &["log"],
     &["partition"],
     &["cluster", "view", "feed", "archive"],
-    &["api", "erasure", "rules", "tasks", "verify"],
-    &["http"],
+    &["api", "erasure", "rules", "tasks"],
+    &["http", "verify"],
 ];
 const LINES_MAX: usize = 700;
 

@@ -4,11 +4,12 @@ use clap::Args;
 use std::path::PathBuf;
 
 pub(super) const EXAMPLES: &str = "\
-Reads database and archive by itself, beside servers or from a backup. Exits with 1 where something
-is wrong. Changes nothing without --mend.
+Checks the log, unique values and pending tasks. Reads the database and the archive directly, while
+servers run or from a backup. Exits with 1 if it finds a fault. Changes nothing without --mend.
 
 Examples:
   quokka verify --config quokka.toml
+  quokka verify --views
   quokka verify --save monday.txt
   quokka verify --against monday.txt --save tuesday.txt
   quokka verify --mend";
@@ -31,7 +32,10 @@ pub struct VerifyArgs {
     /// Read only so many of the partitions, drawn at random: 1%
     #[arg(long, value_name = "PERCENT", value_parser = share, conflicts_with_all = ["save", "mend"])]
     pub sample: Option<f64>,
-    /// Show what cannot be recovered, ask, and close holes by events that say so
+    /// Also compare the rows of each view with the log
+    #[arg(long, conflicts_with = "sample")]
+    pub views: bool,
+    /// Close holes in the log, and repair unique values and pending tasks; asks first
     #[arg(long, conflicts_with_all = ["save", "against"])]
     pub mend: bool,
     /// Do not ask

@@ -19,6 +19,7 @@ mod signals;
 mod storage;
 mod systemd;
 mod useless_rules;
+mod verify;
 mod warnings;
 
 pub use callers::Reread;
@@ -28,3 +29,4 @@ pub(crate) use local::Ready;
 pub(crate) use run::serve_locally;
 pub use run::{Builder, serve, serve_again};
 pub use storage::store_options;
+pub use verify::derived_options;

@@ -17,6 +17,16 @@ const ON_SQLITE: [&str; 2] = [
 /// How many values are looked up, or cleared away, at once.
 const ROWS_MAX: usize = 900;
 
+/// Creates the table if it is missing.
+pub(crate) async fn create(store: &dyn SqlStore) -> Result<(), StoreError> {
+    table::create(store, TABLE, ON_SERVERS, &ON_SQLITE).await
+}
+
+/// Whether the table exists.
+pub(crate) async fn exists(store: &dyn SqlStore) -> Result<bool, StoreError> {
+    table::exists(store, TABLE).await
+}
+
 /// Makes an empty index. Its generation tells after which revision of the rules it can be put in
 /// force, so that one which was left half built is known for that later.
 pub async fn begin(
@@ -24,7 +34,7 @@ pub async fn begin(
     entity_type: &EntityType,
     revision: u64,
 ) -> Result<UniqueIndex, StoreError> {
-    table::create(store, TABLE, ON_SERVERS, &ON_SQLITE).await?;
+    create(store).await?;
     let generation = first_generation(revision) + rand::random_range(1..first_generation(1));
     Ok(UniqueIndex { entity_type: entity_type.clone(), generation })
 }
@@ -110,17 +120,56 @@ pub async fn holders(
         let select = format!(
             "SELECT value, entity_id FROM {TABLE} {by} WHERE {is_of} AND value IN ({values})"
         );
-        for cells in store.select(Sql::plain(select), usize::MAX).await? {
-            let mut cells = Reader(cells.into_iter());
-            let hash = ValueHash::from_str_radix(&cells.text("value")?, 16);
-            let hash = hash.map_err(|_| StoreError::unreadable("value"))?;
-            holders.insert(hash, EntityId::trusted(&cells.text("entity_id")?));
-        }
+        holders.extend(read_holders(store, Sql::plain(select)).await?);
     }
     Ok(holders)
 }
 
-/// Changes an index that is not in force, and that nobody else writes.
+/// Which entities [`held_by`] reads the values of.
+pub(crate) enum Entities<'e> {
+    /// At least one.
+    Listed(&'e [EntityId]),
+    /// The ids above the first, up to and including the second if there is one.
+    Range(&'e EntityId, Option<&'e EntityId>),
+}
+
+/// The values that some entities hold.
+pub(crate) async fn held_by(
+    store: &dyn SqlStore,
+    index: &UniqueIndex,
+    entities: Entities<'_>,
+) -> Result<Holders, StoreError> {
+    let (condition, ids) = match entities {
+        Entities::Listed(ids) => {
+            (format!("IN ({})", list(ids.iter().map(|_| "?".into()))), ids.iter().collect())
+        }
+        Entities::Range(after, Some(last)) => ("> ? AND entity_id <= ?".into(), vec![after, last]),
+        Entities::Range(after, None) => ("> ?".into(), vec![after]),
+    };
+    let by = match store.dialect() {
+        Dialect::Sqlite => "INDEXED BY quokka_unique_holder",
+        Dialect::MySql | Dialect::MariaDb => "FORCE INDEX (quokka_unique_holder)",
+    };
+    let is_of = is_of(index);
+    let text = format!(
+        "SELECT value, entity_id FROM {TABLE} {by} WHERE {is_of} AND entity_id {condition}"
+    );
+    let values = ids.into_iter().map(|id| table::text(id.as_str())).collect();
+    read_holders(store, Sql { text, values }).await
+}
+
+async fn read_holders(store: &dyn SqlStore, select: Sql) -> Result<Holders, StoreError> {
+    let mut holders = Holders::new();
+    for cells in store.select(select, usize::MAX).await? {
+        let mut cells = Reader(cells.into_iter());
+        let hash = ValueHash::from_str_radix(&cells.text("value")?, 16);
+        let hash = hash.map_err(|_| StoreError::unreadable("value"))?;
+        holders.insert(hash, EntityId::trusted(&cells.text("entity_id")?));
+    }
+    Ok(holders)
+}
+
+/// Changes an index that nobody else writes: it is not active yet, or its type is held.
 pub async fn change(store: &dyn SqlStore, claims: &Claims) -> Result<(), StoreError> {
     for statement in statements(store.dialect(), &[claims]) {
         store.execute(vec![Sql::plain(statement)]).await?;

@@ -1,19 +1,28 @@
-//! `quokka verify`: reads a whole log, and names all that is wrong with it.
+//! `quokka verify`: reads a whole log and what is derived from it, and reports every fault.
 //!
-//! [`crate::log`] stops at the first damage, so tables and files are read here as they are: beside
-//! servers that write, archive and erase, or from a backup of any earlier format. [`verify`]
-//! changes nothing; [`mend`] closes the holes that it has found.
+//! [`crate::log`] stops at the first damage, so tables and files are read here as they are: while
+//! servers write, archive and erase, or from a backup of any earlier format. [`verify`] checks the
+//! log. [`verify_all`] also checks unique values, pending tasks and views. Neither writes anything.
+//! [`mend`] closes holes in the log, and [`mend_derived`] repairs unique values and tasks.
 
 mod blocks;
 mod bundles;
+mod check;
+mod derived;
+mod hold;
+mod ledger;
 mod mend;
 mod plan;
 mod run;
 mod saved;
 mod source;
 mod state;
+mod tasks;
+mod unique;
+mod views;
 mod walk;
 
+pub use derived::{DerivedOptions, DerivedReport, mend_derived, verify_all};
 pub use mend::mend;
 pub use plan::Plan;
 pub use run::{Options, Report, VerifyError, verify};

@@ -4,7 +4,8 @@
 //! missing version takes a missing event id between its neighbours. An event id that is left over
 //! goes to an entity of its own, which does not exist by that.
 
-use super::walk::{Gap, Hole, LOST, numbered};
+use super::ledger::LOST;
+use super::walk::{Gap, Hole, numbered};
 use crate::core::{
     CommandId, CommandName, EntityId, Event, EventOutcome, HandlerVersion, Json, Needs, Partition,
     ShardCount, StoredEvent, Version,

@@ -2,6 +2,7 @@
 
 use super::blocks::{Block, Blocks};
 use super::bundles::Bundles;
+use super::ledger::Ledger;
 use super::plan::Plan;
 use super::saved::Saved;
 use super::source::Source;
@@ -88,7 +89,14 @@ pub enum VerifyError {
 
 /// Reads the log, and changes nothing.
 pub async fn verify(options: &Options) -> Result<Report, VerifyError> {
-    let source = Arc::new(open(options).await?);
+    Ok(read(&Arc::new(open(options).await?), options).await?.0)
+}
+
+/// Also returns what the log says about tasks, unless events are missing or unreadable.
+pub(super) async fn read(
+    source: &Arc<Source>,
+    options: &Options,
+) -> Result<(Report, Option<Ledger>), VerifyError> {
     let log = source.store.identity();
     let mut report = Report { saved: Saved::of(log), ..Report::default() };
     if options.against.as_ref().is_some_and(|earlier| earlier.log != report.saved.log) {
@@ -97,7 +105,7 @@ pub async fn verify(options: &Options) -> Result<Report, VerifyError> {
     let earlier = options.against.clone().unwrap_or_default();
     // Before partitions are chosen: a bundle that is below these heads is then read whole.
     let heads = heads(&*source.store).await?;
-    let mut partitions = partitions(&source, &earlier, &mut report).await?;
+    let mut partitions = partitions(source, &earlier, &mut report).await?;
     if let Some(share) = options.sample {
         let count = (partitions.len() as f64 * share).ceil() as usize;
         partitions = partitions.into_iter().sample(&mut rand::rng(), count);
@@ -113,14 +121,19 @@ pub async fn verify(options: &Options) -> Result<Report, VerifyError> {
     let mut walks = stream::iter(partitions).map(begin).buffered(AT_ONCE);
     let (mut bundles, mut lost, mut is_all_read) =
         (Bundles::default(), 0, options.sample.is_none());
+    let (mut ledger, mut is_sound) = (Ledger::default(), true);
     while let Some(walk) = walks.next().await {
         let mut walk = walk??;
         report.add(&mut walk);
         bundles.join(std::mem::take(&mut walk.bundles));
         lost += walk.lost;
         is_all_read &= walk.unread == 0;
-        if options.plans && !(walk.holes.is_empty() && walk.gaps.is_empty()) {
-            report.plans.push(plan(&source, walk).await?);
+        let has_holes = !(walk.holes.is_empty() && walk.gaps.is_empty());
+        is_sound &= !has_holes && !walk.is_confused;
+        ledger.join(walk.ledger.take().unwrap_or_default());
+        ledger.ends.insert(walk.partition.clone(), walk.at);
+        if options.plans && has_holes {
+            report.plans.push(plan(source, walk).await?);
         }
     }
     match bundles.unfinished(&heads) {
@@ -128,7 +141,7 @@ pub async fn verify(options: &Options) -> Result<Report, VerifyError> {
         (missing, lines) if missing <= lost => report.notes.extend(lines),
         (_, lines) => report.faults.extend(lines),
     }
-    Ok(report)
+    Ok((report, is_sound.then_some(ledger)))
 }
 
 /// Of all partitions. [`Store::heads`] needs tables that earlier formats lack.
@@ -157,7 +170,8 @@ pub(super) async fn open(options: &Options) -> Result<Source, VerifyError> {
             ));
         }
     }
-    Ok(Source { store, archive, progress: options.progress.clone() })
+    let (archive, progress) = (archive.map(Arc::new), options.progress.clone());
+    Ok(Source { store, archive, tracks_tasks: false, progress })
 }
 
 /// Those that have events, or had some.

@@ -1,6 +1,7 @@
 //! Brings the events of a partition, from files and table, while servers may move them.
 
 use super::blocks::Blocks;
+use super::ledger::Ledger;
 use super::walk::{Found, Walk};
 use crate::archive::folder_of;
 use crate::core::{EntityId, Partition};
@@ -22,7 +23,9 @@ const SETTLED_WITHIN: Duration = Duration::from_secs(3);
 pub struct Source {
     pub store: Arc<dyn Store>,
     /// None in formats that have no archive.
-    pub archive: Option<Archive>,
+    pub archive: Option<Arc<Archive>>,
+    /// Whether walks keep a [`Ledger`].
+    pub tracks_tasks: bool,
     /// How many events were read.
     pub progress: Arc<AtomicU64>,
 }
@@ -47,7 +50,11 @@ impl Source {
         partition: &Partition,
         blocks: Option<Blocks>,
     ) -> Result<Walk, StoreError> {
-        let begin = || Walk::new(partition.clone(), self.store.shards(), blocks.clone());
+        let begin = || {
+            let mut walk = Walk::new(partition.clone(), self.store.shards(), blocks.clone());
+            walk.ledger = self.tracks_tasks.then(Ledger::default);
+            walk
+        };
         let mut walk = begin();
         self.read(table, &mut walk).await?;
         if !walk.doubts.is_empty() {

@@ -4,6 +4,7 @@
 
 use super::blocks::Blocks;
 use super::bundles::Bundles;
+use super::ledger::{LOST, Ledger};
 use super::state::{State, patched};
 use crate::core::{EntityId, Event, Json, Partition, ShardCount, StoredEvent, Version};
 use serde::de::IgnoredAny;
@@ -11,9 +12,6 @@ use std::collections::HashMap;
 use std::fmt::Display;
 use std::hash::{BuildHasher, RandomState};
 use std::ops::Range;
-
-/// The command of events that stand for lost ones. No command can have this name.
-pub const LOST: &str = "LOST";
 
 const HALF_ERASED: &str = "erased only in part: erase it again";
 const ROW_MISSING: &str =
@@ -87,6 +85,8 @@ pub struct Walk {
     /// Whether there are faults beside which it is not sure what the holes have held.
     pub is_confused: bool,
     pub blocks: Option<Blocks>,
+    /// None if tasks are not checked.
+    pub ledger: Option<Ledger>,
     /// The last event that could not be read: it may be of any entity.
     pub unread: u64,
     entities: HashMap<EntityId, Seen>,
@@ -120,6 +120,7 @@ impl Walk {
             gaps,
             is_confused: false,
             blocks,
+            ledger: None,
             unread: 0,
             entities,
             commands,
@@ -177,6 +178,9 @@ impl Walk {
         self.events += 1;
         self.lost += u64::from(event.command.as_str() == LOST);
         self.bundles.meet(&self.partition, event);
+        if let Some(ledger) = &mut self.ledger {
+            ledger.add(&self.partition, event);
+        }
         self.check_alone(event);
         let mut seen = self.entities.remove(&event.entity_id).unwrap_or_default();
         if self.check_version(event, &mut seen) {

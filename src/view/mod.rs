@@ -8,6 +8,7 @@
 //! it is with shards: two updaters cost work, never correctness ([`updater`] says why nothing is
 //! lost, [`document`] why nothing is applied twice).
 
+pub(crate) mod audit;
 mod build;
 pub mod catalog;
 pub mod change;

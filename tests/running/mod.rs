@@ -4,6 +4,7 @@ mod databases;
 mod settings;
 mod upgrades;
 mod verify;
+mod verify_derived;
 mod watched;
 
 use crate::support::place::Place;

@@ -1,0 +1,18 @@
+//! The settings that `quokka verify` shares with a server.
+
+use super::code::js_options;
+use super::error::ServeError;
+use super::options::sinks;
+use crate::config::Config;
+use crate::core::LogIdentity;
+use crate::handler::{RandomKey, js};
+use crate::verify::DerivedOptions;
+
+/// How to check derived data under this configuration, with or without views.
+pub fn derived_options(config: &Config, views: bool) -> Result<DerivedOptions, ServeError> {
+    // Verification replaces the key with that of the database.
+    let js = js_options(config, RandomKey::of(&LogIdentity::new([0; 32])));
+    let mut options = DerivedOptions::new(js::Options { dev: false, is_quiet: true, ..js });
+    options.views = views.then(|| sinks(config)).transpose()?;
+    Ok(options)
+}

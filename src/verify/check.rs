@@ -1,0 +1,52 @@
+//! What the checks of derived data share.
+
+use super::source::Source;
+use crate::core::EntityType;
+use crate::handler::{RandomKey, js};
+use crate::log::Log;
+use crate::store::scan::Table;
+use crate::store::{Store, StoreError};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A mismatch may come from reading two tables at different moments, so it is read again: at most
+/// so many times, each after this pause. The pause lets a two-phase commit reach all its shards.
+pub const RECHECKS_MAX: usize = 6;
+pub const RECHECK_PAUSE: Duration = Duration::from_millis(500);
+
+/// A database whose log has no holes, so that [`Log`] can read it.
+pub struct Context {
+    pub store: Arc<dyn Store>,
+    pub log: Log,
+    pub js: js::Options,
+}
+
+/// What the checks have found, as lines for the operator.
+#[derive(Default)]
+pub struct Findings {
+    pub faults: Vec<String>,
+    /// What could not be checked, and why.
+    pub notes: Vec<String>,
+}
+
+impl Context {
+    pub fn new(Source { store, archive, .. }: &Source, js: &js::Options) -> Context {
+        let log = match archive {
+            Some(archive) => Log::with_archive(store.clone(), archive.clone()),
+            None => Log::new(store.clone()),
+        };
+        let js = js::Options { random: RandomKey::of(store.identity()), ..js.clone() };
+        Context { store: store.clone(), log, js }
+    }
+
+    /// The types whose tables have the current format. [`Log`] cannot read the others.
+    pub async fn readable_types(&self) -> Result<Vec<EntityType>, StoreError> {
+        let mut types = Vec::new();
+        for entity_type in self.store.tables().await? {
+            if !Table::of(&*self.store, &entity_type).await?.is_outdated {
+                types.push(entity_type);
+            }
+        }
+        Ok(types)
+    }
+}

@@ -1,0 +1,106 @@
+//! Runs the checks and repairs of the data that is derived from the log.
+
+use super::check::{Context, Findings};
+use super::ledger::Ledger;
+use super::run::{Options, Report, VerifyError, open, read};
+use super::source::Source;
+use super::{tasks, unique, views};
+use crate::core::tasks::TaskKey;
+use crate::handler::js;
+use crate::store::{self, imports};
+use crate::view::Sinks;
+use std::sync::Arc;
+
+/// How to check derived data.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct DerivedOptions {
+    /// How the stored code of types and views is run. Its random key is ignored.
+    pub js: js::Options,
+    /// The sinks other than the database, if views are to be checked.
+    pub views: Option<Sinks>,
+}
+
+impl DerivedOptions {
+    /// Checks unique values and pending tasks, but no views.
+    pub fn new(js: js::Options) -> DerivedOptions {
+        DerivedOptions { js, views: None }
+    }
+}
+
+/// How unique values, pending tasks and views compare with the log.
+#[derive(Debug, Default)]
+pub struct DerivedReport {
+    /// What does not match.
+    pub faults: Vec<String>,
+    /// What could not be checked, and why.
+    pub notes: Vec<String>,
+    ledger: Ledger,
+    tasks: Vec<TaskKey>,
+    unique: Vec<unique::Repair>,
+}
+
+impl DerivedReport {
+    /// How many tasks and holders of unique values [`mend_derived`] would repair.
+    pub fn repairs(&self) -> usize {
+        self.tasks.len() + self.unique.iter().map(|repair| repair.ids.len()).sum::<usize>()
+    }
+
+    fn skipped(why: &str) -> DerivedReport {
+        let notes = vec![format!("unique values, tasks and views were not checked: {why}")];
+        DerivedReport { notes, ..DerivedReport::default() }
+    }
+}
+
+/// Checks the log as [`super::verify`] does, and then the data derived from it. Changes nothing.
+pub async fn verify_all(
+    options: &Options,
+    derived: &DerivedOptions,
+) -> Result<(Report, DerivedReport), VerifyError> {
+    let source = Source { tracks_tasks: options.sample.is_none(), ..open(options).await? };
+    let source = Arc::new(source);
+    let is_importing = async || imports::unfinished(&*source.store).await.map(|it| !it.is_empty());
+    let was_importing = is_importing().await?;
+    let (report, ledger) = read(&source, options).await?;
+    let derived = match ledger {
+        _ if options.sample.is_some() => DerivedReport::skipped("only a sample was read"),
+        _ if was_importing || is_importing().await? => {
+            DerivedReport::skipped("an import has not finished")
+        }
+        None => DerivedReport::skipped("the log has missing or unreadable events"),
+        Some(ledger) => check(&Context::new(&source, &derived.js), ledger, derived).await?,
+    };
+    Ok((report, derived))
+}
+
+async fn check(
+    context: &Context,
+    mut ledger: Ledger,
+    options: &DerivedOptions,
+) -> Result<DerivedReport, VerifyError> {
+    let mut findings = Findings::default();
+    // First, because tasks that change after the log was read have to be read again.
+    let tasks = tasks::check(context, &mut ledger, &mut findings).await?;
+    let unique = unique::check(context, &mut findings).await?;
+    if let Some(sinks) = &options.views {
+        views::check(context, sinks, &mut findings).await?;
+    }
+    let Findings { faults, notes } = findings;
+    Ok(DerivedReport { faults, notes, ledger, tasks, unique })
+}
+
+/// Repairs the unique values and tasks of a report, if they are still wrong. Servers may be running.
+/// It can be interrupted and repeated. Duplicates and views are left to the operator.
+pub async fn mend_derived(
+    options: &Options,
+    derived: &DerivedOptions,
+    mut report: DerivedReport,
+) -> Result<(), VerifyError> {
+    let source = Source { store: store::open(&options.store).await?, ..open(options).await? };
+    let context = Context::new(&source, &derived.js);
+    // Before the tasks, whose commands may claim unique values.
+    for repair in &report.unique {
+        unique::repair(&context, repair).await?;
+    }
+    Ok(tasks::repair(&context, &mut report.ledger, &report.tasks).await?)
+}

@@ -1,0 +1,58 @@
+//! Pauses the commands of one type while its derived rows are repaired.
+//!
+//! This is the hold that a change of rules uses. Servers end a hold that lasts more than a few
+//! seconds, so a repair that is killed does not block them.
+
+use crate::core::EntityType;
+use crate::store::rules::{self, Rules};
+use crate::store::{Store, StoreError};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// How many entities or tasks are repaired under one hold.
+pub const BATCH: usize = 200;
+/// Lets waiting commands run between two holds.
+const PAUSE: Duration = Duration::from_millis(100);
+/// After this time a hold of another process counts as abandoned. Servers wait less.
+const ABANDONED_AFTER: Duration = Duration::from_secs(5);
+const ATTEMPTS_MAX: usize = 5;
+
+/// Runs `repair` while no event of the type can be appended. If a server has ended the hold early,
+/// runs it again, so `repair` must read what it corrects.
+pub async fn while_held(
+    store: &dyn Store,
+    entity_type: &EntityType,
+    mut repair: impl AsyncFnMut(&Rules) -> Result<(), StoreError>,
+) -> Result<(), StoreError> {
+    rules::prepare(store, entity_type).await?;
+    for _ in 0..ATTEMPTS_MAX {
+        sleep(PAUSE).await;
+        let seen = wait_for_others(store, entity_type).await?;
+        let held = Rules { held_by: rand::random_range(1..1 << 62), ..seen.clone() };
+        if !rules::swap(store, entity_type, &seen, &held).await? {
+            continue;
+        }
+        let repaired = repair(&held).await;
+        let released = Rules { held_by: 0, ..seen };
+        let was_held = rules::swap(store, entity_type, &held, &released).await;
+        repaired?;
+        if was_held? {
+            return Ok(());
+        }
+    }
+    Err(StoreError::Unavailable(format!(
+        "the commands of {entity_type} could not be paused for long enough to repair it; \
+         stop the servers, and run --mend again"
+    )))
+}
+
+async fn wait_for_others(store: &dyn Store, entity_type: &EntityType) -> Result<Rules, StoreError> {
+    let since = Instant::now();
+    loop {
+        let rules = rules::read(store).await?.remove(entity_type).unwrap_or_default();
+        if rules.held_by == 0 || since.elapsed() > ABANDONED_AFTER {
+            return Ok(rules);
+        }
+        sleep(PAUSE).await;
+    }
+}

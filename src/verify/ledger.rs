@@ -1,0 +1,239 @@
+//! Derives the pending tasks from events, and compares a row of `quokka_tasks` with them.
+//!
+//! Events must come in order within a partition. Partitions may come in any order. Some tasks end
+//! without an event, so the log cannot always tell whether a missing row is a fault.
+
+use crate::core::tasks::{Effects, Firing, NewTask, TaskKey, Timer, Wanted};
+use crate::core::{CommandName, EntityKey, Event, Partition, ShardCount, Version};
+use crate::store::tasks::Row;
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+/// The command of events that replace lost ones. No other command can have this name.
+pub const LOST: &str = "LOST";
+
+/// A task that an event has set, and that no event has ended.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Expected {
+    /// The version and the id of that event.
+    pub version: Version,
+    pub event_id: u64,
+    /// The latest run of a repeating timer.
+    pub last_run: Option<Run>,
+    kind: Kind,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Kind {
+    /// Only an event ends it.
+    CallWithThen,
+    /// It ends without an event if its entity does not exist when it fires.
+    OwnTimer,
+    /// It ends without an event if this entity is erased.
+    TimerOn(Box<EntityKey>),
+    /// A call without `then`, or a timer whose own entity was deleted.
+    MayEndSilently,
+}
+
+/// What a fired command id records.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Run {
+    version: Version,
+    pub planned: i64,
+    pub next: Option<i64>,
+    pub origin: u64,
+}
+
+/// How the row of a task, or its absence, compares with the log.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Verdict {
+    Consistent,
+    /// The log allows the task to be pending or to have ended.
+    Undecidable,
+    Missing(Expected),
+    /// There is a row of this version, and the log has no such pending task.
+    Stray(Version),
+    /// The row is of this other version.
+    WrongVersion(Version, Expected),
+    /// The row waits for a run that is in the log. It should wait for this time.
+    Behind(i64),
+}
+
+impl Verdict {
+    /// None if it is no fault.
+    pub fn fault(&self) -> Option<String> {
+        Some(match self {
+            Verdict::Consistent | Verdict::Undecidable => return None,
+            Verdict::Missing(Expected { version, .. }) => {
+                format!("set by version {version}, but missing from quokka_tasks")
+            }
+            Verdict::Stray(version) => {
+                format!(
+                    "quokka_tasks has it at version {version}, but it is not pending in the log"
+                )
+            }
+            Verdict::WrongVersion(found, Expected { version, .. }) => {
+                format!("set by version {version}, but quokka_tasks has it at version {found}")
+            }
+            Verdict::Behind(_) => "quokka_tasks waits for a run that is already in the log".into(),
+        })
+    }
+}
+
+/// What the events that were added say about tasks.
+#[derive(Debug, Default)]
+pub struct Ledger {
+    /// The last event that was read of each partition.
+    pub ends: HashMap<Partition, u64>,
+    set: BTreeMap<TaskKey, Expected>,
+    /// The latest run of each task that fires on another entity, whose partition may be read first.
+    remote_runs: HashMap<TaskKey, Run>,
+    erased: HashSet<EntityKey>,
+    /// The events that replace lost ones, and the last of them in each partition.
+    lost: HashSet<(EntityKey, Version)>,
+    last_lost: HashMap<Partition, u64>,
+}
+
+impl Ledger {
+    /// Adds the next event of a partition. Returns the tasks that it names.
+    pub fn add(&mut self, partition: &Partition, event: &Event) -> Vec<TaskKey> {
+        let entity = || EntityKey {
+            entity_type: partition.entity_type.clone(),
+            entity_id: event.entity_id.clone(),
+        };
+        if event.is_erased() {
+            let tasks = self.tasks_of(&entity());
+            for task in &tasks {
+                self.set.remove(task);
+            }
+            self.erased.insert(entity());
+            return tasks;
+        }
+        if event.command.as_str() == LOST {
+            self.lost.insert((entity(), event.version));
+            self.last_lost.insert(partition.clone(), event.event_id);
+        }
+        let Effects { fired, changes } = Effects::of(partition, std::slice::from_ref(event));
+        let mut named = Vec::new();
+        for Firing { task, version, planned, next, origin, .. } in fired {
+            let run = Run { version, planned, next, origin };
+            if task.entity != entity() {
+                self.add_remote_run(task.clone(), run);
+            } else if let Some(expected) = self.set.remove(&task) {
+                self.set.extend(expected.after(run).map(|expected| (task.clone(), expected)));
+            }
+            named.push(task);
+        }
+        for (task, change) in changes {
+            match change {
+                Some(new) => self.set.insert(task.clone(), Expected::new(&task, &new, event)),
+                None => self.set.remove(&task),
+            };
+            named.push(task);
+        }
+        if event.is_deletion() {
+            for task in self.tasks_of(&entity()) {
+                if let Some(timer) = self.set.get_mut(&task).filter(|it| it.kind == Kind::OwnTimer)
+                {
+                    timer.kind = Kind::MayEndSilently;
+                }
+            }
+        }
+        named
+    }
+
+    /// Adds the ledger of other partitions.
+    pub fn join(&mut self, other: Ledger) {
+        self.ends.extend(other.ends);
+        self.set.extend(other.set);
+        other.remote_runs.into_iter().for_each(|(task, run)| self.add_remote_run(task, run));
+        self.erased.extend(other.erased);
+        self.lost.extend(other.lost);
+        self.last_lost.extend(other.last_lost);
+    }
+
+    /// All tasks that may be pending.
+    pub fn tasks(&self) -> impl Iterator<Item = &TaskKey> {
+        self.set.keys()
+    }
+
+    pub fn compare(&self, task: &TaskKey, row: Option<&Row>, shards: ShardCount) -> Verdict {
+        let mut expected = self.set.get(task).cloned();
+        if let Some(run) = self.remote_runs.get(task) {
+            expected = expected.and_then(|expected| expected.after(*run));
+        }
+        let may_have_ended = |expected| self.may_have_ended(task, expected, shards);
+        match (row, expected) {
+            (None, None) => Verdict::Consistent,
+            (None, Some(expected)) if may_have_ended(expected.clone()) => Verdict::Undecidable,
+            (None, Some(expected)) => Verdict::Missing(expected),
+            (Some(row), Some(expected)) if row.version == expected.version => {
+                let next = expected.last_run.and_then(|run| run.next);
+                let next = next.filter(|next| row.planned_at < *next);
+                next.map_or(Verdict::Consistent, Verdict::Behind)
+            }
+            // The row is all that is left of that event.
+            (Some(row), expected)
+                if self.lost.contains(&(task.entity.clone(), row.version))
+                    && expected.as_ref().is_none_or(|it| it.version < row.version) =>
+            {
+                Verdict::Undecidable
+            }
+            // An older row shows that the newer task was never written, so it has not run.
+            (Some(row), Some(expected))
+                if row.version < expected.version || !may_have_ended(expected.clone()) =>
+            {
+                Verdict::WrongVersion(row.version, expected)
+            }
+            (Some(row), _) => Verdict::Stray(row.version),
+        }
+    }
+
+    /// Whether the task may have ended without an event, or by an event that this log lacks.
+    fn may_have_ended(&self, task: &TaskKey, expected: Expected, shards: ShardCount) -> bool {
+        let last_lost = |EntityKey { entity_type, entity_id }: &EntityKey| {
+            let (entity_type, shard) = (entity_type.clone(), shards.shard_of(entity_id));
+            self.last_lost.get(&Partition { entity_type, shard }).copied()
+        };
+        last_lost(&task.entity).is_some_and(|event_id| event_id > expected.event_id)
+            || match &expected.kind {
+                Kind::CallWithThen | Kind::OwnTimer => false,
+                Kind::MayEndSilently => true,
+                Kind::TimerOn(target) => {
+                    // An import of some types brings the timer without the event that fired it.
+                    let has_type = self.ends.keys().any(|it| it.entity_type == target.entity_type);
+                    !has_type || self.erased.contains(target) || last_lost(target).is_some()
+                }
+            }
+    }
+
+    fn add_remote_run(&mut self, task: TaskKey, run: Run) {
+        let latest = self.remote_runs.entry(task).or_insert(run);
+        *latest = run.max(*latest);
+    }
+
+    fn tasks_of(&self, entity: &EntityKey) -> Vec<TaskKey> {
+        let first = TaskKey { entity: entity.clone(), name: CommandName::trusted("") };
+        let tasks = self.set.range(first..).map(|(task, _)| task);
+        tasks.take_while(|task| task.entity == *entity).cloned().collect()
+    }
+}
+
+impl Expected {
+    fn new(task: &TaskKey, new: &NewTask, event: &Event) -> Expected {
+        let kind = match Wanted::parse(&task.name, new.options.as_str()) {
+            Ok(Wanted::Timer(Timer { on: Some(target), .. })) => Kind::TimerOn(Box::new(target)),
+            Ok(Wanted::Timer(_)) => Kind::OwnTimer,
+            Ok(Wanted::Call(call)) if call.then.is_some() => Kind::CallWithThen,
+            Ok(Wanted::Call(_)) | Err(_) => Kind::MayEndSilently,
+        };
+        Expected { version: event.version, event_id: event.event_id, last_run: None, kind }
+    }
+
+    /// None if the run has ended the task.
+    fn after(self, run: Run) -> Option<Expected> {
+        if run.version != self.version {
+            return Some(self);
+        }
+        run.next.map(|_| Expected { last_run: self.last_run.max(Some(run)), ..self })
+    }
+}

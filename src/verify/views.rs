@@ -1,0 +1,119 @@
+//! Loads the stored code of each view, and has its current generation compared with the log.
+
+use super::check::{Context, Findings};
+use crate::core::EntityType;
+use crate::handler::HandlerSet;
+use crate::handler::js::Sources;
+use crate::rules::in_force;
+use crate::store::{StoreError, rules, table};
+use crate::view::audit::{Audit, Outcome};
+use crate::view::catalog::{Catalog, Generation, GenerationStatus};
+use crate::view::definition::DATABASE;
+use crate::view::sink::Sink;
+use crate::view::sink::database::Database;
+use crate::view::{Module, Sinks, Stopped, module};
+use std::sync::Arc;
+
+/// What is needed to check a generation.
+struct Loaded {
+    module: Module,
+    sink: Arc<dyn Sink>,
+    /// The code of its source types that have a `reshape` list.
+    reshapers: HandlerSet,
+}
+
+pub async fn check(
+    context: &Context,
+    sinks: &Sinks,
+    findings: &mut Findings,
+) -> Result<(), StoreError> {
+    if !table::exists(&*context.store, "quokka_views").await? {
+        return Ok(());
+    }
+    let catalog = Catalog::new(context.store.clone());
+    for (view, generations) in catalog.generations().await? {
+        let skipped = |why: &str| format!("view {view} was not checked: {why}");
+        let Some(current) = generations.iter().find(|it| it.status == GenerationStatus::Current)
+        else {
+            findings.notes.push(skipped("it is still being built"));
+            continue;
+        };
+        let shapes_before = shapes(context, current).await?;
+        let Loaded { module, sink, reshapers } = match load(context, sinks, &view, current).await? {
+            Ok(loaded) => loaded,
+            Err(why) => {
+                findings.notes.push(skipped(&why));
+                continue;
+            }
+        };
+        let (store, log, generation) = (&*context.store, &context.log, current.number);
+        let audit = Audit { store, log, module: &module, generation, sink: &*sink, reshapers };
+        let outcome = audit.run().await;
+        if catalog.status(&view, generation).await? != Some(GenerationStatus::Current)
+            || shapes(context, current).await? != shapes_before
+        {
+            findings.notes.push(skipped("it was rebuilt or reshaped during the check"));
+            continue;
+        }
+        let Outcome { faults, notes } = outcome.unwrap_or_else(|error: Stopped| Outcome {
+            faults: vec![format!("cannot be compared with the log: {error}")],
+            notes: Vec::new(),
+        });
+        findings.faults.extend(faults.iter().map(|fault| format!("view {view}: {fault}")));
+        findings.notes.extend(notes.iter().map(|note| format!("view {view}: {note}")));
+    }
+    Ok(())
+}
+
+/// The active shapes of the source types that have been reshaped.
+async fn shapes(
+    context: &Context,
+    generation: &Generation,
+) -> Result<Vec<(EntityType, u32)>, StoreError> {
+    let all = rules::read(&*context.store).await?.into_iter().map(|(name, it)| (name, it.shape));
+    Ok(all.filter(|(name, shape)| *shape > 0 && generation.definition.is_from(name)).collect())
+}
+
+/// The inner error says why the generation cannot be checked.
+async fn load(
+    context: &Context,
+    sinks: &Sinks,
+    view: &EntityType,
+    Generation { number, definition, .. }: &Generation,
+) -> Result<Result<Loaded, String>, StoreError> {
+    let Context { store, js, .. } = context;
+    if definition.ttl.is_some() {
+        return Ok(Err("its rows expire".into()));
+    }
+    let sink: Arc<dyn Sink> = match sinks.get(&definition.sink) {
+        Some(factory) => factory.sink(view, *number, definition.clone()),
+        None if definition.sink == DATABASE => {
+            Arc::new(Database::new(store.clone(), view, *number, definition.clone()))
+        }
+        None => return Ok(Err(format!("the configuration has no sink {:?}", definition.sink))),
+    };
+    let (readable, rules) = (context.readable_types().await?, rules::read(&**store).await?);
+    let mut reshapers = HandlerSet::new();
+    for name in store.tables().await?.into_iter().filter(|name| definition.is_from(name)) {
+        if !readable.contains(&name) {
+            return Ok(Err(format!("the table {name} has an earlier format")));
+        }
+        if let Some(rules) = rules.get(&name).filter(|rules| rules.shape > 0) {
+            let Some(handlers) = in_force::code(&**store, &name, rules, js).await? else {
+                return Ok(Err(format!("the `reshape` code of {name} is in Rust, or not stored")));
+            };
+            reshapers.insert(name, handlers);
+        }
+    }
+    let Some(files) = Catalog::new(store.clone()).code(view, *number).await? else {
+        return Ok(Err("its code is in Rust".into()));
+    };
+    let sources = Sources { files, modules: vec![view.clone()] };
+    Ok(match module::load_sources(&sources, &format!("view {view}"), None, js).await {
+        Ok(mut modules) => {
+            let loaded = modules.pop().map(|module| Loaded { module, sink, reshapers });
+            loaded.ok_or_else(|| "its stored code has no module".into())
+        }
+        Err(error) => Err(format!("its stored code does not load: {error}")),
+    })
+}

@@ -1,0 +1,196 @@
+//! The two passes of an audit.
+
+use super::progress::Progress;
+use super::replay::{Expected, Replay, Stored, contributors};
+use crate::core::{Partition, ShardId};
+use crate::handler::HandlerSet;
+use crate::log::Log;
+use crate::store::Store;
+use crate::view::document::Document;
+use crate::view::module::Module;
+use crate::view::query::{Field, Filter, Index, Ordering, Plan, Query};
+use crate::view::sink::{Read, Sink};
+use crate::view::updater::Stopped;
+use crate::view::value::Value;
+use std::collections::BTreeSet;
+
+/// How many rows are read at once.
+const PAGE: usize = 500;
+
+/// One generation of a view, to be compared with the log.
+pub struct Audit<'a> {
+    pub store: &'a dyn Store,
+    pub log: &'a Log,
+    pub module: &'a Module,
+    pub generation: u32,
+    pub sink: &'a dyn Sink,
+    /// The code of the source types that have a `reshape` list.
+    pub reshapers: HandlerSet,
+}
+
+/// What an audit has found, as lines for the operator.
+#[derive(Default)]
+pub struct Outcome {
+    pub faults: Vec<String>,
+    /// What could not be compared.
+    pub notes: Vec<String>,
+}
+
+impl Audit<'_> {
+    pub async fn run(&self) -> Result<Outcome, Stopped> {
+        let (mut outcome, progress) = (Outcome::default(), self.progress().await?);
+        let (mut ends, mut behind) = (self.heads().await?, 0);
+        for (partition, end) in &mut ends {
+            let offset = progress.offset(partition);
+            if offset > *end {
+                let fault = format!("it is at event {offset} of {partition}, which ends at {end}");
+                outcome.faults.push(fault);
+            }
+            behind += end.saturating_sub(offset);
+            *end = offset;
+        }
+        if !outcome.faults.is_empty() {
+            return Ok(outcome);
+        }
+        let expected = self.replay(&progress, None).run(&ends).await?;
+        let suspects = self.suspects(&expected).await?;
+        let has_failures = !expected.failures.is_empty();
+        drop(expected);
+        if has_failures || !suspects.is_empty() {
+            self.confirm(&suspects, &mut outcome).await?;
+        }
+        if behind > 0 {
+            outcome.notes.push(format!("events beyond its offsets were not checked: {behind}"));
+        }
+        if !progress.waiting.is_empty() {
+            let count = progress.waiting.len();
+            let note = format!("entities checked only up to their first dead letter: {count}");
+            outcome.notes.push(note);
+        }
+        if !self.sink.answers_queries() {
+            let note = "its sink cannot list rows, so keys that no event maps to were not checked";
+            outcome.notes.push(note.into());
+        }
+        Ok(outcome)
+    }
+
+    async fn progress(&self) -> Result<Progress, Stopped> {
+        Progress::read(self.store, self.sink, &self.module.name, self.generation).await
+    }
+
+    fn replay<'r>(&'r self, progress: &'r Progress, only: Option<&'r Stored>) -> Replay<'r> {
+        Replay { log: self.log, module: self.module, reshapers: &self.reshapers, progress, only }
+    }
+
+    /// The last event id of each partition of the source types.
+    async fn heads(&self) -> Result<Vec<(Partition, u64)>, Stopped> {
+        let (mut types, mut heads) = (self.store.tables().await?, Vec::new());
+        types.retain(|name| self.module.definition.is_from(name));
+        for entity_type in types {
+            for shard in (0..self.store.shards().get()).map(ShardId) {
+                let partition = Partition { entity_type: entity_type.clone(), shard };
+                let head = self.store.head(&partition).await?;
+                heads.push((partition, head));
+            }
+        }
+        Ok(heads)
+    }
+
+    /// The keys of the rows that differ from the expected ones, or that are not expected.
+    async fn suspects(&self, expected: &Expected) -> Result<BTreeSet<String>, Stopped> {
+        let mut suspects = BTreeSet::new();
+        for keys in expected.rows.keys().collect::<Vec<_>>().chunks(PAGE) {
+            for (key, row) in self.read(keys.iter().copied()).await? {
+                if self.difference(row.as_ref(), expected.rows.get(&key)).is_some() {
+                    suspects.insert(key);
+                }
+            }
+        }
+        let order = vec![Ordering { field: Field::Key, is_descending: false }];
+        let plan = Plan { order, index: Some(Index::Key) };
+        let mut query = Query { filter: Filter::default(), plan, after: None, limit: PAGE };
+        let mut has_more = self.sink.answers_queries();
+        while has_more {
+            let page = self.sink.find(&query).await?;
+            query.after = page.documents.last().map(|row| vec![Value::Text(row.key.clone())]);
+            has_more = page.has_more && query.after.is_some();
+            let keys = page.documents.into_iter().map(|row| row.key);
+            suspects.extend(keys.filter(|key| !expected.rows.contains_key(key)));
+        }
+        Ok(suspects)
+    }
+
+    /// Reads the suspect rows before the log, so that the log has every event that they hold.
+    async fn confirm(&self, keys: &BTreeSet<String>, outcome: &mut Outcome) -> Result<(), Stopped> {
+        let progress = self.progress().await?;
+        let stored = self.read(keys.iter()).await?;
+        let expected = self.replay(&progress, Some(&stored)).run(&self.heads().await?).await?;
+        let (mut differences, mut ambiguous) = (Vec::new(), 0);
+        for (key, row) in &stored {
+            let wanted = expected.rows.get(key);
+            let Some(difference) = self.difference(row.as_ref(), wanted) else { continue };
+            let mut sources = contributors(row.as_ref()).into_iter().chain(contributors(wanted));
+            if expected.ambiguous_keys.contains(key)
+                || sources.any(|source| expected.ambiguous_sources.contains(source))
+            {
+                ambiguous += 1;
+            } else {
+                differences.push((key, row.as_ref(), difference));
+            }
+        }
+        let now = self.read(differences.iter().map(|(key, ..)| *key)).await?;
+        for (key, row, difference) in differences {
+            // An erasure may have emptied events after the row was read. It changes the row first.
+            let now = contributors(now.get(key).and_then(Option::as_ref));
+            if contributors(row).is_subset(&now) {
+                outcome.faults.push(format!("row {key:?} {difference}"));
+            } else {
+                ambiguous += 1;
+            }
+        }
+        for (source, (version, reason)) in &expected.failures {
+            if !expected.ambiguous_sources.contains(source) {
+                outcome.faults.push(format!(
+                    "{source} version {version} is no dead letter, but cannot be mapped: {reason}"
+                ));
+            }
+        }
+        if ambiguous > 0 {
+            outcome.notes.push(format!(
+                "rows that were not checked because they depend on a skipped event, an earlier \
+                 shape, or a deletion or erasure in progress: {ambiguous}"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Keys must be sorted.
+    async fn read(&self, keys: impl Iterator<Item = &String>) -> Result<Stored, Stopped> {
+        let keys: Vec<&str> = keys.map(String::as_str).collect();
+        let mut stored: Stored = keys.iter().map(|key| ((*key).to_owned(), None)).collect();
+        let mut keys = keys.as_slice();
+        while !keys.is_empty() {
+            let page = &keys[..keys.len().min(PAGE)];
+            let Read { documents, asked } = self.sink.read(page).await?;
+            stored.extend(documents.into_iter().map(|row| (row.key.clone(), Some(row))));
+            keys = &keys[asked.clamp(1, page.len())..];
+        }
+        Ok(stored)
+    }
+
+    /// How a row differs, as far as readers can see. Values are left out: they may be personal data.
+    fn difference(&self, row: Option<&Document>, expected: Option<&Document>) -> Option<String> {
+        match (row.filter(|row| row.exists()), expected.filter(|row| row.exists())) {
+            (None, None) => None,
+            (None, Some(_)) => Some("is missing".into()),
+            (Some(_), None) => Some("exists, but does not follow from the log".into()),
+            (Some(row), Some(expected)) => {
+                let columns = self.module.definition.columns.keys();
+                let columns = columns.zip(row.values.iter().zip(&expected.values));
+                let wrong = columns.filter(|(_, (value, expected))| value != expected);
+                let wrong: Vec<&str> = wrong.map(|(name, _)| name.as_str()).collect();
+                (!wrong.is_empty()).then(|| format!("differs from the log in {}", wrong.join(", ")))
+            }
+        }
+    }
+}

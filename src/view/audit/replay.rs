@@ -1,0 +1,206 @@
+//! Computes the rows of a view in memory, from the log.
+
+use super::progress::Progress;
+use crate::core::{Chore, Event, EventOutcome, Partition, Version};
+use crate::handler::{HandlerSet, chores};
+use crate::log::{Entry, Log, Sequence};
+use crate::view::change::Change;
+use crate::view::document::{Document, Sourced};
+use crate::view::mapper::sourced;
+use crate::view::module::Mapped;
+use crate::view::module::Module;
+use crate::view::updater::Stopped;
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
+
+/// How many events are mapped at once, and of how many bytes.
+const EVENTS_MAX: usize = 1000;
+const BYTES_MAX: usize = 8 << 20;
+
+/// Rows as the sink has them, by key; none if it has no such row.
+pub type Stored = BTreeMap<String, Option<Document>>;
+
+/// What the log makes of a view.
+#[derive(Default)]
+pub struct Expected {
+    pub rows: BTreeMap<String, Document>,
+    /// The keys and the sources whose rows may rightly differ: the log does not record whether the
+    /// view applied a skipped event, in which shape it met an event, or how far an erasure is.
+    pub ambiguous_keys: HashSet<String>,
+    pub ambiguous_sources: HashSet<String>,
+    /// The first event of each source that the updater has passed although `map` fails on it.
+    pub failures: BTreeMap<String, (Version, String)>,
+}
+
+pub struct Replay<'r> {
+    pub log: &'r Log,
+    pub module: &'r Module,
+    pub reshapers: &'r HandlerSet,
+    pub progress: &'r Progress,
+    /// If given, only these rows are computed, with the events beyond the offsets that they hold.
+    pub only: Option<&'r Stored>,
+}
+
+/// What later events of one partition take back.
+#[derive(Default)]
+struct Removals {
+    /// By source: the versions that delete it, each with whether the updater has passed it.
+    deletions: HashMap<String, Vec<(Version, bool)>>,
+    erased: HashSet<String>,
+}
+
+fn source_of(entry: &Entry) -> String {
+    format!("{}/{}", entry.partition.entity_type, entry.event().entity_id)
+}
+
+impl Replay<'_> {
+    /// Replays each partition up to the given event id.
+    pub async fn run(&self, ends: &[(Partition, u64)]) -> Result<Expected, Stopped> {
+        let mut expected = Expected::default();
+        for (partition, end) in ends {
+            let (removals, mut after) = (self.removals(partition, *end).await?, 0);
+            let sequence = Sequence::Partition(partition);
+            while after < *end {
+                let mut page =
+                    self.log.entries_after(&sequence, after, *end, EVENTS_MAX, BYTES_MAX).await?;
+                after += page.len() as u64;
+                page.retain(|entry| {
+                    entry.event().outcome == EventOutcome::Accepted && !entry.event().is_deletion()
+                });
+                let mapped = self.map(partition, &page, &mut expected).await?;
+                for (entry, changes) in page.iter().zip(mapped) {
+                    self.apply(entry, changes, &removals, &mut expected);
+                }
+            }
+        }
+        Ok(expected)
+    }
+
+    async fn removals(&self, partition: &Partition, end: u64) -> Result<Removals, Stopped> {
+        let (mut removals, mut after) = (Removals::default(), 0);
+        while after < end {
+            let rows = self.log.rows_seen(partition, after, EVENTS_MAX, BYTES_MAX).await?;
+            if rows.is_empty() {
+                return Err(Stopped::Unavailable(format!("{partition} ends before event {end}")));
+            }
+            after += rows.len() as u64;
+            for row in rows.into_iter().filter(|it| it.event.is_erased() || it.event.is_deletion())
+            {
+                let (version, entry) = (row.event.version, Entry::new(partition.clone(), row));
+                let source = source_of(&entry);
+                if entry.event().is_erased() {
+                    removals.erased.insert(source);
+                } else if !self.progress.is_skipped(&source, version) {
+                    let has_passed = self.progress.has_passed(&source, &entry);
+                    removals.deletions.entry(source).or_default().push((version, has_passed));
+                }
+            }
+        }
+        Ok(removals)
+    }
+
+    /// Maps events in the newest shape, and notes those that an earlier shape maps differently.
+    async fn map(
+        &self,
+        partition: &Partition,
+        entries: &[Arc<Entry>],
+        expected: &mut Expected,
+    ) -> Result<Mapped, Stopped> {
+        let reshaper = self.reshapers.get(&partition.entity_type);
+        let newest = reshaper.map_or(0, |handlers| handlers.description().shape);
+        let mapped = self.map_in_shape(partition, entries, newest).await?;
+        for shape in 0..newest {
+            let all = entries.iter().cloned().zip(&mapped);
+            let (old, now): (Vec<_>, Vec<_>) =
+                all.filter(|(entry, _)| entry.event().shape <= shape).unzip();
+            let then = self.map_in_shape(partition, &old, shape).await?;
+            for ((entry, now), then) in old.iter().zip(now).zip(&then) {
+                if now != then {
+                    let changes = now.iter().chain(then).flatten();
+                    expected.ambiguous_keys.extend(changes.map(|change| change.key.clone()));
+                }
+                if now.is_err() && then.is_ok() {
+                    expected.ambiguous_sources.insert(source_of(entry));
+                }
+            }
+        }
+        Ok(mapped)
+    }
+
+    async fn map_in_shape(
+        &self,
+        partition: &Partition,
+        entries: &[Arc<Entry>],
+        shape: u32,
+    ) -> Result<Mapped, Stopped> {
+        let mut shaped: Vec<Result<Arc<Entry>, String>> = entries.iter().cloned().map(Ok).collect();
+        if let Some(handlers) = self.reshapers.get(&partition.entity_type) {
+            let events = entries.iter().map(|entry| entry.event()).enumerate();
+            let (places, behind): (Vec<usize>, Vec<&Event>) =
+                events.filter(|(_, event)| event.shape < shape).unzip();
+            let made = chores::run(&**handlers, Chore::Show, shape, &behind).await?;
+            for (at, made) in places.into_iter().zip(made) {
+                shaped[at] = made.map(|made| {
+                    let mut stored = entries[at].stored.clone();
+                    (stored.event.state, stored.event.shape) = (Some(made.state), shape);
+                    Arc::new(Entry::new(partition.clone(), stored))
+                });
+            }
+        }
+        let given: Vec<Arc<Entry>> = shaped.iter().flatten().cloned().collect();
+        let mut mapped = self.module.map.map(&given).await?.into_iter();
+        let mut next = |_| mapped.next().unwrap_or(Ok(Vec::new()));
+        Ok(shaped.into_iter().map(|entry| entry.and_then(&mut next)).collect())
+    }
+
+    fn apply(
+        &self,
+        entry: &Entry,
+        changes: Result<Vec<Change>, String>,
+        removals: &Removals,
+        expected: &mut Expected,
+    ) {
+        let (source, version) = (source_of(entry), entry.event().version);
+        let has_passed = self.progress.has_passed(&source, entry);
+        let is_excluded =
+            removals.erased.contains(&source) || self.progress.is_skipped(&source, version);
+        let changes = match changes {
+            Ok(changes) => changes,
+            Err(_) if is_excluded || !has_passed => return,
+            Err(reason) => {
+                expected.failures.entry(source).or_insert((version, reason));
+                return;
+            }
+        };
+        let deletions = removals.deletions.get(&source).map_or(&[][..], Vec::as_slice);
+        let deletion = deletions.get(deletions.partition_point(|(at, _)| *at < version));
+        let mut by_key: BTreeMap<String, Vec<Sourced>> = BTreeMap::new();
+        for change in changes {
+            by_key.entry(change.key.clone()).or_default().push(sourced(&source, entry, change));
+        }
+        for (key, changes) in by_key {
+            let held = match self.only.map(|stored| stored.get(&key)) {
+                Some(None) => continue,
+                Some(Some(Some(row))) => row.origin.sources.get(&source).map_or(0, |it| it.0),
+                Some(Some(None)) | None => 0,
+            };
+            let is_deleted = deletion.is_some_and(|(at, has_passed)| *has_passed || *at <= held);
+            // The updater applies the events of a batch before it takes back what was deleted.
+            if is_excluded || deletion.is_some_and(|(at, has_passed)| !has_passed && *at < held) {
+                expected.ambiguous_keys.insert(key.clone());
+            }
+            let columns = self.module.definition.columns.len();
+            let row =
+                expected.rows.entry(key).or_insert_with_key(|key| Document::new(key, columns));
+            if !is_excluded && !is_deleted && (has_passed || version <= held) {
+                row.apply(&changes.iter().collect::<Vec<_>>());
+            }
+        }
+    }
+}
+
+/// The sources that have left something in a row.
+pub fn contributors(row: Option<&Document>) -> BTreeSet<&String> {
+    let sources = row.into_iter().flat_map(|row| &row.origin.sources);
+    sources.filter(|(_, (_, time))| *time > 0).map(|(source, _)| source).collect()
+}
