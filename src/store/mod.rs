@@ -14,6 +14,7 @@
 
 pub mod conformance;
 mod database;
+pub(crate) mod erasures;
 mod error;
 mod events;
 pub mod format;
@@ -23,6 +24,7 @@ mod lease;
 pub mod memory;
 pub mod mysql;
 mod open;
+mod pin;
 pub mod prune;
 pub(crate) mod restore;
 pub mod rules;
@@ -41,4 +43,5 @@ pub(crate) use events::{ADDED_COLUMNS, EVENT_COLUMNS, FIRST_READ, next_read};
 pub use events::{Content, End, EventStore, Heads, KeptState, Listing, LogNow};
 pub use lease::Lease;
 pub use open::{check_url, inspect, open, open_as_it_is};
+pub use pin::ServerPin;
 pub use sql::{Cells, Dialect, Sql};
