@@ -36,7 +36,7 @@ pub async fn run(args: &VerifyArgs) -> anyhow::Result<()> {
     }
     if args.mend && derived.repairs() > 0 {
         confirm_repairs(derived.repairs(), args)?;
-        verify::mend_derived(&options, &checks, derived).await?;
+        verify::mend_derived(&options, &checks, &derived).await?;
         print("repaired; reading the log again")?;
         (report, derived) = read(&options, &checks).await?;
     }

@@ -7,7 +7,7 @@ use super::source::Source;
 use super::{tasks, unique, views};
 use crate::core::tasks::TaskKey;
 use crate::handler::js;
-use crate::store::{self, imports};
+use crate::store::{self, ServerPin, imports};
 use crate::view::Sinks;
 use std::sync::Arc;
 
@@ -35,7 +35,6 @@ pub struct DerivedReport {
     pub faults: Vec<String>,
     /// What could not be checked, and why.
     pub notes: Vec<String>,
-    ledger: Ledger,
     tasks: Vec<TaskKey>,
     unique: Vec<unique::Repair>,
 }
@@ -86,7 +85,7 @@ async fn check(
         views::check(context, sinks, &mut findings).await?;
     }
     let Findings { faults, notes } = findings;
-    Ok(DerivedReport { faults, notes, ledger, tasks, unique })
+    Ok(DerivedReport { faults, notes, tasks, unique })
 }
 
 /// Repairs the unique values and tasks of a report, if they are still wrong. Servers may be running.
@@ -94,13 +93,24 @@ async fn check(
 pub async fn mend_derived(
     options: &Options,
     derived: &DerivedOptions,
-    mut report: DerivedReport,
+    report: &DerivedReport,
 ) -> Result<(), VerifyError> {
-    let source = Source { store: store::open(&options.store).await?, ..open(options).await? };
+    let store = store::open(&options.store).await?;
+    let source = Arc::new(Source { store, tracks_tasks: true, ..open(options).await? });
     let context = Context::new(&source, &derived.js);
-    // Before the tasks, whose commands may claim unique values.
-    for repair in &report.unique {
-        unique::repair(&context, repair).await?;
-    }
-    Ok(tasks::repair(&context, &mut report.ledger, &report.tasks).await?)
+    let repairing = async {
+        // Before the tasks, whose commands may claim unique values.
+        for repair in &report.unique {
+            unique::repair(&context, repair).await?;
+        }
+        // The log is read again, because a failover may have shortened it since the report.
+        let whole = Options { sample: None, ..options.clone() };
+        if !report.tasks.is_empty()
+            && let (_, Some(mut ledger)) = read(&source, &whole).await?
+        {
+            tasks::repair(&context, &mut ledger, &report.tasks).await?;
+        }
+        Ok(())
+    };
+    ServerPin::now().scope(repairing).await
 }

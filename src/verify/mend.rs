@@ -4,13 +4,17 @@ use super::plan::Plan;
 use super::run::{Options, VerifyError, open, plan};
 use super::source::Source;
 use crate::store::scan::Table;
-use crate::store::{self, Dialect, Sql, Store, StoreError, restore};
+use crate::store::{self, Dialect, ServerPin, Sql, Store, StoreError, restore};
 use crate::view::catalog::{Catalog, Generation, GenerationStatus};
 use std::sync::Arc;
 
 /// Writes the rows of the plans, into tables that it brings up to date first.
 pub async fn mend(options: &Options, plans: &[Plan]) -> Result<(), VerifyError> {
     let source = Source { store: store::open(&options.store).await?, ..open(options).await? };
+    ServerPin::now().scope(close_holes(&source, plans)).await
+}
+
+async fn close_holes(source: &Source, plans: &[Plan]) -> Result<(), VerifyError> {
     let plans: Vec<&Plan> = plans.iter().filter(|plan| plan.rows() > 0).collect();
     // Before the rows: a run that is cut off behind the last one leaves the next nothing to find.
     // New generations stop at the holes until those are closed.
@@ -18,7 +22,7 @@ pub async fn mend(options: &Options, plans: &[Plan]) -> Result<(), VerifyError> 
     tell_of_loss(&*source.store).await?;
     let mut written = Ok(());
     for agreed in plans {
-        written = written.and(write(&source, agreed).await);
+        written = written.and(write(source, agreed).await);
     }
     tell_of_loss(&*source.store).await?;
     written

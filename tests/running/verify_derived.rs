@@ -62,7 +62,7 @@ async fn caught_up(setup: &Setup) -> (bool, String) {
     let mut output = Default::default();
     until("the views have caught up", async || {
         output = setup.run(&VIEWS);
-        !output.1.contains("beyond its offsets") && !output.1.contains("being built")
+        !["beyond its offsets", "no offsets yet"].iter().any(|note| output.1.contains(note))
     })
     .await;
     output

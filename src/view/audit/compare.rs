@@ -39,6 +39,11 @@ pub struct Outcome {
 impl Audit<'_> {
     pub async fn run(&self) -> Result<Outcome, Stopped> {
         let (mut outcome, progress) = (Outcome::default(), self.progress().await?);
+        if progress.offsets.is_empty() {
+            // Its table may not even exist yet.
+            outcome.notes.push("it has no offsets yet, so its rows were not checked".into());
+            return Ok(outcome);
+        }
         let (mut ends, mut behind) = (self.heads().await?, 0);
         for (partition, end) in &mut ends {
             let offset = progress.offset(partition);
