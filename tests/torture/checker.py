@@ -1,25 +1,46 @@
-"""Holds a history against what quokka promises. Violations come as (rule, text)."""
-from answers import check_answers, gather
-from events import Events, check_log
-from final import check_end, check_notice
-from following import check_followers
-from times import check_times
+"""Checks a history against quokka's guarantees. A violation is a pair of rule and text."""
+
+import json
+import sys
+
+import features
+import plants
+from events import Events
+from history import load
 
 
-def check(history):
-    violations = []
+def check(history, modules=None):
+    """Returns the violations, and the figures of the run."""
+    violations, figures, events = [tuple(one) for one in history.problems], {}, Events(history)
+    for module in modules or features.modules():
+        if hasattr(module, "check"):
+            module.check(history, events, lambda *violation: violations.append(violation))
+        if hasattr(module, "figures"):
+            figures |= module.figures(history, events)
+    violations += [("unused", f"the run has no {name}") for name in figures if not figures[name]]
+    faults = {"faults": len(history.faults), "failovers": len(history.failovers)}
+    return violations, {**figures, **faults, "events lost": len(events.lost)}
 
-    def wrong(rule, text):
-        violations.append((rule, text))
 
-    events = Events(history)
-    states = check_log(history, events, wrong)
-    tries = gather(history, events)
-    check_answers(history, events, tries, wrong)
-    check_times(history, events, tries, wrong)
-    check_notice(events, tries, wrong)
-    if history.unreadable:  # the log was taken from the tables; who read it by other ways met the same
-        return [("unreadable", text) for text in history.unreadable] + violations
-    check_followers(history, events, tries, wrong)
-    check_end(history, events, states, wrong)
-    return violations
+def prove(clean, damaged):
+    """The planted faults that go unreported, given the history of a calm run as text, before and
+    after its database was damaged."""
+    history = load(clean)
+    plants.add_failover(history)
+    with_failover = json.dumps(history)
+    missed = [("nothing planted", f"{rule}: {text}") for rule, text in check(history)[0]]
+    for rule, plant, is_after_failover in plants.PLANTS:
+        history = load(with_failover if is_after_failover else clean)
+        try:
+            plant(history)
+        except (StopIteration, LookupError, ValueError) as error:
+            missed.append((plant.__name__, f"the history lacks what it changes: {error!r}"))
+            continue
+        violations, _ = check(history, [sys.modules[plant.__module__]])
+        if rule not in (found := dict(violations)):
+            missed.append((plant.__name__, f"{sorted(found)} instead of {rule}"))
+    found = dict(check(load(damaged))[0])
+    for rules, damage in plants.DAMAGES:
+        if not set(rules) <= set(found):
+            missed.append((damage.__name__, f"{sorted(found)} instead of {rules}"))
+    return missed

@@ -2,11 +2,22 @@
 import asyncio
 import json
 import random
+import re
 
 import history
-import model
 
 LOST = (OSError, EOFError, TimeoutError, ValueError, IndexError, asyncio.LimitOverrunError)
+
+
+class Unreadable(Exception):
+    """A read keeps failing although all faults are over."""
+
+
+def parse_head(head):
+    """The first line, and the headers by their lower-case names."""
+    first, *lines = head.decode("latin1").split("\r\n")[:-2]
+    pairs = (line.partition(":") for line in lines)
+    return first, {name.lower(): value.strip() for name, _, value in pairs}
 
 
 class Connection:
@@ -32,11 +43,7 @@ class Connection:
 
     async def read_head(self):
         """The status of the next answer; its headers are kept."""
-        first, *lines = (await self.reader.readuntil(b"\r\n\r\n")).decode("latin1").split("\r\n")[:-2]
-        self.headers = {}
-        for line in lines:
-            name, _, value = line.partition(":")
-            self.headers[name.lower()] = value.strip()
+        first, self.headers = parse_head(await self.reader.readuntil(b"\r\n\r\n"))
         return int(first.split()[1])
 
     async def read_pieces(self):
@@ -46,6 +53,19 @@ class Connection:
         while size := int(await self.reader.readuntil(b"\r\n"), 16):
             yield (await self.reader.readexactly(size + 2))[:-2]
         await self.reader.readexactly(2)
+
+    async def read_events(self):
+        """The fields of each server-sent event."""
+        rest, fields = b"", {}
+        async for piece in self.read_pieces():
+            *lines, rest = (rest + piece).split(b"\n")
+            for line in lines:
+                if line:
+                    name, _, value = line.decode().partition(": ")
+                    fields[name] = value
+                else:
+                    yield fields
+                    fields = {}
 
     async def read_answer(self):
         status = await self.read_head()
@@ -92,13 +112,33 @@ class Client:
             raise
 
     async def read(self, node, path):
-        """Goes on until there is an answer; gives its status and document."""
-        for _ in range(50):
+        """Retries until the node responds without a server error. Returns status and body."""
+        for _ in range(25):
             status, text, _ = await self.ask(node, "GET", path, patience=30)
             if status and status < 500:
                 break
             await asyncio.sleep(0.2)
         return status, json.loads(text or "{}")
+
+    async def pages(self, path, items, parameter, link="next"):
+        """All `items` that a route lists. A page's `link` is the next request's `parameter`."""
+        token = None
+        while True:
+            query = f"&{parameter}={token}" if token else ""
+            status, page = await self.read(self.any_node(), path + query)
+            if status != 200:
+                raise Unreadable(f"GET {path} returns {status} {page}")
+            for item in page[items]:
+                yield item
+            token = page[link]
+            if not token or (link == "next_batch" and not page[items]):
+                return
+
+    async def metrics(self, node, *names):
+        """The sum of these metrics; None if the node does not respond."""
+        status, text, _ = await self.ask(node, "GET", "/metrics", patience=3)
+        values = re.findall(rf"^(?:{'|'.join(names)})(?:{{[^}}]*}})? (\S+)$", text, re.M)
+        return sum(map(float, values)) if status == 200 else None
 
     async def command(self, node, entity, command, request, command_id, patience=12.0, if_version=None):
         """Sends one command; gives the record of this try."""
@@ -117,29 +157,24 @@ class Client:
         status, text, _ = await self.ask(node, "POST", "/v1/bundles", body, patience=patience)
         return self.history.bundle(node, commands, began, status, text)
 
-    async def look(self, node, entity, version=None):
-        """Reads an entity, as it is or as it was."""
-        began = self.history.now()
-        query = f"?version={version}" if version else ""
-        status, text, _ = await self.ask(node, "GET", f"/v1/entities/{entity}{query}")
-        if status in (200, 404):
-            told = json.loads(text) if status == 200 else {}
-            self.history.reads.append({
-                "entity": entity, "node": node, "began": began, "ended": self.history.now(), "wanted": version,
-                "version": told.get("version"), "mark": model.mark(told.get("state")),
-            })
+    async def submit(self, commands, patience=12.0):
+        """Sends one command, or several as a bundle, to any node until the outcome is known."""
+        for _ in range(12):
+            if len(commands) == 1:
+                told = await self.command(self.any_node(), *commands[0], patience)
+            else:
+                told = await self.bundle(self.any_node(), commands, patience)
+            if told.kind != "unknown" and told.code not in history.UNAVAILABLE:
+                break
+            await asyncio.sleep(0.15)
+        return told
 
-    async def look_up(self, node, entity, command_id):
-        """Asks what a command was answered."""
-        began = self.history.now()
-        status, text, _ = await self.ask(node, "GET", f"/v1/entities/{entity}/commands/{command_id}")
-        if status:
-            code = json.loads(text).get("code")
-            kind = history.verdict(status, code)
-            self.history.lookups.append({
-                "entity": entity, "id": command_id, "node": node, "began": began, "ended": self.history.now(),
-                "kind": kind, "code": code, "answer": history.essence(text) if kind == "yes" else None,
-            })
+    def draft(self, entity, command, request=None, takes=None):
+        """A command with a new id. `takes` is its `from` in a bundle."""
+        return [entity, command, request, self.new_id(), *([takes] if takes else [])]
+
+    async def do(self, entity, command, request=None):
+        return await self.submit([self.draft(entity, command, request)])
 
     async def pause(self, seconds):
         """For so long on average."""
@@ -151,8 +186,13 @@ def send_lines(connection, commands):
     connection.send("POST", "/v1/commands", body.encode(), [("Content-Type", "application/x-ndjson")])
 
 
-def as_line(entity, command, request, command_id):
-    """As bulk requests and bundles write it."""
+def as_line(entity, command, request, command_id, takes=None):
+    """A command in a bulk request or a bundle. A condition has no id."""
     entity_type, entity_id = entity.split("/")
-    where = {"entity_type": entity_type, "entity_id": entity_id}
-    return {**where, "command": command, "command_id": command_id, "request": request}
+    line = {"entity_type": entity_type, "entity_id": entity_id, "command": command}
+    optional = {"command_id": command_id, "from": takes}
+    return {**line, "request": request, **{name: v for name, v in optional.items() if v}}
+
+
+def entity_of(item):
+    return f"{item['entity_type']}/{item['entity_id']}"

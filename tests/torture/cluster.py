@@ -1,5 +1,7 @@
-"""Nodes, their database, and the relay between them: what the seed decides of them, how they start and end."""
+"""The nodes of a run and the relay in front of them: their settings, start and end."""
 import asyncio
+import contextlib
+import itertools
 import json
 import os
 import pathlib
@@ -10,15 +12,18 @@ import sys
 
 import client
 import databases
+import features
 import history
 import model
 
 HERE = pathlib.Path(__file__).resolve().parent
+# A busy machine must not make handlers fail.
+ALWAYS = {"HANDLERS__PROCESSES": "1", "HANDLERS__TIME_LIMIT": "5s"}
 # Short limits: more outcomes are unknown, more callers give up.
-HASTY = {"COMMANDS__TIMEOUT": "3s", "STORAGE__STATEMENT_TIMEOUT": "1500ms", "STORAGE__RETRY_FOR": "1s"}
+HASTY = {"COMMANDS__TIMEOUT": "3s", "COMMANDS__BUNDLE_TIMEOUT": "3s", "STORAGE__STATEMENT_TIMEOUT": "1500ms", "STORAGE__RETRY_FOR": "1s"}
 # Little room: queues fill, batches split, memories forget.
 TIGHT = {"COMMANDS__QUEUE_MAX": "40", "COMMANDS__BATCH_ROWS_MAX": "3", "COMMANDS__CACHE_MAX": "64 KiB",
-         "STORAGE__POOL": "2", "FEED__MEMORY_MAX": "20 KiB"}
+         "STORAGE__POOL": "3", "FEED__MEMORY_MAX": "20 KiB"}
 
 
 class Node:
@@ -35,13 +40,22 @@ class Node:
         (folder / "entities").mkdir(parents=True)
         (folder / "quokka.toml").write_text(config)
 
+    def write_module(self, entity_type, text):
+        (self.folder / "new").write_text(text)
+        (self.folder / "new").rename(self.folder / "entities" / f"{entity_type}.js")
+
     def write_handlers(self, fault=""):
-        """Other code with the same rules."""
+        """A new build of the modelled types."""
         self.build += 10
-        for entity_type in model.TYPES:
-            new = self.folder / "new"
-            new.write_text(model.source(entity_type, self.build) + fault)
-            new.rename(self.folder / "entities" / f"{entity_type}.js")
+        for entity_type in model.MODELLED:
+            self.write_module(entity_type, model.source(entity_type, self.build) + fault)
+
+    async def run(self, *arguments):
+        """Runs a subcommand with this node's settings. Returns its exit code and its output."""
+        ended = await asyncio.to_thread(
+            subprocess.run, [self.binary, *arguments, "--config", "quokka.toml"], cwd=self.folder, env=self.environment,
+            stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=600)
+        return ended.returncode, ended.stdout + ended.stderr
 
     def is_running(self):
         return self.process is not None and self.process.poll() is None
@@ -49,7 +63,8 @@ class Node:
     def send(self, number):
         """To the server and its handler processes."""
         if self.is_running():
-            os.killpg(self.process.pid, number)
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(self.process.pid, number)
 
     async def keep_running(self):
         while True:
@@ -67,66 +82,100 @@ class Node:
 
 
 class Cluster:
-    """What one run is about. `is_calm`: one without faults, whose clean history proves the checker."""
+    """One run. A calm run has no faults; its history is the base for the planted ones."""
 
-    def __init__(self, binary, engine, place, seed, seconds, failovers=0, is_calm=False):
-        self.binary, self.engine, self.place, self.seed, self.seconds = binary.resolve(), engine, place, seed, seconds
-        self.failovers, self.is_calm = failovers, is_calm
-        self.random = random.Random(f"{engine} {seed}")
-        self.history = history.History()
-        self.database = self.relay = None
-        self.nodes, self.tasks = [], []
-        self.is_stopping = self.is_ending = False  # no new commands; followers go to the end of the log
-        self.pace = 1  # how many times longer than usual clients pause
+    def __init__(self, options, engine, place, seed, calm_seconds=0):
+        self.binary, self.engine, self.place, self.seed = options.binary.resolve(), engine, place, seed
+        self.seconds, self.failovers = (calm_seconds, 0) if calm_seconds else (options.seconds, options.failovers)
+        self.is_calm = calm_seconds > 0
+        self.random = random.Random(f"{engine.name} {seed}")
+        self.history = history.History(features.collect("LISTS"))
+        self.history.patience = options.patience
+        # For recovery after the faults. An overdue task may wait a minute for another node.
+        self.time_limit = 70 + 10 * options.patience
+        self.relay = None
+        self.nodes, self.tasks, self.former_primaries = [], [], []
+        self.is_stopping = False  # clients send no new commands
+        self.ending = asyncio.Event()  # the log is complete, and followers read it to its end
+        self.pace = 1  # a factor for the pauses of clients
         self.used = []  # commands that may be sent again
+        self.state = history.Record()  # what features keep during the run
+        self.nonces = itertools.count(1)
         self.choose()
 
     def choose(self):
-        is_free = not self.is_calm and not self.failovers  # to differ in everything
+        is_varied = not self.is_calm and not self.failovers
         chance = self.random.random
-        self.size = 1 if self.engine == "sqlite" or (is_free and chance() < 0.25) else 3
+        self.size = 1 if self.engine.name == "sqlite" or (is_varied and chance() < 0.2) else 3
         self.topology = "single" if self.size == 1 else self.random.choice(["elected", "elected", "static", "split"])
-        self.is_hasty = is_free and chance() < 0.4
-        self.is_tight = is_free and chance() < 0.3
-        self.is_replicated = self.engine != "sqlite" and (self.failovers > 0 or self.seed % 2 == 0)
+        self.is_hasty = is_varied and chance() < 0.4
+        self.is_tight = is_varied and chance() < 0.3
+        self.shards = self.random.choice([3, 6, 12])
+        can_fail_over = self.engine.name in databases.REPLICATED
+        self.has_failovers = can_fail_over and (self.failovers > 0 or self.seed % 2 == 0)
 
-    async def start(self, template):
-        ports = [databases.free_port() for _ in range(3 * self.size)]
-        own, to_database, to_peer = ports[:self.size], ports[self.size:2 * self.size], ports[2 * self.size:]
+    @property
+    def is_ending(self):
+        return self.ending.is_set()
+
+    async def until_ending(self, work):
+        """Runs `work`, and cancels it once the log is complete."""
+        tasks = [asyncio.create_task(work), asyncio.create_task(self.ending.wait())]
+        try:
+            done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+            for task in done:
+                task.result()
+        finally:
+            for task in tasks:
+                task.cancel()
+
+    def spawn(self, work):
+        """Runs `work` in the background, at most until the cluster stops."""
+        self.tasks.append(asyncio.create_task(work))
+        return self.tasks[-1]
+
+    async def start(self):
+        await self.engine.open(self.place)
+        own, to_database, to_peer = ([databases.free_port() for _ in range(self.size)] for _ in range(3))
         self.database_port = to_database[0]  # of the first node
+        settings = {**ALWAYS, **(HASTY if self.is_hasty else {}), **(TIGHT if self.is_tight else {})}
+        settings["STORAGE__SHARDS"] = str(self.shards)
         ways = {}
-        if template:
-            self.database = databases.Database(self.engine, self.place, template, self.is_replicated)
-            ways |= {f"db{i}": [to_database[i], self.database.primary.port] for i in range(self.size)}
-            if self.is_replicated:
-                await self.database.replicate()
+        if self.engine.port:
+            ways |= {f"db{i}": [to_database[i], self.engine.port] for i in range(self.size)}
+        if self.engine.database:
+            ways["replica"] = [databases.free_port(), self.engine.database.replica.port]
+            settings["STORAGE__REPLICA_URL"] = self.engine.url(ways["replica"][0])
         if self.size > 1:
             ways |= {f"peer{i}": [to_peer[i], own[i]] for i in range(self.size)}
         if ways:
             self.relay = await Relay.start(ways)
+        for configure in features.hooks("configure"):
+            settings |= await configure(self)
         for i in range(self.size):
-            self.nodes.append(self.make_node(i, own[i], to_database[i], to_peer))
-            self.nodes[i].build = i
-            self.nodes[i].write_handlers()
-            self.tasks.append(asyncio.create_task(self.nodes[i].keep_running()))
-        await self.ready(40)
+            self.nodes.append(self.make_node(i, own[i], to_database[i], to_peer, settings))
+            self.spawn(self.nodes[i].keep_running())
+        await self.ready(self.time_limit)
+        await self.engine.watch()
 
-    def make_node(self, number, port, database_port, peers):
+    def make_node(self, number, port, database_port, peers, settings):
         folder = self.place / f"node{number}"
-        storage = f"sqlite:{folder}/quokka.sqlite"
-        if self.database:
-            storage = f"mysql://{databases.USER}@127.0.0.1:{database_port}/{databases.SCHEMA}"
-        config = f'listen = "127.0.0.1:{port}"\n[storage]\nurl = "{storage}"\n'
+        config = f'listen = "127.0.0.1:{port}"\n[storage]\nurl = "{self.engine.url(database_port)}"\n'
         config += f'[entities]\npath = "{folder}/entities"\n[views]\npath = "{HERE}/views"\n'
         if self.size > 1:
             config += f'[cluster]\nnode = "n{number}"\n'
         if self.topology in ("elected", "static"):
-            config += f'advertise = "http://127.0.0.1:{peers[number]}"\ntopology = "{self.topology}"\n'
+            config += f'advertise = "http://127.0.0.1:{peers[number]}"\n'
+            config += f'topology = "{self.topology}"\n'
         if self.topology == "static":
             members = [f'{{ id = "n{i}", url = "http://127.0.0.1:{peer}" }}' for i, peer in enumerate(peers)]
             config += f"nodes = [{', '.join(members)}]\n"
-        settings = {**(HASTY if self.is_hasty else {}), **(TIGHT if self.is_tight else {})}
-        return Node(self.binary, folder, port, config, {f"QUOKKA_{name}": value for name, value in settings.items()})
+        node = Node(self.binary, folder, port, config, {f"QUOKKA_{name}": value for name, value in settings.items()})
+        node.build = number
+        node.write_handlers()
+        for entity_type in model.MIGRATED:
+            node.write_module(entity_type, model.migrated_source(entity_type))
+        return node
 
     async def ready(self, seconds):
         somebody, end = client.Client(self, "ready"), self.history.now() + seconds
@@ -144,15 +193,10 @@ class Cluster:
                 await node.kill()
         if self.relay:
             await self.relay.stop()
-        if self.database:
-            await asyncio.to_thread(self.database.remove)
 
     def describe(self):
-        marks = [name for name in ("hasty", "tight", "replicated") if getattr(self, f"is_{name}")]
-        lists = self.history.lists
-        lost = [len(failover["lost"]) for failover in self.history.failovers]
-        figures = [f"{len(lists[name])} {what}" for name, what in (("commands", "tries"), ("log", "events"), ("faults", "faults"))]
-        return "; ".join([", ".join([f"{self.size} {self.topology}", *marks]), ", ".join(figures), f"lost by failovers: {lost}"])
+        traits = [name for name in ("hasty", "tight") if getattr(self, f"is_{name}")]
+        return ", ".join([f"{self.size} {self.topology}", f"{self.shards} shards", *traits])
 
 
 class Relay:
@@ -165,16 +209,18 @@ class Relay:
             sys.executable, "-B", HERE / "relay.py", json.dumps(ways),
             stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True)
         await self.process.stdout.readline()
-        self.names, self.waiting, self.fates = list(ways), [], 0
+        self.names, self.waiting, self.trapped = list(ways), [], asyncio.Queue()
+        self.to_database = [name for name in ways if name.startswith("db")]
         self.hearing = asyncio.create_task(self.hear())
         return self
 
     async def hear(self):
         while line := await self.process.stdout.readline():
-            if "done" in json.loads(line):
-                self.waiting.pop(0).set_result(None)
-            else:
-                self.fates += 1
+            message = json.loads(line)
+            if "trapped" in message:
+                self.trapped.put_nowait(self.to_database.index(message["trapped"]))
+            elif not (done := self.waiting.pop(0)).cancelled():
+                done.set_result(None)
         for done in self.waiting:
             done.set_exception(RuntimeError("the relay has ended"))
 
@@ -184,6 +230,23 @@ class Relay:
         self.waiting.append(done)
         self.process.stdin.write(json.dumps({"name": name, **what}).encode() + b"\n")
         await done
+
+    async def trap(self, pattern, wait):
+        """Holds the next matching statement until `release`. Returns the number of the node that
+        sent it, or None if `wait()` ends first."""
+        self.trapped = asyncio.Queue()
+        for name in self.to_database:
+            await self.order(name, trap=pattern)
+        caught, waited = asyncio.create_task(self.trapped.get()), asyncio.create_task(wait())
+        await asyncio.wait([caught, waited], return_when=asyncio.FIRST_COMPLETED)
+        number = caught.result() if caught.done() else None
+        caught.cancel()
+        waited.cancel()
+        return number
+
+    async def release(self):
+        for name in self.to_database:
+            await self.order(name, trap=None, release=True)
 
     async def stop(self):
         self.hearing.cancel()

@@ -152,7 +152,7 @@ class Database:
         self.servers = []
         self.primary = self.new()
         self.primary.start()
-        self.replica = self.next = None
+        self.replica = None
 
     def new(self, model=None):
         server = Server(self.engine, self.place, self.options, self.environment)
@@ -164,7 +164,7 @@ class Database:
 
     async def replicate(self):
         """Sets up a new replica, which is behind at first."""
-        replica = self.next or self.new()
+        replica = self.new()
         await asyncio.to_thread(replica.start)
         # A replica whose machine dies is set up anew: it need not wait for its disk.
         await replica.run("SET GLOBAL sync_binlog = 0", "SET GLOBAL innodb_flush_log_at_trx_commit = 2")
@@ -184,15 +184,13 @@ class Database:
 
     async def pause(self):
         """From now on the replica lacks what is committed."""
-        await self.replica.run(PAUSE[self.engine])
+        await self.replica.run(PAUSE[self.engine], patience=60)
 
     async def promote(self):
-        """Makes the replica a primary with what it has, and a copy of it the next replica. Gives the server that it
-        replaces, which may still be there."""
-        await self.replica.run(FORGET[self.engine])
-        await asyncio.to_thread(self.replica.end)
-        self.next = await asyncio.to_thread(self.new, self.replica.folder)
-        await asyncio.to_thread(self.replica.start)
+        """Makes the replica the primary, without a restart, so that a failover can be shorter
+        than the interval at which nodes check the log. Returns the former primary."""
+        durable = ["SET GLOBAL sync_binlog = 1", "SET GLOBAL innodb_flush_log_at_trx_commit = 1"]
+        await self.replica.run(FORGET[self.engine], *durable, patience=60)
         lost, self.primary, self.replica = self.primary, self.replica, None
         return lost
 

@@ -1,19 +1,21 @@
-"""Every event that was ever recorded: those of the log as it is in the end, and those that failovers took back.
+"""An index of every event that was ever committed, and of the attempts that led to it.
 
-An event is there until a time: for ever, or until the server died that alone had it. What was told of it before binds
-nobody after that.
+An event exists until a time: for ever, or until the failover that lost it. What was said
+about it before that time binds no later response.
 """
+
 import collections
+import functools
 import json
 import math
 
 import model
 from history import Record
 
-# How many seconds a node has to find out that events are gone, once it can reach the new server and nothing else holds
-# it up: one by its design, and some more for a busy machine. `patience` makes it more.
-NOTICE = 1.5
-ROW = "row"  # in place of a state's mark: the event was read from its row, which may hold only a change of the state
+# Seconds in which a node must notice a loss, once it can reach the new server and no fault holds
+# it up. By design it takes at most two. `patience` multiplies this.
+NOTICE = 2.5
+HARMLESS_FAULTS = ("fail_over", "reload_handlers", "part_replica")
 
 
 def key(entity, command_id):
@@ -27,7 +29,7 @@ class Failover:
         self.events = [Record(event, until=self.lost_at, failover=self) for event in entry.lost]
         hindrances = [(other.lost_at, other.back_at, None) for other in history.failovers if other is not entry]
         hindrances += [(fault.began, fault.ended, fault.node) for fault in history.faults
-                       if fault.kind not in ("fail_over", "reload_handlers")]
+                       if fault.kind not in HARMLESS_FAULTS]
         self.hindrances = sorted(hindrances, key=lambda hindrance: hindrance[:2])
         self.notice = NOTICE * history.patience
         self.known = {}
@@ -53,7 +55,7 @@ def could_be_read(event, began):
 
 
 def partition(event):
-    return f"{event.entity.split('/')[0]} {event.shard}"
+    return f"{model.type_of(event.entity)} {event.shard}"
 
 
 class Events:
@@ -69,6 +71,47 @@ class Events:
         for event in sorted(self.last, key=lambda event: event.version):
             self.by_entity[event.entity].append(event)
             self.by_partition[partition(event)].append(event)
+        self.closed = {event.entity for event in self.last if event.command == "ERASED"}
+        self.ever_closed = self.closed | {event.entity for event in self.lost if event.command == "ERASED"}
+        self.task_changes = history.task_changes
+        self.tries = gather(history, self)
+
+    @functools.cached_property
+    def commits(self):
+        """The events and task changes of each commit of the final log, in commit order."""
+        commits = collections.defaultdict(lambda: ([], []))
+        for side, entries in enumerate((self.last, self.task_changes)):
+            for entry in entries:
+                commits[entry.commit][side].append(entry)
+        return [commits[number] for number in sorted(commits)]
+
+    @functools.cached_property
+    def answered(self):
+        """When an event of the final log was first acknowledged, by entity and version."""
+        answered = {}
+        for of_command in self.tries.values():
+            for told in of_command:
+                if until(told) == math.inf:
+                    place = (told.events[0].entity, told.events[0].version)
+                    answered[place] = min(answered.get(place, math.inf), told.ended)
+        return answered
+
+    def committed_by(self, sequence):
+        """For events in commit order, by entity and version: the time by which each was certainly
+        committed, because it or a later one was acknowledged."""
+        times, time = {}, math.inf
+        for event in reversed(sequence):
+            place = (event.entity, event.version)
+            times[place] = time = min(time, self.answered.get(place, math.inf))
+        return times
+
+    def may_be_absent(self, entity, version):
+        """Whether the entity did not exist at this version or a later one, in any log."""
+        lost = [event for event in self.lost if event.entity == entity]
+        return any(event.version >= version and event.mark is None for event in self.by_entity.get(entity, []) + lost)
+
+    def was_lost(self, entity, command_id):
+        return any(event.failover for event in self.by_command.get(key(entity, command_id), []))
 
     def recorded(self, command):
         """The event of a command in the last log."""
@@ -86,64 +129,27 @@ class Events:
         return [event for event in self.by_place.get((entity, version), []) if event.mark == mark]
 
 
-def check_log(history, events, wrong):
-    """The log by itself, as it is in the end and as it was at the end of each server: no holes, each command once, each
-    state and each answer what the handlers make of them. Gives the states of all entities by their versions."""
-    for name, found in events.by_partition.items():
-        check_dense(f"event ids of {name}", [event.event_id for event in found], 1, wrong)
-    builds, states = {}, {}
-    for entity, found in events.by_entity.items():
-        check_dense(f"versions of {entity}", [event.version for event in found], 1, wrong)
-        states[entity] = {0: None}
-        fold(found, states[entity], builds, wrong)
-    for failover in events.failovers:
-        check_lost(events, failover, states, builds, wrong)
-    for command, found in events.by_command.items():
-        if len([event for event in found if not event.failover]) > 1:
-            wrong("doubled", f"{command} at versions {[event.version for event in found]}")
-    return states
+def is_system(event):
+    """Whether quokka sent the command itself: for a task, a migration or an erasure."""
+    return " " in event.id or event.command.isupper()
 
 
-def check_dense(what, numbers, first, wrong):
-    if sorted(numbers) != list(range(first, first + len(numbers))):
-        wrong("dense", f"{what}: {len(numbers)} from {first} up to {max(numbers)}")
+def gather(history, events):
+    """All tries of each command, those in bundles too. `events` of a try: what its answer may speak of."""
+    tries = collections.defaultdict(list)
+    for told in history.commands:
+        tries[key(told.entity, told.id)].append(Record(told))
+    for bundle in history.bundles:
+        for place, (entity, command, request, command_id) in enumerate(bundle.commands):
+            told = Record(bundle, entity=entity, command=command, request=request, id=command_id, via="bundle")
+            told.answer = bundle.answers and bundle.answers[place]
+            tries[key(entity, command_id)].append(told)
+    for of_command in tries.values():
+        for told in of_command:
+            told.events = events.told(told.entity, told.id, told.answer) if told.kind == "yes" else []
+    return tries
 
 
-def check_lost(events, failover, states, builds, wrong):
-    """What only the old server had follows what both had."""
-    of_partition, of_entity = collections.defaultdict(list), collections.defaultdict(list)
-    for event in failover.events:
-        of_partition[partition(event)].append(event)
-        of_entity[event.entity].append(event)
-        for other in events.by_command[key(event.entity, event.id)]:
-            if other is not event and (other.failover is failover or (not other.failover and failover.has_kept(other))):
-                wrong("doubled", f"{event.entity} {event.id}: versions {event.version}, {other.version} of a lost log")
-    for name, found in of_partition.items():
-        first = failover.heads.get(name, 0) + 1
-        check_dense(f"lost event ids of {name}", [event.event_id for event in found], first, wrong)
-    for entity, found in of_entity.items():
-        found.sort(key=lambda event: event.version)
-        kept = sum(map(failover.has_kept, events.by_entity.get(entity, [])))
-        check_dense(f"lost versions of {entity}", [event.version for event in found], kept + 1, wrong)
-        fold(found, {kept: states.get(entity, {0: None}).get(kept)}, builds, wrong)
-
-
-def fold(events, states, builds, wrong):
-    """Runs the commands of an entity on the model, from its last state on; keeps the state after each version."""
-    state = states[max(states)]
-    for event in events:
-        state, expected, is_rejected = model.run(state, event.command, event.request, event.id)
-        response = dict(event.response)
-        build = response.pop("build", None)
-        mark = model.mark(state)
-        if event.mark == ROW:
-            event.mark = mark
-        where = f"{event.entity} version {event.version} ({event.id} {event.command} {event.request})"
-        if (response, event.is_rejected, event.mark) != (expected, is_rejected, mark):
-            likeness = "as" if event.mark == mark else "not as"
-            wrong("fold", f"{where}: {response}, the model says {expected}; its state is {likeness} the model's")
-            return
-        handler = (event.entity.split("/")[0], event.handler)
-        if build is not None and builds.setdefault(handler, build) != build:
-            wrong("handler", f"{where}: build {build} and {builds[handler]} under one handler version")
-        states[event.version] = state
+def until(told):
+    """Up to when an answer binds those who answer later."""
+    return min((event.until for event in told.events), default=-math.inf)

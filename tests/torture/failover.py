@@ -1,23 +1,20 @@
-"""The database fails over to a replica that lags: the newest commits are lost while the nodes live on.
+"""The database fails over to a lagging replica, which loses the newest commits.
 
-The nodes meet the new server in one of three ways:
+The nodes reach the new server in one of three ways:
 
-- `cut`: their connections break, and new ones reach the new server
-- `kept`: a proxy changes the server behind living connections, and nobody notices
-- `port`: the first node has no proxy; the new server listens where the old one did (the others meet it as above)
+- `cut`: their connections break, and new ones reach the new server.
+- `kept`: a proxy replaces the server behind open connections.
+- `port`: the first node has no proxy, and the new server takes over the old one's port.
 
-What the old server had and the new one lacks is read from the old one's data, so the lost commands are known exactly.
+The old server's binary log tells exactly which events were lost.
 """
+
 import asyncio
-import json
-import re
 import signal
 
+import ledger
 import model
 from client import Client
-from events import ROW
-
-COLUMNS = "shard, event_id, entity_id, version, command_id, command_name, request, response, outcome, handler_version"
 
 
 async def fail_over(storm):
@@ -25,11 +22,11 @@ async def fail_over(storm):
     async with storm.database_turn:
         if storm.is_over:
             return None
-        cluster.pace = 10  # else a new replica may never get there
+        cluster.pace *= 10  # otherwise a new replica may never catch up
         await database.catch_up()
-        cluster.pace = 1
-        before, starts = await losses(cluster)
-        way, is_port = storm.random.choice(["cut", "kept"]), storm.random.random() < 1 / 3
+        cluster.pace /= 10
+        before = await losses(cluster)
+        way, is_port = storm.random.choice(["cut", "kept", "kept"]), storm.random.random() < 0.25
         await database.pause()
         await storm.sleep(0.05, storm.random.choice([0.1, 0.5, 3]))
         if way == "kept":
@@ -37,28 +34,23 @@ async def fail_over(storm):
         lost_at = history.now()
         if storm.random.random() < 0.3:
             database.primary.send(signal.SIGSTOP)
-            await storm.sleep(0, 2)
+            await storm.sleep(0, 3)
         await asyncio.to_thread(database.primary.end, signal.SIGKILL)
         old = await database.promote()
-        heads = await read_heads(database.primary)
-        # Where the first node's port changes hands, somebody has to let go of it before another can take it.
+        heads = await read_heads(cluster.engine)
         if is_port:
             await cluster.relay.order("db0", listen=False, cut=True)
             await asyncio.to_thread(database.primary.move, cluster.database_port)
         await direct(cluster, target=database.primary.port, **({"cut": True} if way == "cut" else {}))
         if not is_port:
             await cluster.relay.order("db0", listen=True)
-        entry = {"lost_at": lost_at, "back_at": history.now(), "way": way, "is_port": is_port, "heads": heads}
+        entry = {"lost_at": lost_at, "back_at": history.now(), "heads": heads, "noticed": None}
         history.failovers.append(entry)
-        doubting = asyncio.create_task(doubt(cluster, entry))
-        await asyncio.to_thread(old.start, "--skip-networking")
-        entry["lost"] = await read_events(old, heads)
-        await asyncio.to_thread(old.remove)
-        await doubting
-        after, starts_after = await losses(cluster)
-        entry["noticed"] = after - before if starts == starts_after else None  # who starts again counts from 0
-        await database.replicate()
-    return {"way": way, "is_port": is_port, "lost": len(entry["lost"])}
+        cluster.former_primaries.append(old)
+        cluster.spawn(watch_metric(cluster, entry, before))
+        await asyncio.gather(resend(cluster, entry), database.replicate())
+        await cluster.relay.order("replica", target=database.replica.port)
+    return {"way": way, "is_port": is_port}
 
 
 async def direct(cluster, **order):
@@ -66,53 +58,58 @@ async def direct(cluster, **order):
         await cluster.relay.order(f"db{number}", **order)
 
 
-async def read_heads(server):
-    """The newest event of each partition, by `type shard`."""
+async def read_heads(engine):
+    """The newest event id of each partition, by `type shard`."""
     heads = {}
     for table in model.TYPES:
-        statement = f"SELECT shard, MAX(event_id) FROM {table} GROUP BY shard"
-        for shard, event_id in await server.run("USE torture", statement):
-            heads[f"{table} {shard}"] = int(event_id)
+        for shard, head in await engine.rows(f"SELECT shard, MAX(event_id) FROM {table} GROUP BY 1"):
+            heads[f"{table} {shard}"] = int(head)
     return heads
 
 
-async def read_events(server, heads):
-    """The events behind these heads."""
-    events = []
-    for table in model.TYPES:
-        known = [(name.split()[1], event_id) for name, event_id in heads.items() if name.split()[0] == table]
-        behind = [f"shard = {shard} AND event_id > {event_id}" for shard, event_id in known]
-        behind.append(f"shard NOT IN ({', '.join(shard for shard, _ in known) or -1})")
-        statement = f"SELECT {COLUMNS} FROM {table} WHERE {' OR '.join(behind)}"
-        for row in await server.run("USE torture", statement, patience=30):
-            shard, event_id, entity_id, version, command_id, command, request, response, outcome, handler = row
-            events.append({
-                "entity": f"{table}/{entity_id}", "shard": int(shard), "event_id": int(event_id),
-                "version": int(version), "id": command_id, "command": command, "request": json.loads(request or "null"),
-                "response": json.loads(response), "is_rejected": outcome == "rejected", "handler": handler, "mark": ROW,
-            })
-    return events
+def read_lost(cluster):
+    """Adds to each failover the events that only its former primary had."""
+    for entry, server in zip(cluster.history.failovers, cluster.former_primaries):
+        events, _ = ledger.read(cluster.engine.transactions(server))
+        entry["lost"] = [
+            event
+            for event in events
+            if event["event_id"]
+            > entry["heads"].get(f"{model.type_of(event['entity'])} {event['shard']}", 0)
+        ]
 
 
-async def doubt(cluster, entry):
-    """Sends again what was answered right before: at once, and when nodes can know better."""
-    me = Client(cluster, f"doubt{entry['lost_at']:.0f}")
-    lately = cluster.history.commands[-400:]
-    answered = [told for told in lately if told.kind == "yes" and told.ended < entry["back_at"]]
-    last = {(told.entity, told.id): told for told in answered[-40:]}.values()
-    for pause in (0, 1.8):
-        await asyncio.sleep(pause)
-        others = [Client(cluster, f"{me.name}-{number}") for number in range(len(last))]
-        await asyncio.gather(*(
-            other.command(me.any_node(), told.entity, told.command, told.request, told.id, 5.0)
-            for other, told in zip(others, last)))
+async def resend(cluster, entry):
+    """Retries the last acknowledged commands: at once, and when the nodes should know the loss."""
+    recent = cluster.history.commands[-400:]
+    answered = [told for told in recent if told.kind == "yes" and told.ended < entry["back_at"]]
+    last = {(told.entity, told.id): told for told in answered[-30:]}.values()
+
+    async def retry(told):
+        me = Client(cluster, f"resend {told.id}")
+        for pause in (0, 2.5):
+            await asyncio.sleep(pause)
+            await me.command(me.any_node(), told.entity, told.command, told.request, told.id, 3.0)
+
+    await asyncio.gather(*map(retry, last))
 
 
 async def losses(cluster):
-    """How often the nodes have noticed, and which processes they are."""
-    me, total = Client(cluster, "metrics"), 0.0
-    for node in range(cluster.size):
-        _, text, _ = await me.ask(node, "GET", "/metrics", patience=3)
-        found = re.search(r"^quokka_log_went_back_total (\S+)$", text, re.M)
-        total += float(found[1]) if found else 0
-    return total, [node.starts for node in cluster.nodes]
+    """How many losses the nodes have counted (None if one is away), and how often each started."""
+    me = Client(cluster, "metrics")
+    counts = await asyncio.gather(
+        *(me.metrics(node, "quokka_log_went_back_total") for node in range(cluster.size))
+    )
+    return None if None in counts else sum(counts), [node.starts for node in cluster.nodes]
+
+
+async def watch_metric(cluster, entry, before):
+    """Records whether the nodes count this loss. A restart resets the count, so it is unknown then."""
+    count_before, starts_before = before
+    while count_before is not None and not entry["noticed"]:
+        count, starts = await losses(cluster)
+        if starts != starts_before:
+            entry["noticed"] = None
+            return
+        entry["noticed"] = None if count is None else count - count_before
+        await asyncio.sleep(0.5)

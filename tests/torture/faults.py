@@ -4,11 +4,13 @@ import pathlib
 import signal
 import sqlite3
 
+import features
 import model
 from client import Client
 from databases import GONE
 
 GRACE = 13  # seconds that a node may take to stop: 10 by its settings, and some for a busy machine
+APPEND = r"\(committed_at,"
 
 
 # Nodes
@@ -37,6 +39,30 @@ async def freeze_node(storm):
     return {"node": number}
 
 
+async def freeze_at_statement(storm):
+    """Freezes the first node that sends the statement of a critical step, and may then kill it."""
+    pattern = storm.random.choice(features.collect("STATEMENTS"))
+    relay, entry = storm.cluster.relay, {"pattern": pattern}
+    if storm.trap_turn.locked():
+        return entry
+    async with storm.trap_turn:
+        number = await relay.trap(pattern, lambda: storm.sleep(4, 4))
+        node = None if number is None else storm.cluster.nodes[number]
+        is_caught = node and not node.turn.locked()
+        if is_caught:
+            await node.turn.acquire()
+            node.send(signal.SIGSTOP)
+        await relay.release()
+    if is_caught:
+        seconds = storm.random.choice([0.1, 3, 6, 9])
+        await storm.sleep(seconds, seconds)
+        if storm.random.random() < 0.25:
+            await node.kill()
+        node.send(signal.SIGCONT)
+        node.turn.release()
+    return {**entry, "node": number}
+
+
 async def stop_node(storm):
     """It has to end in time, and without an error where nothing else is wrong meanwhile."""
     number = storm.any_node()
@@ -47,15 +73,15 @@ async def stop_node(storm):
             return {"node": number}
         node.is_wanted, began = False, history.now()
         node.process.terminate()
-        while node.is_running() and history.now() < began + 2 * GRACE:
+        while node.is_running() and history.now() < began + GRACE * (history.patience + 1):
             await asyncio.sleep(0.02)
         took = history.now() - began
         await node.kill()
         others = [fault["kind"] for fault in history.faults
                   if fault["kind"] not in ("stop_node", "reload_handlers") and (fault["ended"] or began) > began - 1]
         outcome = node.process.returncode
-        if took > GRACE or (outcome != 0 and not others):
-            history.stops.append(f"node {number}: asked to stop at {began:.1f} s, it ended with {outcome} after "
+        if took > GRACE * history.patience or (outcome != 0 and not others):
+            history.problem("shutdown", f"node {number}: asked to stop at {began:.1f} s, it ended with {outcome} after "
                                  f"{took:.1f} s; meanwhile {others}")
         await storm.sleep(0, 1.5)
         node.is_wanted = True
@@ -72,7 +98,7 @@ async def reload_handlers(storm):
             node.write_handlers(fault)
             status, text, _ = await me.ask(number, "POST", "/v1/admin/handlers/reload", patience=8)
             if fault and status == 200:
-                storm.history.stops.append(f"node {number}: broken handlers were loaded: {text[:200]}")
+                storm.history.problem("reload", f"node {number}: broken handlers were loaded: {text[:200]}")
     return {"node": number}
 
 
@@ -82,8 +108,9 @@ async def meddle(storm):
     """With the next writes on their way to the database, or with their answers."""
     number, seconds = storm.any_node(), storm.random.choice([0.3, 1, 4, 9])
     fate = storm.random.choice(["before", "half", "at", "at", "after", "after", "slow", "late", "stump"])
+    pattern = storm.random.choice([APPEND, APPEND, APPEND, "quokka_tasks", "quokka_(?!tasks|append)"])
     for _ in range(storm.random.choice([1, 3, 6])):
-        await storm.cluster.relay.order(f"db{number}", fate=fate, seconds=seconds)
+        await storm.cluster.relay.order(f"db{number}", pattern=pattern, fate=fate, seconds=seconds)
     await storm.sleep(seconds, seconds)
     return {"node": number, "fate": fate}
 
@@ -106,6 +133,39 @@ async def cut(storm, way="db"):
 async def part_nodes(storm):
     """The others do not reach a node, or are not heard by it, or their connections break."""
     return await (cut if storm.random.random() < 0.25 else hold)(storm, "peer")
+
+
+async def part_replica(storm):
+    """The replica becomes unreachable, or its connections break."""
+    if storm.random.random() < 0.4:
+        await storm.cluster.relay.order("replica", cut=True)
+        return
+    seconds = storm.random.choice([0.3, 1, 4, 9])
+    await storm.cluster.relay.order("replica", hold=["up", "down"], seconds=seconds)
+    await storm.sleep(seconds, seconds)
+    await storm.cluster.relay.order("replica", heal=True)
+
+
+# Vitess
+
+async def kill_tablet(storm):
+    return await kill_in_vitess(storm, f"{storm.random.choice(storm.engine.SHARDS)}/vttablet")
+
+
+async def kill_gate(storm):
+    return await kill_in_vitess(storm, "vtgate")
+
+
+async def kill_in_vitess(storm, process):
+    # Queued kills would leave the keyspace down for the whole run.
+    if storm.database_turn.locked():
+        return None
+    async with storm.database_turn:
+        await asyncio.to_thread(storm.engine.tool, "crash", process)
+        await storm.sleep(0, storm.random.choice([0.1, 2]))
+        await asyncio.to_thread(storm.engine.tool, "restart", process)
+        await storm.sleep(1, 3)
+    return {"process": process}
 
 
 # The database
@@ -198,7 +258,7 @@ async def kill_queries(storm):
 
 async def lock_rows(storm):
     """A stranger holds an entity, or the gap at the end of its partition, for longer or shorter than others wait."""
-    entity = storm.random.choice([f"account/a{storm.random.randrange(8)}", *model.POOL[:4], "journal/j0"])
+    entity = storm.random.choice([f"account/a{storm.random.randrange(8)}", *model.POOL[:4], "journal/j0", *model.PAYERS[:2], model.MEMBERS[0]])
     table, entity_id = entity.split("/")
     place = f"entity_id = '{entity_id}'"
     if storm.random.random() < 0.5:
@@ -212,7 +272,7 @@ async def lock_rows(storm):
 async def lock_file(storm):
     """Another program writes to SQLite's file."""
     seconds = storm.random.choice([0.2, 1, 4, 8])
-    connection = sqlite3.connect(storm.cluster.nodes[0].folder / "quokka.sqlite", timeout=0, isolation_level=None)
+    connection = sqlite3.connect(storm.engine.file, timeout=0, isolation_level=None)
     try:
         connection.execute("BEGIN IMMEDIATE")
         await storm.sleep(seconds, seconds)
@@ -223,7 +283,9 @@ async def lock_file(storm):
         connection.close()
 
 
-# How often each comes, next to others.
+# Relative frequencies.
 OF_NODES = {kill_node: 5, freeze_node: 5, stop_node: 3, reload_handlers: 3}
-OF_DATABASE = {kill_database: 4, freeze_database: 3, restart_database: 1, lose_host: 3, refuse_writes: 3, slow_disk: 5}
-OF_WIRE = {meddle: 12, hold: 4, cut: 3, kill_connections: 4, kill_queries: 4, lock_rows: 5}
+OF_RELAY = {meddle: 12, hold: 4, cut: 3, freeze_at_statement: 12}
+OF_SERVER = {kill_database: 3, freeze_database: 2, restart_database: 1, lose_host: 2, refuse_writes: 3, slow_disk: 5}
+OF_SESSIONS = {kill_connections: 4, kill_queries: 4, lock_rows: 5, part_replica: 3}
+OF_VITESS = {kill_tablet: 20, kill_gate: 10}

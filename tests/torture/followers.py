@@ -32,7 +32,7 @@ class Follower:
     def take(self, events):
         for event in events:
             self.chain["events"].append({
-                "at": self.me.history.now(), "entity": f"{event['entity_type']}/{event['entity_id']}",
+                "at": self.me.history.now(), "entity": client.entity_of(event),
                 "version": event["version"], "event_id": event["event_id"], "shard": event["shard"],
                 "id": event["command_id"], "mark": model.mark(event["state"]), "is_rejected": event["rejected"],
             })
@@ -41,13 +41,13 @@ class Follower:
         self.chain["refused"] = {"at": self.me.history.now(), "token_at": self.token_at, "text": text}
         self.begin()
 
-    async def follow(self, limit=100, wait="2s"):
+    async def follow(self, limit=100, wait="1s"):
         """Page by page, up to the end of the log once that has ended."""
         me, since = self.me, None
         while True:
             is_ending = me.cluster.is_ending
             since = since or (is_ending and me.history.now())
-            waits = wait and not is_ending
+            waits, limit = wait and not is_ending, 1000 if is_ending else limit
             path = f"{self.path()}&limit={limit}" + (f"&timeout={wait}" if waits else "")
             path += f"&since={self.token}" if self.token else ""
             node, asked = me.any_node(), me.history.now()
@@ -67,7 +67,7 @@ class Follower:
                 self.chain["trouble"] = f"{status} {text[:200]} by node {node}"
             if 400 <= status < 500:
                 self.refuse(self.chain["trouble"])
-            if since and me.history.now() > since + 30:
+            if since and me.history.now() > since + me.cluster.time_limit:
                 return
             await asyncio.sleep(0.2)
 
@@ -77,8 +77,8 @@ class Follower:
         while not me.cluster.is_ending:
             connection = client.Connection(me.cluster.nodes[me.any_node()].port)
             try:
-                async with asyncio.timeout(me.random.choice([3, 8, 25])):
-                    await self.listen(connection)
+                async with asyncio.timeout(me.random.choice([1, 3, 8])):
+                    await me.cluster.until_ending(self.listen(connection))
             except client.LOST:
                 pass
             connection.close()
@@ -94,21 +94,11 @@ class Follower:
             if 400 <= status < 500:
                 self.refuse(f"{status} to a stream")
             return
-        rest, fields = b"", {}
-        async for piece in connection.read_pieces():
-            *lines, rest = (rest + piece).split(b"\n")
-            for line in lines:
-                if line:
-                    name, _, value = line.decode().partition(": ")
-                    fields[name] = value
-                    continue
-                if "data" in fields:
-                    self.take([json.loads(fields["data"])])
-                if "id" in fields:
-                    self.keep(fields["id"])
-                fields = {}
-            if self.me.cluster.is_ending:
-                return
+        async for fields in connection.read_events():
+            if "data" in fields:
+                self.take([json.loads(fields["data"])])
+            if "id" in fields:
+                self.keep(fields["id"])
 
 
 async def from_answers(cluster):
@@ -120,21 +110,20 @@ async def from_answers(cluster):
         if told.kind == "yes":
             follower = Follower(Client(cluster, f"{entity} from {told.version}"), rejected=True, entity=entity)
             follower.keep(re.search('"token":"([^"]+)"', told.answer)[1])
-            follower.chain["after"] = told.version
+            follower.chain.update(after=told.version, after_id=told.id)
             following.append(asyncio.create_task(follower.follow(20)))
-        await asyncio.sleep(cluster.seconds / 5)
+        await cluster.until_ending(asyncio.sleep(cluster.seconds / 5))
     await asyncio.gather(*following)
 
 
-def start(cluster):
+async def follow_all(me):
     def follower(name, **what):
-        return Follower(Client(cluster, name), **what)
+        return Follower(Client(me.cluster, name), **what)
 
-    following = [
+    await asyncio.gather(
         follower("waits").follow(50),
         follower("asks", rejected=True).follow(500, wait=None),
         follower("accounts", types=("account",)).follow(7),
         follower("streams", rejected=True).stream(),
-        from_answers(cluster),
-    ]
-    return [asyncio.create_task(one) for one in following]
+        from_answers(me.cluster),
+    )

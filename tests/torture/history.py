@@ -7,11 +7,9 @@ import json
 import time
 
 
-LISTS = [
-    "commands", "bundles", "reads", "lookups", "followers",  # while clients are there
-    "faults", "failovers", "stops",
-    "serving", "log", "unreadable", "backwards", "listed", "histories", "final", "views",  # in the end
-]
+# These errors mean "not now", and say nothing about earlier attempts.
+UNAVAILABLE = ("overloaded", "shutting-down", "storage-unavailable", "bundle-timeout")
+LISTS = ["commands", "bundles", "faults", "failovers", "actions", "log", "task_changes", "problems"]
 
 
 class Record(dict):
@@ -38,16 +36,20 @@ def essence(text):
 
 
 class History:
-    def __init__(self):
-        self.lists = {name: [] for name in LISTS}
+    def __init__(self, more_lists):
+        self.lists = {name: [] for name in (*LISTS, *more_lists)}
         for name, entries in self.lists.items():
             setattr(self, name, entries)
-        self.began = time.monotonic()
+        self.began, self.epoch = time.monotonic(), time.time()
         self.patience = 1  # how many times longer than usual things may take
         self.newest = {}  # by entity: the highest version that was answered
 
     def text(self):
-        return json.dumps({**self.lists, "patience": self.patience})
+        return json.dumps({**self.lists, "patience": self.patience, "epoch": self.epoch})
+
+    def problem(self, rule, text):
+        """Records a violation that is evident while the run goes on."""
+        self.problems.append([rule, text])
 
     def now(self):
         return time.monotonic() - self.began
@@ -80,11 +82,12 @@ class History:
         return entry
 
     def bundle(self, node, commands, began, status, text):
-        """Records one try of a bundle, whose commands are (entity, command, request, id)."""
+        """Records one attempt of a bundle, with those of its commands that write."""
         told = json.loads(text) if status else {}
         code = told.get("code")
         entry = Record(
-            commands=commands, node=node, began=began, ended=self.now(), kind=verdict(status, code), code=code,
+            commands=[command[:4] for command in commands if command[3]],
+ entities=[command[0] for command in commands], node=node, began=began, ended=self.now(), kind=verdict(status, code), code=code,
             inner=told.get("problem", {}).get("code"))
         if status == 200:
             entry.answers = split_results(text)
@@ -96,7 +99,8 @@ def split_results(text):
     """The answers of a bundle's commands, as they are written."""
     answers, place, decoder = [], len('{"results":['), json.JSONDecoder()
     while text[place - 1] != "]":
-        _, end = decoder.raw_decode(text, place)
-        answers.append(essence(text[place:end]))
+        result, end = decoder.raw_decode(text, place)
+        if "version" in result:  # a condition has none
+            answers.append(essence(text[place:end]))
         place = end + 1
     return answers

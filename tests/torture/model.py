@@ -1,19 +1,48 @@
-"""What the handlers of `entities` must make of a command, in Python."""
+"""The entity types under test, and a Python model of those whose handlers only compute."""
+
 import json
 import pathlib
 import zlib
 
-HERE = pathlib.Path(__file__).resolve().parent
-SOURCES = {"account": "bank.js", "journal": "journal.js", "wallet": "bank.js"}
-TYPES = tuple(SOURCES)
-POOL = [f"account/x{i}" for i in range(6)] + [f"wallet/y{i}" for i in range(4)]  # what bundles move money between
+ENTITIES = pathlib.Path(__file__).resolve().parent / "entities"
+MODELLED = {"account": "bank.js", "journal": "journal.js", "wallet": "bank.js"}
+MIGRATED = ("payer", "member")  # checked by invariants; their `reshape` grows during a run
+TYPES = (*MODELLED, *MIGRATED)
+
+POOL = [f"account/x{i}" for i in range(6)] + [f"wallet/y{i}" for i in range(4)]  # for transfers
+PAYERS = [f"payer/p{i}" for i in range(12)]
+MEMBERS = [f"member/m{i}" for i in range(12)]
 NOTES_MAX = 60
 
 
+def guest(number):
+    """A member that will be erased."""
+    return f"member/g{number}"
+
+
+def type_of(entity):
+    return entity.split("/")[0]
+
+
+def id_of(entity):
+    return entity.split("/")[1]
+
+
 def source(entity_type, build):
-    """The module of an entity type. Each build keeps the same rules, and is other code to the server."""
-    text = (HERE / "entities" / SOURCES[entity_type]).read_text()
+    """The module of a modelled type. Builds behave alike, but have different handler versions."""
+    text = (ENTITIES / MODELLED[entity_type]).read_text()
     return text.replace("const BUILD = 0;", f"const BUILD = {build};")
+
+
+def migrated_source(entity_type, level=0, spelling=0, build=0):
+    """`level` is the length of `reshape`, each of whose functions adds 1 to a state's `level`.
+    `spelling` changes only the text of `unique`, and `build` only that of the file."""
+    steps = "".join(f"  (state) => {{ state.level += {n + 1} - {n}; }},\n" for n in range(level))
+    text = (ENTITIES / f"{entity_type}.js").read_text() + (ENTITIES / "aiming.js").read_text()
+    return (
+        f'// build {build}\nconst TYPE = "{entity_type}";\nconst LEVEL = {level};\n'
+        f"export const reshape = [\n{steps}];\n"
+    ) + text.replace("/* SPELLING */", "?? null " * spelling)
 
 
 def mix(total, text):
@@ -46,7 +75,9 @@ def refusal(code, text, **details):
 
 
 def mark(document):
-    """A short stand-in for a document; none stays none."""
+    """A checksum of a document, or None. It leaves out `level`, because a read may show a newer
+    shape than the one that is stored."""
     if document is None:
         return None
-    return zlib.crc32(json.dumps(document, sort_keys=True, separators=(",", ":")).encode())
+    fields = {name: value for name, value in document.items() if name != "level"}
+    return zlib.crc32(json.dumps(fields, sort_keys=True, separators=(",", ":")).encode())

@@ -5,13 +5,14 @@ where to pass on to; orders come as lines of JSON, and what was done goes out in
 """
 import asyncio
 import json
+import re
 import sys
 import time
 
 import wire
 
 LOST = (OSError, EOFError)
-WRITES = (b"\x03INSERT INTO `", b"\x03CALL quokka_append_all", b"\x03BEGIN NOT ATOMIC")
+READS = (b"SELECT", b"SET ", b"(")
 
 
 def tell(**what):
@@ -25,7 +26,9 @@ class Way:
         self.name, self.port, self.target = name, port, target
         self.listener = None
         self.held = {"up": 0.0, "down": 0.0}  # until when nothing passes
-        self.fates = []  # what becomes of the next writes
+        self.fates = []  # (pattern, fate, seconds) for the next writes that match
+        self.trap = None  # the pattern of the next statement to report and hold
+        self.released = asyncio.Event()
         self.cleared = 0  # how often all waiting was ended
         self.connections = set()
 
@@ -45,7 +48,11 @@ class Way:
 
     async def obey(self, order):
         if "fate" in order:
-            self.fates.append((order["fate"], order["seconds"]))
+            self.fates.append((order["pattern"].encode(), order["fate"], order["seconds"]))
+        if "trap" in order:
+            self.trap = order["trap"] and order["trap"].encode()
+        if "release" in order:
+            self.released.set()
         for side in order.get("hold", ()):
             self.held[side] = time.monotonic() + order["seconds"]
         if "heal" in order:
@@ -65,6 +72,21 @@ class Way:
             self.listener = None
         if order.get("listen") and not self.listener:
             await self.listen()
+
+    def take_fate(self, statement):
+        for entry in self.fates:
+            if not statement.startswith(READS) and re.search(entry[0], statement):
+                self.fates.remove(entry)
+                return entry[1:]
+        return None, 0
+
+    async def pass_trap(self, statement):
+        """Holds a matching statement until the harness has frozen its sender."""
+        if self.trap and re.search(self.trap, statement, re.S):
+            self.trap = None
+            self.released.clear()
+            tell(trapped=self.name)
+            await self.released.wait()
 
     async def held_up(self, side):
         while time.monotonic() < self.held[side]:
@@ -93,7 +115,7 @@ class Connection:
 
 
 class Pipe(Connection):
-    """A connection between nodes: bytes."""
+    """A connection to another node or to the replica, forwarded as bytes."""
 
     async def run(self):
         server_reader, self.server = await asyncio.open_connection("127.0.0.1", self.way.target)
@@ -102,6 +124,9 @@ class Pipe(Connection):
         _, others = await asyncio.wait(sides, return_when=asyncio.FIRST_COMPLETED)
         for task in others:
             task.cancel()
+
+    def change_server(self):
+        self.cut()
 
     async def pass_on(self, side, reader, writer):
         try:
@@ -127,11 +152,8 @@ class Session(Connection):
         await self.reach()
         while (request := await self.next_request())[4] != wire.QUIT:
             request = self.with_number(request)
-            is_write = request[4:].startswith(WRITES)
-            fate, seconds = self.way.fates.pop(0) if is_write and self.way.fates else (None, 0)
-            if fate:
-                tell(fate=fate)
-            await self.answer(request, fate, seconds)
+            await self.way.pass_trap(request[5:])
+            await self.answer(request, *self.way.take_fate(request[5:]))
             if request[5:9] == b"SET ":
                 self.settings = [setting for setting in self.settings if setting != request] + [request]
 

@@ -8,33 +8,49 @@ from failover import fail_over
 
 class Storm:
     def __init__(self, cluster):
-        self.cluster, self.history, self.database = cluster, cluster.history, cluster.database
+        self.cluster, self.history, self.database = cluster, cluster.history, cluster.engine.database
+        self.engine = cluster.engine
+        self.trap_turn = asyncio.Lock()
         self.random = random.Random(f"{cluster.seed} storm")
         self.is_over = False
         self.database_turn = asyncio.Lock()  # one fault of the database's process at a time
 
     def kinds(self):
-        """What may happen in this storm, and how often."""
-        if not self.database:
+        """The faults of this storm, with their relative frequencies."""
+        if not self.engine.port:
             return {**faults.OF_NODES, faults.lock_file: 4}
-        every = {**faults.OF_NODES, **faults.OF_DATABASE, **faults.OF_WIRE}
-        if self.cluster.size == 1:
-            return every
-        some = {**self.random.choice([faults.OF_NODES, faults.OF_DATABASE, faults.OF_WIRE]), faults.part_nodes: 4}
-        return self.random.choice([{**every, faults.part_nodes: 4}, some])
+        groups = [faults.OF_NODES, faults.OF_RELAY]
+        groups += [faults.OF_SERVER, faults.OF_SESSIONS] if self.database else [faults.OF_VITESS]
+        kinds = {fault: weight for group in groups for fault, weight in group.items()}
+        if self.cluster.size > 1:
+            kinds[faults.part_nodes] = 4
+        if self.cluster.has_failovers:
+            kinds[fail_over] = 8
+        if self.random.random() < 0.5:  # one group dominates
+            kinds |= {fault: 4 * weight for fault, weight in self.random.choice(groups).items()}
+        return kinds
+
+    def certain(self):
+        """The faults that every storm of this kind has, one after another."""
+        if self.engine.name == "vitess":
+            return [faults.kill_tablet, faults.kill_gate]
+        return [fail_over] if self.cluster.has_failovers else []
 
     async def blow(self):
         kinds, end = self.kinds(), self.history.now() + self.cluster.seconds
-        if self.cluster.is_replicated:
-            kinds[fail_over] = 6
-        gap = self.random.choice([0.4, 0.7, 1.5])  # a gale leaves little alive; a breeze meets more work under way
+        # Dense faults overlap more; sparse ones meet more work in progress.
+        gap = self.random.choice([0.5, 1, 2])
         await asyncio.sleep(1.5)
-        under_way = [asyncio.create_task(self.one(fail_over))] if self.cluster.is_replicated else []
+        under_way = [asyncio.create_task(self.in_turn(self.certain()))]
         while self.history.now() < end:
+            await asyncio.sleep(min(self.random.expovariate(1 / gap), 3 * gap))
             [fault] = self.random.choices(list(kinds), list(kinds.values()))
             under_way.append(asyncio.create_task(self.one(fault)))
-            await asyncio.sleep(min(self.random.expovariate(1 / gap), 4 * gap))
         await self.calm_down(under_way)
+
+    async def in_turn(self, kinds):
+        for fault in kinds:
+            await self.one(fault)
 
     async def fail_over_only(self, times):
         for _ in range(times):
@@ -57,7 +73,7 @@ class Storm:
     async def calm_down(self, under_way):
         """Waits for what is under way, and puts right what is left."""
         self.is_over = True
-        await asyncio.wait_for(asyncio.gather(*under_way), 90)
+        await asyncio.wait_for(asyncio.gather(*under_way), 90 * self.history.patience)
         if self.cluster.relay:
             for name in self.cluster.relay.names:
                 await self.cluster.relay.order(name, heal=True, clear=True)

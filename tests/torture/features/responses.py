@@ -1,51 +1,35 @@
-"""Rules for what callers were told of their commands."""
+"""Responses to commands agree with the log, on every attempt and every node."""
+
 import collections
 import math
 
-from events import could_be_read, key, partition
-from history import Record
+import model
+from events import could_be_read, is_system, key, partition, until
+from history import UNAVAILABLE, Record
+from plants import HOT, answered, last_event, plants, refusal
 
-# "Not now" says nothing about earlier tries.
-AWAY = ("overloaded", "shutting-down", "storage-unavailable", "bundle-timeout")
-
-
-def gather(history, events):
-    """All tries of each command, those in bundles too. `events` of a try: what its answer may speak of."""
-    tries = collections.defaultdict(list)
-    for told in history.commands:
-        tries[key(told.entity, told.id)].append(Record(told))
-    for bundle in history.bundles:
-        for place, (entity, command, request, command_id) in enumerate(bundle.commands):
-            told = Record(bundle, entity=entity, command=command, request=request, id=command_id, via="bundle")
-            told.answer = bundle.answers and bundle.answers[place]
-            tries[key(entity, command_id)].append(told)
-    for of_command in tries.values():
-        for told in of_command:
-            told.events = events.told(told.entity, told.id, told.answer) if told.kind == "yes" else []
-    return tries
+# The errors that the migrated types may return. The modelled ones provoke others on purpose.
+EXPECTED = (*UNAVAILABLE, "entity-not-found", "entity-exists", "version-mismatch", "erased", "rejected")
 
 
-def until(told):
-    """Up to when an answer binds those who answer later."""
-    return min((event.until for event in told.events), default=-math.inf)
-
-
-def check_answers(history, events, tries, wrong):
+def check(history, events, wrong):
+    tries, committed = events.tries, {}
+    for found in events.by_partition.values():
+        committed |= events.committed_by(sorted(found, key=lambda event: event.event_id))
     for command, of_command in tries.items():
         who = f"{command[0]} {command[1]}"
         check_told(who, events, of_command, events.by_command.get(command, []), wrong)
         for event in events.by_command.get(command, []):
             check_makers(who, event, of_command, wrong)
-        check_denials(who, of_command, wrong)
+        event = events.recorded(command)
+        since = committed[event.entity, event.version] if event else math.inf
+        check_denials(who, events, of_command, since, wrong)
     for event in events.last:
-        if key(event.entity, event.id) not in tries:
+        if key(event.entity, event.id) not in tries and not is_system(event):
             wrong("phantom", f"{event.entity} version {event.version} {event.id} was never sent")
-    for told in history.commands:
-        if told.code == "internal":
-            wrong("internal", f"{told.entity} {told.id}: 500 internal by node {told.node}")
+    check_errors(history, events, wrong)
     check_memory(events, tries, wrong)
     check_lookups(history, events, tries, wrong)
-    check_bundles(history, events, wrong)
     check_order(events, tries, wrong)
 
 
@@ -87,13 +71,25 @@ def check_makers(who, event, of_command, wrong):
         wrong("if-match", f"{who}: demanded version {demanded}, became {event.version}")
 
 
-def check_denials(who, of_command, wrong):
-    """What is recorded and answered is never refused later."""
+def check_denials(who, events, of_command, committed_by, wrong):
+    """A recorded command is never refused later, unless one of its entities was erased."""
     for told in of_command:
-        if told.kind != "no" or told.code in AWAY:
+        if told.kind != "no" or told.code in UNAVAILABLE or events.ever_closed.intersection(told.entities or [told.entity]):
             continue
-        if any(other.ended < told.began and until(other) > told.ended for other in of_command):
-            wrong("denied", f"{who}: recorded and answered, later told {told.code} by node {told.node}")
+        if committed_by < told.began or any(other.ended < told.began and until(other) > told.ended for other in of_command):
+            wrong("denied", f"{who}: recorded, but node {told.node} later returned {told.code}")
+
+
+def check_errors(history, events, wrong):
+    for told in history.commands + history.bundles:
+        entities, code = told.entities or [told.entity], told.inner or told.code
+        what = f"{entities} {told.id or told.commands}: node {told.node} returned {code}"
+        if code == "internal":
+            wrong("internal", what)
+        elif code == "erased" and not events.ever_closed.intersection(entities):
+            wrong("unexpected", what)
+        elif told.kind == "no" and code not in EXPECTED and model.type_of(entities[0]) in model.MIGRATED:
+            wrong("unexpected", what)
 
 
 def check_memory(events, tries, wrong):
@@ -132,32 +128,92 @@ def check_lookups(history, events, tries, wrong):
                 wrong("denied", f"{who}: not found, though answered before")
 
 
-def check_bundles(history, events, wrong):
-    """Whole or not at all, in the end and before each failover."""
-    for bundle in history.bundles:
-        who = f"bundle {bundle.commands[0][3]} ({bundle.kind} {bundle.code})"
-        recorded = [events.by_command.get(key(entity, command_id), []) for entity, _, _, command_id in bundle.commands]
-        last = [any(not event.failover for event in found) for found in recorded]
-        if any(last) and not all(last):
-            wrong("half", f"{who}: in the log {last}")
-        for failover in {event.failover for found in recorded for event in found if event.failover}:
-            lost = [any(event.failover is failover for event in found) for found in recorded]
-            if not all(lost):
-                wrong("half", f"{who}: taken back by a failover {lost}")
-        if bundle.inner == "command-id-reused":
-            wrong("half", f"{who}: told that one of its ids is recorded by somebody else")
-
-
 def check_order(events, tries, wrong):
-    """What one connection sends to one entity is handled in that order."""
+    """Commands that one connection sends to one entity are handled in that order. One that got no
+    response may still be waiting for the database, and land after later ones."""
     lines = collections.defaultdict(list)
     for command, of_command in tries.items():
         event = events.recorded(command)
         told = of_command[0]
-        if event and told.line and len(of_command) == 1:
+        if event and told.line and len(of_command) == 1 and until(told) == math.inf:
             lines[told.line, event.entity].append((told.place, event.version, event.id))
     for (line, entity), sent in lines.items():
         sent.sort()
         for (_, version, first), (_, next_version, second) in zip(sent, sent[1:]):
             if next_version < version:
                 wrong("order", f"{line} {entity}: {first} was sent before {second}, versions {version}, {next_version}")
+
+
+@plants("lost")
+def lost_event(history):
+    history.log.remove(last_event(history))
+
+
+@plants("answers")
+def changed_replay(history):
+    replay = next(told for told in history.commands if told.get("is_replay"))
+    replay.answer = replay.answer.replace('"token":"', '"token":"x')
+
+
+@plants("answers")
+def changed_answer(history):
+    told = answered(history, entity=HOT)[0]
+    told.answer = told.answer.replace('"version":', '"version":1')
+
+
+@plants("ghost")
+def recorded_though_refused(history):
+    answered(history)[0].update(kind="no", code="storage-unavailable")
+
+
+@plants("denied")
+def refused_though_recorded(history):
+    told = answered(history)[0]
+    history.commands.append(refusal(told))
+
+
+@plants("phantom")
+def event_of_nobody(history):
+    last_event(history).id = "nobody"
+
+
+@plants("order")
+def pipelined_out_of_order(history):
+    lines = collections.defaultdict(list)
+    for told in answered(history, via="pipeline"):
+        lines[told.line].append(told)
+    first, second = next(line[:2] for line in lines.values() if len(line) > 1)
+    first.place, second.place = second.place, first.place
+
+
+@plants("mismatch")
+def wrong_mark(history):
+    next(told for told in history.commands if told.get("is_mismatch") is False).is_mismatch = True
+
+
+@plants("remembered", is_after_failover=True)
+def answered_from_memory(history):
+    told = history.commands[-1]
+    history.commands.append(Record(told, began=told.began + 10, ended=told.ended + 10, is_replay=True))
+
+
+@plants("if-match")
+def ignored_precondition(history):
+    told = answered(history, entity=HOT)[0]
+    told.if_version = told.version + 1
+
+
+@plants("internal")
+def internal_error(history):
+    history.commands.append(Record(refusal(answered(history)[0]), id="nobody", code="internal"))
+
+
+@plants("unexpected")
+def failed_handler(history):
+    told = answered(history, entity=model.PAYERS[0])[0]
+    history.commands.append(Record(refusal(told), id="nobody", code="handler-failed"))
+
+
+@plants("denied")
+def lookup_misses_command(history):
+    history.lookups.append(Record(refusal(answered(history)[0]), code="command-not-found"))

@@ -1,9 +1,10 @@
-"""Clients of all kinds. Each goes on until the cluster's run is stopping, and records every try of every command."""
+"""Single, repeated, concurrent, bulk and pipelined commands. `responses` checks the outcome."""
+
 import asyncio
 
 import client
 from client import Client
-from model import POOL
+from model import PAYERS, POOL
 
 
 def choose(random):
@@ -19,7 +20,7 @@ def choose(random):
         text = "no" if random.random() < 0.2 else "x" * random.randrange(20, 120)
         return f"journal/j{random.randrange(3)}", "note", {"text": text}
     if share < 0.84:
-        return random.choice(POOL), "touch", None
+        return random.choice(POOL + PAYERS), "touch", None
     if share < 0.88:
         return f"account/none{random.randrange(10**6)}", "charge", {"amount": 1}  # 404
     if share < 0.92:
@@ -45,7 +46,7 @@ async def single(me):
     while not cluster.is_stopping:
         if random.random() < 0.06 and cluster.used:
             await again(me)
-            await me.pause(0.04)
+            await me.pause(0.08)
             continue
         entity, command, request = choose(random)
         command_id = new_id(me, entity)
@@ -57,7 +58,7 @@ async def single(me):
             if told.kind == "yes" or cluster.is_stopping or (told.kind == "no" and random.random() < 0.6):
                 break
             await asyncio.sleep(random.choice([0, 0.05, 0.5]))
-        await me.pause(0.04)
+        await me.pause(0.08)
 
 
 async def again(me):
@@ -77,7 +78,7 @@ async def twins(me):
         some = others[:me.random.randrange(2, 4)]
         await asyncio.gather(*(
             twin.command(twin.any_node(), entity, command, request, command_id, patience(me.random)) for twin in some))
-        await me.pause(0.08)
+        await me.pause(0.15)
 
 
 async def bulk(me):
@@ -92,7 +93,7 @@ async def bulk(me):
             commands = await send_bulk(me, commands)
             if not commands or me.cluster.is_stopping:
                 break
-        await me.pause(0.5)
+        await me.pause(0.8)
 
 
 async def send_bulk(me, commands):
@@ -124,37 +125,6 @@ async def send_bulk(me, commands):
         take("")
         place += 1
     return left
-
-
-async def bundles(me):
-    """Transfers: what one account loses others get."""
-    random = me.random
-    while not me.cluster.is_stopping:
-        commands = transfer(me)
-        for _ in range(random.choice([1, 6, 6])):
-            told = await me.bundle(me.any_node(), commands, patience(random))
-            is_done = told.inner == "rejected" or (told.kind == "yes" and random.random() < 0.9)
-            if is_done or me.cluster.is_stopping:
-                break
-            await asyncio.sleep(random.choice([0, 0.05, 0.5]))
-        await me.pause(0.12)
-
-
-def transfer(me):
-    random = me.random
-    payer, payee, other = random.sample(POOL, 3)
-    amount, command_id = random.choice([1, 7, 30, 900]), me.new_id()
-    commands = [[payer, "charge", {"amount": amount}, command_id]]
-    if random.random() < 0.3:
-        commands.append([other, "deposit", {"amount": 1}, command_id])
-        amount -= 1
-    commands.append([payee, "deposit", {"amount": amount}, command_id])
-    if random.random() < 0.2:
-        commands.append([f"journal/j{random.randrange(3)}", "note", {"text": "moved"}, command_id])
-    if random.random() < 0.3:
-        commands.append([payer, "touch", None, command_id + "b"])
-    random.shuffle(commands)
-    return commands
 
 
 async def pipeline(me):
@@ -192,7 +162,7 @@ async def deaf(me):
     random = me.random
     while not me.cluster.is_stopping:
         node, entity, began = me.any_node(), f"journal/j{random.randrange(3)}", me.history.now()
-        ids, request = [me.new_id() for _ in range(random.choice([20, 400]))], {"text": "deaf"}
+        ids, request = [me.new_id() for _ in range(random.choice([20, 20, 200]))], {"text": "deaf"}
         connection = client.Connection(me.cluster.nodes[node].port)
         try:
             async with asyncio.timeout(random.choice([1, 6, 15])):
@@ -212,28 +182,15 @@ async def deaf(me):
         for place, command_id in enumerate(ids):
             me.history.command(
                 node, entity, "note", request, command_id, began, 0, "", "deaf", line=f"deaf {ids[0]}", place=place)
-        await me.pause(1.5)
+        await me.pause(3)
 
 
-async def reader(me):
-    """Reads entities, also as they were, and asks what became of commands."""
-    random, cluster, newest = me.random, me.cluster, me.history.newest
-    while not cluster.is_stopping:
-        share = random.random()
-        if share < 0.15 and cluster.used:
-            entity, _, _, command_id, _ = random.choice(cluster.used)
-            if entity != "account/*":
-                await me.look_up(me.any_node(), entity, command_id)
-        elif newest:
-            entity = random.choice(["account/a0", "account/a1", random.choice(list(newest))])
-            version = random.randrange(1, newest[entity] + 1) if share > 0.8 and entity in newest else None
-            await me.look(me.any_node(), entity, version)
-        await me.pause(0.05)
+async def begin(me):
+    await asyncio.gather(*(Client(me.cluster, f"opener{i}").do(entity, "open", {"amount": 1000}) for i, entity in enumerate(POOL)))
 
 
-KINDS = [(single, 16), (twins, 3), (bulk, 2), (bundles, 4), (reader, 4), (pipeline, 5), (deaf, 1)]
+def figures(history, events):
+    return {"attempts": len(history.commands) + len(history.bundles)}
 
 
-def start(cluster):
-    clients = [(kind, Client(cluster, f"{kind.__name__}{i}")) for kind, count in KINDS for i in range(count)]
-    return [asyncio.create_task(kind(me)) for kind, me in clients]
+CLIENTS = {single: 5, twins: 1, bulk: 1, pipeline: 1, deaf: 1}

@@ -1,0 +1,48 @@
+// Members have unique values, serve as conditions, and are deleted and erased.
+export const unique = {
+  email: (state) => state.email /* SPELLING */ ?? null,
+  slot: (state) => (state.nick == null ? null : [state.nick, state.level]),
+};
+
+export const commands = {
+  join: {
+    creates: true,
+    handle(state, request) {
+      Object.assign(state, request, { blocked: false, level: LEVEL });
+    },
+  },
+  change: {
+    handle(state, request) {
+      const was = state.email;
+      Object.assign(state, request);
+      return { was };
+    },
+  },
+  leave: { handle: (state, request, context) => context.delete() },
+  may_pay: {
+    reads: true,
+    handle(state, request, context) {
+      if (state.blocked) throw reject("blocked", "the member is blocked");
+      return { member: context.entityId, version: context.version };
+    },
+  },
+  later: {
+    handle(state, { name, ms, run, request }, context) {
+      context.schedule(name, { in: ms, run, request });
+    },
+  },
+  apply: {
+    handle(state, { nonce }, context) {
+      const call = { to: "provider", body: body(context, "apply", nonce), then: "admitted" };
+      context.call("apply", call);
+    },
+  },
+  admitted: {
+    handle(state, { body }) {
+      state.nick = body.nick;
+    },
+  },
+  aim: { handle: aim },
+  unaim: { handle: unaim },
+  note: { handle: note },
+};

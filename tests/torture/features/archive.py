@@ -1,0 +1,39 @@
+"""Events move to the archive all the time. No other feature may notice, so their checks cover it."""
+
+import json
+
+LISTS = ["archived"]
+STATEMENTS = ["INTO `?quokka_archive_files", "^DELETE .*`(account|payer|member)`"]
+
+
+async def configure(cluster):
+    (cluster.place / "archive").mkdir()
+    return {
+        "ARCHIVE__URL": f"file://{cluster.place}/archive",
+        "ARCHIVE__AFTER": cluster.random.choice(["1s", "3s"]) if not cluster.is_calm else "0s",
+        # The damage after a calm run must stay in the tables.
+        "ARCHIVE__EVERY": "1day" if cluster.is_calm else "5s",
+    }
+
+
+async def archived(engine):
+    rows = await engine.rows("SELECT last_event - first_event + 1 FROM quokka_archive_files")
+    return [int(count) for [count] in rows]
+
+
+async def run_archive(me):
+    node = me.any_node()
+    status, _, _ = await me.ask(node, "POST", "/v1/admin/archive/run")
+    is_listed, text, _ = await me.ask(node, "GET", "/v1/admin/archive/files")
+    return status in (200, 202) and is_listed == 200 and bool(json.loads(text)["files"])
+
+
+ACTIONS = {run_archive: 8}
+
+
+async def observe(me):
+    me.history.archived[:] = await archived(me.cluster.engine)
+
+
+def figures(history, events):
+    return {"archived": sum(history.archived)}

@@ -1,0 +1,118 @@
+"""An erasure that has closed its entity runs to its end, and leaves nothing behind.
+
+`views` and `feed` check that the entity is gone from there, and `tools` that it is gone from files.
+"""
+
+import asyncio
+
+import model
+from client import Client
+from history import Record
+from plants import first_event, plants
+
+LISTS = ["erasures", "remains"]
+STATEMENTS = ["'ERASED'", "quokka_erasures"]
+
+
+async def erase_next(me):
+    entry = Record(entity=model.guest(len(me.history.erasures)), done_at=None)
+    await me.do(entry.entity, "join", {"email": None, "team": "t0"})
+    me.history.erasures.append(entry)
+    for _ in range(me.random.choice([1, 3, 3])):
+        if await erase(me, entry):
+            return True
+        await asyncio.sleep(0.3)
+    return False
+
+
+async def erase(me, entry):
+    began = me.history.now()
+    status, _, _ = await me.ask(me.any_node(), "DELETE", f"/v1/entities/{entry.entity}", patience=20)
+    if status == 200:
+        entry.update(began=began, done_at=me.history.now())
+    return status == 200
+
+
+ACTIONS = {erase_next: 1}
+
+
+async def closed_ids(engine):
+    rows = await engine.rows("SELECT entity_id FROM member WHERE command_name = 'ERASED'")
+    return {entity_id for [entity_id] in rows}
+
+
+async def remains(engine):
+    """The rows that closed entities still have, as (table, entity id)."""
+    closed = await closed_ids(engine)
+    rows = await engine.rows(
+        "SELECT 'quokka_tasks', entity_id FROM quokka_tasks UNION "
+        "SELECT 'quokka_unique', entity_id FROM quokka_unique UNION "
+        "SELECT 'member', entity_id FROM member WHERE command_name <> 'ERASED'"
+    )
+    return [row for row in rows if row[1] in closed]
+
+
+async def pending(me):
+    """The nodes must empty the rows by themselves. Only then is an unconfirmed request repeated,
+    because its response is how a client learns that the last step is done."""
+    cluster, history = me.cluster, me.history
+    closed = await closed_ids(cluster.engine)
+    if left := [row for row in await remains(cluster.engine) if row[0] == "member"]:
+        return f"erasures are not finished: {left}"
+    unconfirmed, since = [], max((one["back_at"] for one in history.failovers), default=0)
+    for entry in history.erasures:
+        if model.id_of(entry.entity) not in closed:
+            if not await is_whole(me, entry.entity):
+                return f"{entry.entity} is neither erased nor whole"
+        elif not entry.done_at or entry.began < since:
+            unconfirmed.append(entry)
+    done = await asyncio.gather(*(erase(Client(cluster, one.entity), one) for one in unconfirmed))
+    return None if all(done) else f"erasing fails for one of {unconfirmed}"
+
+
+async def is_whole(me, entity):
+    """A failover may lose an erasure that has already emptied archived files."""
+    path = f"/v1/feed?entity={entity}&rejected=true&limit=1000"
+    status, page = await me.read(me.any_node(), path)
+    versions = [event["version"] for event in page.get("events", [])]
+    return status == 200 and versions == list(range(1, len(versions) + 1))
+
+
+async def observe(me):
+    me.history.remains[:] = await remains(me.cluster.engine)
+    for entry in me.history.erasures:
+        entry.status, _ = await me.read(me.any_node(), f"/v1/entities/{entry.entity}")
+
+
+def figures(history, events):
+    return {"erasures": len(events.closed)}
+
+
+def check(history, events, wrong):
+    for table, entity_id in history.remains:
+        wrong("erased-remains", f"{table} still has rows of {entity_id}")
+    for entry in history.erasures:
+        if entry.done_at and entry.entity not in events.ever_closed:
+            wrong("not-erased", f"the erasure of {entry.entity} returned 200, but closed nothing")
+        if (entry.status == 410) != (entry.entity in events.closed):
+            wrong("not-erased", f"reading {entry.entity} returns {entry.status}")
+    for entity in events.closed:
+        commands = [event.command for event in events.by_entity[entity]]
+        if later := set(commands[commands.index("ERASED") :]) - {"ERASED"}:
+            wrong("after-erasure", f"{entity} has the events {later} after it was closed")
+
+
+@plants("erased-remains")
+def task_of_erased_entity(history):
+    history.remains.append(["quokka_tasks", "g0"])
+
+
+@plants("not-erased")
+def readable_after_erasure(history):
+    next(entry for entry in history.erasures if entry.done_at).status = 200
+
+
+@plants("after-erasure")
+def event_after_erasure(history):
+    event = first_event(history, "ERASED", is_rejected=True)
+    history.log.append(Record(event, command="join", id="late", version=event.version + 1))

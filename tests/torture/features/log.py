@@ -1,0 +1,128 @@
+"""The log by itself: no holes, each command once, and states as the model computes them."""
+
+import collections
+
+import model
+from events import key, partition
+from history import Record
+from plants import first_event, last_event, plants
+
+
+def figures(history, events):
+    deletions = sum(event.command == "leave" for event in events.last)
+    return {"events": len(events.last), "deletions": deletions}
+
+
+def check(history, events, wrong):
+    """Checks the final log, and the part that each failover lost."""
+    for name, found in events.by_partition.items():
+        check_dense(f"event ids of {name}", [event.event_id for event in found], 1, wrong)
+    builds, states = {}, {}
+    for entity, found in events.by_entity.items():
+        check_dense(f"versions of {entity}", [event.version for event in found], 1, wrong)
+        states[entity] = {0: None}
+        fold(found, states[entity], builds, wrong)
+    for failover in events.failovers:
+        check_lost(events, failover, states, builds, wrong)
+    for command, found in events.by_command.items():
+        if len([event for event in found if not event.failover]) > 1:
+            wrong("doubled", f"{command} at versions {[event.version for event in found]}")
+    check_succession(events, wrong)
+
+
+def check_succession(events, wrong):
+    newest = {}
+    for event in events.last:
+        last = newest.get(event.entity, Record(version=0))
+        where = f"{event.entity} version {event.version} ({event.command})"
+        if event.version != last.version + 1:
+            wrong("commit-order", f"{where} was committed after version {last.version}")
+        if event.is_rejected and event.command != "ERASED" and (event.state, event.mark) != (last.state, last.mark):
+            wrong("rejection", f"{where} was rejected, but changed the state")
+        newest[event.entity] = event
+
+
+def check_dense(what, numbers, first, wrong):
+    if sorted(numbers) != list(range(first, first + len(numbers))):
+        wrong("dense", f"{what}: {len(numbers)} from {first} up to {max(numbers)}")
+
+
+def check_lost(events, failover, states, builds, wrong):
+    """What only the old server had follows what both had."""
+    of_partition, of_entity = collections.defaultdict(list), collections.defaultdict(list)
+    for event in failover.events:
+        of_partition[partition(event)].append(event)
+        of_entity[event.entity].append(event)
+        for other in events.by_command[key(event.entity, event.id)]:
+            if other is not event and (other.failover is failover or (not other.failover and failover.has_kept(other))):
+                wrong("doubled", f"{event.entity} {event.id}: versions {event.version}, {other.version} of a lost log")
+    for name, found in of_partition.items():
+        first = failover.heads.get(name, 0) + 1
+        check_dense(f"lost event ids of {name}", [event.event_id for event in found], first, wrong)
+    for entity, found in of_entity.items():
+        found.sort(key=lambda event: event.version)
+        kept = sum(map(failover.has_kept, events.by_entity.get(entity, [])))
+        check_dense(f"lost versions of {entity}", [event.version for event in found], kept + 1, wrong)
+        fold(found, {kept: states.get(entity, {0: None}).get(kept)}, builds, wrong)
+
+
+def fold(events, states, builds, wrong):
+    """Runs the commands of an entity on the model, from its last state on; keeps the state after each version."""
+    if model.type_of(events[0].entity) not in model.MODELLED:
+        return
+    state = states[max(states)]
+    for event in events:
+        state, expected, is_rejected = model.run(state, event.command, event.request, event.id)
+        response = dict(event.response)
+        build = response.pop("build", None)
+        mark = model.mark(state)
+        where = f"{event.entity} version {event.version} ({event.id} {event.command} {event.request})"
+        if (response, event.is_rejected, event.mark) != (expected, is_rejected, mark):
+            likeness = "as" if event.mark == mark else "not as"
+            wrong("fold", f"{where}: {response}, the model says {expected}; its state is {likeness} the model's")
+            return
+        handler = (model.type_of(event.entity), event.handler)
+        if build is not None and builds.setdefault(handler, build) != build:
+            wrong("handler", f"{where}: build {build} and {builds[handler]} under one handler version")
+        states[event.version] = state
+
+
+@plants("doubled")
+def doubled_event(history):
+    event = last_event(history)
+    history.log.append(Record(event, event_id=event.event_id + 1, version=event.version + 1))
+
+
+@plants("dense")
+def hole(history):
+    last_event(history).version += 1
+
+
+@plants("fold")
+def wrong_response(history):
+    next(event for event in history.log if event.command == "deposit").response.balance += 1
+
+
+@plants("fold")
+def wrong_state(history):
+    last_event(history, "journal/j0").mark += 1
+
+
+@plants("dense", is_after_failover=True)
+def hole_before_failover(history):
+    history.failovers[0].lost[0].event_id += 1
+
+
+@plants("commit-order")
+def committed_backwards(history):
+    history.log.reverse()
+
+
+@plants("rejection")
+def rejection_with_effect(history):
+    first_event(history, "join", is_rejected=True).state = Record(email="new")
+
+
+@plants("handler")
+def two_builds_in_one_version(history):
+    first_event(history, "deposit", entity="account/a0").response.build += 1

@@ -1,0 +1,71 @@
+"""While handlers are reloaded, each document passes through each function of `reshape` once."""
+
+import model
+from plants import first_event, plants
+
+LISTS = ["shapes"]
+STATEMENTS = ["UPDATE quokka_log, quokka_rules"]
+
+
+async def begin(me):
+    me.cluster.state.code = {"level": 0, "spelling": 0, "build": 0}
+
+
+async def reload(me):
+    """Deploys new files to all nodes, and reloads one or all of them."""
+    cluster = me.cluster
+    cluster.state.code["build"] += 1
+    for entity_type in model.MIGRATED:
+        source = model.migrated_source(entity_type, **cluster.state.code)
+        for node in cluster.nodes:
+            node.write_module(entity_type, source)
+    nodes = me.random.sample(range(cluster.size), me.random.choice([1, cluster.size]))
+    return 200 in [(await me.ask(node, "POST", "/v1/admin/handlers/reload"))[0] for node in nodes]
+
+
+async def migrate(me):
+    me.cluster.state.code["level"] += 1
+    return await reload(me)
+
+
+ACTIONS = {reload: 10, migrate: 8}
+
+
+async def pending(me):
+    status, progress = await me.read(me.any_node(), "/v1/admin/reshape")
+    if status != 200 or any(not one["done"] or one["misfits"] for one in progress["entity_types"]):
+        return f"documents are not reshaped: {progress}"
+    return None
+
+
+async def observe(me):
+    rows = await me.cluster.engine.rows("SELECT entity_type, shape FROM quokka_rules")
+    me.history.shapes[:] = [[entity_type, int(shape)] for entity_type, shape in rows]
+
+
+def figures(history, events):
+    return {"migrations": max(event.shape for event in events.last)}
+
+
+def check(history, events, wrong):
+    shapes = dict(history.shapes)
+    for entity, found in events.by_entity.items():
+        if model.type_of(entity) not in model.MIGRATED:
+            continue
+        for event in found:
+            if event.state and not event.is_rejected and event.state.level != event.shape:
+                what = f"{entity} version {event.version} has shape {event.shape}"
+                wrong("reshape", f"{what}, but passed through {event.state.level} functions")
+        state, shape = found[-1].state, shapes.get(model.type_of(entity), 0)
+        if state and state.level != shape:
+            wrong("unmigrated", f"{entity} ends with shape {state.level} instead of {shape}")
+
+
+@plants("reshape")
+def function_applied_twice(history):
+    first_event(history, "join").state.level += 1
+
+
+@plants("unmigrated")
+def document_left_behind(history):
+    history.shapes[:] = [[entity_type, shape + 1] for entity_type, shape in history.shapes]

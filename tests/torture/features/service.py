@@ -1,0 +1,90 @@
+"""After the last fault every node serves again, and the metrics have counted each loss."""
+
+import asyncio
+
+import model
+from client import Client
+from plants import plants
+
+LISTS = ["serving"]
+SERVING = 10  # seconds after the last fault; `patience` multiplies this
+PROBES = [
+    *((entity, "touch", None) for entity in model.POOL + model.PAYERS),
+    *((f"account/a{i}", "deposit", {"amount": 0}) for i in range(12)),
+    *((f"wallet/w{i}", "deposit", {"amount": 0}) for i in range(4)),
+    *((f"journal/j{i}", "note", {"text": "probe"}) for i in range(3)),
+    *((member, "change", {}) for member in model.MEMBERS),
+]
+
+
+async def recover(me):
+    await asyncio.gather(*(probe(me.cluster, node) for node in range(me.cluster.size)))
+
+
+async def probe(cluster, node):
+    """Measures how long this node takes to serve every entity, a bundle and the feed."""
+    history, healed = cluster.history, cluster.history.now()
+
+    async def measure(what, is_served):
+        me, seconds = Client(cluster, f"probe{node}-{what.replace('/', '-').replace(' ', '-')}"), None
+        while seconds is None and history.now() < healed + cluster.time_limit:
+            if await is_served(me):
+                seconds = history.now() - healed
+            await asyncio.sleep(0.1)
+        history.serving.append([f"node {node}: {what}", seconds])
+
+    def command(entity, name, request):
+        async def is_served(me):
+            told = await me.command(node, entity, name, request, me.name, 5.0)
+            return told.kind == "yes" or (name == "change" and told.code == "entity-not-found")
+
+        return measure(entity, is_served)
+
+    async def bundle(me):
+        commands = [[entity, "touch", None, me.name] for entity in (model.POOL[0], model.POOL[-1])]
+        return (await me.bundle(node, commands, 5.0)).kind == "yes"
+
+    async def feed(me):
+        return (await me.ask(node, "GET", "/v1/feed?types=account&since=now", patience=5))[0] == 200
+
+    await asyncio.gather(measure("a bundle", bundle), measure("the feed", feed), *(command(*one) for one in PROBES))
+
+
+async def pending(me):
+    """A command that its client gave up on may still be committed."""
+    for node in range(me.cluster.size):
+        status, text, _ = await me.ask(node, "GET", "/health/ready")
+        if status != 200:
+            return f"node {node} is not ready: {text}"
+        if await me.metrics(node, "quokka_queue_depth", "quokka_oldest_append_seconds") != 0:
+            return f"node {node} has commands in progress"
+    return None
+
+
+def check(history, events, wrong):
+    for what, seconds in history.serving:
+        if seconds is None or seconds > SERVING * history.patience:
+            wrong("serving", f"{what}: {'not in time' if seconds is None else f'{seconds:.1f} s'} after the last fault")
+    check_notice(events, events.tries, wrong)
+
+
+def check_notice(events, tries, wrong):
+    """The metrics tell of each failover that took back what a node had answered, where all nodes lived through it."""
+    seen = set()
+    for of_command in tries.values():
+        for told in of_command:
+            if len(told.events) == 1:
+                seen.add(told.events[0].failover)
+    for failover in events.failovers:
+        if failover in seen and failover.noticed == 0:
+            wrong("unnoticed", f"no node counts that the log went back at {failover.lost_at:.1f} s")
+
+
+@plants("serving")
+def late_service(history):
+    history.serving[0][1] = SERVING * history.patience + 1
+
+
+@plants("unnoticed", is_after_failover=True)
+def unnoticed_loss(history):
+    history.failovers[0].noticed = 0

@@ -1,0 +1,132 @@
+"""A unique value has at most one holder, is refused only if held, and matches the index."""
+
+import collections
+import hashlib
+import math
+
+import model
+from features import reshape
+from features.timers import firing
+from history import Record
+from plants import damages, first_event, plants
+
+LISTS = ["unique_rows"]
+STATEMENTS = ["^INSERT INTO `?quokka_unique"]
+FIELDS = {"email": "email", "slot": "nick"}  # the field that decides each unique value
+
+
+async def begin(me):
+    for member in ("member/first", "member/second"):
+        await me.do(member, "join", {"email": "taken", "team": "t0"})
+    await me.do(model.MEMBERS[0], "join", {"email": "e0", "team": "t0"})
+    await me.do(model.MEMBERS[0], "leave")
+
+
+def requests(draw):
+    member, second = draw.member, draw.second
+    changes = [{"email": draw.email}, {"nick": draw.nick}, {"team": draw.team}]
+    changes.append({"blocked": draw.pick([False, False, True])})
+    swap = [
+        (member, "change", {"email": None}),
+        (second, "change", {}, {"/email": [0, "/was"]}),
+        (member, "change", {}, {"/email": [1, "/was"]}),
+    ]
+    return [
+        (7, [(member, "join", draw.joining)]),
+        (8, [(member, "change", draw.pick(changes))]),
+        (2, [(member, "leave")]),
+        (2, swap),
+    ]
+
+
+async def rebuild_index(me):
+    me.cluster.state.code["spelling"] += 1
+    return await reshape.reload(me)
+
+
+ACTIONS = {rebuild_index: 8}
+
+
+async def observe(me):
+    me.history.unique_rows[:] = await me.cluster.engine.rows(
+        "SELECT value, entity_id FROM quokka_unique JOIN quokka_rules "
+        "USING (entity_type, generation) WHERE entity_type = 'member'"
+    )
+
+
+def is_refused(event):
+    return event.is_rejected and (event.response or {}).get("code") == "not-unique"
+
+
+def values_of(state):
+    return {(name, state[field]) for name, field in FIELDS.items() if state and state.get(field)}
+
+
+def figures(history, events):
+    return {"not-unique": sum(map(is_refused, events.last))}
+
+
+def check(history, events, wrong):
+    holders, held, freed_by = collections.defaultdict(set), collections.defaultdict(set), {}
+    committed_by = events.committed_by(events.last)
+    for committed, _ in events.commits:
+        members = [event for event in committed if model.type_of(event.entity) == "member"]
+        for event in members:
+            values = values_of(event.state)
+            for value in held[event.entity] - values:
+                holders[value].remove(event.entity)
+                freed_by[value] = committed_by[event.entity, event.version]
+            for value in values:
+                holders[value].add(event.entity)
+            held[event.entity] = values
+        for event in members:
+            for value in values_of(event.state):
+                if len(holders[value]) > 1:
+                    who = f"{event.entity} version {event.version}"
+                    wrong("unique-twice", f"{sorted(holders[value])} hold {value} after {who}")
+            if is_refused(event):
+                check_refusal(history, events, event, holders, freed_by, wrong)
+    check_index(history, holders, wrong)
+
+
+def check_refusal(history, events, event, holders, freed_by, wrong):
+    """Another member has held the value at some time since the command was first sent."""
+    name = event.response.details.name
+    request = event.request.body if event.command == "admitted" else event.request
+    value = (name, request[FIELDS[name]])
+    if fired := firing(event):
+        since = -math.inf if fired.cause else fired.planned / 1000 - history.epoch
+    else:
+        since = min(told.began for told in events.tries[event.entity, event.id])
+    may_be_lost = any(since < one.known_at() and not one.has_kept(event) for one in events.failovers)
+    was_held = holders[value] - {event.entity} or (value in freed_by and freed_by[value] >= since)
+    if not was_held and not may_be_lost:
+        wrong("unique-blocked", f"{event.entity} {event.id} was refused {value}, which was free")
+
+
+def check_index(history, holders, wrong):
+    expected, shape = set(), dict(history.shapes).get("member")
+    for (name, value), entities in holders.items():
+        text = f'email\0"{value}"' if name == "email" else f'slot\0["{value}",{shape}]'
+        digest = hashlib.sha256(text.encode()).hexdigest()[:32]
+        expected |= {(digest, model.id_of(entity)) for entity in entities}
+    if (rows := set(map(tuple, history.unique_rows))) != expected:
+        wrong("unique-index", f"missing rows: {expected - rows}; extra rows: {rows - expected}")
+
+
+@plants("unique-twice")
+def two_holders(history):
+    first_event(history, "join", entity=model.MEMBERS[0]).state.email = "taken"
+
+
+@plants("unique-blocked")
+def refused_free_value(history):
+    first_event(history, "join", is_rejected=True).request = Record(email="free")
+
+
+@damages("unique-index")
+async def stray_index_row(me):
+    await me.cluster.engine.rows(
+        "INSERT INTO quokka_unique (entity_type, generation, value, entity_id) "
+        f"SELECT entity_type, generation, '{'0' * 32}', 'nobody' FROM quokka_rules WHERE generation"
+    )

@@ -1,0 +1,7 @@
+// One row for each payer. A client follows a query of this view.
+export default {
+  from: ["payer"],
+  columns: { balance: "integer" },
+  indexes: [["balance"]],
+  map: ({ entity_id, state }) => ({ key: entity_id, set: { balance: state.balance } }),
+};
