@@ -1,4 +1,5 @@
-"""HTTP/1.1 for the torture's clients: several requests may go out before an answer comes, which may come in pieces."""
+"""An HTTP/1.1 client that can pipeline requests and read streamed responses."""
+
 import asyncio
 import json
 import random
@@ -26,7 +27,9 @@ class Connection:
 
     async def open(self):
         if not self.writer:
-            self.reader, self.writer = await asyncio.open_connection("127.0.0.1", self.port, limit=1 << 25)
+            self.reader, self.writer = await asyncio.open_connection(
+                "127.0.0.1", self.port, limit=1 << 25
+            )
 
     def close(self):
         if self.writer:
@@ -38,11 +41,13 @@ class Connection:
             body = json.dumps(body).encode()
             headers = [("Content-Type", "application/json"), *headers]
         headers = [("Host", "quokka"), *headers, ("Content-Length", len(body or b""))]
-        head = f"{method} {path} HTTP/1.1\r\n" + "".join(f"{name}: {value}\r\n" for name, value in headers)
+        head = f"{method} {path} HTTP/1.1\r\n" + "".join(
+            f"{name}: {value}\r\n" for name, value in headers
+        )
         self.writer.write(head.encode() + b"\r\n" + (body or b""))
 
     async def read_head(self):
-        """The status of the next answer; its headers are kept."""
+        """Returns the status of the next response, and keeps its headers."""
         first, self.headers = parse_head(await self.reader.readuntil(b"\r\n\r\n"))
         return int(first.split()[1])
 
@@ -76,7 +81,7 @@ class Connection:
 
 
 class Client:
-    """Somebody with a name, a random generator of his own, and a connection to each node that he needs."""
+    """A named client with its own random generator and its own connections."""
 
     def __init__(self, cluster, name):
         self.cluster, self.history, self.name = cluster, cluster.history, name
@@ -96,7 +101,7 @@ class Client:
         return self.connections[node]
 
     async def ask(self, node, method, path, body=None, headers=(), patience=12.0):
-        """Status, text and headers of the answer; the status is 0 where no whole answer came."""
+        """Status, body and headers of the response. The status is 0 if it is incomplete."""
         connection = self.connection(node)
         try:
             async with asyncio.timeout(patience):
@@ -106,6 +111,7 @@ class Client:
             return status, text, connection.headers
         except LOST:
             connection.close()
+            await asyncio.sleep(0.1)  # otherwise clients spin while a node is down
             return 0, "", {}
         except asyncio.CancelledError:
             connection.close()
@@ -140,8 +146,10 @@ class Client:
         values = re.findall(rf"^(?:{'|'.join(names)})(?:{{[^}}]*}})? (\S+)$", text, re.M)
         return sum(map(float, values)) if status == 200 else None
 
-    async def command(self, node, entity, command, request, command_id, patience=12.0, if_version=None):
-        """Sends one command; gives the record of this try."""
+    async def command(
+        self, node, entity, command, request, command_id, patience=12.0, if_version=None
+    ):
+        """Sends one command, and returns the record of this attempt."""
         headers = [("Idempotency-Key", command_id)]
         if if_version:
             headers.append(("If-Match", f'"{if_version}"'))
@@ -149,7 +157,17 @@ class Client:
         path = f"/v1/entities/{entity.removesuffix('/*')}/{command}"
         status, text, got = await self.ask(node, "POST", path, request, headers, patience)
         return self.history.command(
-            node, entity, command, request, command_id, began, status, text, headers=got, if_version=if_version)
+            node,
+            entity,
+            command,
+            request,
+            command_id,
+            began,
+            status,
+            text,
+            headers=got,
+            if_version=if_version,
+        )
 
     async def bundle(self, node, commands, patience=12.0):
         began = self.history.now()
@@ -161,13 +179,13 @@ class Client:
         """Sends one command, or several as a bundle, to any node until the outcome is known."""
         for _ in range(12):
             if len(commands) == 1:
-                told = await self.command(self.any_node(), *commands[0], patience)
+                attempt = await self.command(self.any_node(), *commands[0], patience)
             else:
-                told = await self.bundle(self.any_node(), commands, patience)
-            if told.kind != "unknown" and told.code not in history.UNAVAILABLE:
+                attempt = await self.bundle(self.any_node(), commands, patience)
+            if attempt.kind != "unknown" and attempt.code not in history.UNAVAILABLE:
                 break
             await asyncio.sleep(0.15)
-        return told
+        return attempt
 
     def draft(self, entity, command, request=None, takes=None):
         """A command with a new id. `takes` is its `from` in a bundle."""
@@ -177,13 +195,17 @@ class Client:
         return await self.submit([self.draft(entity, command, request)])
 
     async def pause(self, seconds):
-        """For so long on average."""
-        await asyncio.sleep(min(self.random.expovariate(1 / seconds), 10 * seconds) * self.cluster.pace)
+        """Sleeps for this long on average."""
+        await asyncio.sleep(
+            min(self.random.expovariate(1 / seconds), 10 * seconds) * self.cluster.pace
+        )
 
 
 def send_lines(connection, commands):
     body = "".join(json.dumps(as_line(*command)) + "\n" for command in commands)
-    connection.send("POST", "/v1/commands", body.encode(), [("Content-Type", "application/x-ndjson")])
+    connection.send(
+        "POST", "/v1/commands", body.encode(), [("Content-Type", "application/x-ndjson")]
+    )
 
 
 def as_line(entity, command, request, command_id, takes=None):

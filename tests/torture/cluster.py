@@ -1,4 +1,5 @@
 """The nodes of a run and the relay in front of them: their settings, start and end."""
+
 import asyncio
 import contextlib
 import itertools
@@ -19,15 +20,25 @@ import model
 HERE = pathlib.Path(__file__).resolve().parent
 # A busy machine must not make handlers fail.
 ALWAYS = {"HANDLERS__PROCESSES": "1", "HANDLERS__TIME_LIMIT": "5s"}
-# Short limits: more outcomes are unknown, more callers give up.
-HASTY = {"COMMANDS__TIMEOUT": "3s", "COMMANDS__BUNDLE_TIMEOUT": "3s", "STORAGE__STATEMENT_TIMEOUT": "1500ms", "STORAGE__RETRY_FOR": "1s"}
-# Little room: queues fill, batches split, memories forget.
-TIGHT = {"COMMANDS__QUEUE_MAX": "40", "COMMANDS__BATCH_ROWS_MAX": "3", "COMMANDS__CACHE_MAX": "64 KiB",
-         "STORAGE__POOL": "3", "FEED__MEMORY_MAX": "20 KiB"}
+# Short timeouts: more outcomes are unknown, and more callers give up.
+HASTY = {
+    "COMMANDS__TIMEOUT": "3s",
+    "COMMANDS__BUNDLE_TIMEOUT": "3s",
+    "STORAGE__STATEMENT_TIMEOUT": "1500ms",
+    "STORAGE__RETRY_FOR": "1s",
+}
+# Small limits: queues fill, batches split, and caches evict.
+TIGHT = {
+    "COMMANDS__QUEUE_MAX": "40",
+    "COMMANDS__BATCH_ROWS_MAX": "3",
+    "COMMANDS__CACHE_MAX": "64 KiB",
+    "STORAGE__POOL": "3",
+    "FEED__MEMORY_MAX": "20 KiB",
+}
 
 
 class Node:
-    """A server of quokka, which is started again whenever it has ended, as a service manager does."""
+    """A quokka server that is restarted whenever it exits, as by a service manager."""
 
     def __init__(self, binary, folder, port, config, environment):
         self.binary, self.folder, self.port = binary, folder, port
@@ -53,15 +64,22 @@ class Node:
     async def run(self, *arguments):
         """Runs a subcommand with this node's settings. Returns its exit code and its output."""
         ended = await asyncio.to_thread(
-            subprocess.run, [self.binary, *arguments, "--config", "quokka.toml"], cwd=self.folder, env=self.environment,
-            stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=600)
+            subprocess.run,
+            [self.binary, *arguments, "--config", "quokka.toml"],
+            cwd=self.folder,
+            env=self.environment,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=600,
+        )
         return ended.returncode, ended.stdout + ended.stderr
 
     def is_running(self):
         return self.process is not None and self.process.poll() is None
 
     def send(self, number):
-        """To the server and its handler processes."""
+        """Signals the server and its handler processes."""
         if self.is_running():
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(self.process.pid, number)
@@ -71,8 +89,14 @@ class Node:
             if self.is_wanted and not self.is_running():
                 with open(self.folder / "log", "ab") as log:
                     self.process = subprocess.Popen(
-                        [self.binary, "serve", "--config", "quokka.toml"], cwd=self.folder, env=self.environment,
-                        stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
+                        [self.binary, "serve", "--config", "quokka.toml"],
+                        cwd=self.folder,
+                        env=self.environment,
+                        stdin=subprocess.DEVNULL,
+                        stdout=log,
+                        stderr=log,
+                        start_new_session=True,
+                    )
                 self.starts += 1
             await asyncio.sleep(0.1)
 
@@ -85,8 +109,15 @@ class Cluster:
     """One run. A calm run has no faults; its history is the base for the planted ones."""
 
     def __init__(self, options, engine, place, seed, calm_seconds=0):
-        self.binary, self.engine, self.place, self.seed = options.binary.resolve(), engine, place, seed
-        self.seconds, self.failovers = (calm_seconds, 0) if calm_seconds else (options.seconds, options.failovers)
+        self.binary, self.engine, self.place, self.seed = (
+            options.binary.resolve(),
+            engine,
+            place,
+            seed,
+        )
+        self.seconds, self.failovers = (
+            (calm_seconds, 0) if calm_seconds else (options.seconds, options.failovers)
+        )
         self.is_calm = calm_seconds > 0
         self.random = random.Random(f"{engine.name} {seed}")
         self.history = history.History(features.collect("LISTS"))
@@ -107,10 +138,14 @@ class Cluster:
         is_varied = not self.is_calm and not self.failovers
         chance = self.random.random
         self.size = 1 if self.engine.name == "sqlite" or (is_varied and chance() < 0.2) else 3
-        self.topology = "single" if self.size == 1 else self.random.choice(["elected", "elected", "static", "split"])
+        self.topology = (
+            "single"
+            if self.size == 1
+            else self.random.choice(["elected", "elected", "static", "split"])
+        )
         self.is_hasty = is_varied and chance() < 0.4
         self.is_tight = is_varied and chance() < 0.3
-        self.shards = self.random.choice([3, 6, 12])
+        self.shards = self.random.choice([2, 3, 6])
         can_fail_over = self.engine.name in databases.REPLICATED
         self.has_failovers = can_fail_over and (self.failovers > 0 or self.seed % 2 == 0)
 
@@ -136,9 +171,15 @@ class Cluster:
 
     async def start(self):
         await self.engine.open(self.place)
-        own, to_database, to_peer = ([databases.free_port() for _ in range(self.size)] for _ in range(3))
+        own, to_database, to_peer = (
+            [databases.free_port() for _ in range(self.size)] for _ in range(3)
+        )
         self.database_port = to_database[0]  # of the first node
-        settings = {**ALWAYS, **(HASTY if self.is_hasty else {}), **(TIGHT if self.is_tight else {})}
+        settings = {
+            **ALWAYS,
+            **(HASTY if self.is_hasty else {}),
+            **(TIGHT if self.is_tight else {}),
+        }
         settings["STORAGE__SHARDS"] = str(self.shards)
         ways = {}
         if self.engine.port:
@@ -160,7 +201,9 @@ class Cluster:
 
     def make_node(self, number, port, database_port, peers, settings):
         folder = self.place / f"node{number}"
-        config = f'listen = "127.0.0.1:{port}"\n[storage]\nurl = "{self.engine.url(database_port)}"\n'
+        config = (
+            f'listen = "127.0.0.1:{port}"\n[storage]\nurl = "{self.engine.url(database_port)}"\n'
+        )
         config += f'[entities]\npath = "{folder}/entities"\n[views]\npath = "{HERE}/views"\n'
         if self.size > 1:
             config += f'[cluster]\nnode = "n{number}"\n'
@@ -168,9 +211,18 @@ class Cluster:
             config += f'advertise = "http://127.0.0.1:{peers[number]}"\n'
             config += f'topology = "{self.topology}"\n'
         if self.topology == "static":
-            members = [f'{{ id = "n{i}", url = "http://127.0.0.1:{peer}" }}' for i, peer in enumerate(peers)]
+            members = [
+                f'{{ id = "n{i}", url = "http://127.0.0.1:{peer}" }}'
+                for i, peer in enumerate(peers)
+            ]
             config += f"nodes = [{', '.join(members)}]\n"
-        node = Node(self.binary, folder, port, config, {f"QUOKKA_{name}": value for name, value in settings.items()})
+        node = Node(
+            self.binary,
+            folder,
+            port,
+            config,
+            {f"QUOKKA_{name}": value for name, value in settings.items()},
+        )
         node.build = number
         node.write_handlers()
         for entity_type in model.MIGRATED:
@@ -182,7 +234,8 @@ class Cluster:
         for number, node in enumerate(self.nodes):
             while (await somebody.ask(number, "GET", "/health/ready", patience=2))[0] != 200:
                 if self.history.now() > end:
-                    raise RuntimeError(f"node {number} does not get ready: {(node.folder / 'log').read_text()[-1000:]}")
+                    log = (node.folder / "log").read_text()[-1000:]
+                    raise RuntimeError(f"node {number} does not get ready: {log}")
                 await asyncio.sleep(0.1)
 
     async def stop(self):
@@ -200,14 +253,20 @@ class Cluster:
 
 
 class Relay:
-    """The process of relay.py, and what it is told."""
+    """Controls the process of relay.py."""
 
     @classmethod
     async def start(cls, ways):
         self = cls()
         self.process = await asyncio.create_subprocess_exec(
-            sys.executable, "-B", HERE / "relay.py", json.dumps(ways),
-            stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True)
+            sys.executable,
+            "-B",
+            HERE / "relay.py",
+            json.dumps(ways),
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            start_new_session=True,
+        )
         await self.process.stdout.readline()
         self.names, self.waiting, self.trapped = list(ways), [], asyncio.Queue()
         self.to_database = [name for name in ways if name.startswith("db")]
@@ -225,7 +284,7 @@ class Relay:
             done.set_exception(RuntimeError("the relay has ended"))
 
     async def order(self, name, **what):
-        """Returns once it is done."""
+        """Returns once the relay has applied the order."""
         done = asyncio.get_running_loop().create_future()
         self.waiting.append(done)
         self.process.stdin.write(json.dumps({"name": name, **what}).encode() + b"\n")

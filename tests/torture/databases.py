@@ -1,8 +1,9 @@
-"""Database servers of the torture's own: started by tests/tools, ended by their process ids, replicated, and promoted.
+"""Starts, stops, replicates and promotes database servers, by way of tests/tools.
 
-All servers of an engine begin as copies of one folder. So a new replica starts empty and applies all that its source
-ever logged, which is little here; no server has to stop for it.
+All servers of an engine begin as copies of one directory. A new replica therefore starts empty and
+applies the whole binary log of its source, which does not have to stop for that.
 """
+
 import asyncio
 import math
 import os
@@ -20,28 +21,48 @@ HERE = pathlib.Path(__file__).resolve().parent
 TOOLS = HERE.parent / "tools"
 SCHEMA = "torture"
 USER = "torture"
-GONE = (OSError, EOFError, wire.Refused)  # what a statement may meet while servers die
+GONE = (OSError, EOFError, wire.Refused)  # what a statement may raise while a server dies
 
 ALWAYS = ["--innodb-buffer-pool-size=64M"]
 REPLICATED = {
-    "mariadb": ["--log-bin=binlog", "--sync-binlog=1", "--binlog-format=ROW", "--log-slave-updates",
-                "--skip-slave-start"],
-    "mysql9": ["--log-bin=binlog", "--gtid-mode=ON", "--enforce-gtid-consistency=ON", "--skip-replica-start"],
+    "mariadb": [
+        "--log-bin=binlog",
+        "--sync-binlog=1",
+        "--binlog-format=ROW",
+        "--log-slave-updates",
+        "--skip-slave-start",
+    ],
+    "mysql9": [
+        "--log-bin=binlog",
+        "--gtid-mode=ON",
+        "--enforce-gtid-consistency=ON",
+        "--skip-replica-start",
+    ],
 }
 FOLLOW = {
-    "mariadb": ["CHANGE MASTER TO MASTER_HOST='127.0.0.1', MASTER_PORT={}, MASTER_USER='replica', "
-                "MASTER_USE_GTID=slave_pos, MASTER_CONNECT_RETRY=1", "START SLAVE"],
-    "mysql9": ["CHANGE REPLICATION SOURCE TO SOURCE_HOST='127.0.0.1', SOURCE_PORT={}, SOURCE_USER='replica', "
-               "SOURCE_AUTO_POSITION=1, SOURCE_CONNECT_RETRY=1, GET_SOURCE_PUBLIC_KEY=1", "START REPLICA"],
+    "mariadb": [
+        "CHANGE MASTER TO MASTER_HOST='127.0.0.1', MASTER_PORT={}, MASTER_USER='replica', "
+        "MASTER_USE_GTID=slave_pos, MASTER_CONNECT_RETRY=1",
+        "START SLAVE",
+    ],
+    "mysql9": [
+        "CHANGE REPLICATION SOURCE TO SOURCE_HOST='127.0.0.1', SOURCE_PORT={}, "
+        "SOURCE_USER='replica', "
+        "SOURCE_AUTO_POSITION=1, SOURCE_CONNECT_RETRY=1, GET_SOURCE_PUBLIC_KEY=1",
+        "START REPLICA",
+    ],
 }
 PAUSE = {"mariadb": "STOP SLAVE", "mysql9": "STOP REPLICA"}
 FORGET = {"mariadb": "RESET SLAVE ALL", "mysql9": "RESET REPLICA ALL"}
 POSITION = {"mariadb": "SELECT @@gtid_binlog_pos", "mysql9": "SELECT @@gtid_executed"}
-WAIT_FOR = {"mariadb": "SELECT master_gtid_wait('{}', 60)", "mysql9": "SELECT wait_for_executed_gtid_set('{}', 60)"}
+WAIT_FOR = {
+    "mariadb": "SELECT master_gtid_wait('{}', 60)",
+    "mysql9": "SELECT wait_for_executed_gtid_set('{}', 60)",
+}
 
 
 def free_port(given=set()):
-    """Below the range from which the system gives out ports itself, so that it stays free while its server is away."""
+    """A port below the ephemeral range, so that it stays free while its server is down."""
     while True:
         port = random.randrange(20000, 32000)
         with socket.socket() as probe:
@@ -51,7 +72,8 @@ def free_port(given=set()):
 
 
 class Server:
-    """One process of a database server, with a folder of its own."""
+    """One database server process with its own directory."""
+
     count = 0
 
     def __init__(self, engine, place, options=(), environment=None):
@@ -63,9 +85,21 @@ class Server:
         self.process = None
 
     def start(self, *options):
-        command = [TOOLS / self.engine, "start", self.folder, str(self.port), *self.options, *options]
+        command = [
+            TOOLS / self.engine,
+            "start",
+            self.folder,
+            str(self.port),
+            *self.options,
+            *options,
+        ]
         begun = subprocess.run(
-            command, env=self.environment, stdin=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
+            command,
+            env=self.environment,
+            stdin=subprocess.DEVNULL,
+            stderr=subprocess.PIPE,
+            text=True,
+        )
         if begun.returncode:
             raise RuntimeError(f"{self.engine} does not start: {begun.stderr[-2000:]}")
         self.process = int((self.folder / "pid").read_text())
@@ -78,13 +112,13 @@ class Server:
         """Returns once the process is gone."""
         if self.process:
             self.send(number)
-            self.send(signal.SIGCONT)  # one that was frozen; a killed one does nothing more
+            self.send(signal.SIGCONT)  # in case it was frozen
             while is_running(self.process):
                 time.sleep(0.01)
             self.process = None
 
     def move(self, port):
-        """Starts again where another server has listened."""
+        """Restarts the server on another port."""
         self.end()
         self.port = port
         self.start()
@@ -94,8 +128,8 @@ class Server:
         shutil.rmtree(self.folder, ignore_errors=True)
 
     async def run(self, *statements, patience=10.0, is_strict=True):
-        """Runs statements as the administrator; gives the rows of the last one. Without `is_strict`, those that the
-        server refuses are passed over."""
+        """Runs statements as root, and returns the rows of the last one. Without `is_strict`,
+        errors are ignored."""
         async with asyncio.timeout(patience):
             connection = await wire.Connection.open(str(self.folder / "socket"))
             try:
@@ -112,7 +146,7 @@ class Server:
 
 
 def is_running(process):
-    """A killed one holds its ports until its last thread has ended, and then waits for its parent to look at it."""
+    """A killed process holds its ports until its last thread ends, and is then a zombie."""
     try:
         state = pathlib.Path(f"/proc/{process}/status").read_text()
     except (FileNotFoundError, ProcessLookupError):
@@ -121,29 +155,36 @@ def is_running(process):
 
 
 def template(engine, place):
-    """A folder with the users that are needed, and no logs: what all servers of an engine begin with."""
+    """A data directory with the users and without logs, which all servers of an engine copy."""
     model = Server(engine, place, ["--skip-log-bin"])
     model.start()
-    asyncio.run(model.run(
-        f"CREATE DATABASE {SCHEMA} CHARACTER SET utf8mb4 COLLATE utf8mb4_bin",
-        f"CREATE USER {USER}@'127.0.0.1'", f"GRANT ALL ON {SCHEMA}.* TO {USER}@'127.0.0.1'",
-        "CREATE USER replica@'127.0.0.1'", "GRANT REPLICATION SLAVE ON *.* TO replica@'127.0.0.1'",
-    ))
+    asyncio.run(
+        model.run(
+            f"CREATE DATABASE {SCHEMA} CHARACTER SET utf8mb4 COLLATE utf8mb4_bin",
+            f"CREATE USER {USER}@'127.0.0.1'",
+            f"GRANT ALL ON {SCHEMA}.* TO {USER}@'127.0.0.1'",
+            "CREATE USER replica@'127.0.0.1'",
+            "GRANT REPLICATION SLAVE ON *.* TO replica@'127.0.0.1'",
+        )
+    )
     model.end()
-    (model.folder / "data" / "auto.cnf").unlink(missing_ok=True)  # MySQL keeps there which server it is
+    # MySQL keeps its server id there.
+    (model.folder / "data" / "auto.cnf").unlink(missing_ok=True)
     return model.folder
 
 
 def slow_disk(place):
-    """The environment of servers whose disk can be slowed down (slow_sync.c)."""
+    """The environment for servers whose disk can be slowed down (slow_sync.c)."""
     library, pace = place / "slow_sync.so", place / "slow_sync"
-    subprocess.run(["cc", "-shared", "-fPIC", "-o", library, HERE / "slow_sync.c", "-ldl"], check=True)
+    subprocess.run(
+        ["cc", "-shared", "-fPIC", "-o", library, HERE / "slow_sync.c", "-ldl"], check=True
+    )
     pace.write_text("0")
     return {**os.environ, "LD_PRELOAD": str(library), "SLOW_SYNC": str(pace)}
 
 
 class Database:
-    """What the nodes use: a server, and where it is replicated the one that takes over when the first is lost."""
+    """A primary and, if replicated, the replica that takes over from it."""
 
     def __init__(self, engine, place, model, is_replicated):
         self.engine, self.place, self.model = engine, place, model
@@ -163,12 +204,16 @@ class Database:
         return server
 
     async def replicate(self):
-        """Sets up a new replica, which is behind at first."""
+        """Sets up a new replica, which lags at first."""
         replica = self.new()
         await asyncio.to_thread(replica.start)
-        # A replica whose machine dies is set up anew: it need not wait for its disk.
-        await replica.run("SET GLOBAL sync_binlog = 0", "SET GLOBAL innodb_flush_log_at_trx_commit = 2")
-        await replica.run(*[statement.format(self.primary.port) for statement in FOLLOW[self.engine]])
+        # A replica is never crashed, so it need not wait for its disk.
+        await replica.run(
+            "SET GLOBAL sync_binlog = 0", "SET GLOBAL innodb_flush_log_at_trx_commit = 2"
+        )
+        await replica.run(
+            *[statement.format(self.primary.port) for statement in FOLLOW[self.engine]]
+        )
         self.replica = replica
 
     async def catch_up(self):
@@ -177,13 +222,15 @@ class Database:
         while took > 0.2:
             began = time.monotonic()
             [[position]] = await self.primary.run(POSITION[self.engine])
-            [[outcome]] = await self.replica.run(WAIT_FOR[self.engine].format(position), patience=70)
+            [[outcome]] = await self.replica.run(
+                WAIT_FOR[self.engine].format(position), patience=70
+            )
             if outcome != "0":
                 raise RuntimeError("the replica does not catch up")
             took = time.monotonic() - began
 
     async def pause(self):
-        """From now on the replica lacks what is committed."""
+        """Stops replication, so that the replica lacks all later commits."""
         await self.replica.run(PAUSE[self.engine], patience=60)
 
     async def promote(self):

@@ -19,38 +19,54 @@ HARMLESS_FAULTS = ("fail_over", "reload_handlers", "part_replica")
 
 
 def key(entity, command_id):
-    """What names a command: its entity and its id. Where the server makes the entity, the id alone."""
+    """Identifies a command by entity and id, or by id alone if the server names the entity."""
     return ("account/*" if command_id.startswith("new-") else entity, command_id)
 
 
 class Failover:
     def __init__(self, entry, history):
-        self.lost_at, self.back_at, self.heads, self.noticed = entry.lost_at, entry.back_at, entry.heads, entry.noticed
+        self.lost_at, self.back_at, self.heads, self.noticed = (
+            entry.lost_at,
+            entry.back_at,
+            entry.heads,
+            entry.noticed,
+        )
         self.events = [Record(event, until=self.lost_at, failover=self) for event in entry.lost]
-        hindrances = [(other.lost_at, other.back_at, None) for other in history.failovers if other is not entry]
-        hindrances += [(fault.began, fault.ended, fault.node) for fault in history.faults
-                       if fault.kind not in HARMLESS_FAULTS]
+        hindrances = [
+            (other.lost_at, other.back_at, None)
+            for other in history.failovers
+            if other is not entry
+        ]
+        hindrances += [
+            (fault.began, fault.ended, fault.node)
+            for fault in history.faults
+            if fault.kind not in HARMLESS_FAULTS
+        ]
         self.hindrances = sorted(hindrances, key=lambda hindrance: hindrance[:2])
         self.notice = NOTICE * history.patience
         self.known = {}
 
     def known_at(self, node=None):
-        """From when on a node has to know what is lost; without one, from when on all have to."""
+        """The time by which this node, or else every node, must have noticed the loss."""
         if node not in self.known:
             start = self.back_at
             for began, ended, of in self.hindrances:
-                if (node is None or of in (None, node)) and ended > start and began < start + self.notice:
+                if (
+                    (node is None or of in (None, node))
+                    and ended > start
+                    and began < start + self.notice
+                ):
                     start = ended
             self.known[node] = start + self.notice
         return self.known[node]
 
     def has_kept(self, event):
-        """Whether an event of the last log was there already when this happened."""
+        """Whether an event of the final log was committed before this failover."""
         return event.event_id <= self.heads.get(partition(event), 0)
 
 
 def could_be_read(event, began):
-    """Whether somebody who asked then may have met the event in the database."""
+    """Whether a request that began at this time could have found the event in the database."""
     return not event.failover or began < event.failover.back_at
 
 
@@ -63,8 +79,14 @@ class Events:
         self.last = [Record(event, until=math.inf) for event in history.log]
         self.failovers = [Failover(entry, history) for entry in history.failovers]
         self.lost = [event for failover in self.failovers for event in failover.events]
-        self.by_command, self.by_place = collections.defaultdict(list), collections.defaultdict(list)
-        self.by_entity, self.by_partition = collections.defaultdict(list), collections.defaultdict(list)
+        self.by_command, self.by_place = (
+            collections.defaultdict(list),
+            collections.defaultdict(list),
+        )
+        self.by_entity, self.by_partition = (
+            collections.defaultdict(list),
+            collections.defaultdict(list),
+        )
         for event in self.last + self.lost:
             self.by_command[key(event.entity, event.id)].append(event)
             self.by_place[event.entity, event.version].append(event)
@@ -72,9 +94,11 @@ class Events:
             self.by_entity[event.entity].append(event)
             self.by_partition[partition(event)].append(event)
         self.closed = {event.entity for event in self.last if event.command == "ERASED"}
-        self.ever_closed = self.closed | {event.entity for event in self.lost if event.command == "ERASED"}
+        self.ever_closed = self.closed | {
+            event.entity for event in self.lost if event.command == "ERASED"
+        }
         self.task_changes = history.task_changes
-        self.tries = gather(history, self)
+        self.attempts = gather(history, self)
 
     @functools.cached_property
     def commits(self):
@@ -89,11 +113,11 @@ class Events:
     def answered(self):
         """When an event of the final log was first acknowledged, by entity and version."""
         answered = {}
-        for of_command in self.tries.values():
-            for told in of_command:
-                if until(told) == math.inf:
-                    place = (told.events[0].entity, told.events[0].version)
-                    answered[place] = min(answered.get(place, math.inf), told.ended)
+        for of_command in self.attempts.values():
+            for attempt in of_command:
+                if until(attempt) == math.inf:
+                    place = (attempt.events[0].entity, attempt.events[0].version)
+                    answered[place] = min(answered.get(place, math.inf), attempt.ended)
         return answered
 
     def committed_by(self, sequence):
@@ -108,24 +132,37 @@ class Events:
     def may_be_absent(self, entity, version):
         """Whether the entity did not exist at this version or a later one, in any log."""
         lost = [event for event in self.lost if event.entity == entity]
-        return any(event.version >= version and event.mark is None for event in self.by_entity.get(entity, []) + lost)
+        return any(
+            event.version >= version and event.mark is None
+            for event in self.by_entity.get(entity, []) + lost
+        )
 
     def was_lost(self, entity, command_id):
         return any(event.failover for event in self.by_command.get(key(entity, command_id), []))
 
     def recorded(self, command):
-        """The event of a command in the last log."""
-        return next((event for event in self.by_command.get(command, []) if not event.failover), None)
+        """The event of a command in the final log."""
+        return next(
+            (event for event in self.by_command.get(command, []) if not event.failover), None
+        )
 
-    def told(self, entity, command_id, answer):
-        """What an answer may speak of: several events where a lost command was handled anew with the same outcome."""
+    def matching(self, entity, command_id, answer):
+        """The events that match a response. There are several if a lost command was handled again
+        with the same outcome."""
         said = json.loads("{" + answer + "}")
-        outcome = (said["version"], said.get("response", said.get("rejection")), "rejection" in said)
-        return [event for event in self.by_command.get(key(entity, command_id), [])
-                if (event.version, event.response, event.is_rejected) == outcome]
+        outcome = (
+            said["version"],
+            said.get("response", said.get("rejection")),
+            "rejection" in said,
+        )
+        return [
+            event
+            for event in self.by_command.get(key(entity, command_id), [])
+            if (event.version, event.response, event.is_rejected) == outcome
+        ]
 
     def shown(self, entity, version, mark):
-        """The events after which an entity was so."""
+        """The events that left the entity at this version with this state."""
         return [event for event in self.by_place.get((entity, version), []) if event.mark == mark]
 
 
@@ -135,21 +172,27 @@ def is_system(event):
 
 
 def gather(history, events):
-    """All tries of each command, those in bundles too. `events` of a try: what its answer may speak of."""
-    tries = collections.defaultdict(list)
-    for told in history.commands:
-        tries[key(told.entity, told.id)].append(Record(told))
+    """All attempts of each command, also in bundles, each with the events that match it."""
+    attempts = collections.defaultdict(list)
+    for attempt in history.commands:
+        attempts[key(attempt.entity, attempt.id)].append(Record(attempt))
     for bundle in history.bundles:
         for place, (entity, command, request, command_id) in enumerate(bundle.commands):
-            told = Record(bundle, entity=entity, command=command, request=request, id=command_id, via="bundle")
-            told.answer = bundle.answers and bundle.answers[place]
-            tries[key(entity, command_id)].append(told)
-    for of_command in tries.values():
-        for told in of_command:
-            told.events = events.told(told.entity, told.id, told.answer) if told.kind == "yes" else []
-    return tries
+            attempt = Record(
+                bundle, entity=entity, command=command, request=request, id=command_id, via="bundle"
+            )
+            attempt.answer = bundle.answers and bundle.answers[place]
+            attempts[key(entity, command_id)].append(attempt)
+    for of_command in attempts.values():
+        for attempt in of_command:
+            attempt.events = (
+                events.matching(attempt.entity, attempt.id, attempt.answer)
+                if attempt.kind == "yes"
+                else []
+            )
+    return attempts
 
 
-def until(told):
-    """Up to when an answer binds those who answer later."""
-    return min((event.until for event in told.events), default=-math.inf)
+def until(attempt):
+    """The time until which a response binds later ones."""
+    return min((event.until for event in attempt.events), default=-math.inf)

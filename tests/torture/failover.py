@@ -41,7 +41,9 @@ async def fail_over(storm):
         if is_port:
             await cluster.relay.order("db0", listen=False, cut=True)
             await asyncio.to_thread(database.primary.move, cluster.database_port)
-        await direct(cluster, target=database.primary.port, **({"cut": True} if way == "cut" else {}))
+        await direct(
+            cluster, target=database.primary.port, **({"cut": True} if way == "cut" else {})
+        )
         if not is_port:
             await cluster.relay.order("db0", listen=True)
         entry = {"lost_at": lost_at, "back_at": history.now(), "heads": heads, "noticed": None}
@@ -62,7 +64,9 @@ async def read_heads(engine):
     """The newest event id of each partition, by `type shard`."""
     heads = {}
     for table in model.TYPES:
-        for shard, head in await engine.rows(f"SELECT shard, MAX(event_id) FROM {table} GROUP BY 1"):
+        for shard, head in await engine.rows(
+            f"SELECT shard, MAX(event_id) FROM {table} GROUP BY 1"
+        ):
             heads[f"{table} {shard}"] = int(head)
     return heads
 
@@ -82,14 +86,18 @@ def read_lost(cluster):
 async def resend(cluster, entry):
     """Retries the last acknowledged commands: at once, and when the nodes should know the loss."""
     recent = cluster.history.commands[-400:]
-    answered = [told for told in recent if told.kind == "yes" and told.ended < entry["back_at"]]
-    last = {(told.entity, told.id): told for told in answered[-30:]}.values()
+    answered = [
+        attempt for attempt in recent if attempt.kind == "yes" and attempt.ended < entry["back_at"]
+    ]
+    last = {(attempt.entity, attempt.id): attempt for attempt in answered[-30:]}.values()
 
-    async def retry(told):
-        me = Client(cluster, f"resend {told.id}")
+    async def retry(attempt):
+        me = Client(cluster, f"resend {attempt.id}")
         for pause in (0, 2.5):
             await asyncio.sleep(pause)
-            await me.command(me.any_node(), told.entity, told.command, told.request, told.id, 3.0)
+            await me.command(
+                me.any_node(), attempt.entity, attempt.command, attempt.request, attempt.id, 3.0
+            )
 
     await asyncio.gather(*map(retry, last))
 
@@ -104,7 +112,7 @@ async def losses(cluster):
 
 
 async def watch_metric(cluster, entry, before):
-    """Records whether the nodes count this loss. A restart resets the count, so it is unknown then."""
+    """Records whether the nodes count this loss. That is unknown after a restart."""
     count_before, starts_before = before
     while count_before is not None and not entry["noticed"]:
         count, starts = await losses(cluster)

@@ -1,4 +1,5 @@
-"""What goes wrong, one function each. `storm` tells how long it may take; what is returned is kept with the fault."""
+"""The faults, one function each. What a function returns is recorded with the fault."""
+
 import asyncio
 import pathlib
 import signal
@@ -9,11 +10,12 @@ import model
 from client import Client
 from databases import GONE
 
-GRACE = 13  # seconds that a node may take to stop: 10 by its settings, and some for a busy machine
+GRACE = 13  # seconds that a node may take to stop; `shutdown.grace` is 10
 APPEND = r"\(committed_at,"
 
 
 # Nodes
+
 
 async def kill_node(storm):
     number = storm.any_node()
@@ -64,11 +66,13 @@ async def freeze_at_statement(storm):
 
 
 async def stop_node(storm):
-    """It has to end in time, and without an error where nothing else is wrong meanwhile."""
+    """The node must exit in time, and without an error unless another fault overlaps."""
     number = storm.any_node()
     node, history = storm.cluster.nodes[number], storm.history
     async with node.turn:
-        lives, _, _ = await Client(storm.cluster, "look").ask(number, "GET", "/health/live", patience=1)
+        lives, _, _ = await Client(storm.cluster, "look").ask(
+            number, "GET", "/health/live", patience=1
+        )
         if storm.is_over or lives != 200:
             return {"node": number}
         node.is_wanted, began = False, history.now()
@@ -77,12 +81,19 @@ async def stop_node(storm):
             await asyncio.sleep(0.02)
         took = history.now() - began
         await node.kill()
-        others = [fault["kind"] for fault in history.faults
-                  if fault["kind"] not in ("stop_node", "reload_handlers") and (fault["ended"] or began) > began - 1]
+        others = [
+            fault["kind"]
+            for fault in history.faults
+            if fault["kind"] not in ("stop_node", "reload_handlers")
+            and (fault["ended"] or began) > began - 1
+        ]
         outcome = node.process.returncode
         if took > GRACE * history.patience or (outcome != 0 and not others):
-            history.problem("shutdown", f"node {number}: asked to stop at {began:.1f} s, it ended with {outcome} after "
-                                 f"{took:.1f} s; meanwhile {others}")
+            history.problem(
+                "shutdown",
+                f"node {number}: asked to stop at {began:.1f} s, it ended with {outcome} after "
+                f"{took:.1f} s; meanwhile {others}",
+            )
         await storm.sleep(0, 1.5)
         node.is_wanted = True
         await asyncio.sleep(0.3)
@@ -90,7 +101,7 @@ async def stop_node(storm):
 
 
 async def reload_handlers(storm):
-    """New ones under load; now and then broken ones before, which must change nothing."""
+    """Reloads under load, sometimes after broken handlers, which must be refused."""
     number = storm.any_node()
     node, me = storm.cluster.nodes[number], Client(storm.cluster, "reload")
     async with node.turn:
@@ -98,17 +109,24 @@ async def reload_handlers(storm):
             node.write_handlers(fault)
             status, text, _ = await me.ask(number, "POST", "/v1/admin/handlers/reload", patience=8)
             if fault and status == 200:
-                storm.history.problem("reload", f"node {number}: broken handlers were loaded: {text[:200]}")
+                storm.history.problem(
+                    "reload", f"node {number}: broken handlers were loaded: {text[:200]}"
+                )
     return {"node": number}
 
 
-# Between them
+# The network
+
 
 async def meddle(storm):
-    """With the next writes on their way to the database, or with their answers."""
+    """Drops, truncates or delays a node's next writes or their responses."""
     number, seconds = storm.any_node(), storm.random.choice([0.3, 1, 4, 9])
-    fate = storm.random.choice(["before", "half", "at", "at", "after", "after", "slow", "late", "stump"])
-    pattern = storm.random.choice([APPEND, APPEND, APPEND, "quokka_tasks", "quokka_(?!tasks|append)"])
+    fate = storm.random.choice(
+        ["before", "half", "at", "at", "after", "after", "slow", "late", "stump"]
+    )
+    pattern = storm.random.choice(
+        [APPEND, APPEND, APPEND, "quokka_tasks", "quokka_(?!tasks|append)"]
+    )
     for _ in range(storm.random.choice([1, 3, 6])):
         await storm.cluster.relay.order(f"db{number}", pattern=pattern, fate=fate, seconds=seconds)
     await storm.sleep(seconds, seconds)
@@ -131,7 +149,7 @@ async def cut(storm, way="db"):
 
 
 async def part_nodes(storm):
-    """The others do not reach a node, or are not heard by it, or their connections break."""
+    """Blocks or breaks the connections from the other nodes to one node."""
     return await (cut if storm.random.random() < 0.25 else hold)(storm, "peer")
 
 
@@ -148,6 +166,7 @@ async def part_replica(storm):
 
 # Vitess
 
+
 async def kill_tablet(storm):
     return await kill_in_vitess(storm, f"{storm.random.choice(storm.engine.SHARDS)}/vttablet")
 
@@ -157,18 +176,16 @@ async def kill_gate(storm):
 
 
 async def kill_in_vitess(storm, process):
-    # Queued kills would leave the keyspace down for the whole run.
-    if storm.database_turn.locked():
-        return None
     async with storm.database_turn:
         await asyncio.to_thread(storm.engine.tool, "crash", process)
-        await storm.sleep(0, storm.random.choice([0.1, 2]))
+        await storm.sleep(0, storm.random.choice([0.1, 1]))
         await asyncio.to_thread(storm.engine.tool, "restart", process)
-        await storm.sleep(1, 3)
+        await storm.sleep(2, 4)  # lets two-phase commits get under way again
     return {"process": process}
 
 
 # The database
+
 
 async def kill_database(storm):
     async with storm.database_turn:
@@ -179,7 +196,7 @@ async def kill_database(storm):
 
 
 async def crash(storm):
-    """Often while its disk is behind, so that what it has shown already is lost."""
+    """Kills the primary, often while its disk is slow, so that visible commits are not durable."""
     if storm.random.random() < 0.6:
         set_disk(storm, storm.random.choice([100, 300]))
         await asyncio.sleep(storm.random.uniform(0.3, 1))
@@ -198,7 +215,7 @@ async def slow_disk(storm):
 
 
 async def lose_host(storm):
-    """The database and a node stood on one machine."""
+    """Kills the database and a node together, as if they shared a machine."""
     number = storm.any_node()
     node = storm.cluster.nodes[number]
     async with storm.database_turn, node.turn:
@@ -227,7 +244,7 @@ async def freeze_database(storm):
 
 
 async def administer(storm, *statements, patience=5):
-    """Past the relay. None where the server does not answer."""
+    """Runs statements without the relay. Returns None if the server does not respond."""
     try:
         return await storm.database.primary.run(*statements, patience=patience, is_strict=False)
     except GONE:
@@ -242,31 +259,52 @@ async def refuse_writes(storm):
 
 
 async def sessions(storm):
-    rows = await administer(storm, "SELECT id FROM information_schema.processlist WHERE user = 'torture'")
+    rows = await administer(
+        storm, "SELECT id FROM information_schema.processlist WHERE user = 'torture'"
+    )
     return [number for [number] in rows or []]
 
 
 async def kill_connections(storm):
-    await administer(storm, *[f"KILL {number}" for number in await sessions(storm) if storm.random.random() < 0.7])
+    await administer(
+        storm,
+        *[f"KILL {number}" for number in await sessions(storm) if storm.random.random() < 0.7],
+    )
 
 
 async def kill_queries(storm):
-    """Over and over for a moment, to meet statements at every stage."""
+    """Kills queries repeatedly for a moment, to hit statements at every stage."""
     once = [f"KILL QUERY {number}" for number in await sessions(storm)] + ["DO sleep(0.003)"]
     await administer(storm, *once * storm.random.randrange(5, 60))
 
 
 async def lock_rows(storm):
-    """A stranger holds an entity, or the gap at the end of its partition, for longer or shorter than others wait."""
-    entity = storm.random.choice([f"account/a{storm.random.randrange(8)}", *model.POOL[:4], "journal/j0", *model.PAYERS[:2], model.MEMBERS[0]])
+    """Another session locks an entity or its whole partition, sometimes beyond the timeout."""
+    entity = storm.random.choice(
+        [
+            f"account/a{storm.random.randrange(8)}",
+            *model.POOL[:4],
+            "journal/j0",
+            *model.PAYERS[:2],
+            model.MEMBERS[0],
+        ]
+    )
     table, entity_id = entity.split("/")
     place = f"entity_id = '{entity_id}'"
     if storm.random.random() < 0.5:
-        place = f"shard = (SELECT shard FROM (SELECT shard FROM {table} WHERE {place} LIMIT 1) AS one) AND event_id > 0"
+        shard = f"SELECT shard FROM (SELECT shard FROM {table} WHERE {place} LIMIT 1) AS one"
+        place = f"shard = ({shard}) AND event_id > 0"
     seconds = storm.random.uniform(0.1, storm.random.choice([0.5, 3, 8]))
     await administer(
-        storm, "USE torture", "SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ", "BEGIN",
-        f"SELECT COUNT(*) FROM {table} WHERE {place} FOR UPDATE", f"DO sleep({seconds})", "ROLLBACK", patience=20)
+        storm,
+        "USE torture",
+        "SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ",
+        "BEGIN",
+        f"SELECT COUNT(*) FROM {table} WHERE {place} FOR UPDATE",
+        f"DO sleep({seconds})",
+        "ROLLBACK",
+        patience=20,
+    )
 
 
 async def lock_file(storm):
@@ -286,6 +324,13 @@ async def lock_file(storm):
 # Relative frequencies.
 OF_NODES = {kill_node: 5, freeze_node: 5, stop_node: 3, reload_handlers: 3}
 OF_RELAY = {meddle: 12, hold: 4, cut: 3, freeze_at_statement: 12}
-OF_SERVER = {kill_database: 3, freeze_database: 2, restart_database: 1, lose_host: 2, refuse_writes: 3, slow_disk: 5}
+OF_SERVER = {
+    kill_database: 3,
+    freeze_database: 2,
+    restart_database: 1,
+    lose_host: 2,
+    refuse_writes: 3,
+    slow_disk: 5,
+}
 OF_SESSIONS = {kill_connections: 4, kill_queries: 4, lock_rows: 5, part_replica: 3}
 OF_VITESS = {kill_tablet: 20, kill_gate: 10}

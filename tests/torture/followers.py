@@ -1,7 +1,9 @@
-"""Those who follow the feed, from token to token, on any node.
+"""Clients that follow the feed from token to token, on any node.
 
-Where a token is refused, they begin anew: what came along one chain of tokens is one entry in the history.
+A follower whose token is refused starts from scratch. Each chain of tokens is one entry in the
+history.
 """
+
 import asyncio
 import json
 import re
@@ -18,7 +20,14 @@ class Follower:
         self.begin()
 
     def begin(self):
-        self.chain = {**self.what, "after": 0, "events": [], "pages": [], "refused": None, "is_done": False}
+        self.chain = {
+            **self.what,
+            "after": 0,
+            "events": [],
+            "pages": [],
+            "refused": None,
+            "is_done": False,
+        }
         self.me.history.followers.append(self.chain)
         self.keep(None)
 
@@ -31,18 +40,29 @@ class Follower:
 
     def take(self, events):
         for event in events:
-            self.chain["events"].append({
-                "at": self.me.history.now(), "entity": client.entity_of(event),
-                "version": event["version"], "event_id": event["event_id"], "shard": event["shard"],
-                "id": event["command_id"], "mark": model.mark(event["state"]), "is_rejected": event["rejected"],
-            })
+            self.chain["events"].append(
+                {
+                    "at": self.me.history.now(),
+                    "entity": client.entity_of(event),
+                    "version": event["version"],
+                    "event_id": event["event_id"],
+                    "shard": event["shard"],
+                    "id": event["command_id"],
+                    "mark": model.mark(event["state"]),
+                    "is_rejected": event["rejected"],
+                }
+            )
 
     def refuse(self, text):
-        self.chain["refused"] = {"at": self.me.history.now(), "token_at": self.token_at, "text": text}
+        self.chain["refused"] = {
+            "at": self.me.history.now(),
+            "token_at": self.token_at,
+            "text": text,
+        }
         self.begin()
 
     async def follow(self, limit=100, wait="1s"):
-        """Page by page, up to the end of the log once that has ended."""
+        """Reads page by page, until the log is complete and has no more events."""
         me, since = self.me, None
         while True:
             is_ending = me.cluster.is_ending
@@ -56,7 +76,9 @@ class Follower:
                 page = json.loads(text)
                 self.take(page["events"])
                 self.keep(page["next_batch"])
-                if not waits and len(page["events"]) < limit:  # the end of the log, as it was when this was asked
+                if (
+                    not waits and len(page["events"]) < limit
+                ):  # the end of the log at the time of the request
                     self.chain["pages"].append([asked, len(self.chain["events"])])
                 if is_ending and not page["events"]:
                     self.chain["is_done"] = True
@@ -72,7 +94,7 @@ class Follower:
             await asyncio.sleep(0.2)
 
     async def stream(self):
-        """By server-sent events, as long as the run goes on."""
+        """Follows by server-sent events during the run, then by pages."""
         me = self.me
         while not me.cluster.is_ending:
             connection = client.Connection(me.cluster.nodes[me.any_node()].port)
@@ -102,15 +124,17 @@ class Follower:
 
 
 async def from_answers(cluster):
-    """Follows single entities, each from the token of an answer on."""
+    """Follows single entities, each from the token of a response."""
     me, following = Client(cluster, "asker"), []
     while len(following) < 3 and not cluster.is_stopping:
         entity = f"account/a{me.random.randrange(6)}"
-        told = await me.command(me.any_node(), entity, "deposit", {"amount": 1}, me.new_id())
-        if told.kind == "yes":
-            follower = Follower(Client(cluster, f"{entity} from {told.version}"), rejected=True, entity=entity)
-            follower.keep(re.search('"token":"([^"]+)"', told.answer)[1])
-            follower.chain.update(after=told.version, after_id=told.id)
+        attempt = await me.command(me.any_node(), entity, "deposit", {"amount": 1}, me.new_id())
+        if attempt.kind == "yes":
+            follower = Follower(
+                Client(cluster, f"{entity} from {attempt.version}"), rejected=True, entity=entity
+            )
+            follower.keep(re.search('"token":"([^"]+)"', attempt.answer)[1])
+            follower.chain.update(after=attempt.version, after_id=attempt.id)
             following.append(asyncio.create_task(follower.follow(20)))
         await cluster.until_ending(asyncio.sleep(cluster.seconds / 5))
     await asyncio.gather(*following)

@@ -1,8 +1,10 @@
-"""What was sent and answered, when, and by which node. The checker gets nothing else.
+"""The record of a run: requests, responses, faults and the final state. The checker reads only
+this.
 
-An answer is one of three things, and all rules stand on that: `yes` (200, or 422 rejected: recorded), `no` (any other
-refusal: this try did nothing) and `unknown` (504, or no whole answer: it may have happened).
+Each response has one of three kinds: `yes` (200, or 422 `rejected`: the command is recorded), `no`
+(any other error: this attempt did nothing) and `unknown` (504, or no complete response).
 """
+
 import json
 import time
 
@@ -13,7 +15,8 @@ LISTS = ["commands", "bundles", "faults", "failovers", "actions", "log", "task_c
 
 
 class Record(dict):
-    """What one list of a history holds, with its members as attributes. One that is missing is None."""
+    """A dictionary whose fields are attributes. A missing field is None."""
+
     __getattr__ = dict.get
     __setattr__ = dict.__setitem__
 
@@ -29,10 +32,10 @@ def verdict(status, code):
 
 
 def essence(text):
-    """What the answers to a command have in common, alone, in a line of bulk and in a bundle, byte for byte."""
+    """The bytes that all responses to a command share: alone, in bulk and in a bundle."""
     is_rejected = '"status":422' in text[:120]
     start = text.find('"code":"rejected"' if is_rejected else '"entity_type"')
-    return text[start:text.index('"', text.rindex('"token":"') + 9) + 1]
+    return text[start : text.index('"', text.rindex('"token":"') + 9) + 1]
 
 
 class History:
@@ -41,8 +44,8 @@ class History:
         for name, entries in self.lists.items():
             setattr(self, name, entries)
         self.began, self.epoch = time.monotonic(), time.time()
-        self.patience = 1  # how many times longer than usual things may take
-        self.newest = {}  # by entity: the highest version that was answered
+        self.patience = 1  # a factor for time limits
+        self.newest = {}  # by entity: the highest acknowledged version
 
     def text(self):
         return json.dumps({**self.lists, "patience": self.patience, "epoch": self.epoch})
@@ -55,20 +58,43 @@ class History:
         return time.monotonic() - self.began
 
     def command(
-            self, node, entity, command, request, command_id, began, status, text="", via="one", headers=None, **more):
-        """Records one try of one command, which ends now; gives the record."""
-        told = {}
+        self,
+        node,
+        entity,
+        command,
+        request,
+        command_id,
+        began,
+        status,
+        text="",
+        via="one",
+        headers=None,
+        **more,
+    ):
+        """Records an attempt of a command that ends now, and returns the record."""
+        attempt = {}
         try:
-            told = json.loads(text) if status else {}
+            attempt = json.loads(text) if status else {}
         except ValueError:
             status = 0
         if via == "bulk":
-            status = told.get("status", status)
-        code, version = told.get("code"), told.get("version")
+            status = attempt.get("status", status)
+        code, version = attempt.get("code"), attempt.get("version")
         kind = verdict(status, code)
         entry = Record(
-            entity=entity, command=command, request=request, id=command_id, node=node, via=via,
-            began=began, ended=self.now(), kind=kind, code=code, version=version, **more)
+            entity=entity,
+            command=command,
+            request=request,
+            id=command_id,
+            node=node,
+            via=via,
+            began=began,
+            ended=self.now(),
+            kind=kind,
+            code=code,
+            version=version,
+            **more,
+        )
         if kind == "yes":
             entry.answer = essence(text)
             self.newest[entity] = max(self.newest.get(entity, 0), version)
@@ -83,12 +109,18 @@ class History:
 
     def bundle(self, node, commands, began, status, text):
         """Records one attempt of a bundle, with those of its commands that write."""
-        told = json.loads(text) if status else {}
-        code = told.get("code")
+        attempt = json.loads(text) if status else {}
+        code = attempt.get("code")
         entry = Record(
             commands=[command[:4] for command in commands if command[3]],
- entities=[command[0] for command in commands], node=node, began=began, ended=self.now(), kind=verdict(status, code), code=code,
-            inner=told.get("problem", {}).get("code"))
+            entities=[command[0] for command in commands],
+            node=node,
+            began=began,
+            ended=self.now(),
+            kind=verdict(status, code),
+            code=code,
+            inner=attempt.get("problem", {}).get("code"),
+        )
         if status == 200:
             entry.answers = split_results(text)
         self.bundles.append(entry)
@@ -96,7 +128,7 @@ class History:
 
 
 def split_results(text):
-    """The answers of a bundle's commands, as they are written."""
+    """The responses to a bundle's commands, as text."""
     answers, place, decoder = [], len('{"results":['), json.JSONDecoder()
     while text[place - 1] != "]":
         result, end = decoder.raw_decode(text, place)

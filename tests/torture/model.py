@@ -57,13 +57,19 @@ def run(state, command, request, command_id):
     if command == "note":
         if request["text"] == "no":
             return state, refusal("no", "not this one", count=old.get("count", 0)), True
-        new["notes"] = (old.get("notes", []) + [{"id": command_id, "text": request["text"]}])[-NOTES_MAX:]
+        new["notes"] = (old.get("notes", []) + [{"id": command_id, "text": request["text"]}])[
+            -NOTES_MAX:
+        ]
         response = {"size": len(new["notes"])}
     else:
         sign = {"open": 1, "deposit": 1, "charge": -1, "touch": 0}[command]
         new["balance"] = old.get("balance", 0) + sign * (request or {}).get("amount", 0)
         if new["balance"] < 0:
-            return state, refusal("insufficient_funds", "balance too low", balance=old.get("balance")), True
+            return (
+                state,
+                refusal("insufficient_funds", "balance too low", balance=old.get("balance")),
+                True,
+            )
         response = {"balance": new["balance"]}
     new["count"] = old.get("count", 0) + 1
     new["chain"] = mix(old.get("chain", 7), command_id)

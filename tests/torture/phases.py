@@ -22,7 +22,9 @@ async def live(cluster):
         for number in range(count)
     ]
     faults = cluster.spawn(inject_faults(cluster))
-    operators = [cluster.spawn(operate(cluster, *one, faults)) for one in features.collect("ACTIONS")]
+    operators = [
+        cluster.spawn(operate(cluster, *one, faults)) for one in features.collect("ACTIONS")
+    ]
     await faults
     await asyncio.gather(*(hook(client_for(cluster, hook)) for hook in features.hooks("recover")))
     cluster.is_stopping = True
@@ -64,6 +66,8 @@ async def operate(cluster, action, mean_pause, faults):
     while not (await asyncio.wait([faults], timeout=pause))[0]:
         await attempt()
         pause = me.random.uniform(0, 2 * mean_pause)
+    while not cluster.is_stopping:
+        await asyncio.sleep(0.05)
     deadline = history.now() + cluster.time_limit
     while not succeeded or any(succeeded < one["back_at"] for one in history.failovers):
         if history.now() > deadline:

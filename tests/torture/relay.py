@@ -1,8 +1,9 @@
-"""Stands between the nodes and their database, and between the nodes: holds up, cuts, and changes servers.
+"""A proxy between the nodes and their database, and among the nodes. It delays, cuts and redirects.
 
-A process of its own, so that nothing else keeps it waiting. Its one argument says for each way where to listen and
-where to pass on to; orders come as lines of JSON, and what was done goes out in the same form.
+It is a separate process, so that the clients do not slow it down. Its argument gives the port and
+the target of each way. It reads orders and writes confirmations as lines of JSON.
 """
+
 import asyncio
 import json
 import re
@@ -29,11 +30,13 @@ class Way:
         self.fates = []  # (pattern, fate, seconds) for the next writes that match
         self.trap = None  # the pattern of the next statement to report and hold
         self.released = asyncio.Event()
-        self.cleared = 0  # how often all waiting was ended
+        self.cleared = 0  # counts the orders that end all delays
         self.connections = set()
 
     async def listen(self):
-        self.listener = await asyncio.start_server(self.serve, "127.0.0.1", self.port, limit=1 << 24)
+        self.listener = await asyncio.start_server(
+            self.serve, "127.0.0.1", self.port, limit=1 << 24
+        )
 
     async def serve(self, reader, writer):
         connection = (Session if self.name.startswith("db") else Pipe)(self, reader, writer)
@@ -67,7 +70,7 @@ class Way:
         if "cut" in order:
             for connection in self.connections:
                 connection.cut()
-        if order.get("listen") is False and self.listener:  # the port is another's from now on
+        if order.get("listen") is False and self.listener:  # a server takes over the port
             self.listener.close()
             self.listener = None
         if order.get("listen") and not self.listener:
@@ -119,8 +122,10 @@ class Pipe(Connection):
 
     async def run(self):
         server_reader, self.server = await asyncio.open_connection("127.0.0.1", self.way.target)
-        sides = {asyncio.create_task(self.pass_on("up", self.reader, self.server)),
-                 asyncio.create_task(self.pass_on("down", server_reader, self.writer))}
+        sides = {
+            asyncio.create_task(self.pass_on("up", self.reader, self.server)),
+            asyncio.create_task(self.pass_on("down", server_reader, self.writer)),
+        }
         _, others = await asyncio.wait(sides, return_when=asyncio.FIRST_COMPLETED)
         for task in others:
             task.cancel()
@@ -139,9 +144,10 @@ class Pipe(Connection):
 
 
 class Session(Connection):
-    """A connection to the database. Its server can be changed: the login and the settings are then repeated at the new
-    one, and so is a statement that has no answer yet. The client notices nothing."""
-    numbers = {}  # by the numbers that clients were told, which `KILL QUERY` names
+    """A connection to the database. If the server changes, the login, the settings and an
+    unanswered statement are repeated on the new one, and the client notices nothing."""
+
+    numbers = {}  # by the connection ids that clients know, for `KILL QUERY`
 
     def __init__(self, way, reader, writer):
         super().__init__(way, reader, writer)
@@ -155,26 +161,32 @@ class Session(Connection):
             await self.way.pass_trap(request[5:])
             await self.answer(request, *self.way.take_fate(request[5:]))
             if request[5:9] == b"SET ":
-                self.settings = [setting for setting in self.settings if setting != request] + [request]
+                self.settings = [setting for setting in self.settings if setting != request] + [
+                    request
+                ]
 
     async def reach(self):
-        """Connects to the server of the moment. Where there is none, one is being changed for another."""
+        """Connects to the current server, or waits while a failover is in progress."""
         while self.way.target is None:
             await asyncio.sleep(0.01)
         self.target = self.way.target
-        self.server_reader, self.server = await asyncio.open_connection("127.0.0.1", self.target, limit=1 << 24)
+        self.server_reader, self.server = await asyncio.open_connection(
+            "127.0.0.1", self.target, limit=1 << 24
+        )
         greeting = await wire.read_message(self.server_reader)
-        place = greeting.index(0, 5) + 1  # of the session's number, behind the server's version
-        self.number = int.from_bytes(greeting[place:place + 4], "little")
+        place = greeting.index(0, 5) + 1  # the connection id follows the version
+        self.number = int.from_bytes(greeting[place : place + 4], "little")
         if self.login:
             await wire.log_in(self.server_reader, self.server, self.login)
             for setting in self.settings:
                 self.server.write(setting)
                 await wire.read_answer(self.server_reader, self.has_middle)
             return
-        told = len(Session.numbers) + 1
-        Session.numbers[told] = self
-        self.writer.write(greeting[:place] + told.to_bytes(4, "little") + greeting[place + 4:])
+        session_id = len(Session.numbers) + 1
+        Session.numbers[session_id] = self
+        self.writer.write(
+            greeting[:place] + session_id.to_bytes(4, "little") + greeting[place + 4 :]
+        )
         self.login = await wire.read_message(self.reader)
         self.has_middle = not int.from_bytes(self.login[4:8], "little") & wire.WITHOUT_MIDDLE
         word = await wire.log_in(self.server_reader, self.server, self.login)
@@ -186,7 +198,7 @@ class Session(Connection):
         return wire.message(0, b"\x03KILL QUERY %d" % Session.numbers[int(request[16:])].number)
 
     async def next_request(self):
-        """What the client asks next. It hears at once where the server goes away meanwhile."""
+        """The client's next request. The connection breaks at once if the server goes away."""
         asked = asyncio.create_task(wire.read_message(self.reader))
         gone = asyncio.create_task(self.server_reader.read(1))
         await asyncio.wait({asked, gone}, return_when=asyncio.FIRST_COMPLETED)
@@ -209,14 +221,14 @@ class Session(Connection):
             await self.reach()
 
     async def answer(self, request, fate, seconds):
-        """Passes a statement on, and its answer back, unless something becomes of one of them."""
+        """Forwards a statement and its response, unless `fate` interferes."""
         if fate == "before":
             raise ConnectionResetError
         if fate in ("half", "at"):
-            self.server.write(request if fate == "at" else request[:len(request) // 2])
+            self.server.write(request if fate == "at" else request[: len(request) // 2])
             await asyncio.sleep(seconds / 1000)
             raise ConnectionResetError
-        if fate == "late":  # it still lands, whoever has stopped waiting
+        if fate == "late":  # it still commits, even if its sender has given up
             await self.way.wait(seconds)
         answer = await self.ask(request)
         if fate == "after":
@@ -242,7 +254,9 @@ async def main():
         await way.listen()
     tell(ready=True)
     orders = asyncio.StreamReader()
-    await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(orders), sys.stdin)
+    await asyncio.get_running_loop().connect_read_pipe(
+        lambda: asyncio.StreamReaderProtocol(orders), sys.stdin
+    )
     while line := await orders.readline():
         order = json.loads(line)
         await ways[order["name"]].obey(order)

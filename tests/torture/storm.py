@@ -1,14 +1,23 @@
-"""Faults that begin at random and overlap. Each undoes itself; all are over when a storm is."""
+"""Starts overlapping faults at random. Each fault undoes itself, at the latest when the storm
+ends."""
+
 import asyncio
 import random
 
 import faults
 from failover import fail_over
 
+OUTAGES = (*faults.OF_SERVER, *faults.OF_VITESS, fail_over)
+OVERLAPPING_MAX = 4
+
 
 class Storm:
     def __init__(self, cluster):
-        self.cluster, self.history, self.database = cluster, cluster.history, cluster.engine.database
+        self.cluster, self.history, self.database = (
+            cluster,
+            cluster.history,
+            cluster.engine.database,
+        )
         self.engine = cluster.engine
         self.trap_turn = asyncio.Lock()
         self.random = random.Random(f"{cluster.seed} storm")
@@ -39,14 +48,21 @@ class Storm:
     async def blow(self):
         kinds, end = self.kinds(), self.history.now() + self.cluster.seconds
         # Dense faults overlap more; sparse ones meet more work in progress.
-        gap = self.random.choice([0.5, 1, 2])
+        gap = self.random.choice([0.4, 0.7, 1.2])
         await asyncio.sleep(1.5)
         under_way = [asyncio.create_task(self.in_turn(self.certain()))]
         while self.history.now() < end:
             await asyncio.sleep(min(self.random.expovariate(1 / gap), 3 * gap))
             [fault] = self.random.choices(list(kinds), list(kinds.values()))
-            under_way.append(asyncio.create_task(self.one(fault)))
+            if self.has_room(fault, under_way):
+                under_way.append(asyncio.create_task(self.one(fault)))
         await self.calm_down(under_way)
+
+    def has_room(self, fault, under_way):
+        """A cluster that is down all the time does no work for faults to damage."""
+        if self.database_turn.locked() and fault in OUTAGES:
+            return False
+        return sum(not task.done() for task in under_way) < OVERLAPPING_MAX
 
     async def in_turn(self, kinds):
         for fault in kinds:
@@ -65,13 +81,13 @@ class Storm:
         entry["ended"] = self.history.now()
 
     async def sleep(self, least, most):
-        """A fault's length; cut short at the end of the storm."""
+        """Sleeps for the duration of a fault, or until the storm ends."""
         end = self.history.now() + self.random.uniform(least, most)
         while self.history.now() < end and not self.is_over:
             await asyncio.sleep(0.02)
 
     async def calm_down(self, under_way):
-        """Waits for what is under way, and puts right what is left."""
+        """Waits for the faults in progress, and undoes what they left."""
         self.is_over = True
         await asyncio.wait_for(asyncio.gather(*under_way), 90 * self.history.patience)
         if self.cluster.relay:

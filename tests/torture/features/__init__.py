@@ -13,7 +13,7 @@ A module defines the hooks that it needs, and is added to NAMES. `me` is a `clie
 - `async recover(me)`: runs right after the last fault, while clients are still active.
 - `async pending(me)`: describes what is not at rest yet, or returns None.
 - `async observe(me)`: records the final state in the history. It may run twice.
-- `check(history, events, wrong)`: calls `wrong(rule, text)` for each violation.
+- `check(history, events, report)`: calls `report(rule, text)` for each violation.
 - `figures(history, events)`: counts for the summary. A count of 0 fails the run.
 """
 
@@ -34,5 +34,7 @@ def hooks(name):
 def collect(name):
     """The entries of all lists, or the items of all dictionaries, with this name."""
     return [
-        entry for some in hooks(name) for entry in (some.items() if isinstance(some, dict) else some)
+        entry
+        for some in hooks(name)
+        for entry in (some.items() if isinstance(some, dict) else some)
     ]

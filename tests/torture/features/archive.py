@@ -1,4 +1,4 @@
-"""Events move to the archive all the time. No other feature may notice, so their checks cover it."""
+"""Events move to the archive all the time. The checks of the other features cover that."""
 
 import json
 
@@ -23,9 +23,10 @@ async def archived(engine):
 
 async def run_archive(me):
     node = me.any_node()
-    status, _, _ = await me.ask(node, "POST", "/v1/admin/archive/run")
-    is_listed, text, _ = await me.ask(node, "GET", "/v1/admin/archive/files")
-    return status in (200, 202) and is_listed == 200 and bool(json.loads(text)["files"])
+    # The run goes on without its caller.
+    await me.ask(node, "POST", "/v1/admin/archive/run", patience=600 if me.cluster.is_calm else 2)
+    status, text, _ = await me.ask(node, "GET", "/v1/admin/archive/files")
+    return status == 200 and bool(json.loads(text)["files"])
 
 
 ACTIONS = {run_archive: 8}

@@ -38,20 +38,29 @@ def requests(draw):
     return [
         (3, [charge, (payee, "deposit", {}, {"/amount": [0, "/amount"]})]),
         (8, conditional_transfer(member, payer, payee, draw.amount)),
-        (3, [(member, "may_pay"), (payer, "promise", draw.promise, {"/seen": [0, ""]}),
-             (second, "change", {"email": draw.email}), (payee, "payout", draw.payout)]),
+        (
+            3,
+            [
+                (member, "may_pay"),
+                (payer, "promise", draw.promise, {"/seen": [0, ""]}),
+                (second, "change", {"email": draw.email}),
+                (payee, "payout", draw.payout),
+            ],
+        ),
         (2, [(member, "leave"), (member, "join", draw.joining), (payer, "hold", draw.hold)]),
     ]
 
 
 async def transfers(me):
-    """Transfers: what one account loses others get."""
+    """Moves money between the modelled types, and retries at random."""
     random = me.random
     while not me.cluster.is_stopping:
         commands = transfer(me)
         for _ in range(random.choice([1, 6, 6])):
-            told = await me.bundle(me.any_node(), commands, random.choice([0.4, 2.0, 5.0, 12.0]))
-            is_done = told.inner == "rejected" or (told.kind == "yes" and random.random() < 0.9)
+            attempt = await me.bundle(me.any_node(), commands, random.choice([0.4, 2.0, 5.0, 12.0]))
+            is_done = attempt.inner == "rejected" or (
+                attempt.kind == "yes" and random.random() < 0.9
+            )
             if is_done or me.cluster.is_stopping:
                 break
             await asyncio.sleep(random.choice([0, 0.05, 0.5]))
@@ -88,20 +97,20 @@ def figures(history, events):
     return {"bundles": len(bundles), "conditions": sum(bool(seen(event)) for event in events.last)}
 
 
-def check(history, events, wrong):
-    check_bundles(history, events, wrong)
+def check(history, events, report):
+    check_bundles(history, events, report)
     newest, surplus, reported = {}, {}, 0
     for committed, _ in events.commits:
-        check_sizes(committed, wrong)
+        check_sizes(committed, report)
         for event in filter(seen, committed):
-            check_condition(event, committed, newest, wrong)
+            check_condition(event, committed, newest, report)
         for event in committed:
             newest[event.entity] = event
             if model.type_of(event.entity) == "payer":
                 surplus[event.entity] = money(event.state) - OPENING_BALANCE
         if (total := sum(surplus.values())) != reported:
             names = [(event.entity, event.version, event.command) for event in committed]
-            wrong("money", f"the total is off by {total} after {names}")
+            report("money", f"the total is off by {total} after {names}")
             reported = total
 
 
@@ -111,35 +120,46 @@ def money(state):
     return state.balance + state.paid + state.promised - state.credited + under_way
 
 
-def check_sizes(committed, wrong):
-    sizes = collections.Counter((event.bundle, event.bundle_size) for event in committed if event.bundle)
+def check_sizes(committed, report):
+    sizes = collections.Counter(
+        (event.bundle, event.bundle_size) for event in committed if event.bundle
+    )
     for (bundle, size), count in sizes.items():
         if count != size:
-            wrong("split", f"one commit has {count} of the {size} events of bundle {bundle}")
+            report("split", f"one commit has {count} of the {size} events of bundle {bundle}")
 
 
-def check_condition(event, committed, newest, wrong):
+def check_condition(event, committed, newest, report):
     member, version = f"member/{seen(event).member}", seen(event).version
     candidates = [newest.get(member), *(other for other in committed if other.entity == member)]
-    if not any(one and one.version == version and one.state and not one.state.blocked for one in candidates):
+    if not any(
+        one and one.version == version and one.state and not one.state.blocked for one in candidates
+    ):
         versions = [one and one.version for one in candidates]
-        wrong("condition", f"{event.entity} {event.id} relies on {member} version {version}, but was committed at {versions}")
+        report(
+            "condition",
+            f"{event.entity} {event.id} relies on {member} version {version}, "
+            f"but was committed at {versions}",
+        )
 
 
-def check_bundles(history, events, wrong):
-    """Whole or not at all, in the end and before each failover."""
+def check_bundles(history, events, report):
+    """Each bundle is whole or absent, in the final log and in what each failover lost."""
     for bundle in history.bundles:
         who = f"bundle {bundle.commands[0][3]} ({bundle.kind} {bundle.code})"
-        recorded = [events.by_command.get(key(entity, command_id), []) for entity, _, _, command_id in bundle.commands]
+        recorded = [
+            events.by_command.get(key(entity, command_id), [])
+            for entity, _, _, command_id in bundle.commands
+        ]
         last = [any(not event.failover for event in found) for found in recorded]
         if any(last) and not all(last):
-            wrong("half", f"{who}: in the log {last}")
+            report("half", f"{who}: in the log {last}")
         for failover in {event.failover for found in recorded for event in found if event.failover}:
             lost = [any(event.failover is failover for event in found) for found in recorded]
             if not all(lost):
-                wrong("half", f"{who}: taken back by a failover {lost}")
+                report("half", f"{who}: lost by a failover {lost}")
         if bundle.inner == "command-id-reused":
-            wrong("half", f"{who}: told that one of its ids is recorded by somebody else")
+            report("half", f"{who}: one of its ids is said to belong to another request")
 
 
 @plants("half")
@@ -147,7 +167,9 @@ def half_a_bundle(history):
     bundle = next(bundle for bundle in history.bundles if bundle.kind == "yes")
     bundle.kind = "unknown"
     [entity, _, _, command_id] = bundle.commands[0]
-    history.log[:] = [event for event in history.log if (event.entity, event.id) != (entity, command_id)]
+    history.log[:] = [
+        event for event in history.log if (event.entity, event.id) != (entity, command_id)
+    ]
 
 
 @plants("split")

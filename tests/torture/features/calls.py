@@ -43,7 +43,9 @@ class Provider:
             body = json.loads(await reader.readexactly(int(headers["content-length"])))
             call_id, version = headers["webhook-id"], int(headers["quokka-version"])
             status = self.decide(call_id)
-            self.cluster.history.calls.append(Record(id=call_id, version=version, body=body, status=status))
+            self.cluster.history.calls.append(
+                Record(id=call_id, version=version, body=body, status=status)
+            )
             if status == "silent":
                 await reader.read()  # until the node gives up
             elif status != "broken":
@@ -85,17 +87,19 @@ def tasks_of(events, option):
     ]
 
 
-def check(history, events, wrong):
+def check(history, events, report):
     final, lost = (
         {identity(event.version, options.body) for event, options in tasks_of(some, "to")}
         for some in (events.last, events.lost)
     )
-    repeated = {options.request.nonce for _, options in tasks_of(events.last + events.lost, "every")}
+    repeated = {
+        options.request.nonce for _, options in tasks_of(events.last + events.lost, "every")
+    }
     ids, origins, runs = (collections.defaultdict(set) for _ in range(3))
     for call in history.calls:
         body, made = call.body, identity(call.version, call.body)
         if made not in final and made not in lost:
-            wrong("call-without-event", str(call))
+            report("call-without-event", str(call))
         origin = (body.entity, body.name, body.nonce)
         ids[(*origin, body.planned if body.nonce in repeated else None)].add(call.id)
         origins[call.id].add(origin)
@@ -104,7 +108,7 @@ def check(history, events, wrong):
     for rule, groups in (("call-two-ids", ids), ("calls-one-id", origins), ("calls-one-id", runs)):
         for key, group in groups.items():
             if len(group) > 1:
-                wrong(rule, f"{key}: {group}")
+                report(rule, f"{key}: {group}")
 
 
 @plants("call-without-event")

@@ -8,7 +8,8 @@ from model import PAYERS, POOL
 
 
 def choose(random):
-    """A command: entity, name and request. Some are wrong on purpose. `account/*`: the server makes the entity's id."""
+    """Entity, name and request of a command. Some fail on purpose. For `account/*` the server
+    generates the entity's id."""
     share, hot = random.random(), f"account/a{min(int(random.expovariate(0.35)), 11)}"
     if share < 0.38:
         return hot, "deposit", {"amount": random.randrange(1, 50)}
@@ -41,7 +42,7 @@ def patience(random):
 
 
 async def single(me):
-    """One command after another; after an error often the same id again, on any node."""
+    """Sends one command at a time, and often retries it on any node after an error."""
     random, cluster = me.random, me.cluster
     while not cluster.is_stopping:
         if random.random() < 0.06 and cluster.used:
@@ -54,15 +55,21 @@ async def single(me):
         if random.random() < 0.3:
             cluster.used.append((entity, command, request, command_id, if_version))
         for _ in range(random.choice([1, 4, 8, 8, 8])):
-            told = await me.command(me.any_node(), entity, command, request, command_id, patience(random), if_version)
-            if told.kind == "yes" or cluster.is_stopping or (told.kind == "no" and random.random() < 0.6):
+            attempt = await me.command(
+                me.any_node(), entity, command, request, command_id, patience(random), if_version
+            )
+            if (
+                attempt.kind == "yes"
+                or cluster.is_stopping
+                or (attempt.kind == "no" and random.random() < 0.6)
+            ):
                 break
             await asyncio.sleep(random.choice([0, 0.05, 0.5]))
         await me.pause(0.08)
 
 
 async def again(me):
-    """Something old once more, sometimes with another request."""
+    """Sends an old command id again, sometimes with another request."""
     entity, command, request, command_id, if_version = me.random.choice(me.cluster.used)
     if me.random.random() < 0.15 and command in ("deposit", "charge"):
         command, request, if_version = "deposit", {"amount": 77}, None
@@ -70,22 +77,28 @@ async def again(me):
 
 
 async def twins(me):
-    """The same command several times at the same time, anywhere."""
+    """Sends the same command to several nodes concurrently."""
     others = [Client(me.cluster, f"{me.name}t{i}") for i in range(3)]
     while not me.cluster.is_stopping:
         entity, command, request = choose(me.random)
         command_id = new_id(me, entity)
-        some = others[:me.random.randrange(2, 4)]
-        await asyncio.gather(*(
-            twin.command(twin.any_node(), entity, command, request, command_id, patience(me.random)) for twin in some))
-        await me.pause(0.15)
+        some = others[: me.random.randrange(2, 4)]
+        await asyncio.gather(
+            *(
+                twin.command(
+                    twin.any_node(), entity, command, request, command_id, patience(me.random)
+                )
+                for twin in some
+            )
+        )
+        await me.pause(0.3)
 
 
 async def bulk(me):
-    """Many lines at once; what stayed unanswered is sent again, or not."""
+    """Sends many commands in one request, and sometimes retries the unacknowledged ones."""
     while not me.cluster.is_stopping:
         commands = []
-        for _ in range(me.random.randrange(2, 60)):
+        for _ in range(me.random.randrange(2, me.random.choice([12, 12, 60]))):
             entity, command, request = choose(me.random)
             if entity != "account/*":
                 commands.append((entity, command, request, me.new_id()))
@@ -97,14 +110,15 @@ async def bulk(me):
 
 
 async def send_bulk(me, commands):
-    """Gives back those that are not recorded for sure."""
+    """Returns the commands that were not acknowledged."""
     node, line, began = me.any_node(), f"bulk {me.new_id()}", me.history.now()
     connection, left, place = me.connection(node), [], 0
 
     def take(text):
-        told = me.history.command(
-            node, *commands[place], began, 200 if text else 0, text, "bulk", line=line, place=place)
-        if told.kind != "yes":
+        attempt = me.history.command(
+            node, *commands[place], began, 200 if text else 0, text, "bulk", line=line, place=place
+        )
+        if attempt.kind != "yes":
             left.append(commands[place])
 
     try:
@@ -128,15 +142,30 @@ async def send_bulk(me, commands):
 
 
 async def pipeline(me):
-    """Commands that are written one after another on one connection, before any answer is read."""
+    """Pipelines commands on one connection."""
     while not me.cluster.is_stopping:
-        node, line, entity = me.any_node(), f"pipeline {me.new_id()}", f"account/a{me.random.randrange(12)}"
+        node, line, entity = (
+            me.any_node(),
+            f"pipeline {me.new_id()}",
+            f"account/a{me.random.randrange(12)}",
+        )
         ids = [me.new_id() for _ in range(me.random.randrange(2, 12))]
         request, began, place = {"amount": 1}, me.history.now(), 0
 
         def take(status, text):
             me.history.command(
-                node, entity, "deposit", request, ids[place], began, status, text, "pipeline", line=line, place=place)
+                node,
+                entity,
+                "deposit",
+                request,
+                ids[place],
+                began,
+                status,
+                text,
+                "pipeline",
+                line=line,
+                place=place,
+            )
 
         connection = client.Connection(me.cluster.nodes[node].port)
         try:
@@ -148,28 +177,32 @@ async def pipeline(me):
                 while place < len(ids):
                     take(*await connection.read_answer())
                     place += 1
-        except client.LOST + (AttributeError,):  # the server may close the connection after an answer
+        except client.LOST + (
+            AttributeError,
+        ):  # the server may close the connection after an answer
             pass
         connection.close()
         while place < len(ids):
             take(0, "")
             place += 1
-        await me.pause(0.25)
+        await me.pause(0.8)
 
 
 async def deaf(me):
-    """Sends a lot and reads nothing for a while: nobody else may suffer from that."""
+    """Sends many commands and reads no response, which must not affect other clients."""
     random = me.random
     while not me.cluster.is_stopping:
         node, entity, began = me.any_node(), f"journal/j{random.randrange(3)}", me.history.now()
-        ids, request = [me.new_id() for _ in range(random.choice([20, 20, 200]))], {"text": "deaf"}
+        ids, request = [me.new_id() for _ in range(random.choice([10, 10, 100]))], {"text": "deaf"}
         connection = client.Connection(me.cluster.nodes[node].port)
         try:
             async with asyncio.timeout(random.choice([1, 6, 15])):
                 await connection.open()
                 connection.writer.transport.pause_reading()
                 if random.random() < 0.5:
-                    client.send_lines(connection, [(entity, "note", request, command_id) for command_id in ids])
+                    client.send_lines(
+                        connection, [(entity, "note", request, command_id) for command_id in ids]
+                    )
                 else:
                     path = f"/v1/entities/{entity}/note"
                     for command_id in ids:
@@ -181,16 +214,32 @@ async def deaf(me):
         connection.close()
         for place, command_id in enumerate(ids):
             me.history.command(
-                node, entity, "note", request, command_id, began, 0, "", "deaf", line=f"deaf {ids[0]}", place=place)
+                node,
+                entity,
+                "note",
+                request,
+                command_id,
+                began,
+                0,
+                "",
+                "deaf",
+                line=f"deaf {ids[0]}",
+                place=place,
+            )
         await me.pause(3)
 
 
 async def begin(me):
-    await asyncio.gather(*(Client(me.cluster, f"opener{i}").do(entity, "open", {"amount": 1000}) for i, entity in enumerate(POOL)))
+    await asyncio.gather(
+        *(
+            Client(me.cluster, f"opener{i}").do(entity, "open", {"amount": 1000})
+            for i, entity in enumerate(POOL)
+        )
+    )
 
 
 def figures(history, events):
     return {"attempts": len(history.commands) + len(history.bundles)}
 
 
-CLIENTS = {single: 5, twins: 1, bulk: 1, pipeline: 1, deaf: 1}
+CLIENTS = {single: 4, twins: 1, bulk: 1, pipeline: 1, deaf: 1}

@@ -27,7 +27,9 @@ async def erase_next(me):
 
 async def erase(me, entry):
     began = me.history.now()
-    status, _, _ = await me.ask(me.any_node(), "DELETE", f"/v1/entities/{entry.entity}", patience=20)
+    status, _, _ = await me.ask(
+        me.any_node(), "DELETE", f"/v1/entities/{entry.entity}", patience=20
+    )
     if status == 200:
         entry.update(began=began, done_at=me.history.now())
     return status == 200
@@ -88,18 +90,18 @@ def figures(history, events):
     return {"erasures": len(events.closed)}
 
 
-def check(history, events, wrong):
+def check(history, events, report):
     for table, entity_id in history.remains:
-        wrong("erased-remains", f"{table} still has rows of {entity_id}")
+        report("erased-remains", f"{table} still has rows of {entity_id}")
     for entry in history.erasures:
         if entry.done_at and entry.entity not in events.ever_closed:
-            wrong("not-erased", f"the erasure of {entry.entity} returned 200, but closed nothing")
+            report("not-erased", f"the erasure of {entry.entity} returned 200, but closed nothing")
         if (entry.status == 410) != (entry.entity in events.closed):
-            wrong("not-erased", f"reading {entry.entity} returns {entry.status}")
+            report("not-erased", f"reading {entry.entity} returns {entry.status}")
     for entity in events.closed:
         commands = [event.command for event in events.by_entity[entity]]
         if later := set(commands[commands.index("ERASED") :]) - {"ERASED"}:
-            wrong("after-erasure", f"{entity} has the events {later} after it was closed")
+            report("after-erasure", f"{entity} has the events {later} after it was closed")
 
 
 @plants("erased-remains")

@@ -12,8 +12,18 @@ from plants import HOT, plants
 
 LISTS = ["followers", "forwards", "backwards"]
 # What the feed must repeat of an event, by its names there.
-FIELDS = {"version": "version", "shard": "shard", "event_id": "event_id", "id": "command_id", "command": "command",
-          "request": "request", "response": "response", "is_rejected": "rejected", "handler": "handler_version", "tasks": "tasks"}
+FIELDS = {
+    "version": "version",
+    "shard": "shard",
+    "event_id": "event_id",
+    "id": "command_id",
+    "command": "command",
+    "request": "request",
+    "response": "response",
+    "is_rejected": "rejected",
+    "handler": "handler_version",
+    "tasks": "tasks",
+}
 
 
 async def begin(me):
@@ -26,23 +36,29 @@ async def observe(me):
 
     await me.cluster.state.following
     me.history.forwards[:] = [
-        {"entity": entity_of(event), "mark": model.mark(event["state"]), **{name: event.get(field) for name, field in FIELDS.items()}}
+        {
+            "entity": entity_of(event),
+            "mark": model.mark(event["state"]),
+            **{name: event.get(field) for name, field in FIELDS.items()},
+        }
         async for event in events("limit=1000")
     ]
-    me.history.backwards[:] = [[entity_of(event), event["version"]] async for event in events("limit=700&order=desc")]
+    me.history.backwards[:] = [
+        [entity_of(event), event["version"]] async for event in events("limit=700&order=desc")
+    ]
 
 
-def check(history, events, wrong):
+def check(history, events, report):
     for chain in history.followers:
         # The token of a lost command may skip events.
         if not (chain.after and events.was_lost(chain.entity, chain.after_id)):
-            check_chain(chain, events, events.answered, wrong)
+            check_chain(chain, events, events.answered, report)
     visible = [event for event in events.last if event.entity not in events.closed]
-    check_forwards(history, visible, wrong)
-    check_backwards(history, {event.entity: event for event in visible}, len(visible), wrong)
+    check_forwards(history, visible, report)
+    check_backwards(history, {event.entity: event for event in visible}, len(visible), report)
 
 
-def check_forwards(history, visible, wrong):
+def check_forwards(history, visible, report):
     """In the end the feed equals the log, across the archive and without erased entities."""
     names = ["entity", *FIELDS, "mark"]
     fed, logged = (
@@ -50,41 +66,54 @@ def check_forwards(history, visible, wrong):
         for some in (history.forwards, visible)
     )
     if fed != logged:
-        got, expected = next(pair for pair in zip([*fed, None], [*logged, None]) if pair[0] != pair[1])
-        wrong("feed", f"it has {str(got)[:180]} instead of {str(expected)[:180]}")
+        got, expected = next(
+            pair for pair in zip([*fed, None], [*logged, None]) if pair[0] != pair[1]
+        )
+        report("feed", f"it has {str(got)[:180]} instead of {str(expected)[:180]}")
 
 
-def check_backwards(history, newest, count, wrong):
+def check_backwards(history, newest, count, report):
     next_version = {entity: event.version for entity, event in newest.items()}
     for entity, version in history.backwards:
         if version != next_version.get(entity):
-            wrong("feed-back", f"backwards, {entity} version {version} comes in place of {next_version.get(entity)}")
+            report(
+                "feed-back",
+                f"backwards, {entity} version {version} instead of {next_version.get(entity)}",
+            )
             return
         next_version[entity] -= 1
     if len(history.backwards) != count:
-        wrong("feed-back", f"{len(history.backwards)} events backwards, {count} forwards")
+        report("feed-back", f"{len(history.backwards)} events backwards, {count} forwards")
 
 
-def check_chain(chain, events, answered, wrong):
+def check_chain(chain, events, answered, report):
     places, newest = {}, collections.defaultdict(int)
-    lost = {}  # by partition: the failover that took back what was followed there
-    kept = collections.defaultdict(int)  # by partition: the last event that was not taken back
+    lost = {}  # by partition: the failover that lost events which were delivered
+    kept = collections.defaultdict(int)  # by partition: the last event that was not lost
     for number, found in enumerate(chain.events):
         place, name = (found.entity, found.version), partition(found)
-        same = [event for event in events.by_place.get(place, [])
-                if all(event[field] == found[field] for field in ("event_id", "id", "mark", "is_rejected"))]
+        same = [
+            event
+            for event in events.by_place.get(place, [])
+            if all(
+                event[field] == found[field] for field in ("event_id", "id", "mark", "is_rejected")
+            )
+        ]
         if place in places:
-            wrong("feed-doubled", f"{chain.name}: {place} as number {places[place]} and {number}")
+            report("feed-doubled", f"{chain.name}: {place} as number {places[place]} and {number}")
             continue
         places[place] = number
         if not same:
-            wrong("feed-phantom", f"{chain.name}: {place} {found.id}, which the log does not have")
+            report("feed-phantom", f"{chain.name}: {place} {found.id}, which the log does not have")
             continue
         for what, order in ((found.entity, found.version), (name, found.event_id)):
             if order < newest[what]:
-                wrong("feed-order", f"{chain.name}: {place} {found.id} comes after {newest[what]} of {what}")
+                report(
+                    "feed-order",
+                    f"{chain.name}: {place} {found.id} comes after {newest[what]} of {what}",
+                )
             newest[what] = order
-        logs = {event.failover for event in same}  # those that it may be of: None is the last one
+        logs = {event.failover for event in same}  # None stands for the final log
         if None not in logs and name not in lost:
             lost[name] = logs.pop()
             is_whole = kept[name] <= lost[name].heads.get(name, 0)
@@ -92,26 +121,32 @@ def check_chain(chain, events, answered, wrong):
             is_whole = lost.get(name) in logs
         if logs == {None}:
             kept[name] = found.event_id
-        if not is_whole:  # which may happen until nodes know better; but then the chain has to end
+        if not is_whole:  # allowed until the nodes notice, but then the chain must end
             if chain.is_done or chain.events[-1].at > lost[name].known_at():
-                wrong("feed-went-on", f"{chain.name}: {place} {found.id} is not of the log that was followed before")
+                report(
+                    "feed-went-on",
+                    f"{chain.name}: {place} {found.id} is not of the log that was followed before",
+                )
             return
-    check_loss(chain, lost, wrong)
-    check_whole(chain, events, lost, places, newest, wrong)
-    check_pages(chain, events, answered, places, wrong)
+    check_loss(chain, lost, report)
+    check_whole(chain, events, lost, places, newest, report)
+    check_pages(chain, events, answered, places, report)
     if chain.refused:
-        check_refusal(chain, events, wrong)
+        check_refusal(chain, events, report)
     elif not chain.is_done:
-        wrong("feed-stuck", f"{chain.name}: did not come to its end: {chain.trouble}")
+        report("feed-stuck", f"{chain.name}: did not come to its end: {chain.trouble}")
 
 
-def check_loss(chain, lost, wrong):
-    """Who was given events that a failover took back has to hear of it soon."""
+def check_loss(chain, lost, report):
+    """A follower that received lost events must soon have its token refused."""
     for name, failover in lost.items():
         later = [found for found in chain.events if found.at > failover.known_at()]
         if later or chain.is_done:
-            wrong("feed-went-on", f"{chain.name}: was given events of {name} that were lost at {failover.lost_at:.1f} s"
-                                  f" and did not hear of it; {len(later)} more followed")
+            report(
+                "feed-went-on",
+                f"{chain.name}: got events of {name} that were lost at {failover.lost_at:.1f} s"
+                f" and was not refused; {len(later)} more followed",
+            )
             return
 
 
@@ -124,8 +159,8 @@ def is_due(chain, event, events):
     return model.type_of(event.entity) in chain.types
 
 
-def check_whole(chain, events, lost, places, newest, wrong):
-    """Nothing is left out before the last event of a partition; of a chain that came to its end, nothing at all."""
+def check_whole(chain, events, lost, places, newest, report):
+    """No event is skipped up to the last one received, or at all if the chain has finished."""
     expected = []
     for name, found in events.by_partition.items():
         end = math.inf if chain.is_done else newest.get(name, 0)
@@ -133,16 +168,26 @@ def check_whole(chain, events, lost, places, newest, wrong):
             end = min(end, lost[name].heads.get(name, 0))
         expected += [event for event in found if event.event_id <= end]
     for name, failover in lost.items():
-        expected += [event for event in failover.events if partition(event) == name and event.event_id <= newest[name]]
-    missed = [event for event in expected if is_due(chain, event, events) and (event.entity, event.version) not in places]
+        expected += [
+            event
+            for event in failover.events
+            if partition(event) == name and event.event_id <= newest[name]
+        ]
+    missed = [
+        event
+        for event in expected
+        if is_due(chain, event, events) and (event.entity, event.version) not in places
+    ]
     if missed:
         some = [(event.entity, event.version, event.event_id) for event in missed[:3]]
-        wrong("feed-skipped", f"{chain.name}: {len(missed)} events, such as {some}")
+        report("feed-skipped", f"{chain.name}: {len(missed)} events, such as {some}")
 
 
-def check_pages(chain, events, answered, places, wrong):
-    """A page that did not wait and is not full ends the log: it holds all that was answered before it was asked for."""
-    wanted = [(event.entity, event.version) for event in events.last if is_due(chain, event, events)]
+def check_pages(chain, events, answered, places, report):
+    """A page that did not wait and is not full has all events acknowledged before it."""
+    wanted = [
+        (event.entity, event.version) for event in events.last if is_due(chain, event, events)
+    ]
     wanted = sorted((answered[place], place) for place in wanted if place in answered)
     at = 0
     for asked, count in chain.pages:
@@ -150,17 +195,22 @@ def check_pages(chain, events, answered, places, wrong):
             place = wanted[at][1]
             at += 1
             if places.get(place, math.inf) >= count:
-                wrong("feed-late", f"{chain.name}: a page ended without {place}, which was answered before")
+                report(
+                    "feed-late",
+                    f"{chain.name}: a page ended without {place}, which was answered before",
+                )
                 return
 
 
-def check_refusal(chain, events, wrong):
-    """A token is good for ever, unless a failover has lost writes since."""
+def check_refusal(chain, events, report):
+    """A token stays valid, unless a failover has lost writes since."""
     refused = chain.refused
-    if not any(failover.lost_at < refused.at and refused.token_at < failover.known_at()
-               for failover in events.failovers):
+    if not any(
+        failover.lost_at < refused.at and refused.token_at < failover.known_at()
+        for failover in events.failovers
+    ):
         when = f"a token of {refused.token_at:.1f} s is refused at {refused.at:.1f} s"
-        wrong("feed-refused", f"{chain.name}: {when}: {refused.text}")
+        report("feed-refused", f"{chain.name}: {when}: {refused.text}")
 
 
 def follower(history):

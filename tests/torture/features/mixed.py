@@ -43,9 +43,9 @@ async def client(me):
             commands = me.random.choice(acknowledged[-me.random.choice([3, 100_000]) :])
         else:
             commands = choose(me)
-        if (await me.submit(commands, me.random.choice([1.0, 2.0, 5.0]))).kind == "yes":
+        if (await me.submit(commands, me.random.choice([1.0, 3.0, 5.0, 5.0]))).kind == "yes":
             acknowledged.append(commands)
         await me.pause(0.08)
 
 
-CLIENTS = {client: 8}
+CLIENTS = {client: 10}

@@ -20,9 +20,17 @@ async def read_entity(me, entries, entity, query="", **more):
     status, text, _ = await me.ask(node, "GET", f"/v1/entities/{entity}{query}")
     if status in (200, 404):
         document = json.loads(text) if status == 200 else {}
-        entries.append(Record(
-            entity=entity, node=node, began=began, ended=me.history.now(), version=document.get("version"),
-            mark=model.mark(document.get("state")), **more))
+        entries.append(
+            Record(
+                entity=entity,
+                node=node,
+                began=began,
+                ended=me.history.now(),
+                version=document.get("version"),
+                mark=model.mark(document.get("state")),
+                **more,
+            )
+        )
 
 
 async def look_up(me, entity, command_id):
@@ -32,9 +40,18 @@ async def look_up(me, entity, command_id):
     if status:
         code = json.loads(text).get("code")
         kind = verdict(status, code)
-        me.history.lookups.append(Record(
-            entity=entity, id=command_id, node=node, began=began, ended=me.history.now(), kind=kind, code=code,
-            answer=essence(text) if kind == "yes" else None))
+        me.history.lookups.append(
+            Record(
+                entity=entity,
+                id=command_id,
+                node=node,
+                began=began,
+                ended=me.history.now(),
+                kind=kind,
+                code=code,
+                answer=essence(text) if kind == "yes" else None,
+            )
+        )
 
 
 async def reader(me):
@@ -47,18 +64,35 @@ async def reader(me):
                 await look_up(me, entity, command_id)
         else:
             entity = random.choice([HOT, "account/a1", *random.sample(list(newest), 2)])
-            version = random.randrange(1, newest[entity] + 1) if share > 0.8 and entity in newest else None
-            await read_entity(me, me.history.reads, entity, f"?version={version}" if version else "", wanted=version)
+            version = (
+                random.randrange(1, newest[entity] + 1)
+                if share > 0.8 and entity in newest
+                else None
+            )
+            await read_entity(
+                me,
+                me.history.reads,
+                entity,
+                f"?version={version}" if version else "",
+                wanted=version,
+            )
         await me.pause(0.05)
 
 
 async def replica_reader(me):
     """Reads with the token of a recent command, which the replica may or may not have yet."""
     while not me.cluster.is_stopping:
-        told = me.random.choice(me.history.commands[-me.random.choice([1, 1, 10, 100]):])
-        if told.kind == "yes" and told.entity != "account/*":
-            query = "?min=" + re.search('"token":"([^"]+)"', told.answer)[1]
-            await read_entity(me, me.history.replica_reads, told.entity, query, id=told.id, least=told.version)
+        attempt = me.random.choice(me.history.commands[-me.random.choice([1, 1, 10, 100]) :])
+        if attempt.kind == "yes" and attempt.entity != "account/*":
+            query = "?min=" + re.search('"token":"([^"]+)"', attempt.answer)[1]
+            await read_entity(
+                me,
+                me.history.replica_reads,
+                attempt.entity,
+                query,
+                id=attempt.id,
+                least=attempt.version,
+            )
         await me.pause(0.05)
 
 
@@ -74,21 +108,30 @@ async def observe(me):
     ]
     history.histories[:] = [
         [entity, event["version"], event["event_id"], event["command_id"]]
-        for entity in HISTORIES if entity in dict(history.listed)
+        for entity in HISTORIES
+        if entity in dict(history.listed)
         async for event in me.pages(f"/v1/entities/{entity}/events?limit=500", "events", "after")
     ]
     history.final.clear()
     for entity, version in history.listed:
         for node in range(me.cluster.size) if version > 1 else [me.any_node()]:
             status, document = await me.read(node, f"/v1/entities/{entity}")
-            history.final.append(Record(
-                entity=entity, node=node, status=status, version=document.get("version"), mark=model.mark(document.get("state"))))
+            history.final.append(
+                Record(
+                    entity=entity,
+                    node=node,
+                    status=status,
+                    version=document.get("version"),
+                    mark=model.mark(document.get("state")),
+                )
+            )
 
 
 class Shown:
-    """By entity: from when on nobody may see less than which version. What a failover took back binds up to then."""
+    """By entity: the versions that clients have seen, and when. A lost version binds later reads
+    only until its failover."""
 
-    def __init__(self, history, events, tries):
+    def __init__(self, history, events, attempts):
         found = collections.defaultdict(lambda: collections.defaultdict(list))
 
         def add(entity, at, of, what):
@@ -96,10 +139,15 @@ class Shown:
                 end = min(event.until for event in of)
                 found[entity][end].append((at, of[0].version, what))
 
-        for of_command in tries.values():
-            for told in of_command:
-                if told.events:
-                    add(told.events[0].entity, told.ended, told.events, f"the answer to {told.id}")
+        for of_command in attempts.values():
+            for attempt in of_command:
+                if attempt.events:
+                    add(
+                        attempt.events[0].entity,
+                        attempt.ended,
+                        attempt.events,
+                        f"the answer to {attempt.id}",
+                    )
         for follower in history.followers:
             for event in follower.events:
                 of = events.shown(event.entity, event.version, event.mark)
@@ -122,7 +170,7 @@ class Shown:
         return times, highest
 
     def least(self, entity, began, ended):
-        """The version that somebody who asked from then to then must at least have seen, and what had shown it."""
+        """The lowest version that a read in this interval may return, and what showed it."""
         least = (0, None)
         for end, (times, highest) in self.found.get(entity, {}).items():
             place = bisect.bisect_left(times, began)
@@ -131,96 +179,144 @@ class Shown:
         return least
 
 
-def check(history, events, wrong):
-    tries = events.tries
-    check_final(history, events, wrong)
+def check(history, events, report):
+    attempts = events.attempts
+    check_final(history, events, report)
     for read in history.replica_reads:
-        check_replica_read(read, events, wrong)
-    check_commands(events, tries, wrong)
-    shown = Shown(history, events, tries)
+        check_replica_read(read, events, report)
+    check_commands(events, attempts, report)
+    shown = Shown(history, events, attempts)
     for read in history.reads:
-        check_read(read, events, shown, wrong)
-    for told in history.commands:
-        if told.code not in ("entity-not-found", "version-mismatch"):
+        check_read(read, events, shown, report)
+    for attempt in history.commands:
+        if attempt.code not in ("entity-not-found", "version-mismatch"):
             continue
-        least, what = shown.least(told.entity, told.began, told.ended)
-        if not told.version and events.may_be_absent(told.entity, least):
+        least, what = shown.least(attempt.entity, attempt.began, attempt.ended)
+        if not attempt.version and events.may_be_absent(attempt.entity, least):
             continue
-        if (told.version or 0) < least or (told.version and told.version == told.if_version):
-            wrong("untrue", f"{told.entity} {told.id}: node {told.node} says {told.code} (version {told.version}), "
-                            f"though {what} had shown version {least}")
+        if (attempt.version or 0) < least or (
+            attempt.version and attempt.version == attempt.if_version
+        ):
+            report(
+                "untrue",
+                f"{attempt.entity} {attempt.id}: node {attempt.node} says {attempt.code} "
+                f"(version {attempt.version}), "
+                f"though {what} had shown version {least}",
+            )
 
 
-def check_commands(events, tries, wrong):
+def check_commands(events, attempts, report):
     """A command that had returned before another one began comes before it."""
     for entity, found in events.by_entity.items():
         latest, of = -math.inf, None
         for event in found:
-            of_command = tries.get(key(entity, event.id), [])
-            began = min((told.began for told in of_command if told.kind != "no"), default=-math.inf)
-            ended = min((told.ended for told in of_command if until(told) == math.inf), default=math.inf)
+            of_command = attempts.get(key(entity, event.id), [])
+            began = min(
+                (attempt.began for attempt in of_command if attempt.kind != "no"), default=-math.inf
+            )
+            ended = min(
+                (attempt.ended for attempt in of_command if until(attempt) == math.inf),
+                default=math.inf,
+            )
             if ended < latest:
-                wrong("real-time", f"{entity}: {event.id} (version {event.version}) had returned "
-                                   f"{latest - ended:.4f} s before {of} began")
+                report(
+                    "real-time",
+                    f"{entity}: {event.id} (version {event.version}) had returned "
+                    f"{latest - ended:.4f} s before {of} began",
+                )
             if began > latest:
                 latest, of = began, f"{event.id} (version {event.version})"
 
 
-def check_read(read, events, shown, wrong):
+def check_read(read, events, shown, report):
     entity, version, wanted = read.entity, read.version, read.wanted
     least, what = shown.least(entity, read.began, read.ended)
-    if version and not any(could_be_read(event, read.began) for event in events.shown(entity, version, read.mark)):
-        wrong("read", f"{entity} version {version}: node {read.node} showed a state that is not the log's")
+    if version and not any(
+        could_be_read(event, read.began) for event in events.shown(entity, version, read.mark)
+    ):
+        report(
+            "read",
+            f"{entity} version {version}: node {read.node} showed a state that is not the log's",
+        )
     if wanted:
-        was_there = wanted <= least and entity not in events.ever_closed and all(event.mark is not None for event in events.by_place.get((entity, wanted), []))
+        was_there = (
+            wanted <= least
+            and entity not in events.ever_closed
+            and all(event.mark is not None for event in events.by_place.get((entity, wanted), []))
+        )
         if version != wanted and (version or was_there):
-            wrong("stale", f"{entity} at version {wanted}: node {read.node} says {version}, "
-                           f"though {what} had shown version {least}")
+            report(
+                "stale",
+                f"{entity} at version {wanted}: node {read.node} says {version}, "
+                f"though {what} had shown version {least}",
+            )
     elif (version or 0) < least and (version or not events.may_be_absent(entity, least)):
-        wrong("stale", f"{entity}: node {read.node} shows version {version}, though {what} had shown version {least}")
+        report(
+            "stale",
+            f"{entity}: node {read.node} shows version {version}, "
+            f"though {what} had shown version {least}",
+        )
 
 
-def check_replica_read(read, events, wrong):
+def check_replica_read(read, events, report):
     """A replica may show what a failover has lost, so any log will do."""
     what = f"{read.entity}: node {read.node} shows version {read.version}"
     if read.version and not events.shown(read.entity, read.version, read.mark):
-        wrong("read", f"{what} with a state that is not the log's")
-    is_stale = read.version < read.least if read.version else not events.may_be_absent(read.entity, read.least)
+        report("read", f"{what} with a state that is not the log's")
+    is_stale = (
+        read.version < read.least
+        if read.version
+        else not events.may_be_absent(read.entity, read.least)
+    )
     if is_stale and not events.was_lost(read.entity, read.id):
-        wrong("stale-replica", f"{what} for the token of version {read.least}")
+        report("stale-replica", f"{what} for the token of version {read.least}")
 
 
-def check_final(history, events, wrong):
+def check_final(history, events, report):
     newest = {entity: found[-1] for entity, found in events.by_entity.items()}
     for found in history.final:
         event = newest.get(found.entity)
-        if not event or (found.status, found.version, found.mark) != (200, event.version, event.mark):
-            wrong("final", f"node {found.node} shows {found.entity} at version {found.version} ({found.status}), "
-                           f"the log at {event and event.version}")
-    there = sorted([entity, event.version] for entity, event in newest.items() if event.mark is not None)
+        if not event or (found.status, found.version, found.mark) != (
+            200,
+            event.version,
+            event.mark,
+        ):
+            report(
+                "final",
+                f"node {found.node} shows {found.entity} at version {found.version} "
+                f"({found.status}), "
+                f"the log at {event and event.version}",
+            )
+    there = sorted(
+        [entity, event.version] for entity, event in newest.items() if event.mark is not None
+    )
     if sorted(history.listed) != there:
-        wrong("list", f"{len(history.listed)} entities are listed, {len(there)} are there")
+        report("list", f"{len(history.listed)} entities are listed, {len(there)} are there")
     for entity in {found[0] for found in history.histories}:
-        expected = [[entity, event.version, event.event_id, event.id] for event in events.by_entity[entity]]
+        expected = [
+            [entity, event.version, event.event_id, event.id] for event in events.by_entity[entity]
+        ]
         if [found for found in history.histories if found[0] == entity] != expected:
-            wrong("history", f"{entity}: its own history is not what the feed tells of it")
+            report("history", f"{entity}: its own history is not what the feed tells of it")
 
 
 @plants("real-time")
 def wrong_order_in_time(history):
-    late = max(answered(history, entity=HOT, via="one"), key=lambda told: told.version)
+    late = max(answered(history, entity=HOT, via="one"), key=lambda attempt: attempt.version)
     late.began, late.ended = 0.001, 0.002
 
 
 @plants("untrue")
 def untrue_refusal(history):
-    told = answered(history, entity=HOT)[-1]
-    history.commands.append(Record(refusal(told), id="nobody"))
+    attempt = answered(history, entity=HOT)[-1]
+    history.commands.append(Record(refusal(attempt), id="nobody"))
 
 
 @plants("stale")
 def old_read(history):
-    next(read for read in reversed(history.reads) if (read.version or 0) > 20 and not read.wanted).version -= 15
+    next(
+        read for read in reversed(history.reads) if (read.version or 0) > 20 and not read.wanted
+    ).version -= 15
 
 
 @plants("history")

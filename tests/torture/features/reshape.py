@@ -1,5 +1,7 @@
 """While handlers are reloaded, each document passes through each function of `reshape` once."""
 
+import asyncio
+
 import model
 from plants import first_event, plants
 
@@ -12,23 +14,23 @@ async def begin(me):
 
 
 async def reload(me):
-    """Deploys new files to all nodes, and reloads one or all of them."""
-    cluster = me.cluster
-    cluster.state.code["build"] += 1
+    """Deploys new files to all nodes, and reloads one or all of them. A new `level` migrates the
+    documents; it and a new `spelling` rebuild the index of unique values."""
+    cluster, code = me.cluster, me.cluster.state.code
+    changes = ["build"] if cluster.is_stopping else ["build", "level", "spelling"]
+    code[me.random.choice(changes) if code["level"] else "level"] += 1
     for entity_type in model.MIGRATED:
-        source = model.migrated_source(entity_type, **cluster.state.code)
         for node in cluster.nodes:
-            node.write_module(entity_type, source)
+            node.write_module(entity_type, model.migrated_source(entity_type, **code))
+    path, patience = "/v1/admin/handlers/reload", 60 if cluster.is_stopping else 12
     nodes = me.random.sample(range(cluster.size), me.random.choice([1, cluster.size]))
-    return 200 in [(await me.ask(node, "POST", "/v1/admin/handlers/reload"))[0] for node in nodes]
+    responses = await asyncio.gather(
+        *(me.ask(node, "POST", path, patience=patience) for node in nodes)
+    )
+    return any(status == 200 for status, _, _ in responses)
 
 
-async def migrate(me):
-    me.cluster.state.code["level"] += 1
-    return await reload(me)
-
-
-ACTIONS = {reload: 10, migrate: 8}
+ACTIONS = {reload: 3}
 
 
 async def pending(me):
@@ -47,7 +49,7 @@ def figures(history, events):
     return {"migrations": max(event.shape for event in events.last)}
 
 
-def check(history, events, wrong):
+def check(history, events, report):
     shapes = dict(history.shapes)
     for entity, found in events.by_entity.items():
         if model.type_of(entity) not in model.MIGRATED:
@@ -55,10 +57,10 @@ def check(history, events, wrong):
         for event in found:
             if event.state and not event.is_rejected and event.state.level != event.shape:
                 what = f"{entity} version {event.version} has shape {event.shape}"
-                wrong("reshape", f"{what}, but passed through {event.state.level} functions")
+                report("reshape", f"{what}, but passed through {event.state.level} functions")
         state, shape = found[-1].state, shapes.get(model.type_of(entity), 0)
         if state and state.level != shape:
-            wrong("unmigrated", f"{entity} ends with shape {state.level} instead of {shape}")
+            report("unmigrated", f"{entity} ends with shape {state.level} instead of {shape}")
 
 
 @plants("reshape")

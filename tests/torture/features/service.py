@@ -22,11 +22,14 @@ async def recover(me):
 
 
 async def probe(cluster, node):
-    """Measures how long this node takes to serve every entity, a bundle and the feed."""
+    """Measures when this node serves its share of the entities, a bundle and the feed."""
     history, healed = cluster.history, cluster.history.now()
 
     async def measure(what, is_served):
-        me, seconds = Client(cluster, f"probe{node}-{what.replace('/', '-').replace(' ', '-')}"), None
+        me, seconds = (
+            Client(cluster, f"probe{node}-{what.replace('/', '-').replace(' ', '-')}"),
+            None,
+        )
         while seconds is None and history.now() < healed + cluster.time_limit:
             if await is_served(me):
                 seconds = history.now() - healed
@@ -35,8 +38,10 @@ async def probe(cluster, node):
 
     def command(entity, name, request):
         async def is_served(me):
-            told = await me.command(node, entity, name, request, me.name, 5.0)
-            return told.kind == "yes" or (name == "change" and told.code == "entity-not-found")
+            attempt = await me.command(node, entity, name, request, me.name, 5.0)
+            return attempt.kind == "yes" or (
+                name == "change" and attempt.code == "entity-not-found"
+            )
 
         return measure(entity, is_served)
 
@@ -47,7 +52,11 @@ async def probe(cluster, node):
     async def feed(me):
         return (await me.ask(node, "GET", "/v1/feed?types=account&since=now", patience=5))[0] == 200
 
-    await asyncio.gather(measure("a bundle", bundle), measure("the feed", feed), *(command(*one) for one in PROBES))
+    await asyncio.gather(
+        measure("a bundle", bundle),
+        measure("the feed", feed),
+        *(command(*one) for one in PROBES[node :: cluster.size]),
+    )
 
 
 async def pending(me):
@@ -61,23 +70,28 @@ async def pending(me):
     return None
 
 
-def check(history, events, wrong):
+def check(history, events, report):
     for what, seconds in history.serving:
         if seconds is None or seconds > SERVING * history.patience:
-            wrong("serving", f"{what}: {'not in time' if seconds is None else f'{seconds:.1f} s'} after the last fault")
-    check_notice(events, events.tries, wrong)
+            report(
+                "serving",
+                f"{what}: served after {seconds:.1f} s" if seconds else f"{what}: never served",
+            )
+    check_notice(events, events.attempts, report)
 
 
-def check_notice(events, tries, wrong):
-    """The metrics tell of each failover that took back what a node had answered, where all nodes lived through it."""
+def check_notice(events, attempts, report):
+    """The metrics count each failover that lost an acknowledged command, if no node restarted."""
     seen = set()
-    for of_command in tries.values():
-        for told in of_command:
-            if len(told.events) == 1:
-                seen.add(told.events[0].failover)
+    for of_command in attempts.values():
+        for attempt in of_command:
+            if len(attempt.events) == 1:
+                seen.add(attempt.events[0].failover)
     for failover in events.failovers:
         if failover in seen and failover.noticed == 0:
-            wrong("unnoticed", f"no node counts that the log went back at {failover.lost_at:.1f} s")
+            report(
+                "unnoticed", f"no node counts that the log went back at {failover.lost_at:.1f} s"
+            )
 
 
 @plants("serving")

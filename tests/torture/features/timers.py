@@ -11,7 +11,11 @@ import model
 from history import Record
 from plants import damages, first_event, plants
 
-STATEMENTS = ["^UPDATE `?quokka_tasks", "^SELECT .*options, answer", r"\(committed_at, .*quokka_tasks"]
+STATEMENTS = [
+    "^UPDATE `?quokka_tasks",
+    "^SELECT .*options, answer",
+    r"\(committed_at, .*quokka_tasks",
+]
 AIMS = ["aim_a", "aim_b"]
 FAR_MS = 3_600_000  # such timers are still pending when the run ends
 FIRING = re.compile(r"(\S+) (\S+) (\d+) (\d+)(?: next (\d+) missed \d+)?(?: (early|cancelled))? #")
@@ -28,8 +32,14 @@ def requests(draw):
     times = pick([{"in": draw.ms}] * 3 + [{"in": FAR_MS}, {"every": pick([700, 2000])}])
     target = pick([model.id_of(draw.payee)] * 2 + [None])
     aim = {"name": pick(AIMS), "to": target, "times": times, "nonce": draw.nonce}
-    changes = [{"run": "change", "request": one} for one in ({"email": draw.email}, {"blocked": False})]
-    later = {"name": pick(["soon_a", "soon_b"]), "ms": draw.ms, **pick([{"run": "leave"}, *changes])}
+    changes = [
+        {"run": "change", "request": one} for one in ({"email": draw.email}, {"blocked": False})
+    ]
+    later = {
+        "name": pick(["soon_a", "soon_b"]),
+        "ms": draw.ms,
+        **pick([{"run": "leave"}, *changes]),
+    }
     return [
         (5, [(draw.payer, "hold", draw.hold)]),
         (3, [(draw.payer, "confirm", {"name": draw.hold["name"]})]),
@@ -94,8 +104,8 @@ class Task:
     was_orphaned: bool = False  # its entity did not exist at some time
 
 
-def check(history, events, wrong):
-    tasks = Tasks(history, wrong)
+def check(history, events, report):
+    tasks = Tasks(history, report)
     for committed, changes in events.commits:
         tasks.fire(committed)
         for event in committed:
@@ -108,8 +118,8 @@ def check(history, events, wrong):
 class Tasks:
     """Follows the pending tasks from commit to commit."""
 
-    def __init__(self, history, wrong):
-        self.calls, self.wrong = history.calls, wrong
+    def __init__(self, history, report):
+        self.calls, self.report = history.calls, report
         self.pending, self.rows, self.closed = {}, {}, set()
 
     def fire(self, committed):
@@ -118,9 +128,11 @@ class Tasks:
         for event in committed:
             if fired := firing(event):
                 if fired.task in taken:
-                    self.wrong("task-twice", f"{event.id} takes a task that its commit took before")
+                    self.report(
+                        "task-twice", f"{event.id} takes a task that its commit took before"
+                    )
                 elif (*fired.task, event.entity) in ended:
-                    self.wrong("task-after-cancel", f"{event.id} follows the event that ended it")
+                    self.report("task-after-cancel", f"{event.id} follows the event that ended it")
                 else:
                     self.take(fired, event)
                 taken.add(fired.task)
@@ -128,9 +140,13 @@ class Tasks:
 
     def take(self, fired, event):
         task = self.pending.pop(fired.task, None)
-        if not task or task.event.version != fired.version or task.next not in (None, fired.planned):
+        if (
+            not task
+            or task.event.version != fired.version
+            or task.next not in (None, fired.planned)
+        ):
             pending = task and (task.event.version, task.next)
-            self.wrong("task-not-pending", f"{event.id} fired, but pending is {pending}")
+            self.report("task-not-pending", f"{event.id} fired, but pending is {pending}")
             return
         options = task.options
         if fired.next:
@@ -140,15 +156,17 @@ class Tasks:
         if "to" in options:
             responses = [(one.status, one.id) for one in self.calls if one.body == options.body]
             if (event.request.status, (event.request.body or {}).get("id")) not in responses:
-                self.wrong("call-response", f"{event.id} got {event.request}, not one of {responses}")
+                self.report(
+                    "call-response", f"{event.id} got {event.request}, not one of {responses}"
+                )
             return
         target = "/".join(options.on) if options.on else fired.task[0]
         expected = (target, options.run, options.request, "every" in options)
         if (event.entity, event.command, event.request, bool(fired.next)) != expected:
-            self.wrong("task-other", f"{event.id} ran {event.command} instead of {options}")
+            self.report("task-other", f"{event.id} ran {event.command} instead of {options}")
         due = max(fired.planned, task.event.micros / 1000 + options.get("in", options.every))
         if not fired.cause and event.micros / 1000 + 1 < due:
-            self.wrong("task-early", f"{event.id} ran {due - event.micros / 1000:.0f} ms early")
+            self.report("task-early", f"{event.id} ran {due - event.micros / 1000:.0f} ms early")
 
     def enter(self, event):
         if event.command == "ERASED":
@@ -174,7 +192,7 @@ class Tasks:
             return
         if not self.may_end_silently(key, task):
             what = "moved on" if after else "removed"
-            self.wrong("task-lost", f"{key} {task.options} was {what} without an event")
+            self.report("task-lost", f"{key} {task.options} was {what} without an event")
         if after:
             task.next = after.planned
         else:
@@ -194,7 +212,7 @@ class Tasks:
         if expected != self.rows:
             names = [(event.entity, event.version) for event in committed]
             difference = expected.items() ^ self.rows.items()
-            self.wrong("task-rows", f"after {names}, the table differs by {difference}")
+            self.report("task-rows", f"after {names}, the table differs by {difference}")
             self.rows = expected
 
 

@@ -22,16 +22,17 @@ async def observe(me):
     ]
 
 
-def check(history, events, wrong):
+def check(history, events, report):
     for tool in history.tools:
         if tool.code != 0:
-            wrong(tool.name, tool.output)
+            report(tool.name, tool.output)
 
 
 @damages("verify", "replay")
 async def changed_event(me):
     commands = [me.draft(payer, "touch") for payer in model.PAYERS[:2]]
     await me.submit(commands)
+    ids = tuple(command[3] for command in commands)
     await me.cluster.engine.rows(
-        f"UPDATE payer SET response = '1', bundle_size = 3 WHERE command_id = '{commands[0][3]}'"
+        f"UPDATE payer SET response = '1', bundle_size = 3 WHERE command_id IN {ids}"
     )

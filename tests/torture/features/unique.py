@@ -5,7 +5,6 @@ import hashlib
 import math
 
 import model
-from features import reshape
 from features.timers import firing
 from history import Record
 from plants import damages, first_event, plants
@@ -16,9 +15,11 @@ FIELDS = {"email": "email", "slot": "nick"}  # the field that decides each uniqu
 
 
 async def begin(me):
-    for member in ("member/first", "member/second"):
-        await me.do(member, "join", {"email": "taken", "team": "t0"})
-    await me.do(model.MEMBERS[0], "join", {"email": "e0", "team": "t0"})
+    def join(member, email):
+        return me.draft(member, "join", {"email": email, "team": "t0"})
+
+    await me.submit([join(member, f"e{number}") for number, member in enumerate(model.MEMBERS)])
+    await me.submit([join("member/refused", "e1")])
     await me.do(model.MEMBERS[0], "leave")
 
 
@@ -37,14 +38,6 @@ def requests(draw):
         (2, [(member, "leave")]),
         (2, swap),
     ]
-
-
-async def rebuild_index(me):
-    me.cluster.state.code["spelling"] += 1
-    return await reshape.reload(me)
-
-
-ACTIONS = {rebuild_index: 8}
 
 
 async def observe(me):
@@ -66,7 +59,7 @@ def figures(history, events):
     return {"not-unique": sum(map(is_refused, events.last))}
 
 
-def check(history, events, wrong):
+def check(history, events, report):
     holders, held, freed_by = collections.defaultdict(set), collections.defaultdict(set), {}
     committed_by = events.committed_by(events.last)
     for committed, _ in events.commits:
@@ -83,13 +76,13 @@ def check(history, events, wrong):
             for value in values_of(event.state):
                 if len(holders[value]) > 1:
                     who = f"{event.entity} version {event.version}"
-                    wrong("unique-twice", f"{sorted(holders[value])} hold {value} after {who}")
+                    report("unique-twice", f"{sorted(holders[value])} hold {value} after {who}")
             if is_refused(event):
-                check_refusal(history, events, event, holders, freed_by, wrong)
-    check_index(history, holders, wrong)
+                check_refusal(history, events, event, holders, freed_by, report)
+    check_index(history, holders, report)
 
 
-def check_refusal(history, events, event, holders, freed_by, wrong):
+def check_refusal(history, events, event, holders, freed_by, report):
     """Another member has held the value at some time since the command was first sent."""
     name = event.response.details.name
     request = event.request.body if event.command == "admitted" else event.request
@@ -97,26 +90,28 @@ def check_refusal(history, events, event, holders, freed_by, wrong):
     if fired := firing(event):
         since = -math.inf if fired.cause else fired.planned / 1000 - history.epoch
     else:
-        since = min(told.began for told in events.tries[event.entity, event.id])
-    may_be_lost = any(since < one.known_at() and not one.has_kept(event) for one in events.failovers)
+        since = min(attempt.began for attempt in events.attempts[event.entity, event.id])
+    may_be_lost = any(
+        since < one.known_at() and not one.has_kept(event) for one in events.failovers
+    )
     was_held = holders[value] - {event.entity} or (value in freed_by and freed_by[value] >= since)
     if not was_held and not may_be_lost:
-        wrong("unique-blocked", f"{event.entity} {event.id} was refused {value}, which was free")
+        report("unique-blocked", f"{event.entity} {event.id} was refused {value}, which was free")
 
 
-def check_index(history, holders, wrong):
+def check_index(history, holders, report):
     expected, shape = set(), dict(history.shapes).get("member")
     for (name, value), entities in holders.items():
         text = f'email\0"{value}"' if name == "email" else f'slot\0["{value}",{shape}]'
         digest = hashlib.sha256(text.encode()).hexdigest()[:32]
         expected |= {(digest, model.id_of(entity)) for entity in entities}
     if (rows := set(map(tuple, history.unique_rows))) != expected:
-        wrong("unique-index", f"missing rows: {expected - rows}; extra rows: {rows - expected}")
+        report("unique-index", f"missing rows: {expected - rows}; extra rows: {rows - expected}")
 
 
 @plants("unique-twice")
 def two_holders(history):
-    first_event(history, "join", entity=model.MEMBERS[0]).state.email = "taken"
+    first_event(history, "join", entity=model.MEMBERS[0]).state.email = "e1"
 
 
 @plants("unique-blocked")

@@ -114,7 +114,7 @@ def last_team_writes(life):
     return writes
 
 
-def check(history, events, wrong):
+def check(history, events, report):
     expected = expected_rows(events)
     found = {(view, key): row for view, key, row in history.view_rows}
     erased = {model.id_of(entity) for entity in events.closed}
@@ -122,10 +122,10 @@ def check(history, events, wrong):
         if (row := found.get((view, key))) != expected.get((view, key)):
             has_erased = erased.intersection(re.findall(r"\w+", f"{key} {row}"))
             text = f"{view}/{key} is {row} instead of {expected.get((view, key))}"
-            wrong("view-has-erased" if has_erased else "view", text)
+            report("view-has-erased" if has_erased else "view", text)
     for query in history.followed:
         if query.streamed != query.queried:
-            wrong("followed-view", f"it shows {query.streamed} instead of {query.queried}")
+            report("followed-view", f"it shows {query.streamed} instead of {query.queried}")
 
 
 @plants("view")
