@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import itertools
 import json
+import math
 import os
 import pathlib
 import random
@@ -124,6 +125,7 @@ class Cluster:
         self.history.patience = options.patience
         # For recovery after the faults. An overdue task may wait a minute for another node.
         self.time_limit = 70 + 10 * options.patience
+        self.deadline = math.inf  # for all of the recovery, so that a stuck run waits only once
         self.relay = None
         self.nodes, self.tasks, self.former_primaries = [], [], []
         self.is_stopping = False  # clients send no new commands
@@ -152,6 +154,10 @@ class Cluster:
     @property
     def is_ending(self):
         return self.ending.is_set()
+
+    @property
+    def is_overdue(self):
+        return self.history.now() > self.deadline
 
     async def until_ending(self, work):
         """Runs `work`, and cancels it once the log is complete."""

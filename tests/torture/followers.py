@@ -89,7 +89,7 @@ class Follower:
                 self.chain["trouble"] = f"{status} {text[:200]} by node {node}"
             if 400 <= status < 500:
                 self.refuse(self.chain["trouble"])
-            if since and me.history.now() > since + me.cluster.time_limit:
+            if since and me.history.now() > since + 10 * me.history.patience:
                 return
             await asyncio.sleep(0.2)
 

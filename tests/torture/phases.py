@@ -26,6 +26,7 @@ async def live(cluster):
         cluster.spawn(operate(cluster, *one, faults)) for one in features.collect("ACTIONS")
     ]
     await faults
+    cluster.deadline = cluster.history.now() + cluster.time_limit
     await asyncio.gather(*(hook(client_for(cluster, hook)) for hook in features.hooks("recover")))
     cluster.is_stopping = True
     await asyncio.gather(*clients, *operators)
@@ -68,9 +69,8 @@ async def operate(cluster, action, mean_pause, faults):
         pause = me.random.uniform(0, 2 * mean_pause)
     while not cluster.is_stopping:
         await asyncio.sleep(0.05)
-    deadline = history.now() + cluster.time_limit
     while not succeeded or any(succeeded < one["back_at"] for one in history.failovers):
-        if history.now() > deadline:
+        if cluster.is_overdue:
             history.problem("stuck", f"{me.name} does not succeed after the last fault")
             return
         await attempt()
@@ -81,13 +81,13 @@ async def come_to_rest(cluster):
     """Waits until no feature has pending work, and the log has stopped growing."""
     history, hooks = cluster.history, features.hooks("pending")
     clients = [client_for(cluster, hook) for hook in hooks]
-    deadline, heads, quiet_rounds = history.now() + cluster.time_limit, None, 0
+    heads, quiet_rounds = None, 0
     while quiet_rounds < QUIET_ROUNDS:
         pending = await asyncio.gather(*(hook(me) for hook, me in zip(hooks, clients)))
         pending = [text for text in pending if text]
         before, heads = heads, await failover.read_heads(cluster.engine)
         quiet_rounds = 0 if pending or heads != before else quiet_rounds + 1
-        if not quiet_rounds and history.now() > deadline:
+        if not quiet_rounds and before and cluster.is_overdue:
             for text in pending or ["the log keeps growing"]:
                 history.problem("not-at-rest", text)
             return

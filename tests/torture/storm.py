@@ -53,16 +53,13 @@ class Storm:
         under_way = [asyncio.create_task(self.in_turn(self.certain()))]
         while self.history.now() < end:
             await asyncio.sleep(min(self.random.expovariate(1 / gap), 3 * gap))
-            [fault] = self.random.choices(list(kinds), list(kinds.values()))
-            if self.has_room(fault, under_way):
+            # A cluster that is down all the time does no work for faults to damage.
+            is_down = self.database_turn.locked()
+            possible = [fault for fault in kinds if not (is_down and fault in OUTAGES)]
+            [fault] = self.random.choices(possible, [kinds[fault] for fault in possible])
+            if sum(not task.done() for task in under_way) < OVERLAPPING_MAX:
                 under_way.append(asyncio.create_task(self.one(fault)))
         await self.calm_down(under_way)
-
-    def has_room(self, fault, under_way):
-        """A cluster that is down all the time does no work for faults to damage."""
-        if self.database_turn.locked() and fault in OUTAGES:
-            return False
-        return sum(not task.done() for task in under_way) < OVERLAPPING_MAX
 
     async def in_turn(self, kinds):
         for fault in kinds:

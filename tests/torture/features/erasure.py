@@ -21,15 +21,19 @@ async def erase_next(me):
     for _ in range(me.random.choice([1, 3, 3])):
         if await erase(me, entry):
             return True
+        if me.cluster.is_stopping:
+            break
         await asyncio.sleep(0.3)
     return False
 
 
 async def erase(me, entry):
-    began = me.history.now()
-    status, _, _ = await me.ask(
-        me.any_node(), "DELETE", f"/v1/entities/{entry.entity}", patience=20
+    # A request may wait 30 seconds for the views. During the faults, callers give up earlier.
+    began, patience = me.history.now(), 60 if me.cluster.is_stopping else 10
+    status, text, _ = await me.ask(
+        me.any_node(), "DELETE", f"/v1/entities/{entry.entity}", patience=patience
     )
+    entry.response = f"{status} {text}"
     if status == 200:
         entry.update(began=began, done_at=me.history.now())
     return status == 200

@@ -314,9 +314,9 @@ def untrue_refusal(history):
 
 @plants("stale")
 def old_read(history):
-    next(
-        read for read in reversed(history.reads) if (read.version or 0) > 20 and not read.wanted
-    ).version -= 15
+    last = answered(history, entity=HOT)[-1]
+    times = {"began": last.ended + 1, "ended": last.ended + 2}
+    history.reads.append(Record(entity=HOT, node=0, version=last.version - 1, **times))
 
 
 @plants("history")

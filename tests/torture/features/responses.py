@@ -4,7 +4,7 @@ import collections
 import math
 
 import model
-from events import could_be_read, is_system, key, partition, until
+from events import NOTICE, could_be_read, is_system, key, partition, until
 from history import UNAVAILABLE, Record
 from plants import HOT, answered, last_event, plants, refusal
 
@@ -250,10 +250,8 @@ def wrong_mark(history):
 
 @plants("remembered", is_after_failover=True)
 def answered_from_memory(history):
-    attempt = history.commands[-1]
-    history.commands.append(
-        Record(attempt, began=attempt.began + 10, ended=attempt.ended + 10, is_replay=True)
-    )
+    later = history.failovers[0].back_at + NOTICE * history.patience + 1
+    history.commands.append(Record(history.commands[-1], began=later, ended=later, is_replay=True))
 
 
 @plants("if-match")

@@ -30,7 +30,7 @@ async def probe(cluster, node):
             Client(cluster, f"probe{node}-{what.replace('/', '-').replace(' ', '-')}"),
             None,
         )
-        while seconds is None and history.now() < healed + cluster.time_limit:
+        while seconds is None and not cluster.is_overdue:
             if await is_served(me):
                 seconds = history.now() - healed
             await asyncio.sleep(0.1)
