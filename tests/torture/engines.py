@@ -27,6 +27,10 @@ import wire
 class Engine:
     port = None
     database = None  # a `databases.Database`, if the engine has a primary and a replica
+    TABLES = "SHOW TABLES"
+
+    async def tables(self):
+        return [name for [name] in await self.rows(self.TABLES)]
 
     async def watch(self):
         pass
@@ -42,6 +46,7 @@ class SQLite(Engine):
     """SQLite has no binary log, so triggers copy each change into a table."""
 
     name = "sqlite"
+    TABLES = "SELECT name FROM sqlite_schema"
     CHANGES = "quokka_torture_changes"
 
     async def open(self, place):

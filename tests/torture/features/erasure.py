@@ -6,7 +6,6 @@
 import asyncio
 
 import model
-from client import Client
 from history import Record
 from plants import first_event, plants
 
@@ -29,13 +28,13 @@ async def erase_next(me):
 
 async def erase(me, entry):
     # A request may wait 30 seconds for the views. During the faults, callers give up earlier.
-    began, patience = me.history.now(), 60 if me.cluster.is_stopping else 10
+    patience = 60 if me.cluster.is_stopping else 10
     status, text, _ = await me.ask(
         me.any_node(), "DELETE", f"/v1/entities/{entry.entity}", patience=patience
     )
     entry.response = f"{status} {text}"
     if status == 200:
-        entry.update(began=began, done_at=me.history.now())
+        entry.done_at = me.history.now()
     return status == 200
 
 
@@ -58,22 +57,23 @@ async def remains(engine):
     return [row for row in rows if row[1] in closed]
 
 
+async def unfinished(engine):
+    """The stored steps of erasures. Earlier versions of quokka have no such table."""
+    if "quokka_erasures" not in await engine.tables():
+        return []
+    return await engine.rows("SELECT entity_id, step FROM quokka_erasures")
+
+
 async def pending(me):
-    """The nodes must empty the rows by themselves. Only then is an unconfirmed request repeated,
-    because its response is how a client learns that the last step is done."""
-    cluster, history = me.cluster, me.history
-    closed = await closed_ids(cluster.engine)
-    if left := [row for row in await remains(cluster.engine) if row[0] == "member"]:
+    """No request is repeated here: the nodes must finish an interrupted erasure by themselves."""
+    engine = me.cluster.engine
+    if left := await unfinished(engine) or await remains(engine):
         return f"erasures are not finished: {left}"
-    unconfirmed, since = [], max((one["back_at"] for one in history.failovers), default=0)
-    for entry in history.erasures:
-        if model.id_of(entry.entity) not in closed:
-            if not await is_whole(me, entry.entity):
-                return f"{entry.entity} is neither erased nor whole"
-        elif not entry.done_at or entry.began < since:
-            unconfirmed.append(entry)
-    done = await asyncio.gather(*(erase(Client(cluster, one.entity), one) for one in unconfirmed))
-    return None if all(done) else f"erasing fails for one of {unconfirmed}"
+    closed = await closed_ids(engine)
+    for entry in me.history.erasures:
+        if model.id_of(entry.entity) not in closed and not await is_whole(me, entry.entity):
+            return f"{entry.entity} is neither erased nor whole"
+    return None
 
 
 async def is_whole(me, entity):
