@@ -133,6 +133,7 @@ class Cluster:
         self.pace = 1  # a factor for the pauses of clients
         self.used = []  # commands that may be sent again
         self.state = history.Record()  # what features keep during the run
+        self.phases = {"start": 0}  # when each began
         self.nonces = itertools.count(1)
         self.choose()
 
@@ -169,6 +170,14 @@ class Cluster:
         finally:
             for task in tasks:
                 task.cancel()
+
+    def enter(self, phase):
+        self.phases[phase] = self.history.now()
+
+    def durations(self):
+        ends = [*self.phases.values(), self.history.now()][1:]
+        spans = zip(self.phases.items(), ends)
+        return ", ".join(f"{phase} {end - began:.0f} s" for (phase, began), end in spans)
 
     def spawn(self, work):
         """Runs `work` in the background, at most until the cluster stops."""

@@ -148,6 +148,7 @@ class Vitess(Engine):
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
+            start_new_session=True,
         )
         if ended.returncode:
             raise RuntimeError(f"vitess {command} failed: {ended.stderr[-2000:]}")

@@ -21,16 +21,19 @@ async def live(cluster):
         for kind, count in features.collect("CLIENTS")
         for number in range(count)
     ]
+    cluster.enter("faults")
     faults = cluster.spawn(inject_faults(cluster))
     operators = [
         cluster.spawn(operate(cluster, *one, faults)) for one in features.collect("ACTIONS")
     ]
     await faults
+    cluster.enter("recovery")
     cluster.deadline = cluster.history.now() + cluster.time_limit
     await asyncio.gather(*(hook(client_for(cluster, hook)) for hook in features.hooks("recover")))
     cluster.is_stopping = True
     await asyncio.gather(*clients, *operators)
     await come_to_rest(cluster)
+    cluster.enter("checks")
     cluster.ending.set()
     await observe(cluster)
     for task in cluster.tasks:
