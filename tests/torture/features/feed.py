@@ -90,6 +90,7 @@ def check_chain(chain, events, answered, report):
     places, newest = {}, collections.defaultdict(int)
     lost = {}  # by partition: the failover that lost events which were delivered
     kept = collections.defaultdict(int)  # by partition: the last event that was not lost
+    reached = collections.defaultdict(int)  # by partition: the last event of a known log
     for number, found in enumerate(chain.events):
         place, name = (found.entity, found.version), partition(found)
         same = [
@@ -114,6 +115,9 @@ def check_chain(chain, events, answered, report):
                 )
             newest[what] = order
         logs = {event.failover for event in same}  # None stands for the final log
+        if len(logs) > 1 and name not in lost:
+            continue  # it was lost and handled again alike, so it does not tell which log this is
+        reached[name] = found.event_id
         if None not in logs and name not in lost:
             lost[name] = logs.pop()
             is_whole = kept[name] <= lost[name].heads.get(name, 0)
@@ -129,7 +133,7 @@ def check_chain(chain, events, answered, report):
                 )
             return
     check_loss(chain, lost, report)
-    check_whole(chain, events, lost, places, newest, report)
+    check_whole(chain, events, lost, places, reached, report)
     check_pages(chain, events, answered, places, report)
     if chain.refused:
         check_refusal(chain, events, report)
@@ -159,11 +163,11 @@ def is_due(chain, event, events):
     return model.type_of(event.entity) in chain.types
 
 
-def check_whole(chain, events, lost, places, newest, report):
+def check_whole(chain, events, lost, places, reached, report):
     """No event is skipped up to the last one received, or at all if the chain has finished."""
     expected = []
     for name, found in events.by_partition.items():
-        end = math.inf if chain.is_done else newest.get(name, 0)
+        end = math.inf if chain.is_done else reached[name]
         if name in lost:
             end = min(end, lost[name].heads.get(name, 0))
         expected += [event for event in found if event.event_id <= end]
@@ -171,7 +175,7 @@ def check_whole(chain, events, lost, places, newest, report):
         expected += [
             event
             for event in failover.events
-            if partition(event) == name and event.event_id <= newest[name]
+            if partition(event) == name and event.event_id <= reached[name]
         ]
     missed = [
         event
