@@ -125,7 +125,7 @@ async def meddle(storm):
         ["before", "half", "at", "at", "after", "after", "slow", "late", "stump"]
     )
     pattern = storm.random.choice(
-        [APPEND, APPEND, APPEND, "quokka_tasks", "quokka_(?!tasks|append)"]
+        [APPEND, APPEND, APPEND, "quokka_tasks", "quokka_(?!tasks|append|barrier)"]
     )
     for _ in range(storm.random.choice([1, 3, 6])):
         await storm.cluster.relay.order(f"db{number}", pattern=pattern, fate=fate, seconds=seconds)

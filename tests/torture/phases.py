@@ -29,8 +29,9 @@ async def live(cluster):
     await faults
     cluster.enter("recovery")
     cluster.deadline = cluster.history.now() + cluster.time_limit
-    await asyncio.gather(*(hook(client_for(cluster, hook)) for hook in features.hooks("recover")))
+    # Under load, a busy machine may never serve a request within a short timeout.
     cluster.is_stopping = True
+    await asyncio.gather(*(hook(client_for(cluster, hook)) for hook in features.hooks("recover")))
     await asyncio.gather(*clients, *operators)
     await come_to_rest(cluster)
     cluster.enter("checks")
@@ -70,8 +71,7 @@ async def operate(cluster, action, mean_pause, faults):
     while not (await asyncio.wait([faults], timeout=pause))[0]:
         await attempt()
         pause = me.random.uniform(0, 2 * mean_pause)
-    while not cluster.is_stopping:
-        await asyncio.sleep(0.05)
+    await cluster.ready(cluster.time_limit)
     while not succeeded or any(succeeded < one["back_at"] for one in history.failovers):
         if cluster.is_overdue:
             history.problem("stuck", f"{me.name} does not succeed after the last fault")

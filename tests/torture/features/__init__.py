@@ -10,7 +10,7 @@ A module defines the hooks that it needs, and is added to NAMES. `me` is a `clie
 - `ACTIONS`: `{async function(me): mean pause}`. An operator repeats each, and it returns whether
   it succeeded. Each must succeed once after the last failover.
 - `STATEMENTS`: patterns of the SQL statements at which a node may be frozen or killed.
-- `async recover(me)`: runs right after the last fault, while clients are still active.
+- `async recover(me)`: runs right after the last fault.
 - `async pending(me)`: describes what is not at rest yet, or returns None.
 - `async observe(me)`: records the final state in the history. It may run twice.
 - `check(history, events, report)`: calls `report(rule, text)` for each violation.

@@ -3,7 +3,7 @@
 import json
 
 LISTS = ["archived"]
-STATEMENTS = ["INTO `?quokka_archive_files", "^DELETE .*`(account|payer|member)`"]
+STATEMENTS = ["INTO `?quokka_archive_files", "DELETE .*`(account|payer|member)`"]
 
 
 async def configure(cluster):

@@ -12,7 +12,7 @@ from history import Record
 from plants import damages, first_event, plants
 
 STATEMENTS = [
-    "^UPDATE `?quokka_tasks",
+    "UPDATE `?quokka_tasks",
     "^SELECT .*options, answer",
     r"\(committed_at, .*quokka_tasks",
 ]

@@ -10,7 +10,7 @@ from history import Record
 from plants import damages, first_event, plants
 
 LISTS = ["unique_rows"]
-STATEMENTS = ["^INSERT INTO `?quokka_unique"]
+STATEMENTS = ["INSERT INTO `?quokka_unique"]
 FIELDS = {"email": "email", "slot": "nick"}  # the field that decides each unique value
 
 

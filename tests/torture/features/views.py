@@ -15,7 +15,7 @@ LISTS = ["view_rows", "followed"]
 STATEMENTS = [
     r"^SELECT .*quokka_v\d",
     r"^SELECT .*quokka_v\d.*'g\d",
-    r"^(INSERT|UPDATE) .*quokka_v\d",
+    r"(INSERT|UPDATE) .*quokka_v\d",
     "INSERT INTO `quokka_views_offsets`",
 ]
 VIEWS = ("balances", "funds", "people", "teams", "trail")
