@@ -1,7 +1,9 @@
-"""Those who follow the feed, from token to token, on any node.
+"""Clients that follow the feed from token to token, on any node.
 
-Where a token is refused, they begin anew: what came along one chain of tokens is one entry in the history.
+A follower whose token is refused starts from scratch. Each chain of tokens is one entry in the
+history.
 """
+
 import asyncio
 import json
 import re
@@ -18,7 +20,14 @@ class Follower:
         self.begin()
 
     def begin(self):
-        self.chain = {**self.what, "after": 0, "events": [], "pages": [], "refused": None, "is_done": False}
+        self.chain = {
+            **self.what,
+            "after": 0,
+            "events": [],
+            "pages": [],
+            "refused": None,
+            "is_done": False,
+        }
         self.me.history.followers.append(self.chain)
         self.keep(None)
 
@@ -31,23 +40,34 @@ class Follower:
 
     def take(self, events):
         for event in events:
-            self.chain["events"].append({
-                "at": self.me.history.now(), "entity": f"{event['entity_type']}/{event['entity_id']}",
-                "version": event["version"], "event_id": event["event_id"], "shard": event["shard"],
-                "id": event["command_id"], "mark": model.mark(event["state"]), "is_rejected": event["rejected"],
-            })
+            self.chain["events"].append(
+                {
+                    "at": self.me.history.now(),
+                    "entity": client.entity_of(event),
+                    "version": event["version"],
+                    "event_id": event["event_id"],
+                    "shard": event["shard"],
+                    "id": event["command_id"],
+                    "mark": model.mark(event["state"]),
+                    "is_rejected": event["rejected"],
+                }
+            )
 
     def refuse(self, text):
-        self.chain["refused"] = {"at": self.me.history.now(), "token_at": self.token_at, "text": text}
+        self.chain["refused"] = {
+            "at": self.me.history.now(),
+            "token_at": self.token_at,
+            "text": text,
+        }
         self.begin()
 
-    async def follow(self, limit=100, wait="2s"):
-        """Page by page, up to the end of the log once that has ended."""
+    async def follow(self, limit=100, wait="1s"):
+        """Reads page by page, until the log is complete and has no more events."""
         me, since = self.me, None
         while True:
             is_ending = me.cluster.is_ending
             since = since or (is_ending and me.history.now())
-            waits = wait and not is_ending
+            waits, limit = wait and not is_ending, 1000 if is_ending else limit
             path = f"{self.path()}&limit={limit}" + (f"&timeout={wait}" if waits else "")
             path += f"&since={self.token}" if self.token else ""
             node, asked = me.any_node(), me.history.now()
@@ -56,7 +76,9 @@ class Follower:
                 page = json.loads(text)
                 self.take(page["events"])
                 self.keep(page["next_batch"])
-                if not waits and len(page["events"]) < limit:  # the end of the log, as it was when this was asked
+                if (
+                    not waits and len(page["events"]) < limit
+                ):  # the end of the log at the time of the request
                     self.chain["pages"].append([asked, len(self.chain["events"])])
                 if is_ending and not page["events"]:
                     self.chain["is_done"] = True
@@ -67,18 +89,18 @@ class Follower:
                 self.chain["trouble"] = f"{status} {text[:200]} by node {node}"
             if 400 <= status < 500:
                 self.refuse(self.chain["trouble"])
-            if since and me.history.now() > since + 30:
+            if since and me.history.now() > since + 10 * me.history.patience:
                 return
             await asyncio.sleep(0.2)
 
     async def stream(self):
-        """By server-sent events, as long as the run goes on."""
+        """Follows by server-sent events during the run, then by pages."""
         me = self.me
         while not me.cluster.is_ending:
             connection = client.Connection(me.cluster.nodes[me.any_node()].port)
             try:
-                async with asyncio.timeout(me.random.choice([3, 8, 25])):
-                    await self.listen(connection)
+                async with asyncio.timeout(me.random.choice([1, 3, 8])):
+                    await me.cluster.until_ending(self.listen(connection))
             except client.LOST:
                 pass
             connection.close()
@@ -94,47 +116,38 @@ class Follower:
             if 400 <= status < 500:
                 self.refuse(f"{status} to a stream")
             return
-        rest, fields = b"", {}
-        async for piece in connection.read_pieces():
-            *lines, rest = (rest + piece).split(b"\n")
-            for line in lines:
-                if line:
-                    name, _, value = line.decode().partition(": ")
-                    fields[name] = value
-                    continue
-                if "data" in fields:
-                    self.take([json.loads(fields["data"])])
-                if "id" in fields:
-                    self.keep(fields["id"])
-                fields = {}
-            if self.me.cluster.is_ending:
-                return
+        async for fields in connection.read_events():
+            if "data" in fields:
+                self.take([json.loads(fields["data"])])
+            if "id" in fields:
+                self.keep(fields["id"])
 
 
 async def from_answers(cluster):
-    """Follows single entities, each from the token of an answer on."""
+    """Follows single entities, each from the token of a response."""
     me, following = Client(cluster, "asker"), []
     while len(following) < 3 and not cluster.is_stopping:
         entity = f"account/a{me.random.randrange(6)}"
-        told = await me.command(me.any_node(), entity, "deposit", {"amount": 1}, me.new_id())
-        if told.kind == "yes":
-            follower = Follower(Client(cluster, f"{entity} from {told.version}"), rejected=True, entity=entity)
-            follower.keep(re.search('"token":"([^"]+)"', told.answer)[1])
-            follower.chain["after"] = told.version
+        attempt = await me.command(me.any_node(), entity, "deposit", {"amount": 1}, me.new_id())
+        if attempt.kind == "yes":
+            follower = Follower(
+                Client(cluster, f"{entity} from {attempt.version}"), rejected=True, entity=entity
+            )
+            follower.keep(re.search('"token":"([^"]+)"', attempt.answer)[1])
+            follower.chain.update(after=attempt.version, after_id=attempt.id)
             following.append(asyncio.create_task(follower.follow(20)))
-        await asyncio.sleep(cluster.seconds / 5)
+        await cluster.until_ending(asyncio.sleep(cluster.seconds / 5))
     await asyncio.gather(*following)
 
 
-def start(cluster):
+async def follow_all(me):
     def follower(name, **what):
-        return Follower(Client(cluster, name), **what)
+        return Follower(Client(me.cluster, name), **what)
 
-    following = [
+    await asyncio.gather(
         follower("waits").follow(50),
         follower("asks", rejected=True).follow(500, wait=None),
         follower("accounts", types=("account",)).follow(7),
         follower("streams", rejected=True).stream(),
-        from_answers(cluster),
-    ]
-    return [asyncio.create_task(one) for one in following]
+        from_answers(me.cluster),
+    )
