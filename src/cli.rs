@@ -96,6 +96,7 @@ pub enum Command {
     Archive(ArchiveArgs),
     /// Read the whole log, and name holes and other damage
     #[command(after_help = verify::EXAMPLES)]
+    #[command(arg = verify::views_flag())]
     Verify(VerifyArgs),
     /// Write all events to a file, or those of some types, or of one person
     #[command(after_help = transfer::EXPORT_EXAMPLES)]

@@ -12,12 +12,12 @@ use std::time::{Duration, Instant};
 
 const PROGRESS_EVERY: Duration = Duration::from_millis(200);
 
-pub async fn run(args: &VerifyArgs) -> anyhow::Result<()> {
+pub async fn run(args: &VerifyArgs, checks_views: bool) -> anyhow::Result<()> {
     let (config, storage) = (args.config.clone(), args.storage.clone());
     let config = load(&Settings { config, storage, ..Settings::default() })?;
     start_log(&config)?;
     let earlier = |path: &Path| Saved::read(path).with_context(|| path.display().to_string());
-    let checks = quokka::server::derived_options(&config, args.views)?;
+    let checks = quokka::server::derived_options(&config, checks_views)?;
     let options = Options {
         store: quokka::server::store_options(&config)?,
         archive: config.archive.url,

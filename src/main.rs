@@ -4,7 +4,7 @@ mod examine;
 mod issue;
 mod operate;
 
-use clap::Parser;
+use clap::{CommandFactory, FromArgMatches};
 use quokka::access::token;
 use quokka::cli::{BenchArgs, CheckArgs, Cli, Command, Folders, Settings, TokenAction, TokenArgs};
 use quokka::config::{self, Config};
@@ -18,7 +18,9 @@ fn main() -> ExitCode {
     if std::env::args_os().nth(1).is_some_and(|argument| argument == js::SUBCOMMAND) {
         return js::child_main();
     }
-    let outcome = match Cli::parse().command {
+    let matches = Cli::command().get_matches();
+    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    let outcome = match cli.command {
         Command::Serve(settings) => serve(&settings),
         Command::New(args) => ask(develop::new(&args)),
         Command::Dev(args) => ask(develop::dev(&args)),
@@ -47,7 +49,10 @@ fn main() -> ExitCode {
         Command::Token(TokenArgs { action: TokenAction::New { name, roles } }) => {
             new_token(&name, &roles)
         }
-        Command::Verify(args) => ask(examine::run(&args)),
+        Command::Verify(args) => {
+            let flags = matches.subcommand_matches("verify");
+            ask(examine::run(&args, flags.is_some_and(|flags| flags.get_flag("views"))))
+        }
         Command::Export(args) => ask(transfer::export(&args)),
         Command::Import(args) => ask(transfer::import(&args)),
         Command::Cert(args) => issue::certificate(&args),

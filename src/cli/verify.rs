@@ -1,6 +1,6 @@
 //! The arguments of `quokka verify`.
 
-use clap::Args;
+use clap::{Arg, ArgAction, Args};
 use std::path::PathBuf;
 
 pub(super) const EXAMPLES: &str = "\
@@ -13,6 +13,12 @@ Examples:
   quokka verify --save monday.txt
   quokka verify --against monday.txt --save tuesday.txt
   quokka verify --mend";
+
+/// `--views`. It is no field of [`VerifyArgs`], so that programs which construct those still compile.
+pub(super) fn views_flag() -> Arg {
+    let flag = Arg::new("views").long("views").action(ArgAction::SetTrue);
+    flag.conflicts_with("sample").help("Also compare the rows of each view with the log")
+}
 
 /// What to verify.
 #[derive(Debug, Clone, Args)]
@@ -32,9 +38,6 @@ pub struct VerifyArgs {
     /// Read only so many of the partitions, drawn at random: 1%
     #[arg(long, value_name = "PERCENT", value_parser = share, conflicts_with_all = ["save", "mend"])]
     pub sample: Option<f64>,
-    /// Also compare the rows of each view with the log
-    #[arg(long, conflicts_with = "sample")]
-    pub views: bool,
     /// Close holes in the log, and repair unique values and pending tasks; asks first
     #[arg(long, conflicts_with_all = ["save", "against"])]
     pub mend: bool,

@@ -95,7 +95,7 @@ impl Eraser {
                 self.resume(entity).await;
             }
         };
-        let attempts: Vec<_> = heartbeats.iter().map(|one| take_over(one)).collect();
+        let attempts: Vec<_> = heartbeats.iter().map(take_over).collect();
         stream::iter(attempts).buffer_unordered(CONCURRENT_MAX).count().await;
     }
 

@@ -470,7 +470,7 @@ impl EventStore for MysqlStore {
                     },
                 }
             }
-            self.pool.observe(responder).await?;
+            self.pool.observe(responder).await.map_err(read_error)?;
             heads.log = Some(log);
         }
         Ok(heads)
@@ -496,7 +496,10 @@ impl EventStore for MysqlStore {
                     let incarnation = cells.number("incarnation")?;
                     cells.text_or_null("nothing")?;
                     let is_read_only = server::is_on(&cells.text("read_only")?);
-                    self.pool.observe(Responder { incarnation, is_read_only }).await?;
+                    self.pool
+                        .observe(Responder { incarnation, is_read_only })
+                        .await
+                        .map_err(read_error)?;
                     continue;
                 }
                 let (head, known) = (cells.head()?, wanted[place].1);
@@ -647,7 +650,7 @@ impl Store for MysqlStore {
         let mut cells = Cells::new(row.ok_or_else(|| StoreError::unreadable("read_only"))?);
         let incarnation = cells.number("incarnation")?;
         let is_read_only = server::is_on(&cells.text("read_only")?);
-        self.pool.observe(Responder { incarnation, is_read_only }).await?;
+        self.pool.observe(Responder { incarnation, is_read_only }).await.map_err(read_error)?;
         if is_read_only {
             return Err(StoreError::Unavailable("the server is read-only".into()));
         }

@@ -45,6 +45,7 @@ const REVISION: &str = "_revision";
 const ORIGIN: &str = "_origin";
 const WORDS: &str = "_words";
 const OFFSETS: &str = "quokka_views_offsets";
+const OFFSET_KEY: [&str; 4] = ["view", "generation", "entity_type", "shard"];
 
 /// The documents of one generation of a view.
 #[derive(Clone)]
@@ -468,18 +469,18 @@ impl Sink for Database {
 
     async fn save(&self, offsets: &[(Partition, Offset)]) -> Result<(), SinkError> {
         // Offsets never move back: a statement may arrive long after its sender gave up on it.
-        let if_later = match self.store.dialect() {
-            Dialect::Sqlite => {
-                "ON CONFLICT DO UPDATE SET mark = excluded.mark, event_id = excluded.event_id \
-                 WHERE excluded.event_id >= event_id"
-            }
-            Dialect::MySql | Dialect::MariaDb => {
-                "ON DUPLICATE KEY UPDATE mark = IF(VALUES(event_id) >= event_id, VALUES(mark), mark), \
-                 event_id = GREATEST(VALUES(event_id), event_id)"
-            }
+        let mut if_later = OnConflict::columns(OFFSET_KEY.map(name));
+        match self.store.dialect() {
+            Dialect::Sqlite => if_later
+                .update_columns(["event_id", "mark"].map(name))
+                .action_and_where(Expr::cust("excluded.event_id >= event_id")),
+            Dialect::MySql | Dialect::MariaDb => if_later.values([
+                (name("mark"), Expr::cust("IF(VALUES(event_id) >= event_id, VALUES(mark), mark)")),
+                (name("event_id"), Expr::cust("GREATEST(VALUES(event_id), event_id)")),
+            ]),
         };
         let statement = |offsets: &[(Partition, Offset)]| {
-            let columns = ["view", "generation", "entity_type", "shard", "event_id", "mark"];
+            let columns = OFFSET_KEY.into_iter().chain(["event_id", "mark"]);
             let mut insert = Statement::insert();
             insert.into_table(name(OFFSETS)).columns(columns.map(name));
             for (partition, offset) in offsets {
@@ -493,8 +494,7 @@ impl Sink for Database {
                 ];
                 insert.values_panic(row.map(Expr::val));
             }
-            let Sql { text, values } = self.store.dialect().query(&insert);
-            Sql { text: format!("{text} {if_later}"), values }
+            self.store.dialect().query(insert.on_conflict(if_later.clone()))
         };
         self.store.execute(offsets.chunks(OFFSETS_MAX).map(statement).collect()).await?;
         Ok(())

@@ -6,8 +6,7 @@
 //! which shows a failover, a demoted primary and such a proxy at no extra cost.
 
 use super::{Failure, LockWait, NotConnected, Pool};
-use crate::store::error::{StoreError, mysql_is_null, mysql_is_read_only};
-use crate::store::mysql::failures::read_error;
+use crate::store::error::{mysql_is_null, mysql_is_read_only};
 use crate::store::mysql::rows::Cells;
 use crate::store::mysql::server::{INCARNATION, Responder};
 use crate::store::pin::ServerPin;
@@ -120,7 +119,7 @@ impl Pool {
 
     /// Takes note of the server that has answered a read. Fails if that is not the one that takes
     /// writes: its rows may be old, and must not be mistaken for lost commits.
-    pub(in crate::store::mysql) async fn observe(&self, by: Responder) -> Result<(), StoreError> {
+    pub(in crate::store::mysql) async fn observe(&self, by: Responder) -> Result<(), Failure> {
         let Some(known) = self.0.tracker.0.lock().id else { return Ok(()) };
         if by.is_read_only || by.incarnation != known {
             // After a switchover, open connections still lead to the former primary.
@@ -133,14 +132,14 @@ impl Pool {
                 Err(Failure::Sent(error)) if mysql_is_read_only(&error) => {
                     self.adopt(by.incarnation)
                 }
-                Err(failure) => return Err(read_error(failure)),
+                Err(failure) => return Err(failure),
             }
         }
         // One read that was under way during a failover looks the same.
         if std::mem::replace(&mut self.0.tracker.0.lock().was_split, is_split) && is_split {
             tracing::error!("{SPLIT}");
         }
-        if is_split { Err(StoreError::Unavailable(SPLIT.into())) } else { Ok(()) }
+        if is_split { Err(Failure::NotSent(NotConnected::Other(SPLIT.into()))) } else { Ok(()) }
     }
 
     fn reconnect(&self) {
