@@ -1,4 +1,5 @@
-//! Bundle ids: four bytes of time, four random bytes, and four of a hash of the commands' keys.
+//! Bundle ids: four bytes of time, five of a counter, and three of a hash of the commands' keys.
+//! The ids of one process sort in the order in which they were made.
 //!
 //! No index finds the events of a bundle by its id. If a request finds only some of its command ids
 //! recorded, the hash tells whether another bundle has used them, which is the caller's mistake, or
@@ -8,22 +9,28 @@
 use super::command::{Bundled, handler_time};
 use crate::core::BundleId;
 use sha2::{Digest, Sha256};
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// Starts at random, so that the ids of different processes differ.
+static COUNTER: LazyLock<AtomicU64> =
+    LazyLock::new(|| AtomicU64::new(rand::random_range(0..1 << 39)));
 
 pub(super) fn new(commands: &[Bundled]) -> BundleId {
     let seconds = (handler_time() / 1000) as u32;
     let mut bytes = [0; 12];
     bytes[..4].copy_from_slice(&seconds.to_be_bytes());
-    bytes[4..8].copy_from_slice(&rand::random::<[u8; 4]>());
-    bytes[8..].copy_from_slice(&hash(commands));
+    bytes[4..9].copy_from_slice(&COUNTER.fetch_add(1, Ordering::Relaxed).to_be_bytes()[3..]);
+    bytes[9..].copy_from_slice(&hash(commands));
     BundleId(xid::Id(bytes).to_string().into())
 }
 
 /// Whether the id was made for these entities and command ids.
 pub(super) fn is_of(id: &BundleId, commands: &[Bundled]) -> bool {
-    id.0.parse::<xid::Id>().is_ok_and(|id| id.0[8..] == hash(commands))
+    id.0.parse::<xid::Id>().is_ok_and(|id| id.0[9..] == hash(commands))
 }
 
-fn hash(commands: &[Bundled]) -> [u8; 4] {
+fn hash(commands: &[Bundled]) -> [u8; 3] {
     let mut hash = Sha256::new();
     for Bundled { entity_type, command, .. } in commands {
         // An id that the server has made differs from one attempt to the next.

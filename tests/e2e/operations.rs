@@ -1,31 +1,18 @@
 //! What operators rely on: memory, a clean stop, readiness, and servers that refuse to start.
 
 use crate::support::place::{Place, on_each_engine};
-use crate::support::port;
 use crate::support::quokka::{Server, client, get, post};
 use crate::support::server::Engine;
-use std::process::Command;
 
-/// For an idle server and its handler processes together. The file of the program counts once,
-/// since all of them share it; it is larger here than what users build.
-const IDLE_MEMORY_MAX: u64 = 45_000_000;
+/// The anonymous memory of an idle server and its handler processes together. The pages of the
+/// binary are left out: they measure the size of unoptimised code, which users do not run.
+const IDLE_MEMORY_MAX: u64 = 10_000_000;
 
 async fn idle_memory(place: Place) {
-    // Linux maps a file in the pieces in which it has cached it. Those that the linker leaves are
-    // large, and add megabytes that no process has touched, until the cache is dropped.
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    let program = folder.path().join("quokka");
-    let copy = r#"dd if="$0" of="$1" bs=4096 && chmod +x "$1""#;
-    let mut shell = Command::new("sh");
-    shell.args(["-c", copy, env!("CARGO_BIN_EXE_quokka")]).arg(&program);
-    assert!(shell.output().unwrap().status.success());
-    let (setup, listen) = (place.setup(), format!("127.0.0.1:{}", port::free()));
-    let mut serve = Command::new(program);
-    serve.args(["serve", "--listen", &listen, "--storage", &setup.storage]).envs(setup.settings);
-    let server = Server::run(serve).unwrap();
+    let server = place.setup().start();
     let client = client();
     assert_eq!(post(&client, &server.base, "account/a/open", "o", "").await.unwrap().status, 200);
-    let memory = server.memory_with_shared_file();
+    let memory = server.anonymous_memory();
     assert!(memory < IDLE_MEMORY_MAX, "{memory} bytes");
 }
 

@@ -240,13 +240,9 @@ impl Server {
         self.processes().iter().map(|status| field(status, "VmRSS:") * 1024).sum()
     }
 
-    /// The same, with what they have read of the program's file counted once: the system keeps it
-    /// once for all of them.
-    pub fn memory_with_shared_file(&self) -> u64 {
-        let processes = self.processes();
-        let files = |status: &String| field(status, "RssFile:") * 1024;
-        self.memory() - processes.iter().map(files).sum::<u64>()
-            + processes.iter().map(files).max().unwrap_or(0)
+    /// The same without the pages of files.
+    pub fn anonymous_memory(&self) -> u64 {
+        self.processes().iter().map(|status| field(status, "RssAnon:") * 1024).sum()
     }
 
     /// What the system says of the server and its handler processes.
