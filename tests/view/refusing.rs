@@ -97,8 +97,7 @@ async fn erased_stays_erased_when_a_paused_updater_writes_to_a_search_server() {
 
     may_resume.store(true, SeqCst);
     wait_until("the late write is sent", async || has_written.load(SeqCst)).await;
-    wait_until("the updater notices", async || paused.log().contains("another node has updated"))
-        .await;
+    wait_until("the updater notices", async || paused.log().contains("an entity was erased")).await;
     assert_eq!(status("/quokka-found-1/_doc/a1").await, 404);
 }
 
