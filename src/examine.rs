@@ -126,6 +126,6 @@ fn ask(args: &VerifyArgs) -> anyhow::Result<()> {
         eprint!("Type yes to write them: ");
         std::io::stdin().read_line(&mut answer)?;
     }
-    ensure!(args.yes || answer.trim() == "yes", "nothing was changed; --mend --yes writes them");
+    ensure!(args.yes || answer.trim() == "yes", "nothing was changed; add --yes to repair");
     Ok(())
 }

@@ -101,7 +101,9 @@ impl Eraser {
 
     async fn resume(&self, entity: &EntityKey) {
         match ServerPin::now().scope(self.run(entity)).await {
-            Ok(()) => tracing::info!(target: "quokka::audit", %entity, "an erasure was completed"),
+            Ok(()) => {
+                tracing::info!(target: "quokka::audit", %entity, resumed = true, "an entity was erased")
+            }
             Err(error) => tracing::warn!(%entity, %error, "an erasure is not complete; retrying"),
         }
     }

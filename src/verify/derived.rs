@@ -7,6 +7,7 @@ use super::source::Source;
 use super::{tasks, unique, views};
 use crate::core::tasks::TaskKey;
 use crate::handler::js;
+use crate::store::erasures::{self, Erasure};
 use crate::store::{self, ServerPin, imports};
 use crate::view::Sinks;
 use std::sync::Arc;
@@ -61,7 +62,7 @@ pub async fn verify_all(
     let is_importing = async || imports::unfinished(&*source.store).await.map(|it| !it.is_empty());
     let was_importing = is_importing().await?;
     let (report, ledger) = read(&source, options).await?;
-    let derived = match ledger {
+    let mut derived = match ledger {
         _ if options.sample.is_some() => DerivedReport::skipped("only a sample was read"),
         _ if was_importing || is_importing().await? => {
             DerivedReport::skipped("an import has not finished")
@@ -69,6 +70,10 @@ pub async fn verify_all(
         None => DerivedReport::skipped("the log has missing or unreadable events"),
         Some(ledger) => check(&Context::new(&source, &derived.js), ledger, derived).await?,
     };
+    for Erasure { entity, .. } in erasures::unfinished(&*source.store).await? {
+        let note = format!("the erasure of {entity} is unfinished; a running server resumes it");
+        derived.notes.push(note);
+    }
     Ok((report, derived))
 }
 

@@ -60,6 +60,9 @@ pub async fn check(
             notes: Vec::new(),
         });
         findings.faults.extend(faults.iter().map(|fault| format!("view {view}: {fault}")));
+        if !faults.is_empty() {
+            findings.notes.push(format!("to repair view {view}, run `quokka view rebuild {view}`"));
+        }
         findings.notes.extend(notes.iter().map(|note| format!("view {view}: {note}")));
     }
     Ok(())

@@ -219,6 +219,7 @@ async fn views(place: Place) {
         "row \"stray\" exists, but does not follow from the log",
         "row \"team\" differs from the log in email",
         "user/cat version 2 is no dead letter, but cannot be mapped",
+        "run `quokka view rebuild in_database`",
         "faults: 4\n",
     ];
     says(setup.run(&VIEWS), false, &faults);
