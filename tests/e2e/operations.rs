@@ -1,7 +1,7 @@
 //! What operators rely on: memory, a clean stop, readiness, and servers that refuse to start.
 
 use crate::support::place::{Place, on_each_engine};
-use crate::support::quokka::{Server, client, get, post};
+use crate::support::quokka::{client, get, post};
 use crate::support::server::Engine;
 
 /// The anonymous memory of an idle server and its handler processes together. The pages of the
