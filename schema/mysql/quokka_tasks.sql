@@ -2,7 +2,7 @@
 CREATE TABLE IF NOT EXISTS quokka_tasks (
   entity_type VARCHAR(48) CHARACTER SET ascii COLLATE ascii_bin NOT NULL COMMENT 'the type of the entity that set it',
   entity_id   VARCHAR(64) CHARACTER SET ascii COLLATE ascii_bin NOT NULL COMMENT 'that entity',
-  name        VARCHAR(48) CHARACTER SET ascii COLLATE ascii_bin NOT NULL COMMENT 'its name there',
+  name        VARCHAR(100) CHARACTER SET ascii COLLATE ascii_bin NOT NULL COMMENT 'its name there',
   shard       SMALLINT UNSIGNED NOT NULL COMMENT 'of that entity; its owner fires the task',
   version     BIGINT UNSIGNED NOT NULL COMMENT 'the event that set it',
   address     VARCHAR(48) CHARACTER SET ascii COLLATE ascii_bin NOT NULL COMMENT 'whom a call waits for; empty where a command is to be fired',

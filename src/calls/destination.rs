@@ -1,6 +1,7 @@
 //! One `[calls.NAME]`, and a try of a call to it.
 
 use super::anywhere::{self, Network, System};
+use super::encode::encode;
 use super::reply::{self, Reply, cause};
 use super::signature::Keys;
 use super::target;
@@ -8,7 +9,7 @@ use crate::proxy;
 use crate::tls::{Connector, pem};
 use bytes::Bytes;
 use humantime_serde::re::humantime::format_duration;
-use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue, USER_AGENT};
+use hyper::header::{ACCEPT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderValue, USER_AGENT};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -18,6 +19,7 @@ use url::Url;
 
 /// Shorter than common servers keep an idle connection, so that none is used as they close it.
 const IDLE_MAX: Duration = Duration::from_millis(1500);
+const JSON: &str = "application/json";
 
 /// What the configuration says of a destination.
 #[derive(Clone)]
@@ -113,12 +115,17 @@ impl Destination {
         }
     }
 
+    fn body_of(&self, call: &Call<'_>) -> Result<String, &'static str> {
+        let content_type = self.options.headers.get(CONTENT_TYPE).and_then(|it| it.to_str().ok());
+        encode(content_type.unwrap_or(JSON), call.body)
+    }
+
     /// Tries a call once.
     pub async fn send(&self, call: &Call<'_>) -> Result<Reply, Failure> {
         let deadline = Instant::now() + self.options.timeout;
         let url = self.url_of(call).map_err(Failure::Refused)?;
-        let headers = self.headers(call).ok_or(Failure::Refused("the id fits no header"))?;
-        let body = Bytes::copy_from_slice(call.body.as_bytes());
+        let body = Bytes::from(self.body_of(call).map_err(Failure::Refused)?);
+        let headers = self.headers(call, &body).ok_or(Failure::Refused("the id fits no header"))?;
         let outcome = match self.client().await.map_err(Failure::Unanswered)? {
             Client::Anywhere(tls) => {
                 anywhere::post(&*self.network, tls, &url, (headers, body), deadline).await
@@ -140,9 +147,10 @@ impl Destination {
         Err(Failure::Unanswered(reason))
     }
 
-    fn headers(&self, call: &Call<'_>) -> Option<HeaderMap> {
+    fn headers(&self, call: &Call<'_>, body: &[u8]) -> Option<HeaderMap> {
         let mut headers = HeaderMap::new();
-        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static(JSON));
+        headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
         headers.insert(USER_AGENT, HeaderValue::from_static("quokka"));
         headers.extend(self.options.headers.clone());
         // The receiver compares it with its own clock, which no test has moved.
@@ -152,7 +160,7 @@ impl Destination {
         headers.insert("idempotency-key", call.id.try_into().ok()?);
         headers.insert("quokka-version", call.version.into());
         if let Some(keys) = &self.options.keys {
-            let signature = keys.sign(call.id, seconds, call.body.as_bytes());
+            let signature = keys.sign(call.id, seconds, body);
             headers.insert("webhook-signature", signature.try_into().ok()?);
         }
         Some(headers)

@@ -8,7 +8,9 @@
 //! No redirect is followed, and no reason quotes a body, a secret or a path.
 
 mod anywhere;
+mod decode;
 mod destination;
+mod encode;
 mod public;
 mod reply;
 mod signature;
@@ -16,6 +18,8 @@ mod target;
 #[cfg(test)]
 mod tests;
 
+pub use decode::Body;
+pub(crate) use decode::{BODY_BYTES_MAX, decode};
 pub use destination::{Call, Destination, Failure, Options, reserved_header};
-pub use reply::{Body, Reply};
+pub use reply::Reply;
 pub use signature::Keys;

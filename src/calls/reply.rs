@@ -1,5 +1,6 @@
 //! What came back, within bounds.
 
+use super::decode::{BODY_BYTES_MAX, Body, decode};
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::Response;
@@ -7,9 +8,6 @@ use hyper::header::RETRY_AFTER;
 use std::error::Error;
 use std::time::{Duration, SystemTime};
 use tokio::time::{Instant, timeout_at};
-
-/// How much of a body is read.
-pub(super) const BODY_BYTES_MAX: usize = 64 << 10;
 
 /// The answer to one try.
 #[derive(Debug, PartialEq, Eq)]
@@ -22,27 +20,17 @@ pub struct Reply {
     pub body: Body,
 }
 
-/// The body of a [`Reply`].
-#[derive(Debug, PartialEq, Eq)]
-pub enum Body {
-    /// All of it.
-    Whole(Vec<u8>),
-    /// The first 64 KiB of more.
-    Cut(Vec<u8>),
-    /// The connection or the time ended before it did.
-    Broken,
-}
-
 pub(super) async fn read<B>(response: Response<B>, deadline: Instant) -> Reply
 where
     B: hyper::body::Body<Data = Bytes> + Unpin,
 {
     let (head, body) = response.into_parts();
     let asked = head.headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok());
+    let body = timeout_at(deadline, read_body(body)).await.unwrap_or(Body::Broken);
     Reply {
         status: head.status.as_u16(),
         retry_after: asked.and_then(|text| retry_after(text, SystemTime::now())),
-        body: timeout_at(deadline, read_body(body)).await.unwrap_or(Body::Broken),
+        body: decode(&head.headers, body),
     }
 }
 

@@ -2,7 +2,6 @@
 //! dialled. Those to a named one go to a listener of the test.
 
 use super::anywhere::{Network, Wire};
-use super::reply::BODY_BYTES_MAX;
 use super::*;
 use crate::tls::issue::{self, Holder};
 use crate::tls::{install_provider, pem};

@@ -10,8 +10,10 @@ mod path;
 pub mod random;
 pub mod retired;
 mod schema;
+mod targets;
 
 pub use contract::{
     CommandSchemas, Description, Functions, HandlerSet, Handlers, HandlersUnavailable, Ran, Schemas,
 };
 pub use random::RandomKey;
+pub(crate) use targets::Targets;

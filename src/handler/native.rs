@@ -500,7 +500,7 @@ impl Code {
             Decision::Accept { state: Change::Deleted, .. } if command.reads => {
                 return Err(exception("delete: the command only reads".into()));
             }
-            Decision::Accept { .. } if command.reads && !context.tasks.borrow().is_empty() => {
+            Decision::Accept { .. } if command.reads && context.has_tasks() => {
                 return Err(exception("tasks: the command only reads".into()));
             }
             Decision::Accept { response, .. } if command.reads => {

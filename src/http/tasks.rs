@@ -10,8 +10,8 @@ use super::request_id::RequestId;
 use super::{App, json, reads};
 use crate::access::{Access, Area, Right};
 use crate::cluster::Asker;
-use crate::core::tasks::TaskKey;
-use crate::core::{CommandName, EntityKey};
+use crate::core::EntityKey;
+use crate::core::tasks::{TaskKey, task_name};
 use crate::partition::CommandError;
 use crate::store::tasks::{Filter, Place, State, TIMERS};
 use crate::tasks::status::{ListedTask, TaskList};
@@ -102,7 +102,7 @@ pub(super) fn named(
     request::check_accept(&parts.headers, Media::Json)?;
     request::parameters(parts.uri.query(), [])?;
     let entity = app.types(access).entity(entity_type, entity_id, OPERATOR)?;
-    let name = CommandName::new(name).map_err(|_| not_found(&entity))?;
+    let name = task_name(name).map_err(|_| not_found(&entity))?;
     Ok(TaskKey { entity, name })
 }
 

@@ -1,7 +1,7 @@
 //! The handlers in force for an entity type, and what their calls have shown of them.
 
-use crate::core::{Chore, Json, Work};
-use crate::handler::{Handlers, Ran};
+use crate::core::{Chore, CommandName, Failure, Json, Outcome, Work};
+use crate::handler::{Handlers, Ran, Targets};
 use crate::log::archive::FileList;
 use crate::metrics::CommandCounters;
 use crate::store::StoreError;
@@ -16,11 +16,15 @@ const CALL_MIN: usize = 4;
 const CALL_MAX: usize = 1024;
 const CALL_GROWTH: usize = 4;
 const CALL_TIME: Duration = Duration::from_millis(50);
+/// How often a batch runs again for just one command with an invalid task. After that, all such
+/// commands fail at once, although one may be invalid only because of another.
+const SINGLE_REFUSALS_MAX: usize = 4;
 
 /// The handlers of one entity type, and what counts their commands.
 pub(super) struct HandlersInForce {
     pub handlers: Arc<dyn Handlers>,
     pub counters: CommandCounters,
+    targets: Arc<Targets>,
     /// About how many bytes the largest states take that were seen lately.
     largest_state: AtomicUsize,
     /// How many commands of bundles go to the handlers in one call. Each call occupies a handler
@@ -30,7 +34,7 @@ pub(super) struct HandlersInForce {
 }
 
 impl HandlersInForce {
-    pub fn new(handlers: &Arc<dyn Handlers>) -> HandlersInForce {
+    pub fn new(handlers: &Arc<dyn Handlers>, targets: &Arc<Targets>) -> HandlersInForce {
         let reshaped = (handlers.description().shape > 0).then(|| Chore::Reshape.name());
         let counters = CommandCounters::new(
             handlers.entity_type(),
@@ -39,6 +43,7 @@ impl HandlersInForce {
         HandlersInForce {
             handlers: handlers.clone(),
             counters,
+            targets: targets.clone(),
             largest_state: AtomicUsize::new(0),
             commands_per_call: AtomicUsize::new(CALL_MIN),
         }
@@ -71,8 +76,35 @@ impl HandlersInForce {
         }
     }
 
-    /// Runs commands.
-    pub async fn run(&self, work: Work) -> Result<Ran, StoreError> {
+    /// Runs commands. One that sets a task which cannot run fails, and the others then run again
+    /// without its changes.
+    pub async fn run(&self, mut work: Work) -> Result<Ran, StoreError> {
+        let mut refused: Vec<(usize, Failure)> = Vec::new();
+        let mut ran = loop {
+            let ran = self.run_once(work.clone()).await?;
+            let before = refused.len();
+            let found = ran.outcomes.iter().enumerate().filter_map(|(at, outcome)| {
+                let (owner, command) = (self.handlers.entity_type(), &work.tasks[at].command);
+                Some((at, self.targets.refuse(owner, command, outcome)?))
+            });
+            refused.extend(found.take(if before < SINGLE_REFUSALS_MAX { 1 } else { usize::MAX }));
+            if refused.len() == before {
+                break ran;
+            }
+            // An unknown command keeps its position in the batch, and ends its bundle.
+            for (at, _) in &refused[before..] {
+                work.tasks[*at].command = CommandName::trusted("");
+            }
+        };
+        for (at, failure) in refused {
+            if let Outcome::Failed(unknown @ Failure::UnknownCommand) = &mut ran.outcomes[at] {
+                *unknown = failure;
+            }
+        }
+        Ok(ran)
+    }
+
+    async fn run_once(&self, work: Work) -> Result<Ran, StoreError> {
         let (tasks, entities) = (work.tasks.len(), work.entities.len());
         let ran = self
             .handlers

@@ -15,7 +15,7 @@ use super::turns::Turn;
 use super::under_way::UnderWay;
 use super::worker::Worker;
 use crate::core::{Answer, CommandId, EntityId, EntityKey, EntityType, Partition, ShardId};
-use crate::handler::{HandlerSet, Handlers};
+use crate::handler::{HandlerSet, Handlers, Targets};
 use crate::log::Log;
 use crate::metrics::BatchMetrics;
 use crate::store::{EventStore, StoreError};
@@ -255,18 +255,18 @@ impl Partitions {
     pub fn replace_handlers(&self, handlers: HandlerSet) {
         let shards = usize::from(self.0.shared.log.shards().get());
         let mut types = BTreeMap::clone(&self.0.types.load());
+        let targets = Arc::new(Targets::new(&handlers));
+        let active = |found| Arc::new(HandlersInForce::new(found, &targets));
         for (entity_type, queues) in &types {
             // A type that is gone keeps its queues, so that a later return of it meets the same
             // workers.
-            queues.handlers.store(
-                handlers.get(entity_type).map(|found| Arc::new(HandlersInForce::new(found))),
-            );
+            queues.handlers.store(handlers.get(entity_type).map(active));
         }
         for (entity_type, found) in &handlers {
             types.entry(entity_type.clone()).or_insert_with(|| {
                 Arc::new(TypeQueues {
                     entity_type: entity_type.clone(),
-                    handlers: Arc::new(ArcSwapOption::from_pointee(HandlersInForce::new(found))),
+                    handlers: Arc::new(ArcSwapOption::new(Some(active(found)))),
                     queues: (0..shards).map(|_| OnceLock::new()).collect(),
                 })
             });

@@ -18,6 +18,7 @@ use crate::rules::{RulesError, in_force};
 use crate::store::format::{self, OLDEST_PROGRAM, OLDEST_SCHEMA};
 use crate::store::scan::Table;
 use crate::store::{self, Inspection, OpenError, Store, StoreError};
+use crate::tasks::check_pending;
 use crate::tls::{Certificates, install_provider};
 
 /// Loads and validates everything that [`serve`] would, looks at the database without changing it,
@@ -118,6 +119,8 @@ pub async fn check_documents(config: &Config) -> Result<(String, u64), ServeErro
         lines.extend(warnings.iter().map(|warning| format!("warning: {warning}")));
         all += misfits;
     }
+    let pending = check_pending(&*store, &handlers).await;
+    lines.extend(pending.iter().map(|warning| format!("warning: {warning}")));
     Ok((lines.join("\n"), all))
 }
 

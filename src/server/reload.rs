@@ -9,7 +9,7 @@ use crate::handler::{HandlerSet, Handlers};
 use crate::http::{HandlerError, Reload, ReloadError};
 use crate::rules::{Keeper, Occasion, RulesError};
 use crate::store::Store;
-use crate::tasks::Tasks;
+use crate::tasks::{Tasks, check_pending};
 use crate::tls::Certificates;
 use crate::view::Views;
 use std::sync::Arc;
@@ -48,12 +48,17 @@ pub(super) fn reload(loaded: Arc<Loaded>) -> Reload {
                 .map_err(|error| ReloadError::Unavailable(error.to_string()))?;
             let modules = load_views(config, handlers.keys(), options).await.map_err(failed)?;
             let old_nodes = cluster.nodes_without_rules().await;
-            let warnings = keeper
+            let mut warnings = keeper
                 .serve(&handlers, &Occasion::Reload { old_nodes })
                 .await
                 .map_err(|error| refused(error, &handlers))?;
-            let loaded = versions(&cluster.router().partitions().handlers());
+            let served = cluster.router().partitions().handlers();
+            let loaded = versions(&served);
             views.replace(modules);
+            for warning in check_pending(&**store, &served).await {
+                tracing::warn!(warning, "pending tasks need attention after a reload");
+                warnings.push(warning);
+            }
             tasks.retry_stuck().await;
             tracing::info!(entity_types = loaded.len(), "handlers loaded again");
             Ok((loaded, warnings))

@@ -69,10 +69,10 @@ impl Sql {
         Sql { text: text.into(), values: Vec::new() }
     }
 
-    /// Whether it creates or drops a table or a view. Comments may come first.
+    /// Whether it creates, alters or drops a table or a view. Comments may come first.
     pub(super) fn changes_schema(&self) -> bool {
         let first = self.text.lines().find(|line| !line.starts_with("--")).unwrap_or_default();
-        first.starts_with("CREATE ") || first.starts_with("DROP ")
+        ["CREATE ", "ALTER ", "DROP "].iter().any(|verb| first.starts_with(verb))
     }
 }
 

@@ -12,12 +12,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 /// How often calls to unknown addresses are looked for where nobody tells of one, and the shortest
 /// time between two looks.
 const LOOK_EVERY: Duration = Duration::from_secs(15);
 const LOOK_PAUSE: Duration = Duration::from_millis(20);
+/// How often the node checks whether its shards have changed. This costs no query.
+const SHARDS_EVERY: Duration = Duration::from_secs(1);
 /// A look also finds those that are due within so many milliseconds, and so many of an address.
 const AHEAD: i64 = 1500;
 const ROWS_MAX: usize = 100;
@@ -49,57 +51,69 @@ impl Tasks {
     pub(super) async fn follow_addresses(&self) {
         let mut destinations = self.0.destinations.subscribe();
         let (mut lanes, mut with_lane) = (JoinSet::new(), BTreeSet::new());
-        let mut to_revive = Vec::new();
-        let mut has_changed = true;
+        // The shards of the last search for calls to resume, and when the next one is due.
+        let mut revived: Option<(Vec<ShardId>, Instant)> = None;
         loop {
-            if has_changed {
-                to_revive = destinations.borrow_and_update().keys().cloned().collect();
-            }
-            for address in to_revive.iter().filter(|name| with_lane.insert(String::clone(name))) {
+            let known: Vec<String> = destinations.borrow_and_update().keys().cloned().collect();
+            for address in known.iter().filter(|name| with_lane.insert(String::clone(name))) {
                 let work = Calls::new(self.clone(), address.clone());
                 lanes.spawn(Lane::new(self.clone(), address).run(work));
             }
+            let own = self.own_shards();
             let looked = async {
-                self.revive(&mut to_revive).await?;
-                self.stick_unknown(&with_lane).await
+                let began = Instant::now();
+                if revived.as_ref().is_none_or(|(shards, next)| *shards != own || *next <= began) {
+                    self.revive(&known, &own).await?;
+                    // The search reads all stuck calls, of which there may be very many.
+                    revived = Some((own.clone(), began + LOOK_EVERY.max(began.elapsed() * 50)));
+                }
+                self.stick_unknown(&with_lane, &own).await
             };
             let wait = looked.await.unwrap_or_else(|error| {
                 tracing::debug!(%error, "the addresses of calls cannot be looked at now");
                 Duration::from_secs(1)
             });
             sleep(LOOK_PAUSE).await;
-            has_changed = tokio::select! {
-                () = sleep(wait) => false,
-                () = self.alarms().other.notified() => false,
-                _ = destinations.changed() => true,
+            let shards_move = async {
+                while self.own_shards() == own {
+                    sleep(SHARDS_EVERY).await;
+                }
             };
+            tokio::select! {
+                () = sleep(wait) => {}
+                () = shards_move => {}
+                () = self.alarms().other.notified() => {}
+                _ = destinations.changed() => revived = None,
+            }
         }
     }
 
-    /// Has the calls made that were stuck for want of these addresses. Those that were given up
-    /// stay: no start sends what is weeks old.
-    async fn revive(&self, addresses: &mut Vec<String>) -> Result<(), StoreError> {
-        while let Some(to) = addresses.last() {
-            let count = tasks::retry_stuck_for(self.store(), to, &unknown(to)).await?;
+    /// Resumes the calls that are stuck because a node lacked one of these addresses. A former
+    /// owner can leave such calls at any time. Calls that were given up stay stuck.
+    async fn revive(&self, addresses: &[String], own: &[ShardId]) -> Result<(), StoreError> {
+        for to in addresses.iter().filter(|_| !own.is_empty()) {
+            let wanted = Due { address: to, shards: Some(own), from: 0 };
+            let count = tasks::retry_stuck_in(self.store(), wanted, &unknown(to)).await?;
             if count > 0 {
                 tracing::info!(to, count, "calls are made whose address was not known before");
                 self.alarms().ring(to);
             }
-            addresses.pop();
         }
         Ok(())
     }
 
     /// Only in the shards of this node: others may know the address. Returns how long to wait.
-    async fn stick_unknown(&self, known: &BTreeSet<String>) -> Result<Duration, StoreError> {
-        let mut own: Vec<ShardId> = (0..self.store().shards().get()).map(ShardId).collect();
-        own.retain(|shard| self.0.cluster.handles(*shard));
+    async fn stick_unknown(
+        &self,
+        known: &BTreeSet<String>,
+        own: &[ShardId],
+    ) -> Result<Duration, StoreError> {
         let mut wait = LOOK_EVERY;
         for address in tasks::addresses(self.store()).await? {
             if known.contains(&address) || own.is_empty() {
                 continue;
             }
-            let wanted = Due { address: &address, shards: Some(&own), from: 0 };
+            let wanted = Due { address: &address, shards: Some(own), from: 0 };
             for row in tasks::due(self.store(), wanted, -AHEAD, ROWS_MAX).await? {
                 self.stick(&row, row.attempts, &unknown(&address)).await?;
                 wait = Duration::ZERO;

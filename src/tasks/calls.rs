@@ -6,7 +6,7 @@
 
 use super::hosts::{Barred, Hosts, Turn};
 use super::lane::Work;
-use super::replies::{self, is_answer, is_success, millis};
+use super::replies::{self, is_answer, is_outcome, is_success, millis};
 use super::runner::Tasks;
 use crate::calls::{Call, Destination, Failure};
 use crate::core::tasks::{Cause, OutsideCall, Wanted};
@@ -112,7 +112,14 @@ impl Try {
                 }
             },
         };
-        if !self.take(millis(options.timeout) + TAKEN_LONGER).await? {
+        let (store, for_time) = (self.tasks.store(), millis(options.timeout) + TAKEN_LONGER);
+        let is_taken = if turn.is_ok() {
+            let _turn = self.tasks.0.notes.acquire().await;
+            tasks::begin_attempt(store, row, for_time).await?
+        } else {
+            self.take(for_time).await?
+        };
+        if !is_taken {
             TaskOutcome::Dropped.count();
             return Ok(());
         }
@@ -155,10 +162,12 @@ impl Try {
                 if was_there { TaskOutcome::Done } else { TaskOutcome::Dropped }.count();
                 return Ok(());
             }
-            Some(then) if is_answer(reply.status) => match replies::answered(&reply, attempts) {
-                Some(request) => return self.tell(then, request).await,
-                None => format!("status {}, but its body broke off", reply.status),
-            },
+            Some(then) if is_outcome(reply.status, attempts) => {
+                match replies::answered(&reply, attempts) {
+                    Some(request) => return self.tell(then, request).await,
+                    None => format!("status {}, but its body broke off", reply.status),
+                }
+            }
             _ => format!("status {}", reply.status),
         };
         self.retry(attempts, &reason, reply.retry_after).await
@@ -174,7 +183,7 @@ impl Try {
         if time_left <= 0 {
             return self.give_up(attempts, reason).await;
         }
-        let after = Some(replies::pause(attempts, asked_for).min(time_left));
+        let after = Some(replies::pause(attempts, asked_for, time_left));
         let next = Retry { after, attempts, reason: Some(reason), answer: None };
         let _turn = self.tasks.0.notes.acquire().await;
         let is_there = tasks::retry(self.tasks.store(), &self.row, next).await?;

@@ -3,17 +3,21 @@
 use super::runner::Tasks;
 use crate::cluster::{Asker, Pending};
 use crate::core::tasks::{Firing, Timer, Wanted};
-use crate::core::{Answer, CommandName, EntityKey, EventOutcome, Failure, Json, Replay};
+use crate::core::{Answer, CommandName, EntityKey, Event, EventOutcome, Failure, Json, Replay};
+use crate::log::Order;
 use crate::metrics::{TaskOutcome, count_failed_task_command};
 use crate::partition::{Command, CommandError, TASK_IS_GONE, WhenFull};
-use crate::store::StoreError;
 use crate::store::tasks::{self, Retry, Row, TIMERS};
+use crate::store::{Content, StoreError};
 
 /// After how many milliseconds a command that failed is tried again, doubling up to the second.
 const RETRY_FIRST: i64 = 1000;
 const RETRY_MAX: i64 = 3_600_000;
 /// So many tries take a day.
 const ATTEMPTS_MAX: u32 = 36;
+/// How much of a history is searched for a deletion.
+const HISTORY_MAX: usize = 1000;
+const HISTORY_BYTES_MAX: usize = 1 << 20;
 
 /// Why a fired command has no event.
 pub(super) enum Unrecorded {
@@ -58,6 +62,14 @@ impl From<CommandError> for Unrecorded {
             Failure::StateInvalid(errors) => format!("state-invalid: {}", first(&errors)),
             Failure::ResponseInvalid(errors) => format!("response-invalid: {}", first(&errors)),
         })
+    }
+}
+
+/// The entity that the command of a task is for.
+pub(super) fn target(row: &Row) -> EntityKey {
+    match row.wanted() {
+        Ok(Wanted::Timer(Timer { on: Some(target), .. })) => target,
+        _ => row.task.entity.clone(),
     }
 }
 
@@ -108,7 +120,6 @@ impl Tasks {
             },
             Err(unrecorded) => Err(unrecorded),
         };
-        let is_own_timer = || matches!(row.wanted(), Ok(Wanted::Timer(Timer { on: None, .. })));
         let (reason, is_fault) = match result {
             Ok((answer, Replay::First)) if answer.is_recorded() => {
                 match answer.outcome {
@@ -119,7 +130,13 @@ impl Tasks {
             }
             Ok((answer, _)) if !answer.is_recorded() => ("the command only reads".into(), true),
             Err(Unrecorded::Erased) => return self.end(row, None).await,
-            Err(Unrecorded::NoEntity) if is_own_timer() => return self.end(row, None).await,
+            Err(Unrecorded::NoEntity) if self.is_target_deleted(row).await? => {
+                if row.webhook_id.is_some() {
+                    let task = &row.task;
+                    tracing::warn!(%task, "the outcome of a call is dropped: its entity was deleted");
+                }
+                return self.end(row, None).await;
+            }
             Err(Unrecorded::NoEntity) => ("entity-not-found: there is no such entity".into(), true),
             Err(Unrecorded::Fault(reason)) => (reason, true),
             Err(Unrecorded::Hindered(reason)) => (reason, false),
@@ -162,6 +179,19 @@ impl Tasks {
             self.alarms().ring(TIMERS);
         }
         Ok(())
+    }
+
+    /// For a target that does not exist: whether it was deleted. Otherwise it may yet be created.
+    async fn is_target_deleted(&self, row: &Row) -> Result<bool, StoreError> {
+        let target = target(row);
+        if target == row.task.entity {
+            return Ok(true);
+        }
+        // Rejected attempts to create it may follow its deletion.
+        let (log, limits) = (self.partitions().log(), (HISTORY_MAX, HISTORY_BYTES_MAX));
+        let history = log.history(&target, Order::Descending, None, limits, Content::Whole).await?;
+        let mut events = history.iter().flat_map(|history| &history.events).map(|it| &it.event);
+        Ok(events.find(|it| it.outcome == EventOutcome::Accepted).is_some_and(Event::is_deletion))
     }
 
     async fn is_stored(&self, answer: &Answer) -> Result<bool, StoreError> {

@@ -2,11 +2,14 @@
 //!
 //! The clock of the database says what is due; between two looks the lane waits by the monotonic
 //! clock. No task is remembered for longer than a second, but for those under way.
+//!
+//! Timers for one entity are sent in the order of their times, but they may belong to different
+//! nodes. So while there is a backlog, no node gets more than a minute ahead of its oldest timer.
 
 use super::runner::Tasks;
 use crate::core::ShardId;
 use crate::core::tasks::TaskKey;
-use crate::store::tasks::{self, Due, Row};
+use crate::store::tasks::{self, Due, Row, TIMERS};
 use crate::store::{ServerPin, StoreError};
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
@@ -37,6 +40,9 @@ pub(super) trait Work: Send + Sync {
     fn read_at_once(&self, places: usize) -> usize {
         places
     }
+
+    /// Puts tasks that are sorted by time into a faster order, if not all can begin at once.
+    fn group(&self, _rows: &mut [Row]) {}
 
     /// Begins a try. Those of one look are begun in their order, and what this returns runs beside
     /// the others. Unless that fails, the task is gone afterwards or due later.
@@ -131,11 +137,8 @@ impl Lane {
         while let Some(ended) = self.running.try_join_next_with_id() {
             self.note(ended);
         }
-        let (store, cluster) = (self.tasks.0.store.clone(), &self.tasks.0.cluster);
-        let count = store.shards().get();
-        let own: Vec<ShardId> =
-            (0..count).map(ShardId).filter(|one| cluster.handles(*one)).collect();
-        let has_all = own.len() == usize::from(count);
+        let (store, own) = (self.tasks.0.store.clone(), self.tasks.own_shards());
+        let has_all = own.len() == usize::from(store.shards().get());
         // A failover brings back tasks whose events it has lost, with their old times.
         let was = std::mem::replace(&mut self.pin, ServerPin::now());
         if own != self.own || self.swept_at.elapsed() > SWEEP_EVERY || store.has_server_changed(was)
@@ -149,6 +152,14 @@ impl Lane {
         }
         let address = self.address.clone();
         let all = Due { address: &address, shards: None, from: 0 };
+        // Only tasks that have been due for so long may begin.
+        let mut since = 0;
+        if self.is_helping && address == TIMERS {
+            let found = tasks::first_due(&*store, all).await?;
+            let oldest = found.iter().filter_map(|(now, first)| Some(now - (*first)?)).max();
+            since = oldest.map_or(0, |age| age - ABANDONED_AFTER).max(0);
+            self.is_helping = since > 0;
+        }
         let mut wait = LOOK_EVERY;
         if !own.is_empty() {
             let wanted =
@@ -160,14 +171,16 @@ impl Lane {
                 |(now, first): &(i64, Option<i64>)| first.unwrap_or(*now).min(now - LOOK_BACK);
             self.from = found.iter().map(begins).min().unwrap_or(0);
             match found.iter().filter_map(|(now, first)| Some((*first)? - now)).min() {
-                Some(left) if left <= 0 => return self.begin(work, wanted, 0).await.map(|it| it.0),
-                Some(left) => wait = Duration::from_millis(left.unsigned_abs()),
+                Some(left) if left <= -since => {
+                    return Ok(self.begin(work, wanted, since).await?.0);
+                }
+                Some(left) => wait = Duration::from_millis(left.max(0).unsigned_abs()),
                 None => {}
             }
         }
         if self.is_helping {
-            let (more, are_any) = self.begin(work, all, ABANDONED_AFTER).await?;
-            self.is_helping = are_any;
+            let (more, are_any) = self.begin(work, all, since.max(ABANDONED_AFTER)).await?;
+            self.is_helping = are_any || since > 0;
             wait = if are_any { wait.min(more) } else { wait };
         }
         Ok(wait)
@@ -193,8 +206,7 @@ impl Lane {
         rows.retain(|row| !self.under_way.contains_key(&row.task));
         rows.truncate(limit - self.under_way.len());
         if rows.len() > places {
-            // The commands of one partition share a read, a run of the handlers and a commit.
-            rows.sort_by_cached_key(|row| store.shards().shard_of(&row.task.entity.entity_id));
+            work.group(&mut rows);
         }
         for row in rows {
             if self.under_way.len() >= places {

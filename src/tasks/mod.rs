@@ -6,6 +6,7 @@
 
 mod addresses;
 mod calls;
+mod check;
 mod clock;
 mod fire;
 mod hosts;
@@ -18,4 +19,5 @@ mod start;
 pub mod status;
 mod timers;
 
+pub(crate) use check::check_pending;
 pub use runner::{Options, Tasks};

@@ -3,6 +3,7 @@
 use crate::calls::{Body, Reply};
 use crate::core::Json;
 use crate::core::json::write_string;
+use serde::de::IgnoredAny;
 use std::time::Duration;
 
 /// Milliseconds between two tries, doubling from the first to the second.
@@ -16,32 +17,43 @@ pub(crate) fn is_success(status: u16) -> bool {
 }
 
 /// Whether the receiver has dealt with the call, be it by a no.
-pub(crate) fn is_answer(status: u16) -> bool {
+pub(super) fn is_answer(status: u16) -> bool {
     is_success(status) || (400..500).contains(&status) && !matches!(status, 408 | 425 | 429)
 }
 
+/// Whether that is the outcome of the call. A receiver that honours `Idempotency-Key` returns 409
+/// while an earlier attempt is still in progress, and that attempt may yet succeed.
+pub(crate) fn is_outcome(status: u16, attempts: u32) -> bool {
+    is_answer(status) && (status != 409 || attempts == 1)
+}
+
 /// The request of `then`; none where the body broke off.
-pub(super) fn answered(Reply { status, body, .. }: &Reply, attempts: u32) -> Option<Json> {
+pub(crate) fn answered(Reply { status, body, .. }: &Reply, attempts: u32) -> Option<Json> {
     let request = |body: &str, more: &str| {
         format!(r#"{{"attempts":{attempts},"body":{body},"status":{status}{more}}}"#)
     };
-    let as_text = |bytes: &[u8], more: &str| {
-        Json::trusted(request(&quoted(&String::from_utf8_lossy(bytes)), more))
+    let (bytes, is_cut) = match body {
+        Body::Whole(bytes) => (bytes, false),
+        Body::Cut(bytes) => (bytes, true),
+        Body::Broken => return None,
     };
-    match body {
-        Body::Whole(bytes) => {
-            // Read again as a whole, where it stands one level deeper.
-            let as_json = Json::canonical(bytes)
-                .and_then(|body| Json::canonical(request(body.as_str(), "").as_bytes()));
-            Some(as_json.unwrap_or_else(|_| as_text(bytes, "")))
-        }
-        Body::Cut(bytes) => Some(as_text(bytes, r#","truncated":true"#)),
-        Body::Broken => None,
+    // Read again as a whole, where it stands one level deeper.
+    let as_json = |body: Json| Json::canonical(request(body.as_str(), "").as_bytes());
+    if !is_cut && let Ok(request) = Json::canonical(bytes).and_then(as_json) {
+        return Some(request);
     }
+    let is_undecodable = match str::from_utf8(bytes) {
+        // JSON that a handler cannot be given, such as an integer of 30 digits.
+        Ok(text) => !is_cut && serde_json::from_str::<IgnoredAny>(text).is_ok(),
+        Err(error) => !is_cut || error.error_len().is_some(),
+    };
+    let flags = [(is_cut, r#","truncated":true"#), (is_undecodable, r#","undecodable":true"#)];
+    let flags: String = flags.into_iter().filter_map(|(is, flag)| is.then_some(flag)).collect();
+    Some(Json::trusted(request(&quoted(&String::from_utf8_lossy(bytes)), &flags)))
 }
 
 /// The request of `then` for a call that is given up.
-pub(super) fn failed(reason: &str, attempts: u32) -> Json {
+pub(crate) fn failed(reason: &str, attempts: u32) -> Json {
     Json::trusted(format!(r#"{{"attempts":{attempts},"failed":{}}}"#, quoted(reason)))
 }
 
@@ -60,10 +72,12 @@ pub(crate) fn whole_pause(attempts: u32) -> i64 {
     (PAUSE_FIRST << attempts.saturating_sub(1).min(20)).min(PAUSE_MAX)
 }
 
-/// A little less by chance, or as many as the receiver has asked for.
-pub(super) fn pause(attempts: u32, asked_for: Option<Duration>) -> i64 {
-    let whole = whole_pause(attempts);
-    rand::random_range(whole - whole / 5..=whole).max(asked_for.map_or(0, millis))
+/// A little less by chance, or what the receiver has asked for. That is capped, so that the call
+/// gets another attempt within the `time_left` until it is given up.
+pub(super) fn pause(attempts: u32, asked_for: Option<Duration>, time_left: i64) -> i64 {
+    let (whole, asked) = (whole_pause(attempts), asked_for.map_or(0, millis).min(PAUSE_MAX));
+    let asked = if asked < time_left - time_left / 10 { asked } else { time_left / 2 };
+    rand::random_range(whole - whole / 5..=whole).max(asked).min(time_left)
 }
 
 /// The same for a call of this age that was not let through. It grows with the age, so that many
@@ -80,6 +94,7 @@ mod tests {
     fn only_what_may_pass_is_no_answer() {
         assert!([200, 204, 299, 400, 404, 410, 422].into_iter().all(is_answer));
         assert!(![101, 301, 307, 408, 425, 429, 500, 503].into_iter().any(is_answer));
+        assert!(is_outcome(409, 1) && !is_outcome(409, 2) && is_outcome(402, 2));
     }
 
     #[test]
@@ -89,12 +104,18 @@ mod tests {
         for (sent, got) in [
             (&br#" {"id": 9007199254740993}"#[..], r#"{"id":9007199254740993}"#),
             (b"", r#""""#),
-            (b"fine\xff\n", "\"fine\u{fffd}\\n\""),
             (br#"1,"failed":1"#, r#""1,\"failed\":1""#),
-            (b"123456789012345678901234567890", r#""123456789012345678901234567890""#),
-            (deep.as_bytes(), &format!("\"{deep}\"")),
         ] {
             let expected = format!(r#"{{"attempts":2,"body":{got},"status":200}}"#);
+            assert_eq!(request(Body::Whole(sent.into())).unwrap().as_str(), expected);
+        }
+        for (sent, got) in [
+            (&b"fine\xff\n"[..], "fine\u{fffd}\\n"),
+            (b"123456789012345678901234567890", "123456789012345678901234567890"),
+            (deep.as_bytes(), &deep),
+        ] {
+            let expected =
+                format!(r#"{{"attempts":2,"body":"{got}","status":200,"undecodable":true}}"#);
             assert_eq!(request(Body::Whole(sent.into())).unwrap().as_str(), expected);
         }
         let cut = r#"{"attempts":2,"body":"12","status":200,"truncated":true}"#;
@@ -103,12 +124,14 @@ mod tests {
     }
 
     #[test]
-    fn pauses_double_up_to_two_hours_unless_a_longer_one_is_asked_for() {
+    fn pauses_double_up_to_two_hours_and_retry_after_is_capped() {
         for (attempts, most) in [(1, 5000), (2, 10_000), (11, 5_120_000), (u32::MAX, PAUSE_MAX)] {
-            let pause = pause(attempts, Some(Duration::from_secs(1)));
+            let pause = pause(attempts, Some(Duration::from_secs(1)), i64::MAX);
             assert!((most * 4 / 5..=most).contains(&pause), "{attempts}: {pause}");
         }
-        assert_eq!(pause(1, Some(Duration::from_secs(60))), 60_000);
-        assert_eq!(pause(1, Some(Duration::MAX)), i64::MAX);
+        assert_eq!(pause(1, Some(Duration::from_secs(60)), 100_000), 60_000);
+        assert_eq!(pause(1, Some(Duration::MAX), i64::MAX), PAUSE_MAX);
+        assert_eq!(pause(1, Some(Duration::MAX), 100_000), 50_000);
+        assert_eq!(pause(1, None, 3000), 3000);
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::calls::Destination;
 use crate::cluster::Cluster;
+use crate::core::ShardId;
 use crate::partition::{Alarms, Partitions};
 use crate::store::Store;
 use std::collections::BTreeMap;
@@ -69,6 +70,12 @@ impl Tasks {
 
     pub(super) fn partitions(&self) -> &Partitions {
         self.0.cluster.router().partitions()
+    }
+
+    /// The shards whose tasks this node runs.
+    pub(super) fn own_shards(&self) -> Vec<ShardId> {
+        let all = (0..self.store().shards().get()).map(ShardId);
+        all.filter(|shard| self.0.cluster.handles(*shard)).collect()
     }
 
     pub(super) fn destination(&self, address: &str) -> Option<Arc<Destination>> {

@@ -7,11 +7,13 @@ use crate::store::tasks::{self, TIMERS};
 use crate::store::{ServerPin, StoreError};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 /// How often it is tried to make the tables, where the user of the database may not.
 const TABLES_EVERY: Duration = Duration::from_secs(10);
+/// How often widening is retried. While a dump holds the table, each attempt delays its writers.
+const WIDEN_EVERY: Duration = Duration::from_secs(300);
 /// How often the node checks whether the database server has changed. This costs no query.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
@@ -29,26 +31,38 @@ impl Tasks {
             tracing::warn!(%error, "the table quokka_tasks cannot be made: commands that set or cancel tasks are refused until it is there");
         }
         let tasks = self.clone();
-        tokio::spawn(async move { stop.run_until_cancelled(tasks.run()).await });
+        let is_widened = self.has_tables() && self.widen_names().await;
+        tokio::spawn(async move { stop.run_until_cancelled(tasks.run(is_widened)).await });
     }
 
-    async fn run(&self) {
+    /// Whether the table now takes names of full length.
+    async fn widen_names(&self) -> bool {
+        let Err(error) = tasks::widen_names(self.store()).await else { return true };
+        tracing::warn!(%error, "the column quokka_tasks.name cannot be widened: keep task names within 48 characters until it is");
+        false
+    }
+
+    async fn run(&self, is_widened: bool) {
         while !self.has_tables() && self.make_tables().await.is_err() {
             sleep(TABLES_EVERY).await;
         }
         self.retry_stuck().await;
         let timers = Lane::new(self.clone(), TIMERS).run(Timers(self.clone()));
-        tokio::join!(timers, self.follow_addresses(), self.keep_tables());
+        tokio::join!(timers, self.follow_addresses(), self.keep_tables(is_widened));
     }
 
-    /// Creates the tables again if a failover may have lost them.
-    async fn keep_tables(&self) {
+    /// Creates and upgrades the tables again if a failover may have lost that.
+    async fn keep_tables(&self, is_widened: bool) {
         let mut pin = ServerPin::now();
+        let mut widen_at = (!is_widened).then(|| Instant::now() + WIDEN_EVERY);
         loop {
             sleep(CHECK_EVERY).await;
             let now = ServerPin::now();
             if self.store().has_server_changed(pin) && self.make_tables().await.is_ok() {
-                pin = now;
+                (pin, widen_at) = (now, Some(Instant::now()));
+            }
+            if widen_at.is_some_and(|time| time <= Instant::now()) {
+                widen_at = (!self.widen_names().await).then(|| Instant::now() + WIDEN_EVERY);
             }
         }
     }

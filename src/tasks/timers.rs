@@ -1,5 +1,6 @@
 //! The lane of timers, and of answers to calls whose commands have failed before.
 
+use super::fire::target;
 use super::lane::Work;
 use super::runner::Tasks;
 use crate::core::tasks::{Cause, OutsideCall, Timer, Wanted};
@@ -25,6 +26,13 @@ impl Work for Timers {
 
     fn read_at_once(&self, places: usize) -> usize {
         (places * 8).min(READ_MAX).max(places)
+    }
+
+    /// The commands of one partition share a read, a run of the handlers and a commit. The sort is
+    /// stable, so those of one entity keep their order.
+    fn group(&self, rows: &mut [Row]) {
+        let shards = self.0.store().shards();
+        rows.sort_by_cached_key(|row| shards.shard_of(&target(row).entity_id));
     }
 
     async fn begin(&self, row: Row) -> BoxFuture<'static, Result<(), StoreError>> {

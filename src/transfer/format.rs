@@ -11,10 +11,8 @@
 //! header names a later format or schema.
 
 use crate::core::ids::ENTITY_ID_LIMIT;
-use crate::core::tasks::TaskKey;
-use crate::core::{
-    CommandName, EntityId, EntityKey, EntityType, Event, Head, Json, Partition, Version,
-};
+use crate::core::tasks::{TaskKey, task_name};
+use crate::core::{EntityId, EntityKey, EntityType, Event, Head, Json, Partition, Version};
 use crate::store::sources::Files;
 use crate::store::tasks::Row;
 use anyhow::ensure;
@@ -134,7 +132,7 @@ impl TaskLine {
             entity_id: EntityId::new(&self.entity_id, ENTITY_ID_LIMIT)?,
         };
         Ok(Row {
-            task: TaskKey { entity, name: CommandName::new(&self.task)? },
+            task: TaskKey { entity, name: task_name(&self.task).map_err(anyhow::Error::msg)? },
             version: self.version,
             address: self.address,
             planned_at: self.planned_at,

@@ -5,8 +5,8 @@
 
 use super::format::TaskLine;
 use super::output::Output;
-use crate::core::tasks::{Effects, Firing, TaskKey};
-use crate::core::{EntityType, Partition, StoredEvent};
+use crate::core::tasks::{Effects, Firing, NewTask, TaskKey};
+use crate::core::{EntityKey, EntityType, LogIdentity, Partition, StoredEvent, Version};
 use crate::log::Log;
 use crate::store::Store;
 use crate::store::tasks::{self, Row};
@@ -23,6 +23,7 @@ const BYTES_MAX: usize = 4 << 20;
 pub struct Pending {
     /// From before any was read.
     heads: HashMap<Partition, u64>,
+    identity: LogIdentity,
     /// As lines; none where there is no task.
     read: Option<BufWriter<File>>,
 }
@@ -30,8 +31,18 @@ pub struct Pending {
 /// What events have done since those heads.
 #[derive(Default)]
 struct Since {
-    changes: BTreeMap<TaskKey, Option<Row>>,
-    fired: HashMap<TaskKey, Vec<Firing>>,
+    changes: BTreeMap<TaskKey, Vec<Change>>,
+    /// The last version that cancelled all tasks of each entity.
+    cleared: HashMap<EntityKey, Version>,
+    /// With the times of their commits.
+    fired: HashMap<TaskKey, Vec<(i64, Firing)>>,
+}
+
+/// An event has set or cancelled a task.
+struct Change {
+    version: Version,
+    time: i64,
+    new: Option<NewTask>,
 }
 
 impl Pending {
@@ -49,7 +60,7 @@ impl Pending {
             };
             tasks::each(store, entity_type, keep).await?;
         }
-        Ok(Pending { heads, read })
+        Ok(Pending { heads, identity: store.identity().clone(), read })
     }
 
     pub fn is_empty(&self) -> bool {
@@ -71,7 +82,7 @@ impl Pending {
                 let rows = log.rows_seen(partition, after, limit, BYTES_MAX).await?;
                 ensure!(!rows.is_empty(), "{partition} has lost events meanwhile: export again");
                 after += rows.len() as u64;
-                rows.iter().for_each(|stored| since.add(partition, stored));
+                rows.iter().for_each(|stored| since.add(partition, stored, &self.identity));
             }
         }
         let mut write = |row: Option<Row>| match row {
@@ -82,43 +93,67 @@ impl Pending {
             let mut file = file.into_inner()?;
             file.rewind()?;
             for line in BufReader::new(file).lines() {
-                write(since.made_of(serde_json::from_str::<TaskLine>(&line?)?.row()?))?;
+                let row = serde_json::from_str::<TaskLine>(&line?)?.row()?;
+                write(since.made_of(&row.task.clone(), Some(row)))?;
             }
         }
-        for row in std::mem::take(&mut since.changes).into_values().flatten() {
-            write(since.made_of(row))?;
+        while let Some(task) = since.changes.keys().next().cloned() {
+            write(since.made_of(&task, None))?;
         }
         Ok(())
     }
 }
 
 impl Since {
-    fn add(&mut self, partition: &Partition, StoredEvent { event, committed_at }: &StoredEvent) {
-        let Effects { fired, changes } = Effects::of(partition, std::slice::from_ref(event));
-        for firing in fired {
-            self.fired.entry(firing.task.clone()).or_default().push(firing);
+    fn add(&mut self, partition: &Partition, stored: &StoredEvent, log: &LogIdentity) {
+        let (version, time) = (stored.event.version, stored.committed_at / 1000);
+        let effects = Effects::of(partition, std::slice::from_ref(&stored.event)).in_database(log);
+        for firing in effects.fired {
+            self.fired.entry(firing.task.clone()).or_default().push((time, firing));
         }
-        for (task, change) in changes {
-            let row = change.map(|new| Row::new(task.clone(), new, committed_at / 1000));
-            self.changes.insert(task, row);
+        for (task, new) in effects.changes {
+            match task.removes() {
+                Some(_) => {
+                    self.changes.entry(task).or_default().push(Change { version, time, new })
+                }
+                None => drop(self.cleared.insert(task.entity, version)),
+            }
         }
     }
 
-    /// What has become of a task.
-    fn made_of(&mut self, read: Row) -> Option<Row> {
-        let mut row = match self.changes.remove(&read.task) {
-            Some(last) => {
-                last.map(|last| if last.version == read.version { read } else { last })?
+    /// What has become of a task, given the row that was read of it.
+    fn made_of(&mut self, task: &TaskKey, read: Option<Row>) -> Option<Row> {
+        let cleared = self.cleared.get(&task.entity).copied().unwrap_or(0);
+        let runs = self.fired.get(task).map_or(&[][..], Vec::as_slice);
+        let mut row = read.filter(|row| row.version >= cleared);
+        let reflected = row.as_ref().map_or(cleared, |row| row.version + 1);
+        for Change { version, time, new } in self.changes.remove(task).unwrap_or_default() {
+            if version < reflected {
+                continue;
             }
-            None => read,
-        };
-        for firing in self.fired.get(&row.task).into_iter().flatten() {
-            if firing.version == row.version && firing.next? > row.planned_at {
-                let next = firing.next?;
-                row =
-                    Row { planned_at: next, due_at: Some(next), attempts: 0, reason: None, ..row };
-            }
+            row = match (row.and_then(|row| after_runs(row, runs, time)), new) {
+                (Some(row), Some(new))
+                    if new.keeps(&row.options, row.planned_at, time)
+                        || runs
+                            .iter()
+                            .any(|(at, run)| *at > time && run.version == row.version) =>
+                {
+                    Some(row)
+                }
+                (_, new) => new.map(|new| Row::new(task.clone(), new, time)),
+            };
         }
-        Some(row)
+        after_runs(row?, runs, i64::MAX)
     }
+}
+
+/// A task after those of its runs that were committed up to a time.
+fn after_runs(mut row: Row, runs: &[(i64, Firing)], until: i64) -> Option<Row> {
+    for (time, run) in runs {
+        if *time <= until && run.version == row.version && run.next? > row.planned_at {
+            let next = run.next?;
+            row = Row { planned_at: next, due_at: Some(next), attempts: 0, reason: None, ..row };
+        }
+    }
+    Some(row)
 }

@@ -3,10 +3,13 @@
 //! Events must come in order within a partition. Partitions may come in any order. Some tasks end
 //! without an event, so the log cannot always tell whether a missing row is a fault.
 
-use crate::core::tasks::{Effects, Firing, NewTask, TaskKey, Timer, Wanted};
-use crate::core::{CommandName, EntityKey, Event, Partition, ShardCount, Version};
+use crate::core::tasks::{
+    Effects, Firing, IfIdentical, NewTask, TaskKey, Timer, Wanted, remove_from,
+};
+use crate::core::{EntityKey, Event, Partition, ShardCount, Version};
 use crate::store::tasks::Row;
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
 
 /// The command of events that replace lost ones. No other command can have this name.
 pub const LOST: &str = "LOST";
@@ -19,25 +22,27 @@ pub struct Expected {
     pub event_id: u64,
     /// The latest run of a repeating timer.
     pub last_run: Option<Run>,
+    /// Setting a repeating timer again with identical options may keep its row. This is the first
+    /// version of such a series, and the hash of its options.
+    oldest: Version,
+    repeated: Option<u64>,
     kind: Kind,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Kind {
-    /// Only an event ends it.
-    CallWithThen,
-    /// It ends without an event if its entity does not exist when it fires.
-    OwnTimer,
-    /// It ends without an event if this entity is erased.
+    /// A timer on its own entity, or a call with `then`. Only an event ends it.
+    Own,
+    /// It ends without an event if this entity is deleted or erased.
     TimerOn(Box<EntityKey>),
-    /// A call without `then`, or a timer whose own entity was deleted.
+    /// A call without `then`, or a task whose own entity was deleted.
     MayEndSilently,
 }
 
 /// What a fired command id records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Run {
-    version: Version,
+    pub version: Version,
     pub planned: i64,
     pub next: Option<i64>,
     pub origin: u64,
@@ -87,7 +92,8 @@ pub struct Ledger {
     set: BTreeMap<TaskKey, Expected>,
     /// The latest run of each task that fires on another entity, whose partition may be read first.
     remote_runs: HashMap<TaskKey, Run>,
-    erased: HashSet<EntityKey>,
+    /// Hashes of the entities that were deleted or erased.
+    gone: HashSet<u64>,
     /// The events that replace lost ones, and the last of them in each partition.
     lost: HashSet<(EntityKey, Version)>,
     last_lost: HashMap<Partition, u64>,
@@ -101,12 +107,8 @@ impl Ledger {
             entity_id: event.entity_id.clone(),
         };
         if event.is_erased() {
-            let tasks = self.tasks_of(&entity());
-            for task in &tasks {
-                self.set.remove(task);
-            }
-            self.erased.insert(entity());
-            return tasks;
+            self.gone.insert(hash(&entity()));
+            return remove_from(&mut self.set, &TaskKey::first_of(&entity()));
         }
         if event.command.as_str() == LOST {
             self.lost.insert((entity(), event.version));
@@ -125,16 +127,21 @@ impl Ledger {
         }
         for (task, change) in changes {
             match change {
-                Some(new) => self.set.insert(task.clone(), Expected::new(&task, &new, event)),
-                None => self.set.remove(&task),
-            };
+                Some(new) => {
+                    let expected = Expected::new(&task, &new, event, self.set.get(&task));
+                    self.set.insert(task.clone(), expected);
+                }
+                None => named.extend(remove_from(&mut self.set, &task)),
+            }
             named.push(task);
         }
         if event.is_deletion() {
-            for task in self.tasks_of(&entity()) {
-                if let Some(timer) = self.set.get_mut(&task).filter(|it| it.kind == Kind::OwnTimer)
-                {
-                    timer.kind = Kind::MayEndSilently;
+            let entity = entity();
+            self.gone.insert(hash(&entity));
+            let tasks = self.set.range_mut(TaskKey::first_of(&entity)..);
+            for (_, expected) in tasks.take_while(|(task, _)| task.entity == entity) {
+                if expected.kind == Kind::Own {
+                    expected.kind = Kind::MayEndSilently;
                 }
             }
         }
@@ -146,7 +153,7 @@ impl Ledger {
         self.ends.extend(other.ends);
         self.set.extend(other.set);
         other.remote_runs.into_iter().for_each(|(task, run)| self.add_remote_run(task, run));
-        self.erased.extend(other.erased);
+        self.gone.extend(other.gone);
         self.lost.extend(other.lost);
         self.last_lost.extend(other.last_lost);
     }
@@ -166,8 +173,9 @@ impl Ledger {
             (None, None) => Verdict::Consistent,
             (None, Some(expected)) if may_have_ended(expected.clone()) => Verdict::Undecidable,
             (None, Some(expected)) => Verdict::Missing(expected),
-            (Some(row), Some(expected)) if row.version == expected.version => {
-                let next = expected.last_run.and_then(|run| run.next);
+            (Some(row), Some(expected)) if expected.covers(row.version) => {
+                let last_run = expected.last_run.filter(|run| run.version == row.version);
+                let next = last_run.and_then(|run| run.next);
                 let next = next.filter(|next| row.planned_at < *next);
                 next.map_or(Verdict::Consistent, Verdict::Behind)
             }
@@ -196,12 +204,12 @@ impl Ledger {
         };
         last_lost(&task.entity).is_some_and(|event_id| event_id > expected.event_id)
             || match &expected.kind {
-                Kind::CallWithThen | Kind::OwnTimer => false,
+                Kind::Own => false,
                 Kind::MayEndSilently => true,
                 Kind::TimerOn(target) => {
                     // An import of some types brings the timer without the event that fired it.
                     let has_type = self.ends.keys().any(|it| it.entity_type == target.entity_type);
-                    !has_type || self.erased.contains(target) || last_lost(target).is_some()
+                    !has_type || self.gone.contains(&hash(target)) || last_lost(target).is_some()
                 }
             }
     }
@@ -210,28 +218,42 @@ impl Ledger {
         let latest = self.remote_runs.entry(task).or_insert(run);
         *latest = run.max(*latest);
     }
+}
 
-    fn tasks_of(&self, entity: &EntityKey) -> Vec<TaskKey> {
-        let first = TaskKey { entity: entity.clone(), name: CommandName::trusted("") };
-        let tasks = self.set.range(first..).map(|(task, _)| task);
-        tasks.take_while(|task| task.entity == *entity).cloned().collect()
-    }
+fn hash(value: &impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
 }
 
 impl Expected {
-    fn new(task: &TaskKey, new: &NewTask, event: &Event) -> Expected {
+    fn new(task: &TaskKey, new: &NewTask, event: &Event, before: Option<&Expected>) -> Expected {
         let kind = match Wanted::parse(&task.name, new.options.as_str()) {
             Ok(Wanted::Timer(Timer { on: Some(target), .. })) => Kind::TimerOn(Box::new(target)),
-            Ok(Wanted::Timer(_)) => Kind::OwnTimer,
-            Ok(Wanted::Call(call)) if call.then.is_some() => Kind::CallWithThen,
+            Ok(Wanted::Timer(_)) => Kind::Own,
+            Ok(Wanted::Call(call)) if call.then.is_some() => Kind::Own,
             Ok(Wanted::Call(_)) | Err(_) => Kind::MayEndSilently,
         };
-        Expected { version: event.version, event_id: event.event_id, last_run: None, kind }
+        let is_repeated = new.if_identical() != IfIdentical::Replace;
+        let repeated = is_repeated.then(|| hash(&new.options.as_str()));
+        let before = before.filter(|before| is_repeated && before.repeated == repeated);
+        Expected {
+            version: event.version,
+            event_id: event.event_id,
+            last_run: before.and_then(|before| before.last_run),
+            oldest: before.map_or(event.version, |before| before.oldest),
+            repeated,
+            kind,
+        }
+    }
+
+    fn covers(&self, version: Version) -> bool {
+        (self.oldest..=self.version).contains(&version)
     }
 
     /// None if the run has ended the task.
     fn after(self, run: Run) -> Option<Expected> {
-        if run.version != self.version {
+        if !self.covers(run.version) {
             return Some(self);
         }
         run.next.map(|_| Expected { last_run: self.last_run.max(Some(run)), ..self })

@@ -167,10 +167,13 @@ async fn restore(
     let partition = context.log.partition_of(&task.entity);
     let read = context.log.rows_seen(&partition, expected.event_id - 1, 1, BYTES_MAX).await?;
     let stored = read.first().ok_or_else(went_back)?;
-    let mut effects = Effects::of(&partition, std::slice::from_ref(&stored.event));
-    let new = effects.changes.remove(task).flatten().ok_or_else(went_back)?;
-    let mut row = Row::new(task.clone(), new, stored.committed_at / 1000);
-    if let Some(Run { planned, next: Some(next), origin, .. }) = expected.last_run
+    let effects = Effects::of(&partition, std::slice::from_ref(&stored.event));
+    let mut changes = effects.in_database(context.store.identity()).changes;
+    let (new, now) =
+        (changes.remove(task).flatten().ok_or_else(went_back)?, stored.committed_at / 1000);
+    let mut row = Row::new(task.clone(), new.clone(), now);
+    if let Some(Run { version, planned, next: Some(next), origin }) = expected.last_run
+        && (version == row.version || new.keeps(&row.options, next, now))
         && let Ok(Wanted::Timer(timer)) = row.wanted()
     {
         // The original first time differed slightly from the commit time, and later runs derive

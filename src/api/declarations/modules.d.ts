@@ -39,13 +39,18 @@ export interface Context<State> {
   random(): number;
   /** Puts another state in the place of the whole. */
   replaceState(state: State): void;
-  /** Deletes the document, where the command is accepted. */
-  delete(): void;
+  /**
+   * Deletes the document if the command is accepted. `cancel` also cancels all timers and calls
+   * that its earlier commands have set.
+   */
+  delete(options?: { cancel?: boolean }): void;
   /** The timer or call that has fired this command; `null` where somebody has sent it. */
   readonly task: Context.Task | null;
   /** Has a command run later. It replaces this entity's timer or call of that name. */
   schedule(name: string, options: Context.Timer): void;
-  /** Has a request sent after the commit, at least once. It replaces as `schedule` does. */
+  /** Sends an HTTP request after the commit, at least once. It never replaces another call. */
+  call(options: Context.Call): void;
+  /** The same under a name, by which it can be cancelled. It replaces as `schedule` does. */
   call(name: string, options: Context.Call): void;
   /** Ends this entity's timer or call of that name, where there is one. */
   cancel(name: string): void;
@@ -92,8 +97,24 @@ export declare namespace Context {
 
   /** The request of `then`. After `failed`, the receiver may have acted all the same. */
   type Answer<Body = any> =
-    | { status: number; body: Body; truncated?: true; failed?: undefined; attempts: number }
-    | { status?: undefined; body?: undefined; truncated?: undefined; failed: string; attempts: number };
+    | {
+        status: number;
+        body: Body;
+        /** `body` is the beginning of the response, as a string. */
+        truncated?: true;
+        /** `body` is a string that may differ from what was sent. */
+        undecodable?: true;
+        failed?: undefined;
+        attempts: number;
+      }
+    | {
+        status?: undefined;
+        body?: undefined;
+        truncated?: undefined;
+        undecodable?: undefined;
+        failed: string;
+        attempts: number;
+      };
 }
 
 /** A command. One that creates may be given `{}`. */
@@ -133,7 +154,7 @@ export interface Accepted<Type, Name, Request, Response, State> {
   bundle?: { id: string; size: number; index: number };
   caller?: Caller;
   shape?: number;
-  /** What it set, and with `null` what it cancelled. */
+  /** What it set, and with `null` what it cancelled; `"*"` stands for all earlier tasks. */
   tasks?: { [name: string]: Context.Timer | Context.Call | null };
 }
 

@@ -1,9 +1,10 @@
 //! What events that are committed together do to the tasks that are pending.
 
 use super::firing::{Firing, TaskKey};
-use super::options::{Wanted, changes};
+use super::names::ALL;
+use super::options::{Wanted, changes, interval};
 use super::times::First;
-use crate::core::{EntityKey, Event, Json, Partition, ShardId, Version};
+use crate::core::{CommandName, EntityKey, Event, Json, LogIdentity, Partition, ShardId, Version};
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, HashSet};
 
@@ -27,18 +28,87 @@ pub struct NewTask {
     /// Comes from its name and from the id of the command that set it; where that was fired, from
     /// [`Firing::origin`].
     pub origin: u64,
-    /// The `webhook-id` of a call, which comes from the same.
+    /// The `webhook-id` of a call. It comes from the same, and in a store also from the identity
+    /// of its database.
     pub webhook_id: Option<String>,
     /// As the event has them.
     pub options: Json,
 }
 
+/// What setting a task does to a pending one that has the same name and identical options.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum IfIdentical {
+    Replace,
+    /// An interval that counts from the commit restarts, unless that would lose a run.
+    KeepOverdue,
+    /// The options fix all times of a repeating timer, so there is nothing to change.
+    Keep,
+}
+
 impl NewTask {
     /// When it is planned and when due, for a commit at `now`.
     pub fn times(&self, now: i64) -> (i64, i64) {
-        let planned = self.first.planned(now);
+        let planned = match (self.first, self.interval()) {
+            // Times before the commit were never missed: the last of them is the first run.
+            (First::At(at), Some(interval)) => at + (now - at).max(0) / interval * interval,
+            (first, _) => first.planned(now),
+        };
         (planned, planned.max(now + self.pause))
     }
+
+    /// The `every` of a timer, in milliseconds.
+    pub(crate) fn interval(&self) -> Option<i64> {
+        interval(&self.options)
+    }
+
+    pub(crate) fn if_identical(&self) -> IfIdentical {
+        match (self.first, self.interval()) {
+            (First::NextOf(_), _) | (First::At(_), Some(_)) => IfIdentical::Keep,
+            (First::In(_), Some(_)) => IfIdentical::KeepOverdue,
+            (First::At(_) | First::In(_), None) => IfIdentical::Replace,
+        }
+    }
+
+    /// Whether a commit at `now` leaves a pending task of its name as it is, version included. A
+    /// run that is under way then still commits, however often the timer is set.
+    pub(crate) fn keeps(&self, options: &Json, planned: i64, now: i64) -> bool {
+        *options == self.options
+            && match self.if_identical() {
+                IfIdentical::Replace => false,
+                IfIdentical::KeepOverdue => planned <= now,
+                IfIdentical::Keep => true,
+            }
+    }
+}
+
+impl TaskKey {
+    /// For a key of [`Effects::changes`] without a new task: the name of the task that it removes,
+    /// or none if it removes all tasks of the entity.
+    pub(crate) fn removes(&self) -> Option<&str> {
+        Some(self.name.as_str().trim_start_matches(ALL)).filter(|name| !name.is_empty())
+    }
+
+    /// Whether that includes this task.
+    pub(crate) fn is_removed_by(&self, removal: &TaskKey) -> bool {
+        self.entity == removal.entity && removal.removes().is_none_or(|it| it == self.name.as_str())
+    }
+
+    /// The first possible key of an entity.
+    pub(crate) fn first_of(entity: &EntityKey) -> TaskKey {
+        TaskKey { entity: entity.clone(), name: CommandName::trusted("") }
+    }
+}
+
+/// Applies a removal of [`Effects::changes`] to a map. Returns the keys that it has removed.
+pub(crate) fn remove_from<T>(tasks: &mut BTreeMap<TaskKey, T>, removal: &TaskKey) -> Vec<TaskKey> {
+    let first = match removal.removes() {
+        Some(name) => TaskKey { name: CommandName::trusted(name), ..removal.clone() },
+        None => TaskKey::first_of(&removal.entity),
+    };
+    let keys = tasks.range(first..).map(|(task, _)| task);
+    let removed: Vec<_> = keys.take_while(|task| task.is_removed_by(removal)).cloned().collect();
+    removed.iter().for_each(|task| drop(tasks.remove(task)));
+    removed
 }
 
 /// First the fired tasks are taken, all of which have to be there; then the changes are made.
@@ -46,7 +116,8 @@ impl NewTask {
 pub struct Effects {
     /// Each is removed, or moved on to its next time.
     pub fired: Vec<Firing>,
-    /// The last word on each task: set, or cancelled.
+    /// The last change of each task, set or cancelled, to be applied in order. The name `*` removes
+    /// all tasks of its entity first, and `*NAME` removes one before it is set again.
     pub changes: BTreeMap<TaskKey, Option<NewTask>>,
 }
 
@@ -101,17 +172,37 @@ impl Effects {
                     Wanted::Timer(timer) => {
                         (String::new(), timer.times.first(&task.entity, event.handled_at), None)
                     }
-                    Wanted::Call(call) => {
-                        let id = format!("msg_{}", data_encoding::HEXLOWER.encode(&hash[..16]));
-                        (call.to, First::In(0), Some(id))
-                    }
+                    Wanted::Call(call) => (call.to, First::In(0), Some(webhook_id(&hash))),
                 };
                 let (shard, version) = (partition.shard, event.version);
                 let options = Json::trusted(options);
                 NewTask { shard, version, address, first, pause, origin, webhook_id, options }
             });
-            self.changes.insert(task, new);
+            self.change(task, new);
         }
+    }
+
+    fn change(&mut self, task: TaskKey, new: Option<NewTask>) {
+        if task.removes().is_none() {
+            remove_from(&mut self.changes, &task);
+        } else if let (Some(new), Some(before)) = (&new, self.changes.get(&task))
+            && new.if_identical() != IfIdentical::Replace
+            && before.as_ref().is_none_or(|before| before.options != new.options)
+        {
+            // An earlier event has ended the stored task, which must not pass for identical.
+            let name = CommandName::trusted(&format!("{ALL}{}", task.name));
+            self.changes.insert(TaskKey { name, ..task.clone() }, None);
+        }
+        self.changes.insert(task, new);
+    }
+
+    /// Makes the webhook ids specific to a database, since two databases may share a receiver.
+    #[must_use]
+    pub(crate) fn in_database(mut self, log: &LogIdentity) -> Effects {
+        for id in self.changes.values_mut().flatten().filter_map(|new| new.webhook_id.as_mut()) {
+            *id = webhook_id(&log.derive("webhook id", &[id.as_bytes()]));
+        }
+        self
     }
 
     /// Whether the events have nothing to do with tasks.
@@ -136,14 +227,21 @@ impl Effects {
             }
         }
         for (task, change) in &self.changes {
-            tasks.remove(task);
-            if let Some(set) = change.clone() {
-                let (planned, due) = set.times(now);
+            let Some(set) = change else {
+                remove_from(tasks, task);
+                continue;
+            };
+            if !tasks.get(task).is_some_and(|old| set.keeps(&old.set.options, old.planned, now)) {
+                let (set, (planned, due)) = (set.clone(), set.times(now));
                 tasks.insert(task.clone(), Pending { set, first_at: planned, planned, due });
             }
         }
         true
     }
+}
+
+fn webhook_id(hash: &[u8]) -> String {
+    format!("msg_{}", data_encoding::HEXLOWER.encode(&hash[..16]))
 }
 
 fn changed_by<'e>(
@@ -162,8 +260,11 @@ pub fn first_overtaken(partition: &Partition, events: &[Event]) -> Option<usize>
     let last = events.iter().rposition(|event| Firing::of(&event.command_id).is_some())?;
     let mut gone = HashSet::new();
     for (at, event) in events[..=last].iter().enumerate() {
-        if Firing::of(&event.command_id).is_some_and(|firing| !gone.insert(firing.task)) {
-            return Some(at);
+        if let Some(Firing { task, .. }) = Firing::of(&event.command_id) {
+            let all = TaskKey { name: CommandName::trusted(ALL), ..task.clone() };
+            if gone.contains(&all) || !gone.insert(task) {
+                return Some(at);
+            }
         }
         gone.extend(changed_by(partition, event).map(|(task, _)| task));
     }

@@ -8,12 +8,17 @@
 
 mod effects;
 mod firing;
+mod names;
 mod options;
+mod requested;
 #[cfg(test)]
 mod tests;
 mod times;
 
 pub use effects::{CHAIN_PAUSE, Effects, NewTask, Pending, PendingTasks, first_overtaken};
+pub(crate) use effects::{IfIdentical, remove_from};
 pub use firing::{CANCELLED, Cause, Firing, TaskKey, cancellation};
+pub use names::{TASK_NAME_MAX, task_name};
 pub use options::{OutsideCall, Timer, Wanted, changes, check};
+pub(crate) use requested::Requested;
 pub use times::{First, Times};

@@ -1,5 +1,6 @@
 //! The options of tasks, as handlers give them and events keep them.
 
+use super::names::task_name;
 use super::times::{First, Rule, Times};
 use crate::core::ids::ENTITY_ID_LIMIT;
 use crate::core::{CommandName, EntityId, EntityKey, EntityType, Json};
@@ -193,11 +194,22 @@ impl Wanted {
         let spread = members.duration("spread")?.unwrap_or(0);
         Ok(Wanted::Timer(Timer {
             times: Times { rule: members.rule()?, spread },
-            run: members.command("run")?.unwrap_or_else(|| name.clone()),
+            run: match members.command("run")? {
+                Some(run) => run,
+                None => CommandName::new(name.as_str())
+                    .map_err(|_| "its name is not a command name, so it needs the option run")?,
+            },
             request: members.document("request"),
             on: members.on()?,
         }))
     }
+}
+
+/// The `every` of a timer's options, in milliseconds.
+pub(super) fn interval(options: &Json) -> Option<i64> {
+    // Most timers run once, and this is on the path of each.
+    options.as_str().contains("\"every\"").then_some(())?;
+    Members(serde_json::from_str(options.as_str()).ok()?).duration("every").ok()?
 }
 
 /// What an event set and cancelled: names, with options or none.
@@ -223,8 +235,7 @@ pub fn check(
         return Err(format!("a command sets and cancels at most {CHANGES_MAX} tasks"));
     }
     let check_one = |name: &CommandName, options: Option<&str>| {
-        CommandName::new(name.as_str())
-            .map_err(|error| format!("named as commands are: {error}"))?;
+        task_name(name.as_str())?;
         let Some(options) = options else { return Ok(()) };
         if options.len() > BYTES_MAX {
             return Err(format!("its options take more than {BYTES_MAX} bytes"));

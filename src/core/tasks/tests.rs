@@ -153,7 +153,7 @@ fn what_cannot_be_meant_is_refused() {
         let reason = checked(format!(r#"{{"tick":{options}}}"#)).unwrap_err();
         assert!(reason.contains(said), "{reason}");
     }
-    assert!(checked(r#"{"a b":null}"#.into()).unwrap_err().contains("named as commands"));
+    assert!(checked(r#"{"a b":null}"#.into()).unwrap_err().contains("a task name has"));
     let many = |count| (0..count).map(|at| format!("\"t{at}\":null")).collect::<Vec<_>>().join(",");
     assert_eq!(checked(format!("{{{}}}", many(100))), Ok(()));
     assert!(checked(format!("{{{}}}", many(101))).is_err());

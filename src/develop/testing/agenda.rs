@@ -31,6 +31,7 @@ impl Agenda {
         let effects = Effects::of(&partition, std::slice::from_ref(event));
         effects.apply(&mut self.pending, event.handled_at);
         effects.fired.iter().for_each(|firing| self.forget(&firing.task));
+        self.tries.retain(|task, _| self.pending.contains_key(task));
         for task in effects.changes.keys() {
             self.forget(task);
             if self.pending.get(task).is_some_and(|new| new.due <= event.handled_at + CHAIN_PAUSE) {

@@ -3,7 +3,8 @@
 
 use crate::core::unique::ValueHash;
 use crate::core::{
-    BundleId, BundlePart, CommandId, EntityKey, EntityType, Event, LoadedEntity, Needs, State,
+    BundleId, BundlePart, CommandId, EntityKey, EntityType, Event, EventOutcome, LoadedEntity,
+    Needs, State,
 };
 use crate::develop::again::Happened;
 use crate::handler::Description;
@@ -34,6 +35,14 @@ impl Entities {
 
     pub fn get(&self, key: &EntityKey) -> LoadedEntity {
         self.stored(key).entity
+    }
+
+    /// Whether it existed, and does not any more.
+    pub fn is_deleted(&self, key: &EntityKey) -> bool {
+        let is_accepted = |((of, _), event): (&(EntityKey, _), &Event)| {
+            of == key && event.outcome == EventOutcome::Accepted
+        };
+        self.get(key).state.is_none() && self.recorded.iter().any(is_accepted)
     }
 
     pub fn recorded(&self, key: &EntityKey, command_id: &CommandId) -> Option<&Event> {

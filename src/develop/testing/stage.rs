@@ -17,14 +17,14 @@ use crate::core::{
 use crate::develop::again::{self, Happened};
 use crate::develop::project::{self, Code};
 use crate::develop::show;
-use crate::handler::HandlerSet;
 use crate::handler::integers::Integers;
 use crate::handler::js::test_file::{Reply, Stage};
+use crate::handler::{HandlerSet, Targets};
 use crate::view::value::{Kind, Value as Cell};
 use anyhow::{Context, anyhow, bail, ensure};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::rc::Rc;
 use tokio::runtime::Runtime;
 
@@ -39,6 +39,9 @@ pub struct World {
     config: Config,
     handlers: HandlerSet,
     repeaters: HandlerSet,
+    targets: Targets,
+    /// The addresses that tests have called and the configuration lacks.
+    unconfigured: HashSet<String>,
     /// By what [`integers`] calls documents.
     integers: HashMap<String, Rc<Integers>>,
     views: Views,
@@ -126,6 +129,8 @@ impl World {
         let world = World {
             commands: 0,
             config: config.clone(),
+            targets: Targets::new(&code.handlers),
+            unconfigured: HashSet::new(),
             handlers: code.handlers,
             repeaters,
             integers: integers(&declared),
@@ -178,7 +183,7 @@ impl World {
             }
             ("due", [now, end]) => return self.due(read(now, "a time")?, read(end, "a time")?),
             ("fire", [now, answer]) => {
-                return self.fire(read(now, "a time")?, read(answer, "an answer")?).await;
+                return self.fire(read(now, "a time")?, answer.as_ref()).await;
             }
             ("view", [name, query]) => {
                 let (name, query): (String, String) =
@@ -356,6 +361,9 @@ impl World {
         let mut ran = handlers.run(work).await?;
         let (mut made, mut after) =
             ran.outcomes.pop().zip(ran.states.pop()).context("no outcome")?;
+        if let Some(failure) = self.targets.refuse(&key.entity_type, &task.command, &made) {
+            made = Outcome::Failed(failure);
+        }
         let wanted = made.unique().into_iter().flat_map(|change| change.wanted());
         let taken = { wanted }.find(|value| self.test.entities.is_taken(key, value.hash));
         if let Some(rejection) = taken.map(|value| value.rejection()) {

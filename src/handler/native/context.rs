@@ -1,7 +1,7 @@
 //! The third argument of a handler.
 
 use super::tasks::{Call, Fired, Members, Timer};
-use crate::core::tasks::{self, Firing};
+use crate::core::tasks::{Firing, Requested};
 use crate::core::{CommandId, CommandName, EntityId, EntityType, Json, Version, batch};
 use crate::handler::random::Dice;
 use std::cell::{Cell, RefCell};
@@ -12,13 +12,19 @@ pub struct Context<'a> {
     random: &'a dyn Fn() -> Dice,
     dice: RefCell<Option<Dice>>,
     pub(super) is_deleted: Cell<bool>,
-    pub(super) tasks: RefCell<Members>,
+    tasks: RefCell<Members>,
+    unnamed_calls: RefCell<Vec<Members>>,
+    cancels_all: Cell<bool>,
 }
 
 impl<'a> Context<'a> {
     pub(super) fn new(call: batch::Call<'a>, random: &'a dyn Fn() -> Dice) -> Context<'a> {
-        let (dice, is_deleted, tasks) = Default::default();
-        Context { call, random, dice, is_deleted, tasks }
+        let (dice, is_deleted, tasks, unnamed_calls, cancels_all) = Default::default();
+        Context { call, random, dice, is_deleted, tasks, unnamed_calls, cancels_all }
+    }
+
+    pub(super) fn has_tasks(&self) -> bool {
+        !self.tasks.borrow().is_empty() || !self.unnamed_calls.borrow().is_empty()
     }
 
     /// What the handler has set and cancelled, as its event keeps it.
@@ -27,13 +33,15 @@ impl<'a> Context<'a> {
         entity_type: &EntityType,
         writes: impl Fn(&CommandName) -> bool,
     ) -> Result<Option<Json>, String> {
-        let changes = self.tasks.borrow();
-        if changes.is_empty() {
-            return Ok(None);
-        }
-        let written = changes.object()?;
-        tasks::check(&written, entity_type, self.call.now, writes)?;
-        Ok(Some(written))
+        let (named, calls) = (self.tasks.borrow(), self.unnamed_calls.borrow());
+        let calls = calls.iter().map(|call| Ok(call.object()?.to_string()));
+        let calls = calls.collect::<Result<Vec<_>, String>>()?;
+        let requested = Requested {
+            named: (!named.is_empty()).then(|| named.object()).transpose()?,
+            unnamed: (!calls.is_empty()).then(|| Json::trusted(format!("[{}]", calls.join(",")))),
+            cancels_all: self.cancels_all.get(),
+        };
+        requested.into_field(entity_type, &self.call, writes)
     }
 
     /// The entity.
@@ -68,12 +76,23 @@ impl<'a> Context<'a> {
         self.is_deleted.set(true);
     }
 
+    /// Deletes the entity, and cancels all timers and calls that its earlier commands have set.
+    pub fn delete_and_cancel(&self) {
+        self.delete();
+        self.cancels_all.set(true);
+    }
+
     /// Has a command run later, where this one is accepted. A task of the same name is replaced.
     pub fn schedule(&self, name: &str, timer: Timer) {
         self.tasks.borrow_mut().change(name, Some(timer.0));
     }
 
-    /// Has a request sent to the outside, at least once, where this command is accepted.
+    /// Sends an HTTP request at least once if this command is accepted. It replaces no other call.
+    pub fn call_unnamed(&self, call: Call) {
+        self.unnamed_calls.borrow_mut().push(call.0);
+    }
+
+    /// The same under a name, by which it can be cancelled. A task of the same name is replaced.
     pub fn call(&self, name: &str, call: Call) {
         self.tasks.borrow_mut().change(name, Some(call.0));
     }

@@ -11,7 +11,7 @@ use super::pool::{Failure, LockWait, Pool};
 use super::statement::{self, Edition, Rows, Statement};
 use super::{guards, tasks};
 use crate::core::tasks::Effects;
-use crate::core::{EntityType, Event, Guards, Partition};
+use crate::core::{EntityType, Event, Guards, LogIdentity, Partition};
 use crate::store::error::{
     AppendError, mysql_call_error, mysql_is_denied, mysql_is_read_only, mysql_is_unknown_procedure,
     mysql_setup_text,
@@ -38,6 +38,7 @@ pub(super) async fn append_all(
     pool: &Pool,
     is_checked: &OnceCell<()>,
     appends: &[(Partition, Vec<Event>)],
+    log: &LogIdentity,
     statement_max: usize,
 ) -> Result<(), AppendError> {
     let is_of_one =
@@ -49,7 +50,7 @@ pub(super) async fn append_all(
         (!is_of_one).then(statement::set_time).into_iter().collect();
     statements.extend(inserts(appends.iter(), time, edition));
     statements.extend(guards::statements(guards_of(appends).as_slice()));
-    statements.extend(tasks::statements(&[&Effects::of_all(appends)], |_| true));
+    statements.extend(tasks::statements(&[&Effects::of_all(appends).in_database(log)], |_| true));
     send(pool, is_checked, &statements, statement_max, LockWait::Short).await
 }
 

@@ -18,7 +18,7 @@ use super::pool::{LockWait, Pool};
 use super::statement::{self, Edition, Rows};
 use super::{guards, over_shards, tasks};
 use crate::core::tasks::Effects;
-use crate::core::{EntityType, Event, Guards, Partition};
+use crate::core::{EntityType, Event, Guards, LogIdentity, Partition};
 use crate::store::error::AppendError;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
@@ -48,6 +48,7 @@ pub(super) struct Combiner(Arc<Inner>);
 
 struct Inner {
     pool: Pool,
+    identity: LogIdentity,
     /// See [`append_all`].
     is_procedure_checked: OnceCell<()>,
     turns: Arc<Semaphore>,
@@ -82,9 +83,10 @@ struct Append {
 }
 
 impl Combiner {
-    pub(super) fn new(pool: Pool) -> Combiner {
+    pub(super) fn new(pool: Pool, identity: LogIdentity) -> Combiner {
         Combiner(Arc::new(Inner {
             pool,
+            identity,
             is_procedure_checked: OnceCell::new(),
             turns: Arc::new(Semaphore::new(TURNS)),
             state: Mutex::default(),
@@ -97,8 +99,8 @@ impl Combiner {
         appends: &[(Partition, Vec<Event>)],
         statement_max: usize,
     ) -> Outcome {
-        append_all::append_all(&self.0.pool, &self.0.is_procedure_checked, appends, statement_max)
-            .await
+        let Inner { pool, identity, is_procedure_checked, .. } = &*self.0;
+        append_all::append_all(pool, is_procedure_checked, appends, identity, statement_max).await
     }
 
     /// Writes the events of one append, in a statement of its own or in a shared one.
@@ -114,7 +116,7 @@ impl Combiner {
             return Err(AppendError::TooLarge);
         }
         let (archive, guards) = (archive_of(events), Guards::of(events).cloned());
-        let effects = Effects::of(partition, events);
+        let effects = Effects::of(partition, events).in_database(&self.0.identity);
         let append = Append { rows, count: events.len(), archive, guards, effects, statement_max };
         if self.0.is_isolated(partition) {
             return self.0.insert(&append).await;

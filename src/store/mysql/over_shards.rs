@@ -17,7 +17,7 @@ use super::pool::{Failure, LockWait, Pool};
 use super::statement::{self, Edition, Statement};
 use super::{guards, tasks};
 use crate::core::tasks::Effects;
-use crate::core::{Event, Guards, Partition, ShardCount, Unchanged};
+use crate::core::{Event, Guards, LogIdentity, Partition, ShardCount, Unchanged};
 use crate::store::error::AppendError;
 use crate::store::vitess_error::{commit_error, insert_error, transaction_error};
 
@@ -52,13 +52,14 @@ pub(super) fn steps(
     appends: &[(Partition, Vec<Event>)],
     shards: &[DatabaseShard],
     count: ShardCount,
+    log: &LogIdentity,
 ) -> Vec<Statement> {
     let guards = guards_of(appends);
     let known = appends.first().map_or(0, |(_, events)| archive_of(events));
     let unchanged: Vec<(_, &Unchanged)> = (guards.iter().flat_map(|guards| &guards.unchanged))
         .map(|unchanged| (count.shard_of(&unchanged.entity.entity_id), unchanged))
         .collect();
-    let effects = Effects::of_all(appends);
+    let effects = Effects::of_all(appends).in_database(log);
     let mut steps = vec![statement::set_time()];
     for shard in shards {
         let mut here = Vec::new();

@@ -100,7 +100,8 @@ impl MysqlStore {
         // Behind Vitess, the row of a slot belongs where the shard of that number is.
         let slot = held.choose(&mut rand::rng()).filter(|_| pool.shard().is_some());
         let barrier = slot.map_or_else(Barrier::new, |slot| Barrier::at(slot.0));
-        MysqlStore { combiner: Combiner::new(pool.clone()), pool, shards, held, identity, barrier }
+        let combiner = Combiner::new(pool.clone(), identity.clone());
+        MysqlStore { combiner, pool, shards, held, identity, barrier }
     }
 
     /// How what decides about a bundle is read.

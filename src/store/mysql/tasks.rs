@@ -4,7 +4,7 @@
 
 use super::statement::Statement;
 use crate::core::EntityId;
-use crate::core::tasks::{Effects, Firing, First, NewTask, TaskKey};
+use crate::core::tasks::{Effects, Firing, First, IfIdentical, NewTask, TaskKey};
 use crate::store::tasks::NOW;
 use std::collections::BTreeMap;
 
@@ -28,8 +28,8 @@ pub(super) fn statements(all: &[&Effects], is_here: impl Fn(&EntityId) -> bool) 
     last.extend(changes.map(|(task, change)| (task, change.as_ref())));
     let moved: Vec<_> = fired.iter().filter_map(|one| Some((*one, one.next?))).collect();
     let set: Vec<_> = last.iter().filter_map(|(task, change)| Some((*task, (*change)?))).collect();
-    let gone: Vec<_> =
-        last.iter().filter(|(_, new)| new.is_none()).map(|(task, _)| *task).collect();
+    let gone = last.iter().filter(|(_, new)| new.is_none()).map(|(task, _)| *task);
+    let (gone, cleared): (Vec<_>, Vec<_>) = gone.partition(|task| task.removes().is_some());
 
     let mut statements = Vec::new();
     if !fired.is_empty() {
@@ -44,12 +44,37 @@ pub(super) fn statements(all: &[&Effects], is_here: impl Fn(&EntityId) -> bool) 
         }));
     }
     statements.extend(gone.chunks(NAMED_MAX).map(delete));
-    if !set.is_empty() {
-        let all_anew = format!("{TIMES_ANEW}, {REST_ANEW}");
-        statements
-            .push(upsert(&set, &all_anew, |statement, (task, new)| row(statement, task, new)));
+    statements.extend(cleared.into_iter().map(delete_all));
+    for if_identical in [IfIdentical::Replace, IfIdentical::KeepOverdue, IfIdentical::Keep] {
+        let set: Vec<_> =
+            set.iter().filter(|(_, new)| new.if_identical() == if_identical).collect();
+        if !set.is_empty() {
+            let changes = replace_unless(if_identical);
+            statements
+                .push(upsert(&set, &changes, |statement, (task, new)| row(statement, task, new)));
+        }
     }
     statements
+}
+
+/// The changes to a row that is there when its task is set. One that is kept stays as it is, except
+/// that a stuck one is tried again.
+fn replace_unless(if_identical: IfIdentical) -> String {
+    let is_kept = match if_identical {
+        IfIdentical::Replace => return format!("{TIMES_ANEW}, {REST_ANEW}"),
+        IfIdentical::KeepOverdue => "options = VALUES(options) AND planned_at <= @quokka_now",
+        IfIdentical::Keep => "options = VALUES(options)",
+    };
+    // Each assignment sees those before it, so the columns of the condition come last.
+    format!(
+        "address = '', webhook_id = NULL, answer = NULL, \
+         version = IF({is_kept}, version, VALUES(version)), \
+         origin = IF({is_kept}, origin, VALUES(origin)), \
+         first_at = IF({is_kept}, first_at, VALUES(first_at)), \
+         attempts = IF({is_kept}, attempts, 0), reason = IF({is_kept}, reason, NULL), \
+         due_at = IF({is_kept}, COALESCE(due_at, @quokka_now), VALUES(due_at)), \
+         planned_at = IF({is_kept}, planned_at, VALUES(planned_at)), options = VALUES(options)"
+    )
 }
 
 /// Writes a row for each item; one that is there gets the `changes`.
@@ -74,20 +99,28 @@ fn lock(fired: &[&Firing]) -> Statement {
     })
 }
 
+/// Without the JOIN, Vitess adds a LIMIT, which this form does not take.
+const DELETE: &str =
+    "DELETE quokka_tasks FROM quokka_tasks FORCE INDEX (PRIMARY) JOIN (SELECT 1) AS one_row WHERE ";
+
 fn delete(tasks: &[&TaskKey]) -> Statement {
-    // Without the JOIN, Vitess adds a LIMIT, which this form does not take.
-    let mut delete = Statement::new(
-        "DELETE quokka_tasks FROM quokka_tasks FORCE INDEX (PRIMARY) JOIN (SELECT 1) AS one_row \
-         WHERE (entity_type, entity_id, name) IN (",
-    );
+    let mut delete = Statement::new(DELETE);
+    delete.sql("(entity_type, entity_id, name) IN (");
     delete.list(tasks, |delete, task| _ = key(delete, task).sql(")")).sql(")");
     delete
 }
 
+fn delete_all(TaskKey { entity, .. }: &TaskKey) -> Statement {
+    let mut delete = Statement::new(DELETE);
+    delete.sql("entity_type = ").text(entity.entity_type.as_str());
+    delete.sql(" AND entity_id = ").text(entity.entity_id.as_str());
+    delete
+}
+
 /// Begins a row.
-fn key<'s>(statement: &'s mut Statement, TaskKey { entity, name }: &TaskKey) -> &'s mut Statement {
-    statement.sql("(").text(entity.entity_type.as_str()).sql(",");
-    statement.text(entity.entity_id.as_str()).sql(",").text(name.as_str())
+fn key<'s>(statement: &'s mut Statement, task: &TaskKey) -> &'s mut Statement {
+    statement.sql("(").text(task.entity.entity_type.as_str()).sql(",");
+    statement.text(task.entity.entity_id.as_str()).sql(",").text(task.removes().unwrap_or_default())
 }
 
 /// All but the times of a row that only stands for one that is there.
@@ -104,7 +137,12 @@ fn row(statement: &mut Statement, task: &TaskKey, new: &NewTask) {
     statement.sql(&match first {
         First::In(wait) if wait >= pause => format!("@quokka_now+{wait},planned_at"),
         First::In(wait) => format!("@quokka_now+{wait},@quokka_now+{pause}"),
-        First::At(time) => format!("{time},GREATEST({time},@quokka_now+{pause})"),
+        First::At(time) => {
+            let passed =
+                |every| format!("+(GREATEST(@quokka_now,{time})-{time}) DIV {every}*{every}");
+            let passed = new.interval().map(passed).unwrap_or_default();
+            format!("{time}{passed},GREATEST(planned_at,@quokka_now+{pause})")
+        }
         First::NextOf([first, second, third]) => format!(
             "IF(@quokka_now<{first},{first},IF(@quokka_now<{second},{second},{third})),\
              GREATEST(planned_at,@quokka_now+{pause})"

@@ -216,7 +216,8 @@ impl EventStore for SqliteStore {
             events: events.clone(),
         };
         let parts = appends.iter().map(part).collect();
-        self.writer.append(parts, Effects::of_all(appends), self.statement_timeout).await
+        let effects = Effects::of_all(appends).in_database(&self.identity);
+        self.writer.append(parts, effects, self.statement_timeout).await
     }
 
     async fn are_pending(&self, firings: &[Firing]) -> Result<Vec<bool>, StoreError> {

@@ -1,6 +1,6 @@
 //! Writes `quokka_tasks` in the transaction of an append.
 
-use crate::core::tasks::{Effects, Firing, TaskKey};
+use crate::core::tasks::{Effects, Firing, IfIdentical, TaskKey};
 use rusqlite::{Connection, ToSql};
 
 const IS_THERE: &str = "SELECT 1 FROM quokka_tasks \
@@ -10,6 +10,10 @@ const MOVE_ON: &str = "UPDATE quokka_tasks \
     WHERE entity_type = ?1 AND entity_id = ?2 AND name = ?3";
 const REMOVE: &str =
     "DELETE FROM quokka_tasks WHERE entity_type = ?1 AND entity_id = ?2 AND name = ?3";
+const REMOVE_ALL: &str = "DELETE FROM quokka_tasks WHERE entity_type = ?1 AND entity_id = ?2";
+/// Leaves an identical timer as it is, except that a stuck one is tried again.
+const KEEP: &str = "UPDATE quokka_tasks SET due_at = COALESCE(due_at, ?4) \
+    WHERE entity_type = ?1 AND entity_id = ?2 AND name = ?3 AND options = ?5 AND planned_at <= ?6";
 const SET: &str = "INSERT OR REPLACE INTO quokka_tasks \
     (entity_type, entity_id, name, shard, version, address, webhook_id, options, planned_at, due_at, \
     origin, first_at) \
@@ -46,9 +50,25 @@ pub(super) fn write(connection: &Connection, effects: &Effects, now: i64) -> rus
     }
     for (task, change) in &effects.changes {
         let Some(new) = change else {
-            run(REMOVE, task, &[])?;
+            let [entity_type, id, _] = key(task);
+            match task.removes() {
+                Some(name) => {
+                    connection.prepare_cached(REMOVE)?.execute([entity_type, id, name])?
+                }
+                None => connection.prepare_cached(REMOVE_ALL)?.execute([entity_type, id])?,
+            };
             continue;
         };
+        let kept_until = match new.if_identical() {
+            IfIdentical::Replace => None,
+            IfIdentical::KeepOverdue => Some(now),
+            IfIdentical::Keep => Some(i64::MAX),
+        };
+        if let Some(until) = kept_until
+            && run(KEEP, task, &[&now, &new.options.as_str(), &until])? > 0
+        {
+            continue;
+        }
         let ((planned, due), version) = (new.times(now), new.version.cast_signed());
         let origin = new.origin.cast_signed();
         let (id, options) = (&new.webhook_id, new.options.as_str());

@@ -1,7 +1,7 @@
 //! What happens to tasks without an event. Each change names the task as it was read, and does
 //! nothing where that was cancelled, replaced or fired since.
 
-use super::due::by;
+use super::due::{Due, by};
 use super::row::{IS_TASK, Row, exists, key_values, now, of_entity};
 use crate::core::{EntityKey, Json, ShardId};
 use crate::store::table::text;
@@ -75,7 +75,27 @@ pub async fn retry(store: &dyn SqlStore, row: &Row, next: Retry<'_>) -> Result<b
 /// Has a task be due so many milliseconds from now, where nobody has moved it since it was read;
 /// whether this caller has. Its commit also makes durable what was read.
 pub async fn take(store: &dyn SqlStore, row: &Row, for_time: i64) -> Result<bool, StoreError> {
-    let update = format!("UPDATE quokka_tasks SET due_at = {} + {for_time}", now(store.dialect()));
+    take_with(store, row, for_time, row.attempts).await
+}
+
+/// As [`take`], and counts the attempt before it is sent, so that a crash cannot hide it.
+pub async fn begin_attempt(
+    store: &dyn SqlStore,
+    row: &Row,
+    for_time: i64,
+) -> Result<bool, StoreError> {
+    take_with(store, row, for_time, row.attempts.saturating_add(1)).await
+}
+
+async fn take_with(
+    store: &dyn SqlStore,
+    row: &Row,
+    for_time: i64,
+    attempts: u32,
+) -> Result<bool, StoreError> {
+    let now = now(store.dialect());
+    let update =
+        format!("UPDATE quokka_tasks SET due_at = {now} + {for_time}, attempts = {attempts}");
     let seen = row.due_at.map_or("IS NULL".into(), |due_at| format!("= {due_at}"));
     change(store, row, (update, Vec::new()), &format!(" AND due_at {seen}")).await
 }
@@ -98,8 +118,18 @@ pub async fn retry_stuck_for(
     address: &str,
     reason: &str,
 ) -> Result<u64, StoreError> {
-    let are_stuck = "WHERE address = ? AND due_at IS NULL AND reason = ?";
-    retry_where(store, are_stuck, &[text(address), text(reason)]).await
+    retry_stuck_in(store, Due { address, shards: None, from: 0 }, reason).await
+}
+
+/// The same in some shards.
+pub async fn retry_stuck_in(
+    store: &dyn Store,
+    wanted: Due<'_>,
+    reason: &str,
+) -> Result<u64, StoreError> {
+    let are_stuck =
+        format!("WHERE address = ? AND due_at IS NULL{} AND reason = ?", wanted.shards());
+    retry_where(store, &are_stuck, &[text(wanted.address), text(reason)]).await
 }
 
 async fn retry_where(

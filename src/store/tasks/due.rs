@@ -24,14 +24,15 @@ pub struct Due<'d> {
 impl Due<'_> {
     /// What follows the name of the table.
     fn condition(&self, dialect: Dialect) -> String {
-        let mut condition =
-            format!("{} WHERE address = ? AND due_at >= {}", by(dialect), self.from);
-        if let Some(shards) = self.shards {
-            let shards: Vec<String> = shards.iter().map(ToString::to_string).collect();
-            // The sum keeps the servers from planning a range for each shard.
-            condition.push_str(&format!(" AND shard + 0 IN ({})", shards.join(",")));
-        }
-        condition
+        format!("{} WHERE address = ? AND due_at >= {}{}", by(dialect), self.from, self.shards())
+    }
+
+    /// The part of it that names the shards.
+    pub(super) fn shards(&self) -> String {
+        let Some(shards) = self.shards else { return String::new() };
+        let shards: Vec<String> = shards.iter().map(ToString::to_string).collect();
+        // The sum keeps the servers from planning a range for each shard.
+        format!(" AND shard + 0 IN ({})", shards.join(","))
     }
 }
 

@@ -4,8 +4,8 @@
 use super::due::{addresses, by};
 use super::row::{IS_TASK, Row, TIMERS, key_values, now, read_key};
 use crate::core::ids::ENTITY_ID_LIMIT;
-use crate::core::tasks::TaskKey;
-use crate::core::{CommandName, EntityId, EntityKey, EntityType};
+use crate::core::tasks::{TaskKey, task_name};
+use crate::core::{EntityId, EntityKey, EntityType};
 use crate::store::scan::Reader;
 use crate::store::table::text;
 use crate::store::{Cells, Dialect, Sql, SqlStore, StoreError, Whereabouts};
@@ -113,7 +113,7 @@ impl Place {
         Some(Place {
             due_at: if due_at == "stuck" { None } else { Some(due_at.parse().ok()?) },
             shard: shard.parse().ok()?,
-            task: TaskKey { entity, name: CommandName::new(name).ok()? },
+            task: TaskKey { entity, name: task_name(name).ok()? },
         })
     }
 

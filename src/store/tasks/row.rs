@@ -1,7 +1,7 @@
 //! The table, and its rows as they are read.
 
 use super::released;
-use crate::core::tasks::{Cause, Firing, NewTask, TaskKey, Wanted};
+use crate::core::tasks::{Cause, Firing, NewTask, TASK_NAME_MAX, TaskKey, Wanted};
 use crate::core::{CommandName, EntityId, EntityKey, EntityType, Json, Version};
 use crate::store::scan::Reader;
 use crate::store::table::{self, text};
@@ -144,6 +144,27 @@ pub(super) fn now(dialect: Dialect) -> String {
 pub async fn create(store: &dyn SqlStore) -> Result<(), StoreError> {
     released::create(store).await?;
     table::create(store, TABLE, ON_SERVERS, &ON_SQLITE).await
+}
+
+/// Widens the column `name`, which had 48 characters before 0.9.0. This rewrites no rows, and
+/// earlier versions work with the wider column.
+pub(crate) async fn widen_names(store: &dyn SqlStore) -> Result<(), StoreError> {
+    if store.dialect() == Dialect::Sqlite {
+        return Ok(());
+    }
+    let is_narrow = Sql::plain(format!(
+        "SELECT 1 FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = DATABASE() \
+         AND TABLE_NAME = '{TABLE}' AND COLUMN_NAME = 'name' \
+         AND CHARACTER_MAXIMUM_LENGTH < {TASK_NAME_MAX}"
+    ));
+    if !store.select_everywhere(is_narrow, 1).await?.concat().is_empty() {
+        let widen = format!(
+            "ALTER TABLE {TABLE} MODIFY name VARCHAR({TASK_NAME_MAX}) \
+             CHARACTER SET ascii COLLATE ascii_bin NOT NULL COMMENT 'its name there'"
+        );
+        store.execute(vec![Sql::plain(widen)]).await?;
+    }
+    Ok(())
 }
 
 /// Whether they are there. Earlier programs did not make them.

@@ -2,14 +2,16 @@
 //! stand-in answer where that is a call, and has it fired. No request is ever sent.
 
 use super::{World, plain, read, refusal};
-use crate::calls::{Call, Destination, Options};
+use crate::calls::{self, BODY_BYTES_MAX, Body, Call, Destination, Options};
 use crate::core::tasks::{Cause, Firing, OutsideCall, Pending, TaskKey, Timer, Wanted};
 use crate::core::{CommandName, Creates, EntityKey, Json, Task};
 use crate::develop::show;
 use crate::handler::js::test_file::Reply;
-use crate::tasks::replies::{is_answer, is_success, whole_pause};
-use anyhow::{Context, ensure};
-use humantime_serde::re::humantime::parse_duration;
+use crate::tasks::replies::{self, is_outcome, is_success, whole_pause};
+use anyhow::Context;
+use humantime_serde::re::humantime::{format_duration, parse_duration};
+use serde::Deserialize;
+use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 /// A hundred years.
@@ -33,6 +35,28 @@ fn firing(task: &TaskKey, Pending { set, planned, .. }: &Pending) -> Firing {
     Firing { task, version, planned, next: None, missed: 0, cause: Cause::Due, origin: set.origin }
 }
 
+/// What a server would read if a receiver responded as this stand-in has; none for no response.
+fn reply(answer: Option<&Json>) -> anyhow::Result<Option<calls::Reply>> {
+    #[derive(Deserialize)]
+    struct Answer {
+        status: u16,
+        body: Box<RawValue>,
+    }
+    let Some(Answer { status, body }) = answer.map(Json::parse).transpose()?.flatten() else {
+        return Ok(None);
+    };
+    let mut bytes = match serde_json::from_str::<String>(body.get()) {
+        _ if matches!(status, 204 | 205) => Vec::new(),
+        Ok(text) if body.get().len() > BODY_BYTES_MAX => text.into_bytes(),
+        _ => body.get().into(),
+    };
+    let is_cut = bytes.len() > BODY_BYTES_MAX;
+    bytes.truncate(BODY_BYTES_MAX);
+    let body =
+        calls::decode(&Default::default(), if is_cut { Body::Cut } else { Body::Whole }(bytes));
+    Ok(Some(calls::Reply { status, retry_after: None, body }))
+}
+
 impl World {
     /// The next task up to `end`: when it runs, and what a stand-in is to answer.
     pub(super) fn due(&mut self, now: i64, end: i64) -> anyhow::Result<Reply> {
@@ -42,6 +66,14 @@ impl World {
         if let Wanted::Call(call) = wanted(task, pending)?
             && self.why_not_sent(task, pending, &call, pending.due.max(now)).is_none()
         {
+            if !self.config.calls.contains_key(&call.to)
+                && self.unconfigured.insert(call.to.clone())
+            {
+                let to = &call.to;
+                show::say(format!(
+                    "warning: the configuration has no [calls.{to}]: on a server, {task} would be stuck"
+                ));
+            }
             told["to"] = call.to.into();
             told["call"] = json!({
                 "id": pending.set.webhook_id,
@@ -56,31 +88,23 @@ impl World {
 
     /// Runs that task, unless the stand-in has ended it meanwhile. `answer` is that of the stand-in.
     /// The refusal is that of a command which has failed.
-    pub(super) async fn fire(&mut self, now: i64, answer: Value) -> anyhow::Result<Reply> {
+    pub(super) async fn fire(&mut self, now: i64, answer: Option<&Json>) -> anyhow::Result<Reply> {
         let due = self.test.due.take().filter(|(task, seen)| self.test.agenda.has(task, seen));
         let Some((task, pending)) = due else { return Ok(Json::null().into()) };
         let (own, firing) = (&task.entity, firing(&task, &pending));
         match wanted(&task, &pending)? {
-            Wanted::Timer(Timer { on: None, run, .. })
-                if self.test.entities.get(own).state.is_none()
-                    && self.handlers[&own.entity_type].commands().get(&run)
-                        == Some(&Creates::Never) =>
-            {
-                self.test.agenda.remove(&task);
-            }
             Wanted::Timer(Timer { times, run, request, on }) => {
                 let firing = firing.by(&times, pending.first_at, now);
-                return self.send(&firing, on.as_ref().unwrap_or(own), run, request, now).await;
+                self.send(&firing, on.as_ref().unwrap_or(own), run, request, now).await
             }
             Wanted::Call(call) => {
-                let told = self.note_try(&task, &pending, &call, answer, now);
-                if let Some((then, request)) = call.then.zip(told) {
-                    let request = Json::from_serialize(&request).map_err(anyhow::Error::msg)?;
-                    return self.send(&firing, own, then, request, now).await;
+                let told = self.note_try(&task, &pending, &call, reply(answer)?, now);
+                match call.then.zip(told) {
+                    Some((then, request)) => self.send(&firing, own, then, request, now).await,
+                    None => Ok(Json::null().into()),
                 }
             }
         }
-        Ok(Json::null().into())
     }
 
     fn give_up_at(&self, pending: &Pending, call: &OutsideCall) -> i64 {
@@ -123,29 +147,30 @@ impl World {
         task: &TaskKey,
         pending: &Pending,
         call: &OutsideCall,
-        mut answer: Value,
+        reply: Option<calls::Reply>,
         now: i64,
-    ) -> Option<Value> {
+    ) -> Option<Json> {
         let (not_sent, end) =
             (self.why_not_sent(task, pending, call, now), self.give_up_at(pending, call));
         let attempts = self.test.agenda.attempts(task) + u32::from(not_sent.is_none());
         let has_ended = not_sent.is_some() || now >= end;
-        let status = answer["status"].as_u64().and_then(|status| u16::try_from(status).ok());
-        let reason = match (not_sent, status, &call.then) {
+        let reason = match (not_sent, reply, &call.then) {
             (Some(reason), ..) => reason,
-            (_, Some(status), None) if is_success(status) => {
+            (_, Some(reply), None) if is_success(reply.status) => {
                 self.test.agenda.remove(task);
                 return None;
             }
-            (_, Some(status), Some(_)) if is_answer(status) => {
-                answer["attempts"] = attempts.into();
-                return Some(answer);
+            (_, Some(reply), Some(_)) if is_outcome(reply.status, attempts) => {
+                return replies::answered(&reply, attempts);
             }
-            (_, Some(status), _) => format!("status {status}"),
-            (_, None, _) => "no answer".into(),
+            (_, Some(reply), _) => format!("status {}", reply.status),
+            (_, None, _) => {
+                let settings = self.config.calls.get(&call.to).cloned().unwrap_or_default();
+                format!("no answer within {}", format_duration(settings.timeout))
+            }
         };
         if has_ended && call.then.is_some() {
-            return Some(json!({"failed": reason, "attempts": attempts}));
+            return Some(replies::failed(&reason, attempts));
         }
         let due = (!has_ended).then(|| end.min(now + whole_pause(attempts)));
         self.test.agenda.retry(task, (attempts, reason), due);
@@ -162,9 +187,12 @@ impl World {
     ) -> anyhow::Result<Reply> {
         let EntityKey { entity_type, entity_id } = key;
         let what = format!("the task {} runs {entity_type}/{entity_id} {command}", firing.task);
-        self.known(entity_type.as_str(), entity_id.as_str()).context(what.clone())?;
-        let reads = &self.handlers[entity_type].description().reads;
-        ensure!(!reads.contains(&command), "{what}, which only reads");
+        // `Targets` has checked the type and the command.
+        let creates = self.handlers[entity_type].commands()[&command];
+        if creates == Creates::Never && self.test.entities.is_deleted(key) {
+            self.test.agenda.remove(&firing.task);
+            return Ok(Json::null().into());
+        }
         self.commands += 1;
         let task = Task { now, ..Task::new(firing.command_id(), command, request) };
         let reply = self.run(key, self.test.entities.get(key), task).await?;

@@ -3,7 +3,7 @@
 
 use crate::core::batch::{Call, Decision, Execute, HandlerFaultKind, SchemaError};
 use crate::core::json::write_string;
-use crate::core::tasks::{self, Firing};
+use crate::core::tasks::{Firing, Requested};
 use crate::core::unique::{UniqueChange, UniqueValue};
 use crate::core::{Change, CommandName, Creates, EntityId, Failure, HandlerFault, Json};
 use crate::handler::integers::Integers;
@@ -86,8 +86,10 @@ pub struct Accepted<'js> {
     pub state: Option<Value<'js>>,
     /// A rejection that it made and did not throw.
     pub forgotten: Value<'js>,
-    /// What it set and cancelled, if anything.
+    /// The fields of [`Requested`]; undefined if the handler made none.
     tasks: Value<'js>,
+    unnamed_calls: Value<'js>,
+    cancels_all: bool,
     /// The functions of `unique`, in the order of their names.
     unique: Vec<Value<'js>>,
     /// What they made of the state before, where it could.
@@ -261,14 +263,14 @@ impl<'js> Session<'_, 'js> {
         call: Call<'_>,
         accepted: &Accepted<'js>,
     ) -> Result<Option<Json>, Failure> {
-        if accepted.tasks.is_undefined() {
-            return Ok(None);
-        }
-        let written = self.write(accepted.tasks.clone(), Document::Tasks)?;
+        let mut write = |value: &Value<'js>| {
+            (!value.is_undefined()).then(|| self.write(value.clone(), Document::Tasks)).transpose()
+        };
+        let (named, unnamed) = (write(&accepted.tasks)?, write(&accepted.unnamed_calls)?);
         let writes = |name: &CommandName| self.module.command(name).is_some_and(|one| !one.reads);
-        tasks::check(&written, self.module.entity_type(), call.now, writes)
-            .map_err(|reason| self.exception(&format!("command {}: {reason}", call.command)))?;
-        Ok(Some(written))
+        Requested { named, unnamed, cancels_all: accepted.cancels_all }
+            .into_field(self.module.entity_type(), &call, writes)
+            .map_err(|reason| self.exception(&format!("command {}: {reason}", call.command)))
     }
 
     /// The response of a command that was accepted.
@@ -373,9 +375,16 @@ impl<'js> Session<'_, 'js> {
         if part(0)?.as_bool() != Some(true) {
             return Ok(Answer::Rejected([part(1)?, part(2)?, part(3)?, part(4)?]));
         }
-        let (response, forgotten, tasks) = (part(1)?, part(3)?, part(5)?);
-        let state = if part(4)?.as_bool() == Some(true) { None } else { Some(part(2)?) };
-        Ok(Answer::Accepted(Accepted { response, state, forgotten, tasks, unique, unique_before }))
+        Ok(Answer::Accepted(Accepted {
+            response: part(1)?,
+            state: if part(4)?.as_bool() == Some(true) { None } else { Some(part(2)?) },
+            forgotten: part(3)?,
+            tasks: part(5)?,
+            unnamed_calls: part(6)?,
+            cancels_all: part(7)?.as_bool() == Some(true),
+            unique,
+            unique_before,
+        }))
     }
 
     /// Of a command that was accepted: whether it made a rejection that it neither threw nor

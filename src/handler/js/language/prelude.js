@@ -220,6 +220,8 @@
 
   // What the command that runs has set and cancelled, by name; and why it may not, where it may not.
   let tasks;
+  // The options of its calls without a name.
+  let unnamedCalls;
   let noTasks = "the command is over";
   // What the handler changes afterwards is no part of a task.
   const copy = (value) => {
@@ -242,10 +244,13 @@
     }
     return members;
   };
-  const changeTask = (method, name, options) => {
+  const assertMayChangeTasks = (method) => {
     if (noTasks !== undefined) {
       throw new TypeError(`${method}: ${noTasks}`);
     }
+  };
+  const changeTask = (method, name, options) => {
+    assertMayChangeTasks(method);
     if (typeof name !== "string") {
       throw new TypeError(`${method}: the name of the task comes first, as a string`);
     }
@@ -259,10 +264,16 @@
       changeTask("schedule", name, options);
     },
     call(name, options) {
-      if (typeof name === "string" && options?.to === undefined) {
-        throw new TypeError('call takes a name and says whom: ("receipt", { to: "mail", body })');
+      const isUnnamed = isObject(name) && options === undefined;
+      if ((isUnnamed ? name : options)?.to === undefined) {
+        throw new TypeError('call takes options with `to`, after a name or alone: ({ to: "mail", body })');
       }
-      changeTask("call", name, options);
+      if (isUnnamed) {
+        assertMayChangeTasks("call");
+        (unnamedCalls ??= []).push(copy(name));
+      } else {
+        changeTask("call", name, options);
+      }
     },
     cancel(name) {
       changeTask("cancel", name, null);
@@ -271,14 +282,15 @@
   [schedule, call, cancel].forEach(harden);
   const notFired = { value: null };
 
-  // Runs one command: [true, response, state, a rejection that was not thrown, whether it deletes, its tasks], or [false, code, message, details, the rejection made last]; whatever else is thrown is a failure.
+  // Runs one command: [true, response, state, a rejection that was not thrown, whether it deletes, its named tasks, its unnamed calls, whether it cancels all earlier tasks], or [false, code, message, details, the rejection made last]; whatever else is thrown is a failure.
   const invoke = (handle, command, state, request, entityId, version, commandId, commandTime, caller, task) => {
     now = commandTime;
     made = undefined;
-    tasks = undefined;
+    tasks = unnamedCalls = undefined;
     noTasks = command.reads ? "the command only reads" : undefined;
     let isRunning = true;
     let isDeleted = false;
+    let cancelsAll = false;
     const context = {
       entityId,
       version,
@@ -295,9 +307,16 @@
         }
         state = value;
       },
-      delete() {
+      delete(options) {
         if (!isRunning || command.reads) {
           throw new TypeError(isRunning ? "delete: the command only reads" : "delete: the command is over");
+        }
+        if (isObject(options)) {
+          const { cancel = false, ...unknown } = options;
+          if (typeof cancel !== "boolean" || ownKeys(unknown).length > 0) {
+            throw new TypeError("delete takes no options but { cancel: true }");
+          }
+          cancelsAll ||= cancel;
         }
         isDeleted = true;
       },
@@ -313,7 +332,7 @@
         // Taken for a response it would commit what the handler meant to refuse.
         throw new TypeError("the handler returned reject(...) instead of throwing it");
       }
-      return [true, response, state, made, isDeleted, tasks];
+      return [true, response, state, made, isDeleted, tasks, unnamedCalls, cancelsAll];
     } catch (thrown) {
       isRunning = false;
       noTasks = "the command is over";

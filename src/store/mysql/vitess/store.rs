@@ -187,7 +187,7 @@ impl EventStore for VitessStore {
         let layout = self.shards.now();
         let groups = grouped(appends, |(partition, _)| layout.place_of(partition.shard));
         let places: Vec<usize> = groups.into_keys().collect();
-        let steps = over_shards::steps(appends, &layout.names, layout.count);
+        let steps = over_shards::steps(appends, &layout.names, layout.count, self.identity());
         let store = layout.of(partition.shard);
         let append = over_shards::send(&store.pool, &steps, store.statement_max());
         self.outcome(&layout, (events, &places), append).await

@@ -1,0 +1,43 @@
+//! The names of tasks. For compatibility their Rust type is that of command names, but they follow
+//! the wider rule of entity ids, so that a name can contain an id.
+
+use crate::core::{CommandName, EntityId, EntityType};
+use sha2::{Digest, Sha256};
+
+/// The longest name of a task.
+pub const TASK_NAME_MAX: usize = 100;
+/// The most characters of entity type, entity id and task name together. The id of a fired command
+/// holds all three, and up to 86 more characters.
+const KEY_MAX: usize = crate::core::ids::COMMAND_ID_MAX - 86;
+
+/// In the `tasks` of an event, cancels all tasks that earlier events of the entity have set. It
+/// sorts before every name, so changes that are applied in order spare what the event itself sets.
+pub(crate) const ALL: &str = "*";
+
+/// Validates the name of a task.
+pub fn task_name(text: &str) -> Result<CommandName, String> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-');
+    if (1..=TASK_NAME_MAX).contains(&text.len()) && text.bytes().all(is_allowed) {
+        return Ok(CommandName::trusted(text));
+    }
+    Err(format!("a task name has 1 to {TASK_NAME_MAX} digits, letters without accents, _ and -"))
+}
+
+pub(super) fn check_length(
+    entity_type: &EntityType,
+    entity_id: &EntityId,
+    name: &CommandName,
+) -> Result<(), String> {
+    if entity_type.as_str().len() + entity_id.as_str().len() + name.as_str().len() > KEY_MAX {
+        return Err(format!(
+            "task {name:?}: entity type, id and task name have at most {KEY_MAX} characters together"
+        ));
+    }
+    Ok(())
+}
+
+/// The name of an unnamed call. `cause` identifies its command within the entity.
+pub(super) fn generated_name(cause: &str, index: usize) -> String {
+    let hash = Sha256::digest(cause);
+    format!("call-{}-{index}", data_encoding::HEXLOWER.encode(&hash[..12]))
+}

@@ -1,0 +1,88 @@
+//! Checks that the command of a task can run under the given code: its type and command exist, and
+//! a timer's request fits the schema. A handler knows only its own type, so this runs outside it.
+
+use super::contract::{HandlerSet, Handlers};
+use super::schema::Schema;
+use crate::core::batch::HandlerFaultKind;
+use crate::core::tasks::{OutsideCall, Timer, Wanted, changes};
+use crate::core::{CommandName, EntityType, Failure, HandlerFault, Json, Outcome};
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+
+/// The commands that tasks can run.
+#[derive(Default)]
+pub(crate) struct Targets(BTreeMap<EntityType, Target>);
+
+struct Target {
+    code: Arc<dyn Handlers>,
+    /// Request schemas, compiled on first use.
+    schemas: BTreeMap<CommandName, OnceLock<Option<Schema>>>,
+}
+
+impl Targets {
+    pub fn new(handlers: &HandlerSet) -> Targets {
+        let target = |code: &Arc<dyn Handlers>| {
+            let schemas = code.commands().keys().map(|name| (name.clone(), OnceLock::new()));
+            Target { code: code.clone(), schemas: schemas.collect() }
+        };
+        Targets(handlers.iter().map(|(name, code)| (name.clone(), target(code))).collect())
+    }
+
+    /// The failure of a command that has set a task which cannot run.
+    pub fn refuse(
+        &self,
+        owner: &EntityType,
+        command: &CommandName,
+        outcome: &Outcome,
+    ) -> Option<Failure> {
+        changes(outcome.tasks()?).into_iter().find_map(|(name, options)| {
+            let wanted = Wanted::parse(&name, options?);
+            let reason = wanted.and_then(|wanted| self.check(owner, &wanted)).err()?;
+            let message = format!("command {command}: task {name:?}: {reason}");
+            Some(Failure::HandlerFailed(HandlerFault::new(HandlerFaultKind::Exception, message)))
+        })
+    }
+
+    /// Says why a task that an entity of type `owner` has set cannot run.
+    pub fn check(&self, owner: &EntityType, task: &Wanted) -> Result<(), String> {
+        match task {
+            Wanted::Call(OutsideCall { then: None, .. }) => Ok(()),
+            Wanted::Call(OutsideCall { then: Some(then), .. }) => self.find(owner, then).map(drop),
+            Wanted::Timer(Timer { run, request, on, .. }) => {
+                let entity_type = on.as_ref().map_or(owner, |on| &on.entity_type);
+                let target = self.find(entity_type, run)?;
+                let most = target.code.entity_id_max();
+                if on.as_ref().is_some_and(|on| on.entity_id.as_str().len() > most) {
+                    return Err(format!("ids of {entity_type} have at most {most} characters"));
+                }
+                target.check_request(run, request)
+            }
+        }
+    }
+
+    fn find(&self, entity_type: &EntityType, command: &CommandName) -> Result<&Target, String> {
+        let target = self.0.get(entity_type).filter(|target| !target.code.is_retired());
+        let target = target.ok_or_else(|| format!("there is no entity type {entity_type}"))?;
+        let description = target.code.description();
+        if !description.commands.contains_key(command) || description.reads.contains(command) {
+            return Err(format!("{entity_type} has no command {command} that writes"));
+        }
+        Ok(target)
+    }
+}
+
+impl Target {
+    fn check_request(&self, command: &CommandName, request: &Json) -> Result<(), String> {
+        let compile = || {
+            let schemas = self.code.description().schemas.commands.get(command)?;
+            // It was compiled once when its module was loaded.
+            Schema::compile(schemas.request.as_ref()?).ok()
+        };
+        let Some(schema) = self.schemas[command].get_or_init(compile) else { return Ok(()) };
+        schema.check(request).map_err(|errors| {
+            let first = errors.first().map(ToString::to_string).unwrap_or_default();
+            let entity_type = self.code.entity_type();
+            format!("the request does not fit the schema of {entity_type}.{command}: {first}")
+        })
+    }
+}

@@ -1,0 +1,62 @@
+//! Finds pending tasks that new code cannot run, before they fall due.
+
+use crate::handler::{HandlerSet, Targets};
+use crate::store::tasks::{self, Row};
+use crate::store::{Store, StoreError};
+use std::collections::BTreeMap;
+
+/// How many tasks are checked, and how many kinds of problem are named.
+const ROWS_MAX: usize = 100_000;
+const WARNINGS_MAX: usize = 20;
+
+enum Stop {
+    TooMany,
+    Failed(StoreError),
+}
+
+impl From<StoreError> for Stop {
+    fn from(error: StoreError) -> Stop {
+        Stop::Failed(error)
+    }
+}
+
+/// Returns one warning for each reason why pending tasks cannot run under this code.
+pub(crate) async fn check_pending(store: &dyn Store, handlers: &HandlerSet) -> Vec<String> {
+    let (targets, mut checked) = (Targets::new(handlers), 0);
+    // By reason, without its details: how many tasks, and the warning for the first.
+    let mut found: BTreeMap<String, (u64, String)> = BTreeMap::new();
+    let mut check = |row: Row| {
+        checked += 1;
+        if checked > ROWS_MAX {
+            return Err(Stop::TooMany);
+        }
+        let owner = &row.task.entity.entity_type;
+        if let Err(reason) = row.wanted().and_then(|wanted| targets.check(owner, &wanted)) {
+            let kind = reason.split(": ").next().unwrap_or_default().to_owned();
+            found.entry(kind).or_insert_with(|| (0, format!("{}: {reason}", row.task))).0 += 1;
+        }
+        Ok(())
+    };
+    let scanned = async {
+        if tasks::exists(store).await? {
+            for entity_type in store.tables().await? {
+                tasks::each(store, &entity_type, &mut check).await?;
+            }
+        }
+        Ok(())
+    };
+    let stop = scanned.await.err();
+    let warning = |(count, first): (u64, String)| match count {
+        1 => format!("this code cannot run the pending task {first}"),
+        _ => format!("this code cannot run {count} pending tasks, such as {first}"),
+    };
+    let more = found.len().saturating_sub(WARNINGS_MAX);
+    let mut warnings: Vec<String> = found.into_values().take(WARNINGS_MAX).map(warning).collect();
+    warnings
+        .extend((more > 0).then(|| format!("pending tasks cannot run for {more} more reasons")));
+    warnings.extend(stop.map(|stop| match stop {
+        Stop::TooMany => format!("only the first {ROWS_MAX} pending tasks were checked"),
+        Stop::Failed(error) => format!("the pending tasks could not be checked: {error}"),
+    }));
+    warnings
+}
