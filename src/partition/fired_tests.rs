@@ -21,9 +21,10 @@ const ENTITIES: [&str; 3] = ["a", "b", "c"];
 const EVERY: i64 = 1000;
 
 fn node(store: &Arc<MemoryStore>) -> Partitions {
-    /// `"x"` cancels x, `"x b"` sets it on b, `"x every"` repeats it.
+    /// `"x"` cancels x, `"x b"` sets it on b, `"x every"` repeats it, `"*"` cancels all.
     fn change(line: String, _: &mut Value, context: &Context<'_>) -> Result<(), Rejection> {
         match line.split_once(' ') {
+            None if line == "*" => context.delete_and_cancel(),
             None => context.cancel(&line),
             Some((name, "every")) => {
                 let every = Timer::every(Duration::from_millis(EVERY.unsigned_abs()));
@@ -97,6 +98,9 @@ async fn within_a_batch_the_order_of_commands_decides() {
     let (task, pending) = set("1", "x a").await;
     let told = send(&node, vec![change("a", "2", "x"), fired(&task, &pending, 0)]).await;
     assert_eq!(told, [Some(false), Some(true)]);
+    let (task, pending) = set("2a", "x a").await;
+    let told = send(&node, vec![change("a", "2b", "*"), fired(&task, &pending, 0)]).await;
+    assert_eq!(told, [Some(false), Some(true)]);
     let (task, pending) = set("3", "x b").await;
     let told = send(&node, vec![fired(&task, &pending, 0), change("a", "4", "x every")]).await;
     assert_eq!(told, [Some(false); 2]);
@@ -111,25 +115,32 @@ async fn within_a_batch_the_order_of_commands_decides() {
 
 /// Holds the log to the rules, without the code that stores do it by; how many runs it has.
 fn check(seed: u64, store: &MemoryStore) -> usize {
-    // The version that set each task, and its next time where a run has told it.
-    let mut pending: HashMap<(EntityId, CommandName), (u64, Option<i64>)> = HashMap::new();
+    // The version that set each task, and its next time where a run has told it. A repeating timer
+    // that is set again may keep an earlier version, until a run shows which.
+    type Candidates = Vec<(u64, Option<i64>)>;
+    let mut pending: HashMap<(EntityId, CommandName), (String, Candidates)> = HashMap::new();
     let mut runs = 0;
     for Event { entity_id, version, command_id, handled_at, tasks, .. } in
         store.rows().into_iter().map(|stored| stored.event)
     {
         if let Some(Firing { task, version, planned, next, cause, .. }) = Firing::of(&command_id) {
             let key = (task.entity.entity_id, task.name);
-            let found = pending.remove(&key);
+            let (options, found) = pending.remove(&key).unwrap_or_default();
             let is_pending =
-                found == Some((version, None)) || found == Some((version, Some(planned)));
+                found.contains(&(version, None)) || found.contains(&(version, Some(planned)));
             assert!(is_pending, "seed {seed}: {command_id} ran, and pending was {found:?}");
             assert!(cause != Cause::Due || handled_at >= planned, "seed {seed}: {command_id}");
-            pending.extend(next.map(|next| (key, (version, Some(next)))));
+            pending.extend(next.map(|next| (key, (options, vec![(version, Some(next))]))));
             runs += 1;
         }
         for (name, options) in tasks.iter().flat_map(changes) {
-            pending.remove(&(entity_id.clone(), name.clone()));
-            pending.extend(options.map(|_| ((entity_id.clone(), name), (version, None))));
+            pending.retain(|(owner, _), _| name.as_str() != "*" || *owner != entity_id);
+            let key = (entity_id.clone(), name);
+            let (before, Some(options)) = (pending.remove(&key), options) else { continue };
+            let kept = before.filter(|(was, _)| was == options && options.contains("every"));
+            let mut candidates = kept.unwrap_or_default().1;
+            candidates.push((version, None));
+            pending.insert(key, (options.to_owned(), candidates));
         }
     }
     assert_eq!(pending.len(), store.tasks().len(), "seed {seed}");
@@ -147,7 +158,7 @@ async fn simulate(seed: u64, faults: Faults) -> (usize, usize) {
             let mut commands = Vec::new();
             for at in 0..4 {
                 let entity = ENTITIES[rng.random_range(0..3)];
-                let line = ["x", "x a", "x b", "x every", "y", "y c"][rng.random_range(0..6)];
+                let line = ["x", "x a", "x b", "x every", "y", "y c", "*"][rng.random_range(0..7)];
                 let old = seen.iter().rev().nth(rng.random_range(0..6));
                 commands.push(match (old, rng.random_range(0..10)) {
                     (Some((task, pending)), 0) => cancelled(task, pending),

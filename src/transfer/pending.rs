@@ -157,3 +157,69 @@ fn after_runs(mut row: Row, runs: &[(i64, Firing)], until: i64) -> Option<Row> {
     }
     Some(row)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::core::tasks::{Cause, PendingTasks};
+    use crate::core::{CommandName, Event, Json, ShardId};
+    use crate::store::conformance::{account, event, id};
+    use rand::rngs::StdRng;
+    use rand::{RngExt, SeedableRng};
+
+    const TASKS: [&str; 7] = [
+        r#"{"t":null}"#,
+        r#"{"*":null}"#,
+        r#"{"*":null,"t":{"every":300}}"#,
+        r#"{"t":{"in":200}}"#,
+        r#"{"t":{"every":300}}"#,
+        r#"{"t":{"every":300}}"#,
+        r#"{"t":{"at":1700000000000,"every":300}}"#,
+    ];
+
+    fn row(task: &TaskKey, table: &PendingTasks) -> Option<Row> {
+        let pending = table.get(task)?;
+        let row = Row::new(task.clone(), pending.set.clone(), 0);
+        Some(Row { planned_at: pending.planned, first_at: pending.first_at, ..row })
+    }
+
+    #[test]
+    fn the_export_has_the_final_task_whenever_its_row_was_read() {
+        let partition = Partition { entity_type: account(), shard: ShardId(0) };
+        let entity = EntityKey { entity_type: account(), entity_id: id("a") };
+        let (task, log) =
+            (TaskKey { entity, name: CommandName::trusted("t") }, LogIdentity::new([0; 32]));
+        for seed in 0..300 {
+            let (mut random, mut table) = (StdRng::seed_from_u64(seed), PendingTasks::new());
+            let (mut events, mut rows) = (Vec::new(), vec![None]);
+            for version in 1..=12 {
+                let now = 1_700_000_000_000 + 200 * version as i64;
+                let mut event = event(version, "a", version, &format!("c{version}"));
+                match row(&task, &table).filter(|row| row.planned_at <= now && random.random()) {
+                    Some(due) => {
+                        let next = (now - due.planned_at) / 300 * 300 + 300 + due.planned_at;
+                        let next = due.options.as_str().contains("every").then_some(next);
+                        event.command_id = Firing { next, ..due.firing(Cause::Due) }.command_id();
+                    }
+                    None => {
+                        let tasks = Json::trusted(TASKS[random.random_range(0..TASKS.len())]);
+                        event = Event { tasks: Some(tasks), ..event };
+                    }
+                }
+                assert!(
+                    Effects::of(&partition, std::slice::from_ref(&event)).apply(&mut table, now)
+                );
+                events.push(StoredEvent { event, committed_at: now * 1000 });
+                rows.push(row(&task, &table));
+            }
+            let brief = |row: Option<Row>| row.map(|it| (it.version, it.planned_at, it.options));
+            for (head, read) in (0..=12).flat_map(|head| (head..=12).map(move |read| (head, read)))
+            {
+                let mut since = Since::default();
+                events[head..].iter().for_each(|stored| since.add(&partition, stored, &log));
+                let exported = since.made_of(&task, rows[read].clone());
+                assert_eq!(brief(exported), brief(rows[12].clone()), "{seed} {head} {read}");
+            }
+        }
+    }
+}

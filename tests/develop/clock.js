@@ -11,7 +11,7 @@ export const commands = {
   note: { creates: "if-missing", handle: note },
   relay: { handle: (state, how, { schedule }) => schedule("note", how) },
   again: { handle: (state, request, { schedule }) => schedule("again", { in: 0 }) },
-  remove: { handle: (state, request, context) => context.delete() },
+  remove: { handle: (state, request, context) => context.delete(request) },
   refuse: {
     handle() {
       throw reject("no", "it is refused");
@@ -22,4 +22,6 @@ export const commands = {
       throw new RangeError("a bug");
     },
   },
+  strict: { request: { type: "array" }, handle() {} },
+  send: { creates: "if-missing", handle: (state, how, { call }) => call(how) },
 };

@@ -88,7 +88,7 @@ test("a call is given up after three days, or when the configuration says", () =
   a.call(["fast", { to: "hasty", then: "note" }]);
   advance("3days");
   equal(times(a), [60_000, 3 * 86_400_000]);
-  equal(requests(a), [{ failed: "status 500", attempts: 4 }, { failed: "no answer", attempts: 46 }]);
+  equal(requests(a), [{ failed: "status 500", attempts: 4 }, { failed: "no answer within 15s", attempts: 46 }]);
 });
 
 test("without then, only 2xx ends a call, and else it gets stuck", () => {
@@ -110,4 +110,51 @@ test("the answer to a call that was cancelled meanwhile is dropped", () => {
   a.call(["send", { to: "mail", then: "fail" }]);
   advance(0);
   a.is({}, { version: 2 });
+});
+
+test("a stand-in's response reaches the handler as that of a receiver does", () => {
+  const items = "x".repeat(100_000);
+  const responses = { big: [200, { items }], text: [200, items], none: [204, { a: 1 }] };
+  answer("mail", ({ body }) => ({ status: responses[body][0], body: responses[body][1] }));
+  for (const body in responses) {
+    a.send({ to: "mail", body, then: "note" });
+    advance(0);
+  }
+  equal(requests(a), [
+    { status: 200, body: `{"items":"${items}`.slice(0, 65_536), truncated: true, attempts: 1 },
+    { status: 200, body: items.slice(0, 65_536), truncated: true, attempts: 1 },
+    { status: 204, body: "", attempts: 1 },
+  ]);
+});
+
+test("a 409 ends a call only at its first attempt", () => {
+  answer("mail", ({ body, attempt }) => ({ status: body[attempt - 1] }));
+  a.send({ to: "mail", body: [409], then: "note" });
+  a.send({ to: "mail", body: [503, 409, 201], then: "note" });
+  advance("1h");
+  equal(requests(a).map(({ status, attempts }) => [status, attempts]), [[409, 1], [201, 3]]);
+});
+
+test("deleting can cancel all tasks, and tasks for a deleted entity end", () => {
+  answer("mail", () => ({ status: 200 }));
+  a.set(["note", { in: "14days" }]);
+  a.remove({ cancel: true });
+  equal(a.tasks, {});
+  b.set(["fail", { in: 1, on: ["clock", "a"] }]);
+  b.send({ to: "mail", then: "fail" });
+  b.remove();
+  advance("15days");
+  equal([a.version, b.version, b.tasks], [2, 3, {}]);
+});
+
+test("setting a repeating timer neither loses a run nor invents missed ones", () => {
+  const nightly = ["note", { daily: "03:00", zone: "UTC" }];
+  a.set(nightly);
+  pause("4h");
+  a.set(nightly);
+  b.set(["note", { at: BEGINNING - 52 * 604_800_000, every: "7days" }]);
+  advance(0);
+  const task = (planned) => [{ name: "note", planned, missed: 0 }];
+  equal(a.state.runs.map((run) => run.task), task(BEGINNING + 3 * 3_600_000));
+  equal(b.state.runs.map((run) => run.task), task(BEGINNING));
 });

@@ -22,6 +22,8 @@ fn tasks_do_in_tests_what_they_do_in_a_server() {
     let tests = include_str!("tasks.js");
     let printed = with_tests(tests).run(&["test", "--timeout", "100s"], 0);
     has(&printed, &[&format!("{} tests passed", tests.matches("\ntest(").count())]);
+    has(&printed, &["warning: the configuration has no [calls.mail]"]);
+    assert!(!printed.contains("[calls.hasty]"), "{printed}");
 }
 
 /// The body of a test, and what is said of it.
@@ -32,8 +34,10 @@ const FAILING: &[(&str, &str)] = &[
         "at entities/clock.js:22:",
     ),
     ("a.set(['fail', { in: 0, on: ['clock', 'b'] }]); advance(0)", "fails with entity-not-found"),
-    ("a.set(['x', { in: 0, on: ['none', 'b'] }]); advance(0)", "there is no entity type none"),
-    ("a.set(['look', { in: 0, on: ['other', 'b'] }]); advance(0)", "which only reads"),
+    ("a.set(['x', { in: 0, on: ['none', 'b'] }])", "there is no entity type none"),
+    ("a.set(['look', { in: 0, on: ['other', 'b'] }])", "no command look that writes"),
+    ("a.set(['strict', { in: '30days' }])", "does not fit the schema of clock.strict"),
+    ("a.note(); a.remove({ cancle: true })", "delete takes no options but"),
     ("a.set(['again', { in: 0 }]); advance('1day')", "a loop of tasks"),
     ("a.set(['note', { after: 1 }])", "there is no option after"),
     ("answer('mail', () => {}); a.call(['x', { to: 'mail' }]); advance(0)", "or null for no"),

@@ -1,24 +1,19 @@
-//! Ports of 127.0.0.1 that stay free until they are used, and while what used them is started
-//! again.
+//! Ports of 127.0.0.1 for servers that tests start.
 
-use std::net::TcpListener;
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::collections::HashSet;
+use std::process::Command;
 
-/// Below the range from which the system gives out ports by itself, so that no connection takes one
-/// meanwhile.
-const FIRST: u16 = 12_000;
-const COUNT: u16 = 18_000;
-
-/// A port that nobody listens on, and that is given to nobody else in this process for a long time.
+/// A port that nobody listens on, and that no other test or tool gets for a long time.
 pub fn free() -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    // Processes that test at the same time begin in different places.
-    let start = (u64::from(std::process::id()) * 997 % u64::from(COUNT)) as u16;
-    for _ in 0..COUNT {
-        let port = FIRST + (start + NEXT.fetch_add(1, Ordering::Relaxed) % COUNT) % COUNT;
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            return port;
-        }
-    }
-    panic!("no port is free");
+    let tool = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/tools/free-port");
+    let output = Command::new(tool).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8_lossy(&output.stdout).trim().parse().unwrap()
+}
+
+#[test]
+fn concurrent_callers_get_different_ports() {
+    let callers = [(); 8].map(|()| std::thread::spawn(|| [(); 5].map(|()| free())));
+    let ports: HashSet<u16> = callers.into_iter().flat_map(|it| it.join().unwrap()).collect();
+    assert_eq!(ports.len(), 40);
 }

@@ -1,11 +1,13 @@
 //! What each store does with the tasks of an append.
 
 use crate::support::place::{Place, on_each_engine};
-use quokka::core::tasks::{Cause, Firing};
+use quokka::core::tasks::{Cause, Effects, Firing, PendingTasks};
 use quokka::core::{EntityKey, Event, Json, Partition};
 use quokka::store::conformance::{account, event, id, store};
 use quokka::store::tasks::{self, Row};
 use quokka::store::{AppendError, Store};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 
 /// The next event of an entity, which is alone in its partition.
 async fn next(
@@ -83,3 +85,55 @@ on_each_engine!(
     needs_its_task,
     on_vitess
 );
+
+/// However events share a commit, a store does what they would do one after another.
+async fn in_any_batches(place: Place) {
+    let store = &*store(&place.url()).await;
+    tasks::create(store).await.unwrap();
+    let entity = EntityKey { entity_type: account(), entity_id: id("a") };
+    let options = [
+        "null",
+        r#"{"in":3600000}"#,
+        r#"{"every":3600000}"#,
+        r#"{"every":3600000,"in":0}"#,
+        r#"{"at":1700000000000,"every":315360000000}"#,
+        r#"{"daily":"03:00","zone":"UTC"}"#,
+    ];
+    let mut random = StdRng::seed_from_u64(63);
+    let (mut expected, mut kept) = (PendingTasks::new(), 0);
+    for round in 0..60 {
+        let (partition, mut events) = next(store, "a", None, "").await;
+        let first = events.remove(0).version;
+        for version in first..first + random.random_range(1..4) {
+            let clear = if random.random_bool(0.1) { r#""*":null,"# } else { "" };
+            // Mostly the same options for a while, so that timers are set again.
+            let drawn =
+                if random.random_bool(0.7) { round / 10 } else { random.random_range(0..6) };
+            let name = ["x", "xy"][random.random_range(0..2)];
+            let tasks = format!(r#"{{{clear}"{name}":{}}}"#, options[drawn]);
+            let tasks = Some(Json::trusted(tasks));
+            events.push(Event { tasks, ..event(version, "a", version, &format!("c{version}")) });
+            Effects::of(&partition, &events[events.len() - 1..])
+                .apply(&mut expected, super::timed::now());
+        }
+        store.append(&partition, &events).await.unwrap();
+        let rows = tasks::of_entity(store, &entity, "", 10).await.unwrap();
+        let found: Vec<_> =
+            rows.iter().map(|row| (&row.task, &row.options, row.version.min(first))).collect();
+        let wanted =
+            expected.iter().map(|(task, it)| (task, &it.set.options, it.set.version.min(first)));
+        assert_eq!(found, wanted.collect::<Vec<_>>(), "{events:?}");
+        let is_named = |row: &Row| {
+            let name = format!("\"{}\"", row.task.name);
+            events.iter().any(|event| event.tasks.as_ref().unwrap().as_str().contains(&name))
+        };
+        kept += rows.iter().filter(|row| row.version < first && is_named(row)).count();
+        // Identical timers in one commit may leave either version.
+        for row in &rows {
+            expected.get_mut(&row.task).unwrap().set.version = row.version;
+        }
+    }
+    assert!(kept > 5, "{kept}");
+}
+
+on_each_engine!(events_that_share_a_commit_change_tasks_in_order, in_any_batches, on_vitess);

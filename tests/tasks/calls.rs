@@ -2,15 +2,18 @@
 
 use super::provider::Provider;
 use crate::store::until;
+use crate::support::cluster::Nodes;
 use crate::support::place::{Place, on_each_engine};
 use crate::support::quokka::{Server, Setup, client, get, post, send};
 use axum::http::StatusCode;
+use flate2::read::GzEncoder;
 use quokka::core::{EntityId, EntityKey, EntityType, ShardCount};
 use quokka::store::tasks::{self, Row};
 use quokka::store::{self, Sql, Store};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
+use std::io::Read;
 use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,6 +30,11 @@ export const commands = {
     if (state.isBroken) throw new Error("not yet");
     state.heard.push({ ...outcome, after: context.now - context.task.planned });
   } },
+  notify: { creates: "if-missing", handle(state, bodies, context) {
+    state.heard ??= [];
+    for (const body of bodies) context.call({ to: "bank", body, then: "paid" });
+  } },
+  remove: { handle(state, request, context) { context.delete(); } },
   noted: { handle() {} },
   break: { creates: "if-missing", handle(state, isBroken) { state.isBroken = isBroken; } },
   cancel: { handle(state, request, context) { context.cancel("charge"); } },
@@ -155,8 +163,8 @@ async fn answered(place: Place) {
     assert_eq!(first.header("quokka-version"), "1");
     let later = [("retry-after", "3600")];
     let id = first.answer_with((StatusCode::TOO_MANY_REQUESTS, later, "hush"));
-    let row = table.once("a", |row| row.attempts == 1).await;
-    assert_eq!(row.reason.as_deref(), Some("status 429"));
+    let row = table.once("a", |row| row.reason.is_some()).await;
+    assert_eq!((row.attempts, row.reason.as_deref()), (1, Some("status 429")));
     assert!(row.due_at.unwrap() >= row.planned_at + 3_600_000, "{row:?}");
     table.hurry("a").await;
     assert_eq!(shop.provider.next().await.answer(201, r#"{"charge": 7}"#), id);
@@ -256,9 +264,13 @@ async fn interrupted(place: Place) {
     assert!(shop.provider.is_idle());
 
     tasks::release(&*table.0).await.unwrap();
+    // The first attempt counts although its node never noted a response.
+    assert_eq!(shop.provider.next().await.answer(409, "in progress"), id);
+    table.once("a", |row| row.reason.as_deref() == Some("status 409")).await;
+    table.hurry("a").await;
     assert_eq!(shop.provider.next().await.answer(200, "second"), id);
     table.is_done("a").await;
-    let second = json!({"status": 200, "body": "second", "attempts": 1});
+    let second = json!({"status": 200, "body": "second", "attempts": 3});
     assert_eq!(heard(&server, "a").await, [second]);
 }
 
@@ -305,8 +317,8 @@ async fn stuck(place: Place) {
     let is_late = |row: &Row| row.now > row.planned_at + 1100;
     table.once("a", is_late).await;
     request.answer(400, "");
-    let given_up = table.once("a", |row| row.attempts == 1).await;
-    assert_eq!((given_up.due_at, given_up.reason.as_deref()), (None, Some("status 400")));
+    let given_up = table.once("a", |row| row.due_at.is_none()).await;
+    assert_eq!((given_up.attempts, given_up.reason.as_deref()), (1, Some("status 400")));
 
     server.kill();
     shop.configure(&format!("{bank}{}", shop.section("post", SECRET, "")));
@@ -319,6 +331,84 @@ async fn stuck(place: Place) {
     assert!(shop.provider.is_idle());
 }
 
+on_each_engine!(a_stuck_call_resumes_when_its_shard_moves_to_a_node_that_knows_it, rolling);
+async fn rolling(place: Place) {
+    let mut shop = Shop::new("").await;
+    let new = shop.setup(&place).set("cluster.topology", "elected");
+    let mut nodes = Nodes::start(vec![Setup { config: None, ..new.clone() }, new]).await;
+    nodes.agree(&nodes.all()).await;
+    let table = Table::of(&place).await;
+    let mut ids = (0..).map(|number| format!("i{number}"));
+    let id = loop {
+        let id = ids.next().unwrap();
+        if nodes.owner(&id, 0).await == 0 {
+            break id;
+        }
+    };
+    pay(nodes.server(1), &id).await;
+    table.once(&id, |row| row.due_at.is_none()).await;
+    nodes.stop(0).await;
+    shop.provider.next().await.answer(200, "");
+    table.is_done(&id).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unnamed_calls_all_arrive_and_end_with_their_true_outcome() {
+    let (mut shop, place) = (Shop::new("").await, Place::sqlite().unwrap());
+    let (server, table) = (shop.setup(&place).start(), Table::of(&place).await);
+    let part = |bodies: Value| json!({"entity_type": "invoice", "entity_id": "a", "command": "notify", "request": bodies});
+    let commands = json!({"commands": [part(json!(["zip", "mark"])), part(json!(["raw", "no"]))]});
+    let bundle = client().post(format!("{}/v1/bundles", server.base)).json(&commands);
+    assert_eq!(send(bundle).await.unwrap().status, 200);
+    let mut ids = BTreeSet::new();
+    for _ in 0..4 {
+        let request = shop.provider.next().await;
+        assert_eq!(request.header("accept-encoding"), "identity");
+        let mut zipped = Vec::new();
+        GzEncoder::new(&b"[1]"[..], Default::default()).read_to_end(&mut zipped).unwrap();
+        ids.insert(match request.body.trim_matches('"') {
+            "zip" => request.answer_with(([("content-encoding", "gzip")], zipped)),
+            "mark" => request.answer(201, "\u{feff}[2]"),
+            "raw" => request.answer_with((StatusCode::ACCEPTED, vec![0xfc])),
+            _ => request.answer(409, "no"),
+        });
+    }
+    table.is_done("a").await;
+    let mut outcomes = heard(&server, "a").await;
+    outcomes.sort_by_key(|outcome| outcome["status"].as_u64());
+    let expected = [
+        json!({"status": 200, "body": [1], "attempts": 1}),
+        json!({"status": 201, "body": [2], "attempts": 1}),
+        json!({"status": 202, "body": "\u{fffd}", "undecodable": true, "attempts": 1}),
+        json!({"status": 409, "body": "no", "attempts": 1}),
+    ];
+    assert_eq!((ids.len(), &outcomes[..]), (4, &expected[..]));
+
+    // `Retry-After` is capped, and a call outlives its entity.
+    pay(&server, "b").await;
+    let for_decades = [("retry-after", "1800000000")];
+    shop.provider.next().await.answer_with((StatusCode::TOO_MANY_REQUESTS, for_decades));
+    let row = table.once("b", |row| row.reason.is_some()).await;
+    assert!(row.due_at.unwrap() <= row.now + 2 * 3_600_000, "{row:?}");
+    command(&server, "b/remove", json!(null)).await;
+    table.hurry("b").await;
+    shop.provider.next().await.answer(200, "");
+    table.is_done("b").await;
+    server.has_logged("the outcome of a call is dropped").await;
+    let (is_whole, said) = shop.setup(&place).run(&["verify"]);
+    assert!(is_whole, "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_form_is_sent_and_signed_as_a_form() {
+    let form = "headers = 'content-type=application/x-www-form-urlencoded'";
+    let (mut shop, place) = (Shop::new(form).await, Place::sqlite().unwrap());
+    let server = shop.setup(&place).start();
+    command(&server, "a/pay", json!({"body": {"amount": 100, "currency": "eur"}})).await;
+    let request = shop.provider.next().await;
+    assert!(request.body == "amount=100&currency=eur" && request.is_signed_with(SECRET));
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_host_that_keeps_failing_gets_one_call_at_a_time() {
     let (mut shop, place) = (Shop::new("").await, Place::sqlite().unwrap());
@@ -327,7 +417,7 @@ async fn a_host_that_keeps_failing_gets_one_call_at_a_time() {
         pay(&server, id).await;
         let later = [("retry-after", "3600")];
         shop.provider.next().await.answer_with((StatusCode::SERVICE_UNAVAILABLE, later));
-        table.once(id, |row| row.attempts == 1).await;
+        table.once(id, |row| row.reason.is_some()).await;
     }
     pay(&server, "probe").await;
     let probe = shop.provider.next().await;

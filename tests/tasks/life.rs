@@ -141,17 +141,23 @@ async fn restored(place: Place) {
 
 on_each_engine!(after_a_restore_timers_go_on_and_calls_are_held, restored);
 
-/// Two databases stand for one that went back: the same command leads to the same calls, at other
-/// times and versions. Nobody knows their address, so they stay.
-async fn handled_again(place: Place) {
+/// An imported copy stands for a database that went back: the same command leads to the same calls,
+/// at other times and versions. In an unrelated database they are other calls. Nobody knows their
+/// address, so they stay.
+async fn handled_again(copy: Place) {
     let (code, mut ids) = (Code::new(), Vec::new());
-    for (detours, place) in [(0, Place::sqlite().unwrap()), (2, place)] {
+    let (original, folder) = (Place::sqlite().unwrap(), tempfile::tempdir().unwrap());
+    let file = folder.path().join("all.jsonl").to_str().unwrap().to_owned();
+    code.on(&original).start().kill();
+    assert!(code.on(&original).run(&["export", "--to", &file]).0);
+    assert!(code.on(&copy).run(&["import", &file]).0);
+    for (detours, place) in [(0, original), (2, copy), (0, Place::sqlite().unwrap())] {
         let server = code.on(&place).start();
         let bells = Bells::at(&server.base);
         for _ in 0..detours {
             bells.ok("a/set", Value::Null).await;
         }
-        let bill = json!({"in": 0, "every": "1h", "request": {"then": {"charge": {"to": "bank"}}}});
+        let bill = json!({"in": 0, "every": "1h", "request": {"then": {"": {"to": "bank"}}}});
         let trial = json!({"trial": {"in": 0, "run": "ring", "request": {"then": {"ring": bill}}}});
         let client = client();
         let sent = post(&client, &server.base, "bell/a/change", "c-1", &trial.to_string()).await;
@@ -159,12 +165,20 @@ async fn handled_again(place: Place) {
         for runs in [2, 3] {
             bells.rung("a", runs).await;
             let listed = get(&client, &server.base, "/v1/entities/bell/a/tasks").await.unwrap();
-            ids.push(listed.json()["tasks"][0]["webhook_id"].as_str().unwrap().to_owned());
+            let tasks = listed.json()["tasks"].take();
+            let calls = tasks.as_array().unwrap().iter().filter(|task| task["kind"] == "call");
+            let newest = calls.max_by_key(|task| task["version"].as_u64()).unwrap();
+            ids.push(newest["webhook_id"].as_str().unwrap().to_owned());
             let run = bells.post("entities/bell/a/tasks/ring/run", "application/json", "".into());
             assert_eq!(run.await.status, 200);
         }
     }
-    assert!(ids[0] != ids[1] && ids[..2] == ids[2..], "{ids:?}");
+    assert!(ids[0] != ids[1] && ids[..2] == ids[2..4], "{ids:?}");
+    assert!(ids[4..].iter().all(|id| !ids[..2].contains(id)), "{ids:?}");
 }
 
-on_each_engine!(a_call_behind_timers_has_the_same_id_when_all_happens_again, handled_again);
+on_each_engine!(
+    a_call_behind_timers_has_the_same_id_when_all_happens_again,
+    handled_again,
+    on_vitess
+);

@@ -2,9 +2,11 @@
 
 mod appends;
 mod calls;
+mod changes;
 mod faults;
 mod life;
 mod operating;
+mod order;
 mod provider;
 mod timed;
 mod timers;

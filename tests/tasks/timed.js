@@ -2,6 +2,7 @@
 const change = (tasks, context) => {
   for (const [name, options] of Object.entries(tasks ?? {})) {
     if (options === null) context.cancel(name);
+    else if (options.to && name === "") context.call(options);
     else if (options.to) context.call(name, options);
     else context.schedule(name, options);
   }
@@ -27,6 +28,26 @@ export const commands = {
     },
   },
   remove: { handle: (_, __, context) => context.delete() },
+  close: {
+    handle(_, tasks, context) {
+      change(tasks, context);
+      context.delete({ cancel: true });
+    },
+  },
+  count: {
+    creates: "if-missing",
+    request: { type: "object" },
+    handle(state, tasks, context) {
+      change(tasks, context);
+      return (state.count = (state.count ?? 0) + 1);
+    },
+  },
+  refuse_new: {
+    creates: true,
+    handle() {
+      throw reject("refused", "not at all");
+    },
+  },
   look: { reads: true, handle: (_, tasks, context) => change(tasks, context) },
   // On a large state, whose changes are recorded.
   remember: {

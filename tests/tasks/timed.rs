@@ -17,6 +17,10 @@ impl Code {
         Code(folder)
     }
 
+    pub fn write(&self, file: &str, text: &str) {
+        std::fs::write(self.0.path().join(file), text).unwrap();
+    }
+
     pub fn on(&self, place: &Place) -> Setup {
         let setup = place.setup().entities(self.0.path()).set("storage.shards", "6");
         setup.set("commands.timeout", "25s").set("commands.bundle_timeout", "25s")

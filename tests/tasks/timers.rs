@@ -113,9 +113,12 @@ async fn failing(place: Place) {
     let server = code.on(&place).start();
     let bells = Bells::at(&server.base);
     bells.ok("a/set", json!({"isBroken": true})).await;
-    let lost = json!({"in": 0, "on": ["nothing", "x"]});
+    let lost = json!({"in": "1h", "run": "ring"});
     let early = json!({"in": 0, "on": ["bell", "b"], "run": "ring"});
     bells.ok("a/change", json!({"ring": {"in": 0}, "lost": lost, "early": early})).await;
+    // As an earlier version, which did not check the type, may have left it.
+    let unchecked = format!(r#"options = '{{"in":0,"on":["nothing","x"]}}', due_at = {}"#, now());
+    execute(&place, &format!("UPDATE quokka_tasks SET {unchecked} WHERE name = 'lost'")).await;
     for reason in
         ["handler-failed: %the bell is broken", "unknown entity type nothing", "entity-not-found"]
     {

@@ -156,18 +156,8 @@ class Client:
         began = self.history.now()
         path = f"/v1/entities/{entity.removesuffix('/*')}/{command}"
         status, text, got = await self.ask(node, "POST", path, request, headers, patience)
-        return self.history.command(
-            node,
-            entity,
-            command,
-            request,
-            command_id,
-            began,
-            status,
-            text,
-            headers=got,
-            if_version=if_version,
-        )
+        sent = (node, entity, command, request, command_id, began)
+        return self.history.command(*sent, status, text, headers=got, if_version=if_version)
 
     async def bundle(self, node, commands, patience=12.0):
         began = self.history.now()

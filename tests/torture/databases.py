@@ -8,10 +8,8 @@ import asyncio
 import math
 import os
 import pathlib
-import random
 import shutil
 import signal
-import socket
 import subprocess
 import time
 
@@ -61,14 +59,9 @@ WAIT_FOR = {
 }
 
 
-def free_port(given=set()):
-    """A port below the ephemeral range, so that it stays free while its server is down."""
-    while True:
-        port = random.randrange(20000, 32000)
-        with socket.socket() as probe:
-            if port not in given and probe.connect_ex(("127.0.0.1", port)):
-                given.add(port)
-                return port
+def free_port():
+    """A port that stays free while its server is down."""
+    return int(subprocess.check_output([TOOLS / "free-port"]))
 
 
 class Server:

@@ -191,3 +191,27 @@ fn the_id_of_a_fired_command_says_all_and_fits_its_column() {
         assert_eq!(Firing::of(&CommandId::trusted(other)), None);
     }
 }
+
+#[test]
+fn the_longest_task_name_leaves_room_in_the_id_of_its_command() {
+    let name = task_name(&"n".repeat(TASK_NAME_MAX)).unwrap();
+    let fits = |entity: &EntityKey| {
+        names::check_length(&entity.entity_type, &entity.entity_id, &name).is_ok()
+    };
+    let entity = (1..100).map(|length| entity(&"i".repeat(length))).take_while(fits).last();
+    let far = time("2280-01-01T00:00Z");
+    let firing = Firing {
+        task: TaskKey { entity: entity.unwrap(), name },
+        version: 99_999_999_999_999,
+        planned: far,
+        next: Some(far),
+        // Thirty years of the shortest interval.
+        missed: 9_999_999_999,
+        cause: Cause::Due,
+        origin: u64::MAX,
+    };
+    assert_eq!(firing.command_id().as_str().len(), crate::core::ids::COMMAND_ID_MAX);
+    for wrong in ["", "*", "a.b", "a b", "a/b", "ü", "a\"", &"n".repeat(TASK_NAME_MAX + 1)] {
+        assert!(task_name(wrong).is_err(), "{wrong}");
+    }
+}

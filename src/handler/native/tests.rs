@@ -256,3 +256,20 @@ async fn timers_and_calls_have_the_options_and_rules_of_those_in_javascript() {
         ]
     );
 }
+
+#[tokio::test]
+async fn calls_need_no_name_and_deleting_can_cancel_all_tasks() {
+    fn close(_: (), _: &mut Balance, context: &Context<'_>) -> Result<(), Rejection> {
+        context.call_unnamed(Call::to("mail").body(1));
+        context.call_unnamed(Call::to("mail").body(2));
+        context.delete_and_cancel();
+        Ok(())
+    }
+    let entity = account().command("close", close);
+    let outcomes = run(entity, Some(r#"{"balance":1}"#), &[("close", "null")]).await;
+    let tasks = outcomes[0].strip_prefix("tasks ").unwrap();
+    let tasks: serde_json::Map<_, _> = serde_json::from_str(tasks).unwrap();
+    let call = |body| json!({"body": body, "to": "mail"});
+    assert!(tasks.contains_key("*"));
+    assert_eq!(tasks.into_values().collect::<Vec<_>>(), [json!(null), call(1), call(2)]);
+}

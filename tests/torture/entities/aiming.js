@@ -17,6 +17,6 @@ function unaim(state, { name }, context) {
 function note(state, { nonce }, context) {
   state.noted = (state.noted ?? 0) + 1;
   const name = `ping_${nonce}`;
-  if (nonce % 3 === 0) context.call(name, { to: "provider", body: body(context, name, nonce) });
+  if (nonce % 3 === 0) context.call({ to: "provider", body: body(context, name, nonce) });
   if (nonce % 7 === 0) throw reject("unwelcome", "not this one");
 }

@@ -18,7 +18,7 @@ export const commands = {
       return { was };
     },
   },
-  leave: { handle: (state, request, context) => context.delete() },
+  leave: { handle: (state, request, context) => context.delete({ cancel: context.version % 2 === 0 }) },
   may_pay: {
     reads: true,
     handle(state, request, context) {

@@ -35,6 +35,8 @@ class Provider:
         self.attempts[call_id] += 1
         if self.attempts[call_id] == 1:
             return failure or status
+        if self.attempts[call_id] == 2 and failure == "silent":
+            return 409  # the first attempt is still in progress
         return 200 if self.cluster.is_stopping else status
 
     async def serve(self, reader, writer):

@@ -32,6 +32,8 @@ def requests(draw):
     times = pick([{"in": draw.ms}] * 3 + [{"in": FAR_MS}, {"every": pick([700, 2000])}])
     target = pick([model.id_of(draw.payee)] * 2 + [None])
     aim = {"name": pick(AIMS), "to": target, "times": times, "nonce": draw.nonce}
+    # Always the same options, so that it is set again while it is overdue or running.
+    beat = {"name": AIMS[0], "to": None, "times": {"in": 0, "every": 700}, "nonce": 1}
     changes = [
         {"run": "change", "request": one} for one in ({"email": draw.email}, {"blocked": False})
     ]
@@ -45,6 +47,7 @@ def requests(draw):
         (3, [(draw.payer, "confirm", {"name": draw.hold["name"]})]),
         (5, [(draw.payer, "promise", draw.promise)]),
         (6, [(owner, "aim", aim)]),
+        (3, [(model.PAYERS[0], "aim", beat)]),
         (3, [(owner, "unaim", {"name": aim["name"]})]),
         (3, [(draw.member, "later", later)]),
     ]
@@ -72,13 +75,10 @@ async def pending(me):
         f"WHERE due_at IS NULL OR due_at < {horizon}"
     )
     for entity_type, entity_id, name, options, reason in left:
-        entity = f"{entity_type}/{entity_id}"
-        path = f"/v1/entities/{entity}/tasks/{name}"
+        path = f"/v1/entities/{entity_type}/{entity_id}/tasks/{name}"
         if '"every"' in options:
             await me.ask(me.any_node(), "DELETE", path)
         elif reason:
-            if reason.startswith("entity-not-found"):  # the response to a call needs an entity
-                await me.do(entity, "join", {"email": None, "team": "t0"})
             await me.ask(me.any_node(), "POST", f"{path}/run")
     return f"{len(left)} tasks are not done, such as {left[:2]}" if left else None
 
@@ -102,6 +102,7 @@ class Task:
     options: Record
     next: int = None  # the planned time of the next run, once a repeated timer has run
     was_orphaned: bool = False  # its entity did not exist at some time
+    identical: "Task" = None  # the repeating timer that it replaces, unless that was overdue
 
 
 def check(history, events, report):
@@ -112,6 +113,7 @@ def check(history, events, report):
             tasks.enter(event)
         for change in changes:
             tasks.change_row(change)
+        tasks.keep_overdue(changes)
         tasks.compare_rows(committed)
 
 
@@ -127,11 +129,12 @@ class Tasks:
         taken, ended = set(), set()
         for event in committed:
             if fired := firing(event):
+                names = (fired.task[1], "*")
                 if fired.task in taken:
                     self.report(
                         "task-twice", f"{event.id} takes a task that its commit took before"
                     )
-                elif (*fired.task, event.entity) in ended:
+                elif any((fired.task[0], name, event.entity) in ended for name in names):
                     self.report("task-after-cancel", f"{event.id} follows the event that ended it")
                 else:
                     self.take(fired, event)
@@ -155,6 +158,9 @@ class Tasks:
             return
         if "to" in options:
             responses = [(one.status, one.id) for one in self.calls if one.body == options.body]
+            is_in_progress = event.request.status == 409 and event.request.attempts > 1
+            if is_in_progress:
+                self.report("call-response", f"{event.id} took a 409 of a retry for its outcome")
             if (event.request.status, (event.request.body or {}).get("id")) not in responses:
                 self.report(
                     "call-response", f"{event.id} got {event.request}, not one of {responses}"
@@ -171,10 +177,15 @@ class Tasks:
     def enter(self, event):
         if event.command == "ERASED":
             self.closed.add(event.entity)
+        if "*" in (event.tasks or {}):
+            self.pending = {key: it for key, it in self.pending.items() if key[0] != event.entity}
         for name, options in (event.tasks or {}).items():
-            self.pending.pop((event.entity, name), None)
+            before = self.pending.pop((event.entity, name), None)
             if options is not None:
-                self.pending[event.entity, name] = Task(event, options)
+                identical = None
+                if before and before.options == options and "every" in options:
+                    identical = before.identical if before.event.commit == event.commit else before
+                self.pending[event.entity, name] = Task(event, options, identical=identical)
         if event.state is None:
             for (entity, _), task in self.pending.items():
                 task.was_orphaned |= entity == event.entity
@@ -198,13 +209,25 @@ class Tasks:
         else:
             del self.pending[key]
 
+    def keep_overdue(self, changes):
+        """An overdue repeating timer keeps its row when it is set again."""
+        before = {(change.entity, change.name): change.before for change in reversed(changes)}
+        for key, task in self.pending.items():
+            identical, task.identical = task.identical, None
+            if identical and self.rows.get(key) == identical.event.version:
+                self.pending[key] = identical
+            elif identical and before.get(key):
+                planned = identical.next or before[key].planned
+                if planned < task.event.micros // 1000:
+                    self.report("task-lost", f"{key} lost its run of {planned} when it was set")
+
     def may_end_silently(self, key, task):
         options = task.options
         if key[0] in self.closed:
             return True
         if "to" in options:
             statuses = [one.status for one in self.calls if one.body == options.body]
-            return not options.then and 200 in statuses
+            return bool(statuses) and task.was_orphaned if options.then else 200 in statuses
         return not options.on and task.was_orphaned
 
     def compare_rows(self, committed):
