@@ -2,7 +2,7 @@
 
 use super::local::Server;
 use super::show::counted;
-use crate::send::{Heard, Link};
+use crate::send::{Heard, Link, RECORD_BYTES_MAX};
 use anyhow::{Context, bail, ensure};
 use serde_json::Value;
 use std::path::Path;
@@ -24,6 +24,7 @@ pub async fn send(server: &Server) -> anyhow::Result<String> {
 
 /// Whether it was new.
 async fn send_line(link: &mut Link, line: &str) -> anyhow::Result<bool> {
+    ensure!(line.len() <= RECORD_BYTES_MAX, "it is longer than 4 MiB, which no server accepts");
     let seed: Value = serde_json::from_str(line).context("a line holds one JSON object")?;
     let bundled = seed["commands"].as_array();
     let commands = bundled.map_or(std::slice::from_ref(&seed), Vec::as_slice);

@@ -44,7 +44,7 @@ impl Watch {
             texts.extend(files.into_iter().map(|(file, text)| (folder.join(file), text.into())));
         }
         for file in &self.others {
-            texts.extend(std::fs::read(file).map(|text| (file.clone(), text)));
+            texts.extend(crate::text_file::read_bytes(file).map(|text| (file.clone(), text)));
         }
         for (file, text) in texts {
             let written = file.metadata().and_then(|metadata| metadata.modified()).ok();

@@ -3,6 +3,7 @@
 
 use super::described::Described;
 use crate::core::Json;
+use crate::core::json::DEPTH_MAX;
 use anyhow::{bail, ensure};
 use serde_json::{Map, Number, Value};
 use std::collections::BTreeSet;
@@ -13,6 +14,8 @@ pub struct Column {
     /// As JSON Schema names them.
     types: BTreeSet<String>,
     is_required: bool,
+    /// Whether its `format` is `date` or `date-time`, which the server does not check.
+    pub is_date: bool,
 }
 
 impl Column {
@@ -21,6 +24,7 @@ impl Column {
         let mut parts = described.parts(request);
         let is_whole = parts.iter().any(|part| part["properties"].get(name).is_some());
         let path: Vec<&str> = if is_whole { vec![name] } else { name.split('.').collect() };
+        ensure!(path.len() <= DEPTH_MAX, "it is nested deeper than {DEPTH_MAX} levels");
         let mut is_required = true;
         for step in &path {
             let lists = parts.iter().filter_map(|part| part["required"].as_array());
@@ -38,9 +42,16 @@ impl Column {
             }
             parts = members;
         }
+        let mut formats = parts.iter().filter_map(|part| part["format"].as_str());
+        let is_date = formats.any(|format| matches!(format, "date" | "date-time"));
         let types: BTreeSet<String> = parts.into_iter().flat_map(types).collect();
         ensure!(!types.is_empty(), "the schema of the request does not tell its type");
-        Ok(Column { path: path.into_iter().map(str::to_owned).collect(), types, is_required })
+        Ok(Column {
+            path: path.into_iter().map(str::to_owned).collect(),
+            types,
+            is_required,
+            is_date,
+        })
     }
 
     /// Whether one of the two holds the other.
@@ -48,21 +59,25 @@ impl Column {
         self.path.starts_with(&other.path) || other.path.starts_with(&self.path)
     }
 
+    /// Whether the schema allows this type.
+    pub fn takes(&self, name: &str) -> bool {
+        self.types.contains(name)
+    }
+
     /// What is not of the column's type stays text, which the server refuses in its own words.
-    pub fn put(&self, cell: &str, delimiter: u8, request: &mut Value) {
-        let takes = |name: &str| self.types.contains(name);
+    pub fn put(&self, cell: &str, request: &mut Value) {
         let value = match cell.trim() {
-            "" if cell.is_empty() || !takes("string") => {
-                if !(self.is_required && takes("null")) {
+            "" if cell.is_empty() || !self.takes("string") => {
+                if !(self.is_required && self.takes("null")) {
                     return;
                 }
                 Some(Value::Null)
             }
-            _ if takes("string") => None,
+            _ if self.takes("string") => None,
             text => self.types.iter().find_map(|name| match name.as_str() {
                 "boolean" => boolean(text).map(Value::Bool),
                 "integer" => integer(text).map(Value::Number),
-                "number" => number(text, delimiter).map(Value::Number),
+                "number" => number(text).map(Value::Number),
                 "array" | "object" => Json::canonical(text.as_bytes())
                     .ok()?
                     .parse()
@@ -107,19 +122,14 @@ fn integer(text: &str) -> Option<Number> {
     text.parse::<i64>().map(Number::from).or_else(|_| text.parse::<u64>().map(Number::from)).ok()
 }
 
-/// A comma or a point may stand before the decimals, unless it could as well stand before
-/// thousands: a comma anywhere, a point in files with semicolons.
-fn number(text: &str, delimiter: u8) -> Option<Number> {
+/// The decimal mark is a point or a comma. `screen` has stopped at one that may separate thousands.
+fn number(text: &str) -> Option<Number> {
     let digits = text.trim_start_matches(['+', '-']);
     if digits.bytes().all(|byte| byte.is_ascii_digit()) {
         return integer(text);
     }
-    let marks: &[char] = if delimiter == b';' { &[',', '.'] } else { &[','] };
-    let may_be_thousands = digits.split_once(marks).is_some_and(|(before, behind)| {
-        (1..=3).contains(&before.len()) && !before.starts_with('0') && behind.len() == 3
-    });
-    if may_be_thousands {
-        return None;
-    }
-    Number::from_f64(text.replace(',', ".").parse().ok()?)
+    let value: f64 = text.replace(',', ".").parse().ok()?;
+    let mantissa = text.split(['e', 'E']).next()?;
+    let has_underflowed = value == 0.0 && mantissa.contains(|digit| ('1'..='9').contains(&digit));
+    Number::from_f64(value).filter(|_| !has_underflowed)
 }

@@ -2,11 +2,14 @@
 
 use super::columns::Column;
 use super::described::Described;
-use super::file::{Header, Record, Records};
+use super::file::{Record, Records, parse_object};
 use super::ids::Ids;
+use super::screen::{Screen, check_id};
+use super::table::{Cell, Header};
 use crate::cli::SendArgs;
 use crate::core::Json;
 use anyhow::{Context, anyhow, bail, ensure};
+use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 use std::collections::HashMap;
 
@@ -14,9 +17,6 @@ use std::collections::HashMap;
 /// is mended, and what was wrong.
 pub const KEPT_ID: &str = "quokka_id";
 pub const REASON: &str = "quokka_refused";
-
-/// What spreadsheets call a last line that sums up.
-const SUMS: [&str; 5] = ["total", "totals", "sum", "summe", "gesamt"];
 
 const NEEDS_BATCH: &str = "it has no command id, and nobody can see whether an equal line that was \
     sent before is this one, or last month's. Say what these lines are, such as --batch \
@@ -51,6 +51,8 @@ pub struct Lines<'a> {
     records: Records,
     /// None where each line is a whole command.
     requests: Option<Requests<'a>>,
+    /// None for JSON.
+    screen: Option<Screen>,
     ids: Ids,
     /// Whether these are lines that were refused.
     has_kept_ids: bool,
@@ -66,40 +68,34 @@ struct Draft {
 impl<'a> Lines<'a> {
     pub fn open(args: &'a SendArgs, described: &'a Described) -> anyhow::Result<Lines<'a>> {
         let records = Records::open(&args.file, args.encoding.as_deref())?;
-        let requests = match (&args.command, &records.header) {
+        let requests = match (&args.command, records.header()) {
             (Some(command), header) => Some(Requests::new(args, described, command, header)?),
             (None, None) => None,
             (None, Some(_)) => bail!("say by --command TYPE.COMMAND what the lines of CSV are"),
         };
         let ids = Ids::new(args.batch.as_deref())?;
-        Ok(Lines { args, described, records, requests, ids, has_kept_ids: false })
+        let screen = requests.as_ref().and_then(Requests::screen);
+        Ok(Lines { args, described, records, requests, screen, ids, has_kept_ids: false })
     }
 
     pub fn header(&self) -> Option<Header> {
-        self.records.header.clone()
+        self.records.header().cloned()
     }
 
     /// Reads all lines, and counts them.
     pub fn check(mut self, on_line: impl Fn()) -> anyhow::Result<u64> {
-        let (mut count, mut last) = (0, Value::Null);
-        while let Some(record) = self.records.next()? {
-            last = self.draft(&record).with_context(|| format!("line {}", self.records.line))?.body;
+        let mut count = 0;
+        while self.read()?.is_some() {
             count += 1;
             on_line();
         }
-        // A command that creates would pay the sum of all lines to an entity of that name.
-        let entity = last["entity_id"].as_str().unwrap_or_default();
-        let is_sum = SUMS.iter().any(|word| word.eq_ignore_ascii_case(entity));
-        ensure!(
-            !is_sum || count == 1 || self.records.header.is_none(),
-            "its last line, {entity:?}, seems to sum up the others: remove it, or move it up"
-        );
+        self.screen.as_ref().map_or(Ok(()), Screen::finish)?;
         Ok(count)
     }
 
     pub fn next(&mut self) -> anyhow::Result<Option<Line>> {
-        let Some(record) = self.records.next()? else { return Ok(None) };
-        let Draft { mut body, mut id, is_id_wanted } = self.draft(&record)?;
+        let Some((number, record, draft)) = self.read()? else { return Ok(None) };
+        let Draft { mut body, mut id, is_id_wanted } = draft;
         if is_id_wanted {
             let whole = Json::canonical_around(body.to_string().as_bytes(), 3)?;
             id = Some(self.ids.next(&whole)?);
@@ -112,16 +108,27 @@ impl<'a> Lines<'a> {
         if let Some(id) = &id {
             give_id(&mut body, id);
         }
-        let (number, text) = (self.records.line, body.to_string());
+        let text = body.to_string();
         Ok(Some(Line { number, record, text, to, id, is_id_made: is_id_wanted }))
+    }
+
+    fn read(&mut self) -> anyhow::Result<Option<(u64, Record, Draft)>> {
+        let Some((number, record)) = self.records.next()? else { return Ok(None) };
+        if let (Some(screen), Record::Cells(cells)) = (&mut self.screen, &record) {
+            screen.add(number, cells)?;
+        }
+        let draft = self.draft(&record).with_context(|| format!("line {number}"))?;
+        Ok(Some((number, record, draft)))
     }
 
     fn draft(&mut self, record: &Record) -> anyhow::Result<Draft> {
         let (mut body, kept_id) = match (record, &self.requests) {
             (Record::Cells(cells), Some(requests)) => requests.of_cells(cells)?,
             (Record::Cells(_), None) => bail!("CSV needs --command"),
-            (Record::Object(object), requests) => {
-                let mut object = object.clone();
+            (Record::Object(text), requests) => {
+                let mut object = parse_object(text)?;
+                let sources = requests.as_ref().map(|it| it.sources.each_ref().map(|id| id.column));
+                check_json_ids(text, &object, sources.unwrap_or(["entity_id", "command_id"]))?;
                 object.remove(REASON);
                 let kept_id = object.remove(KEPT_ID).as_ref().map(as_id).transpose()?;
                 match requests {
@@ -171,6 +178,21 @@ fn give_id(body: &mut Value, id: &str) {
     }
 }
 
+/// Numbers are checked as they are written: parsed, `4.00012E+15` is an ordinary integer.
+fn check_json_ids(text: &str, object: &Map<String, Value>, names: [&str; 2]) -> anyhow::Result<()> {
+    let bundled = object.get("commands").and_then(Value::as_array).into_iter().flatten();
+    let mut ids = bundled.filter_map(|command| command["command_id"].as_str());
+    ids.try_for_each(check_id)?;
+    names.into_iter().try_for_each(|name| match object.get(name) {
+        Some(Value::String(id)) => check_id(id.trim()),
+        Some(Value::Number(_)) => {
+            let written: HashMap<String, &RawValue> = serde_json::from_str(text)?;
+            written.get(name).map_or(Ok(()), |number| check_id(number.get()))
+        }
+        _ => Ok(()),
+    })
+}
+
 fn as_id(value: &Value) -> anyhow::Result<String> {
     match value {
         Value::String(text) => Ok(text.trim().to_owned()),
@@ -207,7 +229,7 @@ impl<'a> Requests<'a> {
         args: &'a SendArgs,
         described: &Described,
         command: &'a str,
-        header: &Option<Header>,
+        header: Option<&Header>,
     ) -> anyhow::Result<Requests<'a>> {
         let (entity_type, command) =
             command.split_once('.').context("--command takes TYPE.COMMAND, as account.open")?;
@@ -220,47 +242,41 @@ impl<'a> Requests<'a> {
         };
         let sources =
             [source("entity_id", &args.id_from), source("command_id", &args.command_id_from)];
-        let names = header.as_ref().map_or(&[][..], |header| &header.names);
-        for source in sources.iter().filter(|source| source.is_named && header.is_some()) {
-            let (column, is_there) =
-                (source.column, names.iter().any(|name| name == source.column));
-            ensure!(is_there, "there is no column {column:?}; the first line names {names:?}");
+        let mut header = header.cloned();
+        let names = header.iter_mut().flat_map(|header| &mut header.names);
+        for name in names.filter(|name| !args.skip.contains(name)) {
+            match_case(name, &sources, described, schema);
         }
-        let mut columns: Vec<Option<Column>> = Vec::new();
-        for (at, name) in names.iter().enumerate() {
-            if ["", KEPT_ID, REASON].contains(&name.as_str()) || args.skip.contains(name) {
-                columns.push(None);
-                continue;
-            }
-            ensure!(!names[..at].contains(name), "there are two columns {name:?}");
-            if sources.iter().any(|source| source.column == name && !source.is_in_request) {
-                columns.push(None);
-                continue;
-            }
-            let column = Column::of(described, schema, name).map_err(|error| {
-                anyhow!("column {name:?}: {error}. Rename it, or leave it out by --skip")
-            })?;
-            let overlaps = columns.iter().flatten().any(|other| other.overlaps(&column));
-            ensure!(!overlaps, "column {name:?} and one before it fill the same member");
-            columns.push(Some(column));
-        }
-        let (makes_ids, header) = (described.makes_ids(entity_type, command), header.clone());
+        let columns = header.as_ref().map(|header| {
+            let columns = columns(&header.names, &sources, &args.skip, described, schema);
+            columns.with_context(|| format!("line {}", header.line))
+        });
+        let columns = columns.transpose()?.unwrap_or_default();
+        let makes_ids = described.makes_ids(entity_type, command);
         Ok(Requests { entity_type, command, sources, skip: &args.skip, makes_ids, header, columns })
     }
 
+    fn screen(&self) -> Option<Screen> {
+        let header = self.header.as_ref()?;
+        let position = |wanted: &str| header.names.iter().position(|name| name == wanted);
+        let ids = self.sources.each_ref().map(|source| position(source.column));
+        Some(Screen::new(header, &self.columns, ids, position(KEPT_ID).is_some()))
+    }
+
     /// The command, and the id that was kept for it.
-    fn of_cells(&self, cells: &[String]) -> anyhow::Result<(Value, Option<String>)> {
-        let Header { names, delimiter } = self.header.as_ref().context("there is no header")?;
+    fn of_cells(&self, cells: &[Cell]) -> anyhow::Result<(Value, Option<String>)> {
+        let Header { names, .. } = self.header.as_ref().context("there is no header")?;
         let mut request = json!({});
-        for ((cell, column), name) in cells.iter().zip(&self.columns).zip(names) {
+        for ((Cell { text: cell, .. }, column), name) in cells.iter().zip(&self.columns).zip(names)
+        {
             if let Some(column) = column {
-                column.put(cell, *delimiter, &mut request);
+                column.put(cell, &mut request);
             }
             let is_lost = name.is_empty() && !cell.trim().is_empty() && !self.skip.contains(name);
             ensure!(!is_lost, "{cell:?} is in a column without a name; --skip '' leaves those out");
         }
         let cell = |wanted: &str| {
-            names.iter().position(|name| name == wanted).map(|at| cells[at].trim().to_owned())
+            names.iter().position(|name| name == wanted).map(|at| cells[at].text.trim().to_owned())
         };
         let ids = self.sources.each_ref().map(|source| cell(source.column));
         Ok((self.command(ids, request)?, cell(KEPT_ID)))
@@ -293,4 +309,50 @@ impl<'a> Requests<'a> {
         ensure!(has_entity, "name the column with the id of the {} by --id-from", self.entity_type);
         Ok(body)
     }
+}
+
+/// Replaces an unknown name with the one known name that differs from it only in case.
+fn match_case(name: &mut String, sources: &[IdSource; 2], described: &Described, schema: &Value) {
+    let parts = described.parts(schema).into_iter();
+    let fields = parts.filter_map(|part| part["properties"].as_object()).flat_map(Map::keys);
+    let known = fields.map(String::as_str).chain(sources.iter().map(|source| source.column));
+    let mut alike = known.filter(|known| known.eq_ignore_ascii_case(name));
+    if let Some(first) = alike.next()
+        && alike.all(|other| other == first)
+        && Column::of(described, schema, name).is_err()
+    {
+        first.clone_into(name);
+    }
+}
+
+/// For each name of the header, where its cells go; none if they are not for the request.
+fn columns(
+    names: &[String],
+    sources: &[IdSource; 2],
+    skip: &[String],
+    described: &Described,
+    schema: &Value,
+) -> anyhow::Result<Vec<Option<Column>>> {
+    for IdSource { column, .. } in sources.iter().filter(|source| source.is_named) {
+        let is_there = names.iter().any(|name| name == column);
+        ensure!(is_there, "there is no column {column:?}; the first line names {names:?}");
+    }
+    let mut columns: Vec<Option<Column>> = Vec::new();
+    for (at, name) in names.iter().enumerate() {
+        let source = sources.iter().find(|source| source.column == name);
+        let is_ignored = ["", REASON].contains(&name.as_str()) || skip.contains(name);
+        let is_read = !is_ignored || source.is_some();
+        ensure!(!is_read || !names[..at].contains(name), "there are two columns {name:?}");
+        if is_ignored || name == KEPT_ID || source.is_some_and(|source| !source.is_in_request) {
+            columns.push(None);
+            continue;
+        }
+        let column = Column::of(described, schema, name).map_err(|error| {
+            anyhow!("column {name:?}: {error}. Rename it, or leave it out by --skip")
+        })?;
+        let overlaps = columns.iter().flatten().any(|other| other.overlaps(&column));
+        ensure!(!overlaps, "column {name:?} and one before it fill the same member");
+        columns.push(Some(column));
+    }
+    Ok(columns)
 }

@@ -1,5 +1,6 @@
 //! One connection to a server, and what its answers say about a try. It never tries twice.
 
+use super::printable::printable;
 use crate::tls::{Address, Connector};
 use anyhow::{Context, anyhow};
 use bytes::Bytes;
@@ -229,5 +230,6 @@ fn heard(status: u64, answer: &Value) -> Heard {
 
 fn fault(problem: &Value) -> String {
     let parts = ["/code", "/rejection/code", "/detail", "/handler/message"].into_iter();
-    parts.filter_map(|pointer| problem.pointer(pointer)?.as_str()).collect::<Vec<_>>().join(": ")
+    let parts: Vec<&str> = parts.filter_map(|pointer| problem.pointer(pointer)?.as_str()).collect();
+    printable(&parts.join(": "))
 }

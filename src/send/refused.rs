@@ -2,8 +2,9 @@
 //!
 //! It never takes the place of another one, which somebody may have mended and not yet sent.
 
-use super::file::{Header, Record};
+use super::file::{Record, parse_object};
 use super::lines::{KEPT_ID, REASON};
+use super::table::{Cell, Header, write_header, write_row};
 use anyhow::Context;
 use sha2::{Digest, Sha256};
 use std::fs::File;
@@ -11,9 +12,10 @@ use std::io::{self, BufWriter, Seek, Write};
 use std::path::{Path, PathBuf};
 
 /// Lines wait in a nameless file, so that a run which is cut off leaves nothing behind.
-pub enum Refused {
-    Csv { writer: Box<csv::Writer<File>>, names: Vec<String> },
-    Json(BufWriter<File>),
+pub struct Refused {
+    writer: BufWriter<File>,
+    /// None for JSON.
+    header: Option<Header>,
 }
 
 impl Refused {
@@ -23,23 +25,25 @@ impl Refused {
         if header.is_some() || encoding.is_some() {
             file.write_all("\u{feff}".as_bytes())?;
         }
-        let Some(Header { names, delimiter }) = header else {
-            return Ok(Refused::Json(BufWriter::new(file)));
-        };
-        let mut writer = csv::WriterBuilder::new().delimiter(delimiter).from_writer(file);
-        writer.write_record(own(&names, &names).chain([KEPT_ID, REASON]))?;
-        Ok(Refused::Csv { writer: Box::new(writer), names })
+        let mut writer = BufWriter::new(file);
+        if let Some(header) = &header {
+            let names = header.names.iter().map(|name| Cell::unquoted(name)).collect();
+            write_header(&mut writer, header.delimiter, row(header, names, [KEPT_ID, REASON]))?;
+        }
+        Ok(Refused { writer, header })
     }
 
     pub fn add(&mut self, record: Record, id: Option<&str>, reason: &str) -> anyhow::Result<()> {
-        match (self, record) {
-            (Refused::Csv { writer, names }, Record::Cells(cells)) => {
-                writer.write_record(own(names, &cells).chain([id.unwrap_or_default(), reason]))?;
+        match (&self.header, record) {
+            (Some(header), Record::Cells(cells)) => {
+                let row = row(header, cells, [id.unwrap_or_default(), reason]);
+                write_row(&mut self.writer, header.delimiter, &row)?;
             }
-            (Refused::Json(writer), Record::Object(mut object)) => {
+            (None, Record::Object(text)) => {
+                let mut object = parse_object(&text)?;
                 object.extend(id.map(|id| (KEPT_ID.to_owned(), id.into())));
                 object.insert(REASON.to_owned(), reason.into());
-                writeln!(writer, "{}", serde_json::to_string(&object)?)?;
+                writeln!(self.writer, "{}", serde_json::to_string(&object)?)?;
             }
             _ => anyhow::bail!("a file has one form"),
         }
@@ -48,10 +52,7 @@ impl Refused {
 
     /// Saves them beside the file that they came from, and says where.
     pub fn save(self, beside: &Path) -> anyhow::Result<PathBuf> {
-        let mut lines = match self {
-            Refused::Csv { writer, .. } => writer.into_inner().map_err(|it| it.into_error())?,
-            Refused::Json(writer) => writer.into_inner()?,
-        };
+        let mut lines = self.writer.into_inner()?;
         let (wanted, mut number) = (hash(&mut lines)?, 1);
         loop {
             let mut path = beside.as_os_str().to_owned();
@@ -72,10 +73,11 @@ impl Refused {
     }
 }
 
-/// The cells of all columns but the two that are written anew.
-fn own<'c>(names: &'c [String], cells: &'c [String]) -> impl Iterator<Item = &'c str> {
-    let is_own = |name: &&String| *name != KEPT_ID && *name != REASON;
-    names.iter().zip(cells).filter(move |(name, _)| is_own(name)).map(|(_, cell)| cell.as_str())
+/// The cells, with `added` in place of an earlier id and reason.
+fn row(header: &Header, cells: Vec<Cell>, added: [&str; 2]) -> Vec<Cell> {
+    let own =
+        header.names.iter().zip(cells).filter(|(name, _)| *name != KEPT_ID && *name != REASON);
+    own.map(|(_, cell)| cell).chain(added.map(Cell::unquoted)).collect()
 }
 
 fn hash(file: &mut File) -> io::Result<[u8; 32]> {

@@ -4,6 +4,7 @@ use super::deliver::{Courier, Outcome};
 use super::described::Described;
 use super::lines::{Line, Lines};
 use super::link::Link;
+use super::printable::printable;
 use super::refused::Refused;
 use crate::cli::SendArgs;
 use anyhow::{Context, anyhow, bail};
@@ -14,6 +15,8 @@ use std::io::Write;
 /// The most lines in memory, and their bytes but for the last one: proxies take a MiB by default.
 const PART_LINES: usize = 4000;
 const PART_BYTES: usize = 768 * 1024;
+/// The same for the records of those lines, which include the columns that are not sent.
+const PART_RECORD_BYTES: usize = 16 << 20;
 /// How many refusals are shown; the file has all.
 const SHOWN_MAX: u64 = 10;
 
@@ -28,20 +31,20 @@ struct Tally {
 
 /// Sends a file, and prints what came of it. An error where not every line has happened.
 pub async fn send(args: &SendArgs) -> anyhow::Result<()> {
-    let file = args.file.display();
+    let file = printable(&args.file.to_string_lossy());
     let mut link = Link::new(&args.url, args.trust.token.as_deref(), args.trust.ca.as_deref())?;
     let described = link.get("/v1/openapi.json").await;
     let described = Described(described.with_context(|| format!("cannot ask {}", args.url))?);
     let bar = ProgressBar::no_length().with_finish(ProgressFinish::AndClear);
     bar.set_style(ProgressStyle::with_template("{elapsed} {spinner} {pos} lines read")?);
     let all = Lines::open(args, &described).and_then(|lines| lines.check(|| bar.inc(1)));
-    let all = all.with_context(|| format!("nothing of {file} was sent"))?;
+    let all = all.map_err(for_terminal).with_context(|| format!("nothing of {file} was sent"))?;
     bar.reset();
     bar.set_length(all);
     bar.set_style(ProgressStyle::with_template(
         "{elapsed} {bar:30} {pos} of {len} lines, {eta} left {wide_msg}",
     )?);
-    let lines = Lines::open(args, &described)?;
+    let lines = Lines::open(args, &described).map_err(for_terminal)?;
     let mut refused = Refused::new(lines.header(), args.encoding.as_deref())?;
     let mut courier = Courier { link, deadline: args.deadline, bar };
     let mut tally = Tally { all, ..Tally::default() };
@@ -49,7 +52,7 @@ pub async fn send(args: &SendArgs) -> anyhow::Result<()> {
     drop(courier);
     // A reader that left early is no error.
     let _ = writeln!(std::io::stdout(), "{file}: {tally}");
-    if let Err(error) = sent {
+    if let Err(error) = sent.map_err(for_terminal) {
         bail!(
             "{error:#}\nSend the file again as you did now: it goes on, and nothing happens twice"
         );
@@ -57,9 +60,14 @@ pub async fn send(args: &SendArgs) -> anyhow::Result<()> {
     if tally.refused > 0 {
         let path = refused.save(&args.file);
         let path = path.with_context(|| format!("{file}.refused cannot be written"))?;
-        bail!("what was refused is in {}: mend it there, and send that file", path.display());
+        let path = printable(&path.to_string_lossy());
+        bail!("what was refused is in {path}: fix it there, and send that file");
     }
     Ok(())
+}
+
+fn for_terminal(error: anyhow::Error) -> anyhow::Error {
+    anyhow!(printable(&format!("{error:#}")))
 }
 
 async fn send_all(
@@ -69,12 +77,14 @@ async fn send_all(
     tally: &mut Tally,
 ) -> anyhow::Result<()> {
     loop {
-        let (mut part, mut bytes) = (Vec::<Line>::new(), 0);
+        let (mut part, mut bytes, mut record_bytes) = (Vec::<Line>::new(), 0, 0);
         while part.len() < PART_LINES
             && bytes < PART_BYTES
+            && record_bytes < PART_RECORD_BYTES
             && let Some(line) = lines.next()?
         {
             bytes += line.text.len();
+            record_bytes += line.record.bytes();
             part.push(line);
         }
         if part.is_empty() {

@@ -194,7 +194,7 @@ async fn cells_get_the_types_of_the_schema() {
     });
     let lines = "entity_id;count;on;weight;gone;level;tags;home.zip\n\
         a;18446744073709551615;TRUE;1,5;;2;\"[\"\"x\"\"]\";01067\nb;;0;; 7;;;\n\
-        c;1.000;;;;;;\nd;18446744073709551616;;;;;;\ne;;;1.234;;;;\nf;;maybe;;;;;\n;1;;;;;;\n";
+        c;10.00;;;;;;\nd;18446744073709551616;;;;;;\ne;;;1.2.3;;;;\nf;;maybe;;;;;\n;1;;;;;;\n";
     desk.write("in.csv", lines);
     desk.send("in.csv", "--command thing.put", 1, "2 new, 0 there already, 5 refused").await;
     let full = json!({"count": u64::MAX, "on": true, "weight": 1.5, "gone": null, "level": 2,
@@ -236,7 +236,8 @@ async fn files_are_read_as_people_save_them_or_not_at_all() {
         (b"Customers\nno,owner\nc,C\n", "there is no column \"no\""),
         (b"{\"no\":\"c\"}\n{\"no\":\"d\",\"no\":\"e\"}", "line 2: a line holds one JSON object"),
         (b"no,amount\nc,1\nd,2\nTotal,3\n", "seems to sum up"),
-        (b"no, owner\nc, \"C\"\n", "line 2: a space stands before a quote"),
+        (b"no,owner\nc, \"C\"\n", "line 2: there is a space before an opening quote"),
+        (b"no,amount\nc,1\nd,1.000\n", "line 3: column \"amount\": \"1.000\" seems"),
         (b"", "it is empty"),
         (b"[{\"no\":\"c\"}]", "one JSON list"),
     ] {
@@ -244,6 +245,57 @@ async fn files_are_read_as_people_save_them_or_not_at_all() {
         desk.send("in.csv", OPEN, 1, told).await;
     }
     assert_eq!(desk.get("account/c").await["code"], "entity-not-found");
+}
+
+#[tokio::test]
+async fn neither_a_cell_nor_the_server_controls_the_terminal() {
+    let module = r#"export const commands = { put: { creates: true,
+        request: { properties: { name: { type: "string" } } },
+        handle(state, request) { throw reject("no", `not for ${request.name}`) } } };"#;
+    let desk = Desk::with(|setup, folder| {
+        std::fs::write(folder.join("thing.js"), module).unwrap();
+        setup.entities(folder)
+    });
+    for (text, wanted) in [
+        ("entity_id,name\na,\"x\x1b[31m\nline 7: y\"\n", "not for x [31m line 7: y"),
+        ("entity_id,\x1b[2J\n", "line 1: column"),
+        ("entity_id,name\na,=\"\x1b[2J\"\n", "line 2: column"),
+        ("{\"entity_id\":[\"\u{9b}2J\"]}", "cannot be an id"),
+    ] {
+        desk.write("in\x1b.csv", text);
+        let printed = ended(desk.start("in\x1b.csv", "--command thing.put"), 1).await;
+        assert!(printed.contains(wanted) && !printed.contains(['\x1b', '\u{9b}']), "{printed:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_line_larger_than_the_memory_is_refused_by_its_number() {
+    const MEMORY_KIB: u64 = 512 << 10;
+    let desk = Desk::new();
+    let capped = |arguments: &str| {
+        let mut command = Command::new("sh");
+        command.arg("-c").arg(format!("ulimit -v {MEMORY_KIB} && exec \"$0\" {arguments}"));
+        // Each thread reserves address space, so their number must not depend on the machine.
+        command.env("TOKIO_WORKER_THREADS", "1").env("MALLOC_ARENA_MAX", "1");
+        command.arg(env!("CARGO_BIN_EXE_quokka")).current_dir(desk.folder.path());
+        command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
+    };
+    let send = format!("send in.csv --url {} {DEPOSIT}", desk.url);
+    for (start, arguments, wanted) in [
+        ("{\"data\":[", &send[..], "line 1: it is longer than 4 MiB"),
+        ("account,amount\na,1\nb,", &send, "line 3: it is longer than 4 MiB"),
+        ("account,amount\na,\"1\n", &send, "line 3: it is longer than 4 MiB"),
+        ("", "config --config in.csv", "too large"),
+    ] {
+        desk.write("in.csv", start);
+        let file = std::fs::File::options().write(true).open(desk.folder.path().join("in.csv"));
+        // The rest is a hole, which takes no space.
+        file.unwrap().set_len(4 * MEMORY_KIB * 1024).unwrap();
+        let printed = ended(capped(arguments), 1).await;
+        assert!(printed.contains(wanted), "{printed}");
+    }
+    assert!(ended(capped("config --config /dev/zero"), 1).await.contains("too large"));
+    assert_eq!(desk.get("account/a").await["code"], "entity-not-found");
 }
 
 #[tokio::test]

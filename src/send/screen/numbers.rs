@@ -1,0 +1,55 @@
+//! Numbers in which a point or a comma may separate thousands.
+
+use super::pattern;
+use anyhow::{bail, ensure};
+use regex::Regex;
+use std::sync::LazyLock;
+
+/// `1,234`, `1.234,5`, `1 234`, `1'234.50`, and `1,23,456` as written in India.
+static GROUPED: LazyLock<Regex> = LazyLock::new(|| {
+    let mark = r"[.,'’ \u{a0}\u{202f}]";
+    pattern(&format!(r"^[+-]?[1-9][0-9]{{0,2}}({mark}[0-9]{{2,3}})*{mark}[0-9]{{3}}([.,][0-9]+)?$"))
+});
+static DECIMAL_COMMA: LazyLock<Regex> =
+    LazyLock::new(|| pattern(r"^[+-]?[0-9]*,[0-9]+([eE][+-]?[0-9]+)?$"));
+
+/// One program writes all columns of a file in one locale, so they are compared with each other.
+pub struct Numbers {
+    /// Spreadsheets use semicolons in the locales that have a decimal comma.
+    has_semicolons: bool,
+    /// The first number with a decimal comma, and its line.
+    comma: Option<(u64, String)>,
+    /// The first number such as `1.234`, and its line.
+    point: Option<(u64, String)>,
+}
+
+impl Numbers {
+    pub fn new(delimiter: char) -> Numbers {
+        Numbers { has_semicolons: delimiter == ';', comma: None, point: None }
+    }
+
+    pub fn add(&mut self, line: u64, text: &str, has_fractions: bool) -> anyhow::Result<()> {
+        if GROUPED.is_match(text) {
+            let digits = text.replacen(['.', ','], "", 1);
+            ensure!(
+                has_fractions && digits.parse::<i64>().is_ok(),
+                "{text:?} seems to have a thousands separator; save the numbers without one"
+            );
+            ensure!(
+                text.contains('.') && !self.has_semicolons,
+                "{text:?} may be {digits} or a fraction; write {digits} or {text}0"
+            );
+            self.point.get_or_insert_with(|| (line, text.to_owned()));
+        } else if self.comma.is_none() && DECIMAL_COMMA.is_match(text) {
+            self.comma = Some((line, text.to_owned()));
+        }
+        if let (Some((comma_line, comma)), Some((point_line, point))) = (&self.comma, &self.point) {
+            let digits = point.replace('.', "");
+            bail!(
+                "{point:?} on line {point_line} may be {digits}, since {comma:?} on line \
+                 {comma_line} has a decimal comma; write {digits} or {point}0"
+            );
+        }
+        Ok(())
+    }
+}
