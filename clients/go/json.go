@@ -8,9 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"math"
 	"reflect"
-	"strconv"
 	"strings"
 )
 
@@ -49,35 +47,6 @@ func decode(text []byte, target any) error {
 	return decoder.Decode(target)
 }
 
-// plain prepares a value of a printed type for encoding/json: nil lists and maps are empty ones.
-func plain(value reflect.Value) any {
-	switch value.Kind() {
-	case reflect.Pointer:
-		if value.IsNil() {
-			return nil
-		}
-		return plain(value.Elem())
-	case reflect.Slice:
-		list := make([]any, value.Len())
-		for index := range list {
-			list[index] = plain(value.Index(index))
-		}
-		return list
-	case reflect.Map:
-		members := make(map[string]any, value.Len())
-		for each := value.MapRange(); each.Next(); {
-			members[each.Key().String()] = plain(each.Value())
-		}
-		return members
-	case reflect.Float64:
-		// Written in full, it would be taken for an integer, and refused beyond 64 bits.
-		if math.Abs(value.Float()) >= 1<<53 {
-			return json.Number(strconv.FormatFloat(value.Float(), 'e', -1, 64))
-		}
-	}
-	return value.Interface()
-}
-
 // The tag of a field is required:"name" or optional:"name". A last field without one is a map of
 // all other members.
 func memberOf(field reflect.StructField) (name string, isOptional bool) {
@@ -92,7 +61,11 @@ func marshalRecord(record any) ([]byte, error) {
 	for index := fields.NumField() - 1; index >= 0; index-- {
 		field, value := fields.Type().Field(index), fields.Field(index)
 		if field.Tag == "" {
-			members = plain(value).(map[string]any)
+			others := plain(value)
+			if failed, isFailed := others.(unwritable); isFailed {
+				return nil, failed.fault
+			}
+			members = others.(map[string]any)
 		} else if name, isOptional := memberOf(field); !isOptional || !value.IsNil() {
 			members[name] = plain(value)
 		}

@@ -51,6 +51,7 @@ impl Client {
         commands: impl IntoIterator<Item = impl Into<Command>>,
     ) -> Result<BundleAnswer, Error> {
         let commands = identified(commands);
+        commands.iter().try_for_each(Command::check).map_err(|it| it.about(commands.clone()))?;
         let body = Some((JSON, json!({"commands": commands}).to_string()));
         let request = Request { path: "/v1/bundles".to_owned(), body, ..Request::default() };
         let read = |json: Value| {
@@ -73,8 +74,10 @@ impl Client {
     ) -> Vec<Result<Answer, Error>> {
         let commands = identified(commands);
         let mut doubts: Vec<Doubt> = commands.chunks(1).map(Doubt::new).collect();
-        let mut outcomes = vec![Err(Error::of_garbled_answer()); commands.len()];
+        let unsent = |command: &Command| command.check().and(Err(Error::of_garbled_answer()));
+        let mut outcomes: Vec<Result<Answer, Error>> = commands.iter().map(unsent).collect();
         let mut open: Vec<usize> = (0..commands.len()).collect();
+        open.retain(|index| commands[*index].check().is_ok());
         let mut tries = self.transport.tries();
         while !open.is_empty() {
             let lines = open.iter().map(|index| json!(commands[*index]).to_string() + "\n");
@@ -112,6 +115,7 @@ fn identified(commands: impl IntoIterator<Item = impl Into<Command>>) -> Vec<Com
 }
 
 fn single(command: &Command) -> Result<Request, Error> {
+    command.check()?;
     if !command.from.is_empty() {
         return Err(invalid("only a command in a bundle can take values from others"));
     }

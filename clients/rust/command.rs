@@ -2,14 +2,19 @@
 
 use super::client::Client;
 use super::error::{Error, typed};
+use super::finite::is_finite;
 use super::options::Pending;
-use super::transport::random;
+use super::transport::{invalid, random};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::future::IntoFuture;
 use std::marker::PhantomData;
+
+/// Follows the name of a command whose request JSON cannot hold. No server accepts such a name, so
+/// a stored copy is not executed either.
+const NOT_FINITE: &str = " has NaN or infinity in its request";
 
 /// A command of any type. As JSON it can be stored, and sent again by any client.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -37,6 +42,11 @@ pub struct Command {
 impl Command {
     pub(super) fn only_reads(&self) -> bool {
         super::types::READING.contains(&(self.entity_type.as_str(), self.command.as_str()))
+    }
+
+    /// Fails if the request is not the one that was given.
+    pub(super) fn check(&self) -> Result<(), Error> {
+        if self.command.ends_with(NOT_FINITE) { Err(invalid(&self.command)) } else { Ok(()) }
     }
 
     /// With the id of all its tries. One that only reads has none: with an id that the entity has
@@ -177,7 +187,7 @@ impl Target {
         let command = Command {
             entity_type: self.entity_type.to_owned(),
             entity_id: self.entity_id.clone(),
-            command: name.to_owned(),
+            command: format!("{name}{}", if is_finite(&request) { "" } else { NOT_FINITE }),
             request: json!(request),
             ..Command::default()
         };

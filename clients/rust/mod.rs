@@ -7,6 +7,7 @@ mod client;
 mod command;
 mod error;
 mod feed;
+mod finite;
 mod options;
 mod transport;
 mod types;

@@ -51,22 +51,59 @@ export function parse(text: string): unknown {
   return next();
 }
 
-/** As `JSON.stringify`, but it writes `bigint`s, and throws on `NaN` instead of writing null. */
+/** No server accepts a tenth of this nesting, so a deeper value probably contains itself. */
+const nestingMax = 1000;
+
+/** As `JSON.stringify`, but it writes `bigint`s, and throws a `TypeError` if data would be lost. */
 export function stringify(value: unknown): string {
-  const toJSON = membersOf(value)["toJSON"];
-  if (typeof toJSON === "function") value = toJSON.call(value);
+  return jsonText(value, 0);
+}
+
+function jsonText(given: unknown, depth: number): string {
+  if (depth > nestingMax) throw new TypeError("a value contains itself, or is nested too deeply");
+  const toJSON = membersOf(given)["toJSON"];
+  const value: unknown = typeof toJSON === "function" ? toJSON.call(given) : given;
+  if (value === null && given instanceof Date) throw new TypeError("a date is invalid");
   if (value === null || value === undefined) return "null";
-  if (typeof value === "string") return JSON.stringify(value);
-  if (typeof value === "bigint" || typeof value === "boolean" || Number.isFinite(value)) {
-    return String(value);
+  if (typeof value === "string") {
+    if (/[\ud800-\udfff]/u.test(value)) throw new TypeError("a string has a lone surrogate");
+    return JSON.stringify(value);
   }
+  if (typeof value === "number" && Number.isFinite(value)) {
+    // Written in full, it would be taken for an integer, and refused beyond 64 bits.
+    return Math.abs(value) >= 2 ** 53 ? value.toExponential() : String(value);
+  }
+  if (typeof value === "bigint" || typeof value === "boolean") return String(value);
   if (typeof value !== "object") throw new TypeError(`${String(value)} is no value of JSON`);
-  if (Array.isArray(value)) return `[${Array.from(value, stringify).join(",")}]`;
+  if (Array.isArray(value)) {
+    if (value.includes(undefined))
+      throw new TypeError("an array has undefined or a hole: use null");
+    return `[${value.map((item) => jsonText(item, depth + 1)).join(",")}]`;
+  }
   const members: string[] = [];
-  for (const [name, member] of Object.entries(value)) {
-    if (member !== undefined) members.push(`${JSON.stringify(name)}:${stringify(member)}`);
+  for (const [name, member] of entriesOf(value)) {
+    if (member !== undefined) members.push(`${jsonText(name, 0)}:${jsonText(member, depth + 1)}`);
   }
   return `{${members.join(",")}}`;
+}
+
+/** As `Object.entries`, but it throws if the object keeps its data elsewhere, as a `Set` does. */
+export function entriesOf(value: object): [string, unknown][] {
+  const entries = Object.entries(value);
+  const prototype: unknown = Object.getPrototypeOf(value);
+  if (prototype === null || prototype === Object.prototype) return entries;
+  const kind = Object.prototype.toString.call(value).slice("[object ".length, -1);
+  const inherited = Object.entries(Object.getOwnPropertyDescriptors(prototype));
+  const hasGetters = inherited.some(([name, { get }]) => get && name !== "__proto__");
+  const isCollection = kind === "String" || typeof membersOf(value)["forEach"] === "function";
+  // The client's own errors are meant to be stored. Others would lose their message.
+  const isLossy =
+    kind === "Object"
+      ? entries.length === 0 && (hasGetters || isCollection)
+      : entries.length === 0 || isCollection || (kind === "Error" && !("commands" in value));
+  if (!isLossy) return entries;
+  const name = kind === "Object" ? value.constructor.name : kind;
+  throw new TypeError(`${name} is no value of JSON: convert it to an array or a plain object`);
 }
 
 /** Makes `bigint`s of the whole numbers that the shape names. Objects are changed in place. */

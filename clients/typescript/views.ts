@@ -2,7 +2,7 @@
 
 import { segment, type Sender } from "./commands.js";
 import { Refused } from "./errors.js";
-import { membersOf, widen, type Shape, type Table } from "./json.js";
+import { entriesOf, membersOf, widen, type Shape, type Table } from "./json.js";
 import { ask } from "./outcome.js";
 import type { CallOptions } from "./transport.js";
 
@@ -100,7 +100,7 @@ function compared(column: string, value: unknown): string {
 function comparisons(where: unknown): Table<unknown> | undefined {
   const parameters: [string, string][] = [];
   let canFit = true;
-  for (const [column, given] of Object.entries(membersOf(where))) {
+  for (const [column, given] of entriesOf(membersOf(where))) {
     const tests = Array.isArray(given) ? [] : Object.entries(membersOf(given));
     if (tests.length === 0) tests.push(["eq", given]);
     for (const [test, value] of tests) {

@@ -6,10 +6,12 @@ import (
 	"encoding/json"
 	"errors"
 	"math"
+	"math/big"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
 
 	awkward "suite/clients/awkward"
 	quokka "suite/clients/suite"
@@ -86,6 +88,49 @@ func TestACommandOfWrongArgumentsCannotBeStored(t *testing.T) {
 	_, err = json.Marshal(quokka.Account{}.PeekCommand(math.NaN()))
 	if !errors.As(err, &unsupported) {
 		t.Errorf("a request that is no JSON: %v", err)
+	}
+}
+
+func TestAValueIsSentUnchangedOrNotAtAll(t *testing.T) {
+	type tagged struct {
+		Value  any     `json:"value"`
+		Hidden float64 `json:"-"`
+	}
+	cycle := map[string]any{}
+	cycle["cycle"] = cycle
+	for index, row := range []struct {
+		extra       any
+		want, fault string
+	}{
+		{extra: 1e20, want: `1e+20`},
+		{extra: []any{float32(1e17), int64(1e17)}, want: `[1e+17,100000000000000000]`},
+		{extra: map[string][1]*float64{"a": {awkward.Ptr(-1e17)}}, want: `{"a":[-1e+17]}`},
+		{extra: []any{[]int(nil), []byte("a"), map[int]bool{1: true}}, want: `[null,"YQ==",{"1":true}]`},
+		{extra: []any{time.Time{}, big.NewInt(7)}, want: `["0001-01-01T00:00:00Z",7]`},
+		{extra: []any{json.RawMessage(`[1]`), json.Number("2"), struct{}{}}, want: `[[1],2,{}]`},
+		{extra: tagged{"é", 1e20}, want: `{"value":"é"}`},
+		{extra: tagged{Value: 1e17}, fault: "would be sent as an integer"},
+		{extra: map[int]float64{1: 1e17}, fault: "would be sent as an integer"},
+		{extra: math.Inf(1), fault: "unsupported value"},
+		{extra: "M\xfcller", fault: "is not UTF-8"},
+		{extra: tagged{Value: map[string]int{"\xff": 1}}, fault: "is not UTF-8"},
+		{extra: errors.New("lost"), fault: "has no exported fields"},
+		{extra: cycle, fault: "contains itself"},
+	} {
+		typed := awkward.View{}.MeasuresCommand(awkward.ViewMeasures{Extra: row.extra})
+		untyped := awkward.Page{}.TouchCommand(map[string]any{"extra": row.extra})
+		for _, command := range []awkward.Command{typed, untyped} {
+			_, err := json.Marshal(command)
+			if row.fault == "" && string(command.Request) != `{"extra":`+row.want+`}` {
+				t.Errorf("row %d became %s: %v", index, command.Request, err)
+			} else if row.fault != "" && (err == nil || !strings.Contains(err.Error(), row.fault)) {
+				t.Errorf("row %d became %s, with the error %v", index, command.Request, err)
+			}
+		}
+	}
+	cut := awkward.ViewMeasures{Label: awkward.Ptr("é"[:1])}
+	if _, err := json.Marshal(awkward.View{}.MeasuresCommand(cut)); err == nil {
+		t.Error("half a character was accepted")
 	}
 }
 

@@ -1,9 +1,13 @@
 """Wrong arguments that no checker saw are told before anything is sent."""
 
+from datetime import date
+from decimal import Decimal
+from math import inf, nan
 from typing import Any
 from unittest import TestCase
 
 from clients.awkward import connect
+from clients.awkward.client import encode
 
 quokka: Any = connect("http://127.0.0.1:1", deadline=0.1)
 raises = TestCase().assertRaisesRegex
@@ -30,3 +34,13 @@ for empty in (dict[str, str](), {"gte": None}, {"one_of": [None]}):
         next(quokka.views.event.query({"type": empty}))
 with raises(ValueError, "types is empty"):
     next(quokka.follow(types=[]))
+
+# A float stays a float, and a value is sent whole or not at all.
+assert encode([1e20, 2.0**53, 10**17]) == "[1e+20,9007199254740992.0,100000000000000000]"
+cycle: list[object] = []
+cycle.append(cycle)
+for extra in (nan, inf, {"a"}, b"a", Decimal(1), date.min, iter([1]), {(1, 2): 3}, cycle):
+    one = quokka.view("one").commands.measures({"extra": extra})
+    for send, given in ((quokka.send, one), (quokka.bulk, [one]), (quokka.bundle, [one])):
+        with raises((TypeError, ValueError), "JSON|keys must be|Circular"):
+            send(given)

@@ -1,5 +1,6 @@
 //! That the printed types compile does not show that they keep what they are given.
 
+use crate::awkward::{Client, Error, ViewMeasures};
 use crate::awkward::{Event, EventPutRejection, EventPutResponse, EventState, ViewState};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -32,7 +33,7 @@ pub fn check() {
     let grown: ViewState = serde_json::from_value(json!({"newer": 1})).expect("states may grow");
     assert_eq!(grown, ViewState::default());
 
-    let client = crate::awkward::connect("http://127.0.0.1:9865").expect("it is an address");
+    let client = crate::awkward::connect("http://127.0.0.1:1").expect("it is an address");
     let event: Event = client.event("e");
     assert_eq!(event.put(kept(state.clone())).command().request, state);
     let _: (crate::awkward::Page, crate::awkward::Document) =
@@ -41,4 +42,24 @@ pub fn check() {
     // `get` is taken, and the command `get_` would be `get2` as well.
     assert_eq!(named_alike.get25187(Default::default()).command().command, "get");
     assert_eq!(named_alike.clone2(Default::default()).command().command, "clone");
+    numbers_are_sent_unchanged_or_not_at_all(&client);
+}
+
+#[tokio::main]
+async fn numbers_are_sent_unchanged_or_not_at_all(client: &Client) {
+    let view = client.view("v");
+    let series = |number| ViewMeasures { series: Some(vec![number]), ..Default::default() };
+    let written = view.measures(series(1e17)).command().request.to_string();
+    let read: Value = serde_json::from_str(&written).expect("it is JSON");
+    assert!(read["series"][0].is_f64(), "{written}");
+    let weight = ViewMeasures { weight: Some(Some(f64::NAN)), ..Default::default() };
+    for request in [weight, series(f64::INFINITY), series(f64::NEG_INFINITY)] {
+        let call = || view.measures(request.clone());
+        assert!(matches!(call().await, Err(Error::Invalid(_))));
+        assert!(matches!(client.bundle([call()]).await, Err(Error::Invalid(_))));
+        assert!(matches!(client.bulk([call()]).await[..], [Err(Error::Invalid(_))]));
+        let stored = json!(call().command());
+        let stored: crate::awkward::Command = serde_json::from_value(stored).expect("it fits");
+        assert!(matches!(client.send(stored).await, Err(Error::Invalid(_))));
+    }
 }

@@ -18,10 +18,47 @@ for (const text of [
   JSON.stringify('"\n'.repeat(1_000_000)),
 ]) {
   assert.deepEqual(parse(`[${text},-9007199254740992]`), [JSON.parse(text), -(2n ** 53n)]);
-  assert.equal(stringify(JSON.parse(text)), JSON.stringify(JSON.parse(text)));
+  assert.deepEqual(
+    parse(stringify(JSON.parse(text))),
+    JSON.parse(JSON.stringify(JSON.parse(text))),
+  );
 }
 assert.throws(() => parse("[12345678901234567890,]"), SyntaxError);
-assert.throws(() => stringify({ amount: NaN }), TypeError);
+
+// A number stays a number: written in full, a large one would be read as an integer.
+assert.equal(stringify([1e17, -1e20, 2 ** 53 - 1]), "[1e+17,-1e+20,9007199254740991]");
+const large = [2 ** 53, 1e17, 123456789012345680000, 1e21, Number.MAX_VALUE, 10n ** 17n];
+assert.deepEqual(parse(stringify(large)), large);
+
+// A value is sent whole, or not at all.
+class Point {
+  x = 1;
+}
+class Money {
+  #cents = 1;
+  get cents(): number {
+    return this.#cents;
+  }
+}
+const whole = [new Date(0), new URL("http://127.0.0.1/"), new Point(), Object.create(null), "😀"];
+assert.equal(stringify([whole, { absent: undefined }]), JSON.stringify([whole, {}]));
+const cycle: unknown[] = [];
+cycle.push({ cycle });
+const unsent = served(() => assert.fail("nothing is sent"));
+for (const extra of [
+  ...[NaN, Infinity, -Infinity, [undefined], new Array(1), "\ud83d", { "\ude00": 1 }, cycle],
+  ...[new Set(["a"]), new Map([["a", 1]]), new WeakMap(), new Headers(), [1].values()],
+  ...[new Uint8Array(1), new Float64Array(1), new ArrayBuffer(1), new Blob(["a"]), /a/],
+  ...[new Date(NaN), Object(1), Object("a"), new Money(), Promise.resolve(1), Symbol(), () => 1],
+  ...[new Error("lost"), Object.assign(new Error("lost"), { code: 1 })],
+]) {
+  const command = unsent.view("one").commands.measures({ extra });
+  await assert.rejects(unsent.send(command), TypeError);
+  await assert.rejects(unsent.bulk([command]), TypeError);
+  await assert.rejects(unsent.bundle([command]), TypeError);
+}
+const filters = new Map([["type", "a"]]) as never;
+await assert.rejects(unsent.views.event.query({ where: filters }).next(), TypeError);
 
 // Each value comes back as the kind that its type names.
 const echo = served((_, body) => `{"version":1,"response":${body}}`).view("one");
@@ -67,6 +104,7 @@ const cutOff = served(() => {
 const error = await cutOff.pay(request, { signal: controller.signal }).catch((error) => error);
 assert.ok(error instanceof Unknown);
 assert.deepEqual(error.command?.request, { count: 1 });
+assert.match(stringify(error), /"request":{"count":1}/);
 
 // Options in the place of a request that has no schema would leave the command without its id.
 const bare = served(() => assert.fail("nothing is sent")).page("one");

@@ -43,6 +43,15 @@ const echo = (schema) => ({
 export const commands = {
   tree: echo(state),
   number: echo(int64),
+  measures: echo({
+    type: "object",
+    properties: {
+      weight: { type: ["number", "null"] },
+      series: { type: "array", items: { type: "number" } },
+      label: { type: "string" },
+      extra: true,
+    },
+  }),
   nothing: echo({ type: "null" }),
   never: echo(false),
   rows: echo({ type: "array", items: kind("row") }),
