@@ -3,7 +3,7 @@
 //! A changed id names another entity, makes a new command look like a retry, or makes a retry look
 //! new. Spreadsheets do not quote numbers or dates, so a quoted id is exempt from the comparisons.
 
-use super::pattern;
+use super::pattern::pattern;
 use crate::send::table::Cell;
 use anyhow::{bail, ensure};
 use regex::Regex;

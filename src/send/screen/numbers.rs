@@ -1,6 +1,6 @@
 //! Numbers in which a point or a comma may separate thousands.
 
-use super::pattern;
+use super::pattern::pattern;
 use anyhow::{bail, ensure};
 use regex::Regex;
 use std::sync::LazyLock;

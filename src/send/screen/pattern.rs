@@ -1,0 +1,7 @@
+//! Compiles the constant regular expressions of the checks.
+
+use regex::Regex;
+
+pub fn pattern(source: &str) -> Regex {
+    Regex::new(source).expect("a valid pattern")
+}
