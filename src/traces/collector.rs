@@ -8,10 +8,15 @@ use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use hyper::{Request, Response};
 use opentelemetry_http::{HttpClient, HttpError};
 use opentelemetry_otlp::{Protocol, SpanExporter, WithExportConfig, WithHttpConfig};
+use opentelemetry_proto::tonic::collector::trace::v1::{
+    ExportTracePartialSuccess, ExportTraceServiceResponse,
+};
 use percent_encoding::percent_decode_str;
+use prost::Message;
 use std::error::Error;
 use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use url::Url;
@@ -20,6 +25,9 @@ use url::Url;
 const PATH: &str = "/v1/traces";
 /// How long the collector has for one batch of spans.
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// How many bytes of a response are kept, and how many characters of its message are logged.
+const RESPONSE_MAX: usize = 64 << 10;
+const MESSAGE_MAX: usize = 500;
 
 /// Reads `name=value,name=value`, as `OTEL_EXPORTER_OTLP_HEADERS` is written: values may be
 /// percent-encoded. None where the text has another form.
@@ -35,8 +43,13 @@ pub fn parse_headers(text: &str) -> Option<HeaderMap> {
     Some(headers)
 }
 
-/// Encodes spans, sends them, and tries again where the collector asks for that.
-pub(super) fn exporter(url: &str, headers: Option<&str>) -> io::Result<SpanExporter> {
+/// Encodes spans, sends them, and tries again where the collector asks for that. Adds to
+/// `rejected` the spans that the collector rejects in a successful response.
+pub(super) fn exporter(
+    url: &str,
+    headers: Option<&str>,
+    rejected: Arc<AtomicUsize>,
+) -> io::Result<SpanExporter> {
     let headers = headers.map_or(Some(HeaderMap::new()), parse_headers);
     let headers = headers.ok_or_else(|| io::Error::other("traces.headers cannot be read"))?;
     let mut url = Url::parse(url).map_err(|_| io::Error::other("traces.url is no URL"))?;
@@ -51,7 +64,8 @@ pub(super) fn exporter(url: &str, headers: Option<&str>) -> io::Result<SpanExpor
     // Without an address the library would read that of the environment. It gets no password.
     let origin = url.origin().ascii_serialization();
     let runtime = Handle::current();
-    let collector = Collector { client, url, headers, runtime, is_failing: AtomicBool::new(false) };
+    let (is_failing, is_rejecting) = (AtomicBool::new(false), AtomicBool::new(false));
+    let collector = Collector { client, url, headers, runtime, is_failing, is_rejecting, rejected };
     SpanExporter::builder()
         .with_http()
         .with_protocol(Protocol::HttpBinary)
@@ -70,6 +84,8 @@ struct Collector {
     /// The library's thread has none of its own.
     runtime: Handle,
     is_failing: AtomicBool,
+    is_rejecting: AtomicBool,
+    rejected: Arc<AtomicUsize>,
 }
 
 #[async_trait]
@@ -84,7 +100,13 @@ impl HttpClient for Collector {
             Ok(answer) => Some(format!("it answers {}", answer.status())),
             Err(error) => Some(first_cause(error).to_string()),
         });
-        Ok(answered?)
+        let (head, body) = answered?.into_parts();
+        if head.status.is_success() {
+            let response = ExportTraceServiceResponse::decode(body).unwrap_or_default();
+            self.note_rejected(response.partial_success.unwrap_or_default());
+        }
+        // The library would log the body.
+        Ok(Response::from_parts(head, Bytes::new()))
     }
 }
 
@@ -98,6 +120,16 @@ impl Collector {
             (Some(_), true) | (None, false) => {}
         }
     }
+
+    /// Counts rejected spans, and logs the first of consecutive batches that have some.
+    fn note_rejected(&self, partial: ExportTracePartialSuccess) {
+        let count = usize::try_from(partial.rejected_spans).unwrap_or_default();
+        self.rejected.fetch_add(count, Ordering::Relaxed);
+        if !self.is_rejecting.swap(count > 0, Ordering::Relaxed) && count > 0 {
+            let reason: String = partial.error_message.chars().take(MESSAGE_MAX).collect();
+            tracing::warn!(count, reason, "the collector rejects some spans");
+        }
+    }
 }
 
 /// What lies behind "error sending request", such as a refused connection or a certificate.
@@ -105,12 +137,15 @@ fn first_cause<'e>(error: &'e (dyn Error + 'static)) -> &'e (dyn Error + 'static
     error.source().map_or(error, first_cause)
 }
 
-/// The head of the answer. Its body is read so that the connection can be used again, and not kept.
+/// The response, with the start of its body. The rest is read so that the connection can be reused.
 async fn send(request: reqwest::RequestBuilder) -> reqwest::Result<Response<Bytes>> {
     let mut answer = request.send().await.map_err(reqwest::Error::without_url)?;
-    while let Ok(Some(_)) = answer.chunk().await {}
-    let mut head = Response::new(Bytes::new());
-    *head.status_mut() = answer.status();
-    *head.headers_mut() = std::mem::take(answer.headers_mut());
-    Ok(head)
+    let mut body = Vec::new();
+    while let Ok(Some(chunk)) = answer.chunk().await {
+        body.extend(chunk.iter().take(RESPONSE_MAX - body.len()));
+    }
+    let mut response = Response::new(Bytes::from(body));
+    *response.status_mut() = answer.status();
+    *response.headers_mut() = std::mem::take(answer.headers_mut());
+    Ok(response)
 }

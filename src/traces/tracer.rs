@@ -10,6 +10,7 @@ use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::trace::{
     BatchConfigBuilder, BatchSpanProcessor, SpanData, SpanExporter, SpanProcessor,
 };
+use percent_encoding::percent_decode_str;
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -63,11 +64,13 @@ impl Tracer {
             length_max: options.queue_max,
             metrics: SpanMetrics::new(),
         });
-        let mut exporter = collector::exporter(&options.url, options.headers.as_deref())?;
+        let rejected = Arc::new(AtomicUsize::new(0));
+        let mut exporter =
+            collector::exporter(&options.url, options.headers.as_deref(), rejected.clone())?;
         exporter.set_resource(&resource);
         let batches = BatchConfigBuilder::default().with_max_queue_size(options.queue_max).build();
         let processor =
-            BatchSpanProcessor::new(Counting { exporter, queue: queue.clone() }, batches);
+            BatchSpanProcessor::new(Counting { exporter, queue: queue.clone(), rejected }, batches);
         let tracer =
             Tracer { processor, queue, ratio: options.ratio, tells_ids: options.tells_ids };
         tracing::info!(ratio = options.ratio, "traces are on");
@@ -111,10 +114,17 @@ impl Tracer {
 /// Who the spans are of. Settings come before `OTEL_SERVICE_NAME` and `OTEL_RESOURCE_ATTRIBUTES`,
 /// and these before the defaults.
 fn resource(service: Option<String>, node: String) -> Resource {
+    // The specification has `OTEL_RESOURCE_ATTRIBUTES` percent-encoded; the library ignores that.
+    let decode = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
     let of_environment = Resource::builder().build();
-    let named = of_environment.get(&Key::new("service.name")).map(|name| name.to_string());
-    let service = service.or(named.filter(|name| !name.starts_with("unknown_service")));
-    let given = of_environment.iter().map(|(key, value)| KeyValue::new(key.clone(), value.clone()));
+    let attribute =
+        of_environment.get(&Key::new("service.name")).map(|name| decode(&name.as_str()));
+    let service = service
+        .or(std::env::var("OTEL_SERVICE_NAME").ok().filter(|name| !name.is_empty()))
+        .or(attribute.filter(|name| !name.starts_with("unknown_service")));
+    let given = of_environment
+        .iter()
+        .map(|(key, value)| KeyValue::new(decode(key.as_str()), decode(&value.as_str())));
     Resource::builder_empty()
         .with_attribute(KeyValue::new("service.version", Program::this().version))
         .with_attribute(KeyValue::new("service.instance.id", node))
@@ -128,6 +138,8 @@ fn resource(service: Option<String>, node: String) -> Resource {
 struct Counting {
     exporter: opentelemetry_otlp::SpanExporter,
     queue: Arc<Queue>,
+    /// Of the current batch; batches are exported one at a time.
+    rejected: Arc<AtomicUsize>,
 }
 
 impl SpanExporter for Counting {
@@ -135,10 +147,10 @@ impl SpanExporter for Counting {
         let count = batch.len();
         self.queue.length.fetch_sub(count, Ordering::AcqRel);
         let exported = self.exporter.export(batch).await;
-        match exported {
-            Ok(()) => self.queue.metrics.sent(count),
-            Err(_) => self.queue.metrics.not_taken(count),
-        }
+        let rejected = self.rejected.swap(0, Ordering::Relaxed).min(count);
+        let lost = if exported.is_ok() { rejected } else { count };
+        self.queue.metrics.sent(count - lost);
+        self.queue.metrics.not_taken(lost);
         exported
     }
 }

@@ -3,6 +3,7 @@
 
 use crate::support::cluster::Nodes;
 use crate::support::collector::{Collector, Span};
+use crate::support::front::Front;
 use crate::support::place::Place;
 use crate::support::quokka::{Reply, Server, Setup, client, get, post, send};
 use crate::support::server::Engine;
@@ -316,6 +317,23 @@ async fn a_collector_that_refuses_or_hangs_costs_only_spans() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn spans_rejected_in_a_partial_success_are_counted_and_logged() {
+    // partial_success { rejected_spans: 1, error_message: "too old" }
+    let partial = |_: &_, _: &_| Some((200, "\n\x0b\x08\x01\x12\x07too old".to_owned()));
+    let (place, collector) =
+        (Place::sqlite().unwrap(), Front::before(String::new(), partial).await);
+    let setup = place.setup().set("traces.url", &collector.url).set("traces.ratio", "0");
+    let server = setup.env("OTEL_BSP_MAX_EXPORT_BATCH_SIZE", "1").start();
+    let dropped = "quokka_spans_dropped_total{reason=\"not_taken\"}";
+    traced(1, client().get(format!("{}/v1/entities/account", server.base))).await;
+    until_counted(&server, dropped).await;
+    assert_eq!(metric(&server, dropped).await, 1);
+    assert_eq!(metric(&server, "quokka_spans_sent_total").await, 0);
+    traced(2, client().get(format!("{}/v1/entities/account", server.base))).await;
+    assert_eq!(stop(server).await.matches("too old").count(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn variables_of_opentelemetry_do_not_switch_traces_on() {
     let (place, collector, _) = begin().await;
     let setup = place.setup().env("OTEL_EXPORTER_OTLP_ENDPOINT", &collector.url);
@@ -335,7 +353,7 @@ async fn settings_name_the_service_tell_ids_and_keep_headers_secret() {
         .set("traces.ids", "true")
         .env("OTEL_EXPORTER_OTLP_HEADERS", "x-team=other,x-more=1")
         .env("OTEL_SERVICE_NAME", "accounts")
-        .env("OTEL_RESOURCE_ATTRIBUTES", "deployment.environment.name=test");
+        .env("OTEL_RESOURCE_ATTRIBUTES", "deployment.environment.name=red%2Cblue");
     let server = setup.start();
     traced(1, command(&server.base, "account/alice/deposit", "key-1", 1)).await;
     traced(2, bundle(&server.base, &[line("alice", "deposit", "key-2", 1)])).await;
@@ -350,7 +368,7 @@ async fn settings_name_the_service_tell_ids_and_keep_headers_secret() {
     let keys =
         ["quokka.entity.id", "quokka.command.id", "service.name", "deployment.environment.name"];
     let deposit = named(&spans, 1, "account.deposit");
-    assert_eq!(keys.map(|key| deposit.get(key)), ["alice", "key-1", "accounts", "test"]);
+    assert_eq!(keys.map(|key| deposit.get(key)), ["alice", "key-1", "accounts", "red,blue"]);
 
     let (is_valid, shown) = setup.run(&["config"]);
     assert!(is_valid && shown.contains(&collector.url) && !shown.contains("classified"), "{shown}");
