@@ -544,15 +544,19 @@ impl Default for Config {
 }
 
 impl Config {
-    /// The configuration as TOML that [`load`] reads back, the passwords in URLs left out.
+    /// The configuration as TOML that [`load`] reads back, with the secrets in URLs masked.
     pub fn to_toml(&self) -> Result<String, toml::ser::Error> {
-        let archive_url =
-            self.archive.url.as_ref().map(|url| StorageUrl::new(url.as_str()).to_string());
-        let mut text = toml::to_string(&Config {
-            archive: Archive { url: archive_url, ..self.archive.clone() },
-            traces: Traces { headers: None, ..self.traces.clone() },
-            ..self.clone()
-        })?;
+        let mut shown = self.clone();
+        let keys = shown.auth.jwt.iter_mut().map(|jwt| &mut jwt.keys);
+        for url in shown.archive.url.iter_mut().chain(keys) {
+            *url = StorageUrl::new(url.as_str()).to_string();
+        }
+        let calls = shown.calls.values_mut().flat_map(|call| &mut call.url);
+        for url in calls.chain(&mut shown.traces.url) {
+            *url = url.origin_only();
+        }
+        shown.traces.headers = None;
+        let mut text = toml::to_string(&shown)?;
         // Such a URL came from its file; a configuration that gives both is refused.
         let lines: Vec<&str> = text.split_inclusive('\n').collect();
         let is_file = |line: &&str| line.trim_start_matches("replica_").starts_with("url_file = ");

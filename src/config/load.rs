@@ -11,6 +11,7 @@ pub(super) mod misleading;
 mod rules;
 mod traces;
 
+use super::units::has_secret_path;
 use super::{Config, StorageUrl};
 use crate::access::Callers;
 use crate::text_file;
@@ -161,7 +162,7 @@ pub fn load_from(
                 source,
                 message: format!(
                     "is {}; allowed: {rule}",
-                    if is_secret(key) { "not allowed".into() } else { shown(&value) }
+                    if is_secret(key) { "not allowed".into() } else { shown(key, &value) }
                 ),
             });
         }
@@ -385,10 +386,14 @@ fn is_secret(key: &str) -> bool {
         || ["auth.tokens", "calls"].contains(&key)
 }
 
-/// A value as it was given; URLs without their passwords.
-fn shown(value: &Value) -> String {
+/// A value as it was given; URLs without their secrets.
+fn shown(key: &str, value: &Value) -> String {
     let all = |shown: Vec<String>| shown.join(", ");
+    let shown = |value| shown(key, value);
     match value {
+        Value::String(_, text) if has_secret_path(key) => {
+            format!("{:?}", StorageUrl::new(text.clone()).origin_only())
+        }
         Value::String(_, text) => format!("{:?}", StorageUrl::new(text.clone())),
         Value::Array(_, values) => format!("[{}]", all(values.iter().map(shown).collect())),
         Value::Dict(_, values) => format!(

@@ -425,6 +425,33 @@ fn a_password_is_shown_nowhere() {
 }
 
 #[test]
+fn secrets_in_urls_are_never_printed() {
+    for (setting, url, expected) in [
+        ("calls.a.url = URL", "https://h.test/T0/hush?key=hush", "https://h.test/***"),
+        ("calls.a.url = URL", "https://h.test?key=hush", "https://h.test/***"),
+        ("calls.a.url = URL", "https://hush:@h.test:8/", "https://***@h.test:8/"),
+        ("calls.a.url = URL", "https://h.test:8/?to=a@b&key=hush", "https://***"),
+        ("calls.a.url = URL", "htps://h.test/hush", "htps://h.test/***"),
+        ("calls.a.url = URL", "h.test/hush", "h.test/***"),
+        ("traces.url = URL", "https://hush@h.test/otlp/hush", "https://***@h.test/***"),
+        ("archive.url = URL", "s3://b/f?secret=hush", "s3://b/f?***"),
+        ("sinks.a = { kind = 'redis', url = URL }", "redis://h/0?pass=hush", "redis://h/0?***"),
+        ("storage.url = URL", "mysql://app@db/q?password=hush", "mysql://app@db/q?***"),
+        ("storage.url = URL", "mysql://db/q?ssl-mode=REQUIRED", "mysql://db/q?ssl-mode=REQUIRED"),
+        (
+            "auth.jwt = { issuer = 'i', audience = 'a', keys = URL }",
+            "https://u:hush@h.test/keys?apikey=hush",
+            "https://u:***@h.test/keys?***",
+        ),
+    ] {
+        let loaded = from_file(&setting.replace("URL", &format!("{url:?}")));
+        let printed = loaded.map_or_else(|all| all.concat(), |config| config.to_toml().unwrap());
+        assert!(printed.contains(&format!("{expected:?}")), "{url}: {printed}");
+        assert!(!printed.contains("hush"), "{url}: {printed}");
+    }
+}
+
+#[test]
 fn what_is_printed_reads_back_as_the_same() {
     let printed = Config::default().to_toml().unwrap();
     assert!(printed.contains("# path is not set"), "{printed}");

@@ -3,6 +3,14 @@
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 
+/// Is printed in place of a secret part of a URL.
+pub(super) const MASK: &str = "***";
+
+/// Whether a setting is a URL that is printed by [`StorageUrl::origin_only`].
+pub(super) fn has_secret_path(key: &str) -> bool {
+    key == "traces.url" || key.starts_with("calls.") && key.ends_with(".url")
+}
+
 /// A text that is never shown: neither by `quokka config` nor in the log.
 #[derive(Clone, PartialEq, Eq, Deserialize)]
 #[serde(transparent)]
@@ -100,7 +108,7 @@ impl<'de> Deserialize<'de> for Size {
     }
 }
 
-/// A storage URL. Its password shows nowhere but in [`StorageUrl::expose`].
+/// A URL that may contain secrets. Its password shows nowhere but in [`StorageUrl::expose`].
 #[derive(Clone, PartialEq, Eq, Deserialize)]
 #[serde(transparent)]
 pub struct StorageUrl(String);
@@ -115,18 +123,47 @@ impl StorageUrl {
     pub fn expose(&self) -> &str {
         &self.0
     }
+
+    /// The URL with everything but its origin masked, because webhooks and hosted collectors often
+    /// have their secret in the path.
+    pub(super) fn origin_only(&self) -> StorageUrl {
+        let masked = self.to_string();
+        let host_at = masked.find("://").map_or(0, |at| at + "://".len());
+        match masked[host_at..].find(['/', '\\', '?', '#']).map(|at| masked.split_at(host_at + at))
+        {
+            Some((origin, rest)) if rest != "/" => StorageUrl(format!("{origin}/{MASK}")),
+            _ => StorageUrl(masked),
+        }
+    }
 }
 
-/// Shown without the password: everything from the first `:` after the user to the last `@` is
-/// masked, also where the password holds such characters itself.
+/// Shown without secrets. Everything from the first `:` after the user to the last `@` is masked,
+/// even if the password contains such characters. Except in database URLs, a user without a
+/// password and the query are masked too, because they are usually API keys.
 impl fmt::Display for StorageUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some((scheme, rest)) = self.0.split_once("://") else { return f.write_str(&self.0) };
-        let Some((user, host)) = rest.rsplit_once('@') else { return f.write_str(&self.0) };
-        match user.split_once(':') {
-            Some((user, _password)) => write!(f, "{scheme}://{user}:***@{host}"),
-            None => f.write_str(&self.0),
+        let is_database = matches!(scheme, "mysql" | "sqlite");
+        write!(f, "{scheme}://")?;
+        let mut place = rest;
+        if let Some((login, host)) = rest.rsplit_once('@') {
+            // Either the password contains a `?`, or the query contains an `@`.
+            if !is_database && login.contains('?') {
+                return f.write_str(MASK);
+            }
+            place = host;
+            match login.split_once(':') {
+                Some((user, password)) if is_database || !password.is_empty() => {
+                    write!(f, "{user}:{MASK}@")?
+                }
+                None if is_database || login.contains('/') => place = rest,
+                _ => write!(f, "{MASK}@")?,
+            }
         }
+        let Some((path, query)) = place.split_once('?') else { return f.write_str(place) };
+        // JDBC and others accept `?password=`, so it gets copied into database URLs.
+        let is_secret = !is_database || query.to_ascii_lowercase().contains("password=");
+        write!(f, "{path}?{}", if is_secret { MASK } else { query })
     }
 }
 

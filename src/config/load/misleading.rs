@@ -3,6 +3,7 @@
 //!
 //! A path that exists as it is written is taken: somebody's data may be there.
 
+use crate::config::units::{MASK, has_secret_path};
 use figment::value::Value;
 use std::path::Path;
 use url::Url;
@@ -31,6 +32,9 @@ pub(super) fn in_setting(key: &str, text: &str) -> Option<String> {
         "level" if super::rules::is_log_level(text) => None,
         "sha256" => None,
         "etcd_password" => unseen(text),
+        "url" if has_secret_path(key) && text.ends_with(&format!("/{MASK}")) => {
+            Some(format!("ends with {MASK}, as `quokka config` prints it: put the real path back"))
+        }
         "url" if key == "archive.url" => in_url(text).or_else(|| in_archive_url(text.trim())),
         "url" | "replica_url" | "advertise" | "etcd" => in_url(text),
         "keys" if text.contains("://") => unseen(text.trim_ascii()),
@@ -159,6 +163,7 @@ mod tests {
             ("archive.url", "file:///data/${STAGE}", "variable"),
             ("archive.url", "file:///data/a#1", "left out"),
             ("archive.url", "s3://store:9000/bucket", "AWS_ENDPOINT"),
+            ("calls.chat.url", "https://chat.test/***", "real path"),
             ("views.path", "views\r", "carriage return"),
             ("auth.jwt.audience", "shop\n", "line break"),
         ] {
