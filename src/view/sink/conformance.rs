@@ -17,7 +17,10 @@ pub use extremes::{
     pages_of_large_documents_are_shorter, sums_are_exact_or_refused,
     the_smallest_number_is_not_nothing,
 };
-pub use groups::{groups_are_ordered_by_their_figures, groups_have_figures, sums_do_not_overflow};
+pub use groups::{
+    a_restriction_hides_other_documents, groups_are_ordered_by_their_figures, groups_have_figures,
+    sums_do_not_overflow,
+};
 
 use super::database::Database;
 use super::{Documents, Offset, Sink, SinkFactory, apply};
@@ -72,6 +75,7 @@ macro_rules! sink_conformance {
             documents_are_found_by_their_words
             documents_are_found_by_the_beginnings_of_words
             groups_have_figures
+            a_restriction_hides_other_documents
             sums_are_exact_or_refused
             long_texts_are_compared
             the_smallest_number_is_not_nothing

@@ -3,7 +3,7 @@
 use crate::core::{EntityType, Partition};
 use crate::view::definition::Definition;
 use crate::view::document::Document;
-use crate::view::query::{Group, GroupQuery, Query};
+use crate::view::query::{Field, Group, GroupQuery, Query, Test};
 use async_trait::async_trait;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -133,6 +133,12 @@ pub trait Sink: Send + Sync + 'static {
     /// Whether it can look for documents by anything but their keys.
     fn answers_queries(&self) -> bool {
         true
+    }
+
+    /// The same sink, whose `find` and `group` see only documents that pass all tests of at least
+    /// one of the alternatives. None if it cannot do that; callers who need it then get 403.
+    fn restricted(&self, _alternatives: Vec<Vec<(Field, Test)>>) -> Option<Arc<dyn Sink>> {
+        None
     }
 
     /// The documents that a query finds, in its order.

@@ -57,6 +57,8 @@ pub struct Database {
     table: String,
     /// See [`Sink::fenced`].
     fence: Option<u64>,
+    /// See [`Sink::restricted`].
+    restriction: Option<Vec<Vec<(Field, Test)>>>,
 }
 
 impl From<StoreError> for SinkError {
@@ -81,6 +83,7 @@ impl Database {
             definition,
             table: format!("quokka_v{generation}_{view}"),
             fence: None,
+            restriction: None,
         }
     }
 
@@ -104,10 +107,9 @@ impl Database {
         Expr::col(name(field.name(&self.definition)))
     }
 
-    /// What a question finds, deleted documents left out.
-    fn condition(&self, filter: &Filter) -> Condition {
-        let mut all = Condition::all().add(Expr::col(name(DELETED)).eq(false));
-        for (field, test) in &filter.tests {
+    fn passes(&self, tests: &[(Field, Test)]) -> Condition {
+        let mut all = Condition::all();
+        for (field, test) in tests {
             let column = self.column(*field);
             all = all.add(match test {
                 Test::Equal(Value::Null) => column.is_null(),
@@ -119,6 +121,18 @@ impl Database {
                 Test::Below { bound, is_included: false } => column.lt(sql(bound)),
             });
         }
+        all
+    }
+
+    /// What a question finds, deleted documents left out.
+    fn condition(&self, filter: &Filter) -> Condition {
+        let any = |alternatives: &Vec<Vec<_>>| {
+            alternatives.iter().fold(Condition::any(), |any, tests| any.add(self.passes(tests)))
+        };
+        let all = self
+            .passes(&filter.tests)
+            .add(Expr::col(name(DELETED)).eq(false))
+            .add_option(self.restriction.as_ref().map(any));
         match (&filter.words, self.store.dialect()) {
             (None, _) => all,
             (Some(words), Dialect::Sqlite) => {
@@ -498,6 +512,10 @@ impl Sink for Database {
         };
         self.store.execute(offsets.chunks(OFFSETS_MAX).map(statement).collect()).await?;
         Ok(())
+    }
+
+    fn restricted(&self, alternatives: Vec<Vec<(Field, Test)>>) -> Option<Arc<dyn Sink>> {
+        Some(Arc::new(Database { restriction: Some(alternatives), ..self.clone() }))
     }
 
     async fn find(&self, query: &Query) -> Result<Documents, SinkError> {

@@ -16,7 +16,7 @@ use super::{Documents, Groups, Offset, PREFIX, Read, Sink, SinkError, SinkFactor
 use crate::core::{EntityType, Partition, ShardId};
 use crate::view::definition::Definition;
 use crate::view::document::Document;
-use crate::view::query::{GroupQuery, Ordering, Query};
+use crate::view::query::{Field, GroupQuery, Ordering, Query, Test};
 use async_trait::async_trait;
 use documents::Hit;
 use parking_lot::Mutex;
@@ -75,11 +75,13 @@ impl SinkFactory for Elasticsearch {
             own: format!("{alias}-{generation}-own"),
             alias,
             definition,
-            taken: Mutex::default(),
+            taken: Arc::default(),
+            restriction: None,
         })
     }
 }
 
+#[derive(Clone)]
 struct SearchSink {
     server: Server,
     alias: String,
@@ -89,7 +91,9 @@ struct SearchSink {
     own: String,
     definition: Arc<Definition>,
     /// Keys that were asked for and whose id another document has.
-    taken: Mutex<HashSet<String>>,
+    taken: Arc<Mutex<HashSet<String>>>,
+    /// See [`Sink::restricted`].
+    restriction: Option<Vec<Vec<(Field, Test)>>>,
 }
 
 #[derive(Deserialize)]
@@ -321,6 +325,10 @@ impl Sink for SearchSink {
             Some(1..) => Err(SinkError::new("the search server has not refreshed all its shards")),
             _ => Ok(()),
         }
+    }
+
+    fn restricted(&self, alternatives: Vec<Vec<(Field, Test)>>) -> Option<Arc<dyn Sink>> {
+        Some(Arc::new(SearchSink { restriction: Some(alternatives), ..self.clone() }))
     }
 
     async fn find(&self, query: &Query) -> Result<Documents, SinkError> {

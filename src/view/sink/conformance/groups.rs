@@ -1,6 +1,6 @@
 //! What sinks promise of groups of documents, and of their figures.
 
-use super::{Make, applied, definition, filter, set, text, things};
+use super::{Make, applied, definition, filter, keys, question, set, text, things};
 use crate::view::document::Sourced;
 use crate::view::query::{
     Figure, Filter, Group, GroupField, GroupOrdering, GroupQuery, Index, Test,
@@ -35,6 +35,36 @@ pub async fn sums_do_not_overflow(make: Make) {
             .groups;
         let sum: i128 = sizes[..count].iter().map(|size| i128::from(*size)).sum();
         assert_eq!(groups[0].figures, [Value::Json(sum.to_string())]);
+    }
+}
+
+/// A restricted sink finds and counts only what one of the alternatives allows. A sink need not
+/// support restrictions.
+pub async fn a_restriction_hides_other_documents(make: Make) {
+    let sink = make(definition()).await;
+    applied(&*sink, &things()).await;
+    let between = |above: &str, below: &str| {
+        let above = Test::Above { bound: text(above), is_included: false };
+        let below = Test::Below { bound: text(below), is_included: false };
+        filter(&[("name", above), ("name", below)]).tests
+    };
+    let three = vec![between("a", "b"), between("bob", "boc"), between("g", "h")];
+    for (alternatives, all, small) in [(three, "3 4", "4"), (Vec::new(), "", "")] {
+        let Some(sink) = sink.restricted(alternatives) else { return };
+        assert_eq!(keys(&sink.find(&question(&[], &[], 9)).await.unwrap()), all);
+        let of_size = question(&[("size", Test::Equal(Value::Integer(10)))], &[], 9);
+        assert_eq!(keys(&sink.find(&of_size).await.unwrap()), small);
+        let count = GroupQuery {
+            filter: Filter::default(),
+            index: None,
+            by: Vec::new(),
+            figures: Vec::new(),
+            order: Vec::new(),
+            after: None,
+            limit: 1,
+        };
+        let groups = sink.group(&count).await.unwrap().groups;
+        assert_eq!(groups[0].count, all.split_whitespace().count() as u64);
     }
 }
 

@@ -63,9 +63,9 @@ impl SearchSink {
         }
     }
 
-    pub(super) fn filter(&self, filter: &Filter) -> Vec<Json> {
-        let mut all = vec![json!({ "term": { DELETED: false } })];
-        for (field, test) in &filter.tests {
+    fn conditions(&self, tests: &[(Field, Test)]) -> Vec<Json> {
+        let mut all = Vec::new();
+        for (field, test) in tests {
             let name = self.field(*field);
             let in_column = passes(&name, std::slice::from_ref(test));
             all.push(if !self.may_be_long(&name) {
@@ -75,6 +75,19 @@ impl SearchSink {
             } else {
                 any_of([in_column, passes(WORDS, &long_texts::marks_that_pass(&name, test))])
             });
+        }
+        all
+    }
+
+    pub(super) fn filter(&self, filter: &Filter) -> Vec<Json> {
+        let mut all = vec![json!({ "term": { DELETED: false } })];
+        all.extend(self.conditions(&filter.tests));
+        if let Some(alternatives) = &self.restriction {
+            let each = |tests: &Vec<_>| json!({ "bool": { "filter": self.conditions(tests) } });
+            // An empty `should` would match everything.
+            let none = json!({ "match_none": {} });
+            let any: Vec<Json> = alternatives.iter().map(each).chain([none]).collect();
+            all.push(json!({ "bool": { "should": any, "minimum_should_match": 1 } }));
         }
         all.extend(filter.words.iter().flatten().map(|word| match word.strip_suffix('*') {
             // Words are digits up to f.
