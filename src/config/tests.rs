@@ -619,7 +619,8 @@ fn calls_are_set_by_the_file_by_variables_and_by_files_of_secrets() {
     let printed = config.to_toml().unwrap();
     let shown = format!("{printed}{config:?}");
     assert!(!shown.contains("whsec_") && !shown.contains("hush"), "{shown}");
-    assert_eq!(&from_file(&printed).unwrap().calls["shops"], shops);
+    assert!(from_file(&printed).unwrap_err()[0].contains("put the real path back"));
+    assert_eq!(&from_file(&printed.replace("***", "send")).unwrap().calls["shops"], shops);
 }
 
 #[test]
