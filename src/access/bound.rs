@@ -4,8 +4,17 @@
 //! No caller may reach the entities of another by the choice of a name. So where something that can
 //! vary follows a value, the value must not hold the text between the two: tenant `a` with
 //! `{tenant}-*` would reach `a-b-7`, which belongs to tenant `a-b`.
+//!
+//! A claim that is a list means any of its values, and that rule applies to each of them.
 
-use std::collections::BTreeMap;
+use super::claims::{self, Claims};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write;
+
+/// The most bounds that one template yields for one caller. Entra ID lists up to 200 groups.
+const BOUNDS_MAX: usize = 256;
+/// Follows the name of a claim whose values are passed through [`escape`].
+const ESCAPE: &str = "|escape";
 
 /// As it is written in a role.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -18,7 +27,29 @@ pub struct Template {
 enum Piece {
     Text(String),
     /// What is known of the caller under this name.
-    Claim(String),
+    Claim {
+        name: String,
+        is_escaped: bool,
+    },
+}
+
+/// Why a template gives a caller fewer entities than intended. It never contains a claim's value.
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub(super) enum Gap {
+    #[error("the claim {0:?} is missing or empty, so the role allows nothing")]
+    Missing(String),
+    #[error(
+        "a value of the claim {claim:?} contains the separator {separator:?} and is ignored; \
+         use another separator, or {{{claim}|escape}}-"
+    )]
+    Separator { claim: String, separator: String },
+    #[error("the claims yield more than {BOUNDS_MAX} entity patterns, so the role allows nothing")]
+    TooMany,
+    #[error(
+        "the claims yield a pattern that is not a valid entity id (up to 64 letters, digits, _ \
+         and -); use {{NAME|escape}} or another claim"
+    )]
+    NoEntityId,
 }
 
 /// The same for one caller.
@@ -40,7 +71,8 @@ impl Template {
         while let Some((before, after)) = rest.split_once('{') {
             let (claim, after) =
                 after.split_once('}').ok_or_else(|| format!("{text:?} has a {{ without its }}"))?;
-            if claim.is_empty() {
+            let name = claim.strip_suffix(ESCAPE).unwrap_or(claim);
+            if name.is_empty() {
                 return Err(format!(
                     "{text:?} names nothing between {{ and }}: {{sub}} is the caller"
                 ));
@@ -52,7 +84,7 @@ impl Template {
                     "{text:?} has nothing between two values that vary, so that one caller could reach what is another's"
                 ));
             }
-            pieces.push(Piece::Claim(claim.to_owned()));
+            pieces.push(Piece::Claim { name: name.to_owned(), is_escaped: name != claim });
             rest = after;
         }
         if fixed.is_empty() || rest.contains(['}', '*']) || fixed.contains('*') {
@@ -73,25 +105,75 @@ impl Template {
     /// The entities of a caller; none where something is not known of the caller, or could mean
     /// another's.
     pub fn fill(&self, claims: &BTreeMap<String, String>) -> Option<Bound> {
-        let mut filled = String::new();
-        for (at, piece) in self.pieces.iter().enumerate() {
-            match piece {
-                Piece::Text(text) => filled.push_str(text),
-                Piece::Claim(name) => {
-                    let value = claims.get(name).filter(|value| !value.is_empty())?;
-                    let varies_after = self.is_prefix || self.pieces.len() > at + 2;
-                    if let Some(Piece::Text(separator)) = self.pieces.get(at + 1)
-                        && varies_after
-                        && format!("{value}{separator}").find(separator) != Some(value.len())
-                    {
-                        return None;
-                    }
-                    filled.push_str(value);
-                }
+        self.expand(&claims::from_strings(claims), &mut |_| {}).pop()
+    }
+
+    /// The entities of a caller, in order: one bound for each combination of the claims' values.
+    pub(super) fn expand(&self, claims: &Claims, on_gap: &mut dyn FnMut(Gap)) -> Vec<Bound> {
+        let mut filled = BTreeSet::from([String::new()]);
+        for at in 0..self.pieces.len() {
+            let values = self.values(at, claims, on_gap);
+            if filled.len() * values.len() > BOUNDS_MAX {
+                on_gap(Gap::TooMany);
+                return Vec::new();
+            }
+            let extended = |start| values.iter().map(move |value| format!("{start}{value}"));
+            filled = filled.iter().flat_map(extended).collect();
+        }
+        filled
+            .into_iter()
+            .map(if self.is_prefix { Bound::Prefix } else { Bound::Exactly })
+            .collect()
+    }
+
+    /// The strings that one piece can stand for.
+    fn values(&self, at: usize, claims: &Claims, on_gap: &mut dyn FnMut(Gap)) -> BTreeSet<String> {
+        let (name, is_escaped) = match &self.pieces[at] {
+            Piece::Text(text) => return BTreeSet::from([text.clone()]),
+            Piece::Claim { name, is_escaped } => (name, *is_escaped),
+        };
+        let given = claims.get(name).into_iter().flat_map(|claim| claim.values());
+        let mut values: BTreeSet<String> = given
+            .filter(|value| !value.is_empty())
+            .map(|value| if is_escaped { escape(value) } else { value.clone() })
+            .collect();
+        let count = values.len();
+        if count == 0 {
+            on_gap(Gap::Missing(name.clone()));
+        }
+        let varies_after = self.is_prefix || self.pieces.len() > at + 2;
+        if let Some(Piece::Text(separator)) = self.pieces.get(at + 1).filter(|_| varies_after) {
+            values
+                .retain(|value| format!("{value}{separator}").find(separator) == Some(value.len()));
+            if values.len() < count {
+                on_gap(Gap::Separator { claim: name.clone(), separator: separator.clone() });
             }
         }
-        Some(if self.is_prefix { Bound::Prefix(filled) } else { Bound::Exactly(filled) })
+        values
     }
+
+    /// The claims that it uses, each with whether it is escaped.
+    pub(super) fn claims(&self) -> impl Iterator<Item = (&str, bool)> {
+        self.pieces.iter().filter_map(|piece| match piece {
+            Piece::Text(_) => None,
+            Piece::Claim { name, is_escaped } => Some((name.as_str(), *is_escaped)),
+        })
+    }
+}
+
+/// Replaces each byte other than an ASCII letter or digit with `_` and two hexadecimal digits.
+/// This is injective because `_` itself is replaced. Entity ids are built from the result, so the
+/// mapping must never change.
+fn escape(value: &str) -> String {
+    let mut escaped = String::with_capacity(value.len());
+    for byte in value.bytes() {
+        if byte.is_ascii_alphanumeric() {
+            escaped.push(char::from(byte));
+        } else {
+            let _ = write!(escaped, "_{byte:02X}");
+        }
+    }
+    escaped
 }
 
 impl Bound {
@@ -152,6 +234,53 @@ mod tests {
     }
 
     #[test]
+    fn escaping_gives_every_subject_an_id_of_its_own() {
+        for (subject, id) in [
+            ("alice", "alice"),
+            ("auth0|65f1c2", "auth0_7C65f1c2"),
+            ("auth0_7C65f1c2", "auth0_5F7C65f1c2"),
+            ("ann.lee@example.com", "ann_2Elee_40example_2Ecom"),
+            ("a-b é", "a_2Db_20_C3_A9"),
+        ] {
+            let subject = [("sub", subject)];
+            assert_eq!(fill("{sub|escape}", &subject), Some(Bound::Exactly(id.into())));
+            assert_eq!(fill("{sub|escape}-*", &subject), Some(Bound::Prefix(format!("{id}-"))));
+        }
+        let unescaped = fill("{sub}", &[("sub", "auth0|65f1c2")]).unwrap();
+        assert!(!unescaped.holds("auth0_7C65f1c2"));
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn escaping_can_be_reversed(value in "([_%|-]|5F|7C|\\PC){1,12}") {
+            let id = escape(&value);
+            assert!(id.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_'));
+            let encoded = id.replace('_', "%");
+            assert_eq!(percent_encoding::percent_decode_str(&encoded).decode_utf8().unwrap(), value);
+        }
+    }
+
+    #[test]
+    fn a_list_means_any_of_its_values() {
+        let expand = |template: &str, values: Vec<String>| {
+            let list = || claims::Claim::List(values.clone());
+            let (claims, mut gaps) = ([("a".into(), list()), ("b".into(), list())].into(), vec![]);
+            let bounds = Template::parse(template).unwrap().expand(&claims, &mut |g| gaps.push(g));
+            (bounds.iter().map(Bound::start).collect::<Vec<_>>().join(" "), gaps)
+        };
+        let list = |values: &[&str]| values.iter().map(|value| value.to_string()).collect();
+        assert_eq!(expand("{a}", list(&["y", "x", "", "y"])), ("x y".into(), vec![]));
+        assert_eq!(expand("{a}-{b}", list(&["x", "y"])), ("x-x x-y y-x y-y".into(), vec![]));
+        let separator = Gap::Separator { claim: "a".into(), separator: "-".into() };
+        assert_eq!(expand("{a}-*", list(&["x-y", "z"])), ("z-".into(), vec![separator]));
+        assert_eq!(expand("c-{a}-*", list(&[])), (String::new(), vec![Gap::Missing("a".into())]));
+        let numbers = |count: usize| (0..count).map(|number| number.to_string()).collect();
+        assert_eq!(expand("{a}", numbers(BOUNDS_MAX)).1, []);
+        assert_eq!(expand("{a}", numbers(BOUNDS_MAX + 1)), (String::new(), vec![Gap::TooMany]));
+        assert_eq!(expand("{a}-{b}", numbers(17)), (String::new(), vec![Gap::TooMany]));
+    }
+
+    #[test]
     fn only_whole_ids_and_what_follows_a_prefix_are_held() {
         let (one, some) = (Bound::Exactly("a".into()), Bound::Prefix("a-".into()));
         assert!(one.holds("a") && !one.holds("a-1") && !one.holds("A"));
@@ -168,6 +297,7 @@ mod tests {
             ("{sub", "without its }"),
             ("sub}", "is no entity"),
             ("{}", "names nothing"),
+            ("{|escape}", "names nothing"),
             ("{sub}*", "put a separator"),
             ("{tenant}{sub}", "nothing between two values"),
         ] {

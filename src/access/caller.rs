@@ -1,6 +1,7 @@
 //! Somebody who was recognised, and the decision on what is asked.
 
 use super::bound::Bound;
+use super::claims::{self, Claim, Claims};
 use super::role::Grant;
 use super::rule::Right;
 use crate::core::Json;
@@ -34,7 +35,7 @@ pub struct Caller {
 struct Known<'a> {
     subject: &'a str,
     roles: &'a [String],
-    claims: BTreeMap<&'a String, &'a String>,
+    claims: BTreeMap<&'a String, &'a Claim>,
 }
 
 /// Who asks, and so what is allowed.
@@ -68,12 +69,28 @@ impl Caller {
         roles: &[String],
         grants: Vec<Grant>,
     ) -> Option<Caller> {
-        let name = claims.get(SUBJECT)?.clone();
+        Some(Caller::without_grants(&claims::from_strings(claims), roles)?.with_grants(grants))
+    }
+
+    /// Like [`Caller::new`], for claims that may be lists.
+    pub(super) fn without_grants(claims: &Claims, roles: &[String]) -> Option<Caller> {
+        let Claim::One(name) = claims.get(SUBJECT)?.clone() else { return None };
         let claims = claims.iter().filter(|(name, _)| *name != SUBJECT).collect();
         let known = serde_json::to_vec(&Known { subject: &name, roles, claims }).ok()?;
-        let known = Json::canonical(&known).ok()?;
-        let caller = Caller { name, known, grants, until: None, ended: CancellationToken::new() };
-        Some(caller).filter(|caller| caller.known.len() <= KNOWN_MAX)
+        let known = Json::canonical(&known).ok().filter(|known| known.len() <= KNOWN_MAX)?;
+        let ended = CancellationToken::new();
+        Some(Caller { name, known, grants: Vec::new(), until: None, ended })
+    }
+
+    pub(super) fn with_grants(self, grants: Vec<Grant>) -> Caller {
+        Caller { grants, ..self }
+    }
+
+    /// Approximately how many bytes of memory it takes.
+    pub(super) fn size(&self) -> usize {
+        let bounds = self.grants.iter().flat_map(|grant| &grant.entity);
+        let ids: usize = bounds.map(|bound| bound.start().len()).sum();
+        self.known.len() + size_of_val(self.grants.as_slice()) + ids
     }
 
     /// The same caller, recognised until then, or until `ended` is cancelled.

@@ -2,15 +2,17 @@
 
 use super::caller::{Access, Caller, KNOWN_MAX, SUBJECT};
 use super::jwt::JwtCallers;
+use super::refusal::{Reason, Refusal};
 use super::role::Roles;
 use super::settings::{Auth, Certificate, Token};
+use super::throttle::Throttle;
 use super::token::{self, Hash};
 use arc_swap::ArcSwap;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-/// The longest value of the header that is looked at.
-const CREDENTIALS_MAX: usize = 8 << 10;
+/// How every JWT starts: `{"` and a letter, in Base64.
+const JWT_START: &[u8] = b"eyJ";
 
 /// What a request shows of who sends it.
 #[derive(Debug, Clone, Copy, Default)]
@@ -32,7 +34,10 @@ pub enum Unrecognised {
 
 /// Everybody who may come.
 #[derive(Debug)]
-pub struct Callers(ArcSwap<Book>);
+pub struct Callers {
+    book: ArcSwap<Book>,
+    refusals: Throttle<Reason>,
+}
 
 /// Whom one state of the configuration names.
 #[derive(Debug)]
@@ -52,14 +57,14 @@ struct Named {
 impl Callers {
     /// Those of the configuration. The error names a key, and says what is wrong with it.
     pub fn new(auth: &Auth) -> Result<Callers, (String, String)> {
-        Book::new(auth).map(|book| Callers(ArcSwap::from_pointee(book)))
+        Ok(Callers { book: ArcSwap::from_pointee(Book::new(auth)?), refusals: Throttle::new() })
     }
 
     /// Puts others in force. Who may do the same as before goes on undisturbed; what the others
     /// follow ends.
     pub fn replace(&self, auth: &Auth) -> Result<(), (String, String)> {
         let mut new = Book::new(auth)?;
-        match (&**self.0.load(), &mut new) {
+        match (&**self.book.load(), &mut new) {
             (Book::Open(_), Book::Open(_)) => return Ok(()),
             (Book::Open(_), Book::Named(_)) => {}
             (Book::Named(_), Book::Open(_)) => {
@@ -69,25 +74,57 @@ impl Callers {
             (Book::Named(old), Book::Named(new)) => new.keep(old),
         }
         // Only then the others, who would get in again else.
-        match &*self.0.swap(Arc::new(new)) {
+        match &*self.book.swap(Arc::new(new)) {
             Book::Open(Access::Open(ended)) => ended.cancel(),
             Book::Open(_) => {}
-            Book::Named(old) => old.end(&self.0.load()),
+            Book::Named(old) => old.end(&self.book.load()),
         }
         Ok(())
     }
 
     /// Who sends a request.
     pub fn recognise(&self, shown: Credentials<'_>) -> Result<Access, Unrecognised> {
-        match &**self.0.load() {
-            Book::Open(access) => Ok(access.clone()),
-            Book::Named(named) => named.recognise(shown),
+        self.check(shown).map_err(|refusal| match refusal.reason {
+            Reason::KeysUnavailable => Unrecognised::NotYet,
+            _ => Unrecognised::Unknown,
+        })
+    }
+
+    /// Like [`Callers::recognise`], but waits for the signing key of a JWT if that may be new, and
+    /// logs why a JWT is refused.
+    pub(crate) async fn authenticate(&self, shown: Credentials<'_>) -> Result<Access, Reason> {
+        match self.check(shown) {
+            Ok(access) => Ok(access),
+            Err(Refusal { reason: Reason::Unknown, .. }) => Err(Reason::Unknown),
+            // Boxed, so that the future of every request stays small.
+            Err(refusal) => Box::pin(self.recheck(shown, refusal)).await,
         }
+    }
+
+    fn check(&self, shown: Credentials<'_>) -> Result<Access, Refusal> {
+        match &**self.book.load() {
+            Book::Open(access) => Ok(access.clone()),
+            Book::Named(named) => named.check(shown),
+        }
+    }
+
+    async fn recheck(&self, shown: Credentials<'_>, refusal: Refusal) -> Result<Access, Reason> {
+        let result = match self.by_jwt().zip(shown.authorization.and_then(bearer)) {
+            Some((by_jwt, token)) => by_jwt.recheck(token, refusal).await,
+            None => Err(refusal),
+        };
+        result.map_err(|Refusal { reason, found }| {
+            if let Some(suppressed) = self.refusals.admit(reason) {
+                let reason = reason.description();
+                tracing::info!(reason, found, suppressed, "a JWT was refused");
+            }
+            reason
+        })
     }
 
     /// Those who show a JWT.
     pub fn by_jwt(&self) -> Option<Arc<JwtCallers>> {
-        match &**self.0.load() {
+        match &**self.book.load() {
             Book::Open(_) => None,
             Book::Named(named) => named.by_jwt.clone(),
         }
@@ -95,23 +132,20 @@ impl Callers {
 }
 
 impl Named {
-    fn recognise(&self, shown: Credentials<'_>) -> Result<Access, Unrecognised> {
+    fn check(&self, shown: Credentials<'_>) -> Result<Access, Refusal> {
         let Some(header) = shown.authorization else {
             let caller = shown.certificate.iter().find_map(|name| self.by_certificate.get(name));
-            return caller.cloned().map(Access::Of).ok_or(Unrecognised::Unknown);
+            return caller.cloned().map(Access::Of).ok_or(Reason::Unknown.into());
         };
-        let token = bearer(header).ok_or(Unrecognised::Unknown)?;
+        let token = bearer(header).ok_or(Reason::Unknown)?;
         // Whoever measures how long this takes learns of hashes, which lead to no token.
         if let Some(caller) = self.by_token.get(&token::hash(token)) {
             return Ok(Access::Of(caller.clone()));
         }
         match &self.by_jwt {
-            Some(by_jwt) if token.contains(&b'.') => match by_jwt.recognise(token) {
-                Some(access) => Ok(access),
-                None if !by_jwt.keys.are_known() => Err(Unrecognised::NotYet),
-                None => Err(Unrecognised::Unknown),
-            },
-            _ => Err(Unrecognised::Unknown),
+            Some(by_jwt) if token.contains(&b'.') => by_jwt.check(token),
+            None if token.starts_with(JWT_START) => Err(Reason::NotConfigured.into()),
+            _ => Err(Reason::Unknown.into()),
         }
     }
 
@@ -161,11 +195,10 @@ fn end_others<K: Eq + std::hash::Hash>(
     }
 }
 
-/// The token of the header `Authorization: Bearer TOKEN`.
+/// The token of the header `Authorization: Bearer TOKEN`. `limits.header_bytes_max` bounds it.
 fn bearer(header: &[u8]) -> Option<&[u8]> {
     let (scheme, token) = header.split_at_checked("Bearer ".len())?;
-    let is_fine = scheme.eq_ignore_ascii_case(b"Bearer ") && header.len() <= CREDENTIALS_MAX;
-    Some(token.trim_ascii()).filter(|_| is_fine)
+    scheme.eq_ignore_ascii_case(b"Bearer ").then(|| token.trim_ascii())
 }
 
 impl Book {

@@ -4,31 +4,46 @@
 //! from the kind of the key, and issuer, audience, subject and times must be there and fit. What a
 //! token says is remembered, so that its signature is computed once.
 
+mod key;
 pub mod keys;
 #[cfg(test)]
 mod tests;
+mod validate;
 mod verify;
 
+use super::bound::Gap;
 use super::caller::{Access, Caller, SUBJECT};
+use super::claims::{self, Claim, Claims};
+use super::refusal::{Reason, Refusal};
 use super::role::Roles;
 use super::settings::Jwt;
+use super::throttle::Throttle;
 use super::token::{self, Hash};
-use jsonwebtoken::{Validation, decode, decode_header};
+use key::{Identity, Key};
 use keys::{Change, Keys};
 use parking_lot::Mutex;
+use quick_cache::Weighter;
 use quick_cache::sync::Cache;
-use serde_json::{Map, Value};
-use std::collections::BTreeMap;
+use serde_json::Value;
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::{Duration, UNIX_EPOCH};
 use tokio_util::sync::CancellationToken;
+use validate::{CLIENT_ID, Payload};
 
-/// How far the clocks of issuer and server may differ.
-const LEEWAY: Duration = Duration::from_secs(30);
-/// How many tokens are remembered.
+/// How many tokens are remembered, and the bytes that each may take on average.
 const REMEMBERED: usize = 10_000;
+const CALLER_BYTES: usize = 2048;
+
+#[derive(Debug, Clone)]
+struct Weigh;
+
+impl Weighter<Hash, Arc<Caller>> for Weigh {
+    fn weight(&self, _: &Hash, caller: &Arc<Caller>) -> u64 {
+        caller.size().max(CALLER_BYTES) as u64
+    }
+}
 
 /// Recognises those who show a JWT.
 #[derive(Debug)]
@@ -37,12 +52,14 @@ pub struct JwtCallers {
     roles: Arc<Roles>,
     /// What their tokens are signed with.
     pub keys: Keys,
-    known: Cache<Hash, Arc<Caller>>,
+    known: Cache<Hash, Arc<Caller>, Weigh>,
     is_followed: AtomicBool,
     /// Cancelled when others are in force.
     retired: CancellationToken,
-    /// Cancelled, and replaced, when those who were recognised so far are so no more.
-    ended: Mutex<CancellationToken>,
+    /// For each key in use, what ends the callers whose tokens it signed.
+    ended_by_key: Mutex<HashMap<Identity, CancellationToken>>,
+    /// Keyed by the text of the warning, which is made from the configuration alone.
+    warnings: Throttle<String>,
 }
 
 impl JwtCallers {
@@ -52,7 +69,7 @@ impl JwtCallers {
         if settings.issuer.is_empty() {
             return Err(wrong("issuer", "is empty: name who signs the tokens (iss)".into()));
         }
-        if settings.audience.is_empty() {
+        if settings.audience.is_empty() || settings.audience == CLIENT_ID {
             return Err(wrong("audience", "is empty: name whom the tokens are for (aud)".into()));
         }
         roles.check(&settings.roles).map_err(|reason| wrong("roles", reason))?;
@@ -62,10 +79,11 @@ impl JwtCallers {
             settings: settings.clone(),
             roles,
             keys,
-            known: Cache::new(REMEMBERED),
+            known: Cache::with_weighter(REMEMBERED, (REMEMBERED * CALLER_BYTES) as u64, Weigh),
             is_followed: AtomicBool::new(false),
             retired: CancellationToken::new(),
-            ended: Mutex::default(),
+            ended_by_key: Mutex::default(),
+            warnings: Throttle::new(),
         })
     }
 
@@ -77,13 +95,14 @@ impl JwtCallers {
     /// Others are in force: ends what these follow.
     pub fn end(&self) {
         self.retired.cancel();
-        self.forget();
+        self.known.clear();
     }
 
-    /// Ends what those follow who were recognised so far. They may show their tokens again.
-    fn forget(&self) {
-        std::mem::take(&mut *self.ended.lock()).cancel();
-        self.known.clear();
+    /// Ends the callers whose tokens were signed with a key that is no longer in the set.
+    fn end_withdrawn(&self) {
+        let mut ended_by_key = self.ended_by_key.lock();
+        let withdrawn = ended_by_key.extract_if(|key, _| !self.keys.contains(key));
+        withdrawn.for_each(|(_, ended)| ended.cancel());
     }
 
     /// Keeps the keys up to date until others are in force; does nothing where somebody does that
@@ -95,8 +114,7 @@ impl JwtCallers {
         let follow = async {
             loop {
                 match self.keys.read().await {
-                    // Whoever signed with a key that was withdrawn proves nothing any more.
-                    Ok(Change::Withdrawn) => self.forget(),
+                    Ok(Change::Withdrawn) => self.end_withdrawn(),
                     Ok(Change::None) => {}
                     Err(reason) => {
                         tracing::warn!(reason, "auth.jwt.keys cannot be read; trying again")
@@ -110,54 +128,83 @@ impl JwtCallers {
 
     /// Who shows this token; none where it proves nothing.
     pub fn recognise(&self, shown: &[u8]) -> Option<Access> {
-        let hash = token::hash(shown);
+        self.check(shown).ok()
+    }
+
+    /// Checks a token against the keys that are loaded now.
+    pub(super) fn check(&self, token: &[u8]) -> Result<Access, Refusal> {
+        let hash = token::hash(token);
         let remembered = self.known.get(&hash).map(Access::Of);
         if let Some(access) = remembered.filter(|access| !access.has_ended()) {
-            return Some(access);
+            return Ok(access);
         }
-        let caller = Arc::new(self.check(shown)?);
+        let (key, ended) = self.key(validate::key_id(token)?)?;
+        let (payload, until) = validate::validate(token, &key, &self.settings)?;
+        let caller = Arc::new(self.caller(&payload)?.until(until, ended));
         self.known.insert(hash, caller.clone());
-        Some(Access::Of(caller))
+        Ok(Access::Of(caller))
     }
 
-    fn check(&self, shown: &[u8]) -> Option<Caller> {
-        // Before the key is looked up: where it is withdrawn meanwhile, this caller ends, too.
-        let ended = self.ended.lock().clone();
-        let header = decode_header(shown).ok()?;
-        let key = self.keys.find(header.kid.as_deref())?;
-        let mut rules = Validation::new(header.alg);
-        rules.algorithms = key.algorithms.clone();
-        rules.leeway = LEEWAY.as_secs();
-        rules.validate_nbf = true;
-        rules.set_required_spec_claims(&["exp", "iss", "aud", "sub"]);
-        rules.set_issuer(&[&self.settings.issuer]);
-        rules.set_audience(&[&self.settings.audience]);
-        let claims: Map<String, Value> = decode(shown, &key.key, &rules).ok()?.claims;
-        let until = claims.get("exp").and_then(Value::as_f64)?;
-        let until = UNIX_EPOCH.checked_add(Duration::try_from_secs_f64(until).ok()? + LEEWAY)?;
-        self.caller(&claims).map(|caller| caller.until(until, ended))
+    /// Checks a refused token again with reloaded keys, if those could change the result: issuers
+    /// sign with a new key as soon as they publish it, and some reuse the old key id.
+    pub(super) async fn recheck(&self, token: &[u8], refusal: Refusal) -> Result<Access, Refusal> {
+        let is_key_missing = matches!(refusal.reason, Reason::UnknownKey | Reason::KeysUnavailable);
+        let is_key_wrong = matches!(refusal.reason, Reason::Signature | Reason::WrongAlgorithm);
+        if (is_key_missing || is_key_wrong) && self.keys.refresh().await {
+            self.check(token)
+        } else if is_key_missing {
+            Err(Refusal { reason: Reason::KeysUnavailable, ..refusal })
+        } else {
+            Err(refusal)
+        }
     }
 
-    fn caller(&self, claims: &Map<String, Value>) -> Option<Caller> {
+    fn key(&self, id: Option<String>) -> Result<(Arc<Key>, CancellationToken), Refusal> {
+        // Locked before the lookup, so that `end_withdrawn` cannot run between it and the insert.
+        let mut ended_by_key = self.ended_by_key.lock();
+        let reason =
+            if self.keys.are_known() { Reason::UnknownKey } else { Reason::KeysUnavailable };
+        let Some(key) = self.keys.find(id.as_deref()) else {
+            return Err(reason.found(id.map(Value::String).as_ref()));
+        };
+        let ended = ended_by_key.entry(key.identity.clone());
+        Ok((key, ended.or_insert_with(|| self.retired.child_token()).clone()))
+    }
+
+    fn caller(&self, payload: &Payload) -> Result<Caller, Reason> {
         let wanted = self.settings.claims.iter().map(String::as_str).chain([SUBJECT]);
-        let known: BTreeMap<String, String> =
-            wanted.filter_map(|name| Some((name.to_owned(), text(claims.get(name)?)?))).collect();
-        known.get(SUBJECT).filter(|subject| !subject.is_empty())?;
+        let read = |name| Claim::from_json(claims::find(payload, name)?);
+        let mut claims: Claims =
+            wanted.filter_map(|name| Some((name.to_owned(), read(name)?))).collect();
+        let warn = |problem: String| {
+            if let Some(suppressed) = self.warnings.admit(problem.clone()) {
+                let caller = payload.get(SUBJECT).and_then(Value::as_str);
+                tracing::warn!(caller, suppressed, "auth.jwt: {problem}");
+            }
+        };
         let mut roles = self.settings.roles.clone();
-        let listed = self.settings.roles_claim.as_ref().and_then(|name| claims.get(name));
+        let listed =
+            self.settings.roles_claim.as_ref().and_then(|name| claims::find(payload, name));
         // Issuers name roles of other services, too, and somebody may be their admin.
         roles.extend(names(listed).filter(|name| self.roles.is_own(name)));
-        let grants = self.roles.grants(&roles, &known);
-        Caller::new(&known, &roles, grants)
-    }
-}
-
-/// A claim that can be compared and recorded.
-fn text(value: &Value) -> Option<String> {
-    match value {
-        Value::String(text) => Some(text.clone()),
-        Value::Number(_) | Value::Bool(_) => Some(value.to_string()),
-        Value::Null | Value::Array(_) | Value::Object(_) => None,
+        if let Some(name) = self.settings.roles_claim.as_ref().filter(|_| roles.is_empty()) {
+            warn(format!("a token has no role: its claim {name:?} names none of [auth.roles]"));
+        }
+        let mut on_gap = |role: &str, gap: Gap| warn(format!("role {role}: {gap}"));
+        let grants = self.roles.grants_for(&roles, &claims, &mut on_gap);
+        // A user of many groups must still get in, so lists make way, the largest first.
+        loop {
+            if let Some(caller) = Caller::without_grants(&claims, &roles) {
+                return Ok(caller.with_grants(grants));
+            }
+            let lists = claims.iter().filter(|(_, claim)| matches!(claim, Claim::List(_)));
+            let largest = lists.max_by_key(|(_, claim)| claim.values().concat().len());
+            let name = largest.ok_or(Reason::ClaimsTooLarge)?.0.clone();
+            claims.remove(&name);
+            warn(format!(
+                "the list {name:?} is too large for context.caller.claims, and is omitted"
+            ));
+        }
     }
 }
 

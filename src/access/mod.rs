@@ -8,16 +8,24 @@
 //! - [`jwt`]: callers who show a JWT of a service that signs them
 //! - [`token`]: secrets that callers show
 //! - [`settings`]: `[auth]` of the configuration
+//! - `claims`: what is known about a caller
+//! - `refusal`, `warnings`, `throttle`: why a caller is refused or a role reaches nothing
 
 pub mod bound;
 pub mod caller;
 pub mod callers;
+mod claims;
 pub mod jwt;
+mod refusal;
 pub mod role;
 pub mod rule;
 pub mod settings;
+mod throttle;
 pub mod token;
+mod warnings;
 
 pub use caller::{Access, Caller, Reach};
 pub use callers::{Callers, Credentials};
+pub(crate) use refusal::Reason;
 pub use rule::{Area, Right};
+pub(crate) use warnings::warnings;

@@ -1,9 +1,12 @@
 //! Roles: rules by names.
 
-use super::bound::{Bound, Template};
+use super::bound::{Bound, Gap, Template};
+use super::claims::{self, Claims};
 use super::rule::Rule;
 use super::settings;
-use std::collections::BTreeMap;
+use crate::core::EntityId;
+use crate::core::ids::ENTITY_ID_LIMIT;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Those that need not be written down. Erasing is for good, so it is in the first one only.
@@ -40,9 +43,19 @@ impl Roles {
             let rules = rules.iter().filter_map(|rule| Rule::parse(rule).ok()).map(Arc::new);
             known.insert(name.to_owned(), Role { rules: rules.collect(), entity: None });
         }
+        let mut escaped = BTreeMap::new();
         for (name, role) in roles {
             let wrong = |reason: String| (format!("auth.roles.{name}"), reason);
             let role = Role::new(role).map_err(wrong)?;
+            for (claim, is_escaped) in role.entity.iter().flat_map(Template::claims) {
+                // Otherwise the subject `a_7Cb` would reach the entity of the subject `a|b`.
+                if *escaped.entry(claim.to_owned()).or_insert(is_escaped) != is_escaped {
+                    return Err(wrong(format!(
+                        "both {{{claim}}} and {{{claim}|escape}} are in use, so two callers could \
+                         reach the same entity: use one form in all roles"
+                    )));
+                }
+            }
             if known.insert(name.clone(), role).is_some() {
                 return Err(wrong("is built in: give yours another name".into()));
             }
@@ -57,20 +70,32 @@ impl Roles {
 
     /// What a caller with these roles may do. A name that is no role allows nothing.
     pub fn grants(&self, roles: &[String], claims: &BTreeMap<String, String>) -> Vec<Grant> {
-        let mut grants = Vec::new();
-        for role in roles.iter().filter_map(|name| self.0.get(name)) {
-            let entity = match &role.entity {
-                None => None,
-                // Nothing is the caller's.
-                Some(template) => match template.fill(claims) {
-                    None => continue,
-                    bound => bound,
-                },
-            };
-            let of_caller = |rule: &Arc<Rule>| Grant { rule: rule.clone(), entity: entity.clone() };
-            grants.extend(role.rules.iter().map(of_caller));
+        self.grants_for(roles, &claims::from_strings(claims), &mut |_, _| {})
+    }
+
+    /// Like [`Roles::grants`], for claims that may be lists. Reports each role that reaches fewer
+    /// entities than intended.
+    pub(super) fn grants_for(
+        &self,
+        roles: &[String],
+        claims: &Claims,
+        on_gap: &mut dyn FnMut(&str, Gap),
+    ) -> Vec<Grant> {
+        let (mut grants, mut seen) = (Vec::new(), BTreeSet::new());
+        for name in roles.iter().filter(|name| seen.insert(*name)) {
+            let Some(role) = self.0.get(name) else { continue };
+            for entity in role.entities(claims, &mut |gap| on_gap(name, gap)) {
+                let grant = |rule: &Arc<Rule>| Grant { rule: rule.clone(), entity: entity.clone() };
+                grants.extend(role.rules.iter().map(grant));
+            }
         }
         grants
+    }
+
+    /// The claims that a role needs.
+    pub(super) fn claims_of(&self, role: &str) -> impl Iterator<Item = &str> {
+        let template = self.0.get(role).and_then(|role| role.entity.as_ref());
+        template.into_iter().flat_map(Template::claims).map(|(name, _)| name)
     }
 
     /// Says which of the names is no role.
@@ -111,6 +136,19 @@ impl Role {
         }
         Ok(Role { rules, entity })
     }
+
+    /// The values of [`Grant::entity`] for a caller. If it is empty, the role allows nothing.
+    fn entities(&self, claims: &Claims, on_gap: &mut dyn FnMut(Gap)) -> Vec<Option<Bound>> {
+        let Some(template) = &self.entity else { return vec![None] };
+        let bounds = template.expand(claims, on_gap);
+        // Views compare any string, such as an email address.
+        let needs_ids = self.rules.iter().any(|rule| rule.names().0 != "view");
+        let is_id = |bound: &Bound| EntityId::new(bound.start(), ENTITY_ID_LIMIT).is_ok();
+        if needs_ids && !bounds.iter().all(is_id) {
+            on_gap(Gap::NoEntityId);
+        }
+        bounds.into_iter().map(Some).collect()
+    }
 }
 
 #[cfg(test)]
@@ -142,6 +180,16 @@ mod tests {
             let found = problem(name, role);
             assert!(found.contains(reason), "{found}");
         }
+    }
+
+    #[test]
+    fn a_claim_is_escaped_in_all_roles_or_in_none() {
+        let with = |other| {
+            let roles = [("a", "{sub|escape}"), ("b", other)];
+            Roles::new(&roles.map(|(name, it)| (name.into(), role(&["read:*"], Some(it)))).into())
+        };
+        assert!(with("{org}-{sub|escape}").is_ok());
+        assert!(with("{org}-{sub}").unwrap_err().1.contains("use one form in all roles"));
     }
 
     #[test]

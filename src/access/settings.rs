@@ -49,14 +49,14 @@ pub struct Certificate {
 pub struct Jwt {
     /// Who signs the tokens: their `iss`.
     pub issuer: String,
-    /// Whom they are for: their `aud`.
+    /// Whom they are for: their `aud`, or `client_id:ID` for tokens that have `client_id` instead.
     pub audience: String,
-    /// The file or the address of the issuer's public keys, a JSON Web Key Set.
+    /// The file or URL of the issuer's JSON Web Key Set, or of its discovery document.
     pub keys: String,
     /// What every such caller may do.
     #[serde(default)]
     pub roles: Vec<String>,
-    /// The claim that names further roles.
+    /// The claim that names further roles. Dots lead into nested objects, as in `claims`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub roles_claim: Option<String>,
     /// The claims besides `sub` that are known of a caller, for roles and handlers.

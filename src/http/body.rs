@@ -3,12 +3,15 @@
 use bytes::Bytes;
 use hyper::Response;
 use hyper::body::{Frame, SizeHint};
-use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
+use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName, HeaderValue};
 use std::any::Any;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
+
+/// With the value `no`, makes nginx pass a response on as it arrives.
+const ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 
 /// The body of an answer.
 pub struct Body {
@@ -120,6 +123,18 @@ pub fn response(content: impl Into<Bytes>) -> Response<Body> {
     let mut response = Response::new(Body::from(content.into()));
     response.headers_mut().reserve(8);
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response
+}
+
+/// A success whose body `task` sends while the client reads it.
+pub fn streamed(
+    content_type: &'static str,
+    chunks: mpsc::Receiver<Chunk>,
+    task: tokio::task::JoinHandle<()>,
+) -> Response<Body> {
+    let mut response = Response::new(Body::made(chunks, task));
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+    response.headers_mut().insert(ACCEL_BUFFERING, HeaderValue::from_static("no"));
     response
 }
 

@@ -24,7 +24,7 @@ mod lines;
 pub mod outbox;
 mod silence;
 
-use super::body::Body;
+use super::body::{Body, streamed};
 use super::commands;
 use super::courtesy::{Courtesy, Singles};
 use super::problem::{Code, Problem};
@@ -32,14 +32,14 @@ use super::rates::Origin;
 use super::read_body::RequestBody;
 use super::request_id::RequestId;
 use super::{App, Shared, answers, cluster};
-use crate::access::Access;
+use crate::access::{Access, Reason};
 use crate::cluster::{Asker, Pending};
 use crate::core::{CommandId, CommandName, EntityId, EntityType};
 use crate::partition::WhenFull;
 use bytes::Bytes;
 use futures_util::future::poll_immediate;
 use http_body_util::BodyExt;
-use hyper::header::{CONTENT_TYPE, EXPECT, HeaderMap, HeaderValue};
+use hyper::header::{EXPECT, HeaderMap};
 use hyper::http::request::Parts;
 use hyper::{Response, Version as HttpVersion};
 use lines::{Lines, parse_line};
@@ -74,6 +74,7 @@ pub async fn run(
 ) -> Response<Body> {
     let (chunks, sent) = mpsc::channel(CHUNKS);
     let (begun, has_begun) = oneshot::channel();
+    let (body_read, is_body_read) = oneshot::channel();
     // With the head, the task keeps the request's span open until the last answer.
     let head = parts.clone();
     let task = tokio::spawn(async move {
@@ -119,12 +120,16 @@ pub async fn run(
         let read = async {
             reader.run(body).await;
             is_full.cancel();
+            let _ = body_read.send(());
         };
         tokio::join!(read, writer.run(waiting), outbox.run(made));
     });
-    let mut response = Response::new(Body::made(sent, task));
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/x-ndjson"));
-    if parts.version == HttpVersion::HTTP_11 && parts.headers.contains_key(EXPECT) {
+    let response = streamed("application/x-ndjson", sent, task);
+    if parts.version == HttpVersion::HTTP_10 {
+        // nginx uses this version for upstreams, and stops sending the body once the response has
+        // begun. Such a body always has a known length, so the answers are kept meanwhile.
+        let _ = is_body_read.await;
+    } else if parts.version == HttpVersion::HTTP_11 && parts.headers.contains_key(EXPECT) {
         // The client waits until it is asked for the body, and it is asked only while the answer
         // has not begun.
         let _ = has_begun.await;
@@ -330,7 +335,7 @@ impl Reader<'_> {
             return Outcome::Failed(Problem::shutting_down());
         }
         if self.access.has_ended() {
-            return Outcome::Failed(Problem::unauthenticated());
+            return Outcome::Failed(Problem::unauthenticated(Reason::Ended));
         }
         let prepare =
             |line: ParsedCommand| line.prepare(&self.shared.app, self.access, self.headers);

@@ -3,7 +3,7 @@
 //! Heartbeats and links are taken only from nodes of the same cluster, which prove that they know
 //! the database's secret or, where there is one, show a certificate of `cluster.ca`.
 
-use super::body::{Body, Chunk};
+use super::body::{Body, Chunk, streamed};
 use super::json;
 use super::problem::{Code, Problem};
 use super::read_body::RequestBody;
@@ -146,8 +146,7 @@ pub(super) async fn link(
             () = read => {}
         }
     });
-    let mut response = Response::new(Body::made(sent, task));
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(MEDIA_TYPE));
+    let mut response = streamed(MEDIA_TYPE, sent, task);
     for takes in [TAKES_BUNDLES, TAKES_CALLERS] {
         response.headers_mut().insert(takes, HeaderValue::from_static("true"));
     }

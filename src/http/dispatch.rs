@@ -111,7 +111,7 @@ async fn dispatch(
     let is_here = door.answers.leads_to(&needs);
     let is_audited = needs.is_audited(&parts.method);
     let is_counted = !matches!(needs, Needs::Nothing | Needs::Node);
-    let admitted = admit(&shared.app, parts, needs);
+    let admitted = admit(&shared.app, parts, needs).await;
     if is_counted {
         let by = admitted.as_ref().unwrap_or(&Access::Nobody);
         shared.rates.take(by, Origin::of(parts), 1)?;
@@ -216,7 +216,7 @@ async fn lead(
 }
 
 /// Finds out who asks, and refuses who may not.
-fn admit(app: &App, parts: &Parts, needs: Needs<'_>) -> Result<Access, Problem> {
+async fn admit(app: &App, parts: &Parts, needs: Needs<'_>) -> Result<Access, Problem> {
     let mut shown = parts.headers.get_all(AUTHORIZATION).iter().map(HeaderValue::as_bytes);
     let authorization = match (shown.next(), shown.next()) {
         (one, None) => one,
@@ -225,15 +225,17 @@ fn admit(app: &App, parts: &Parts, needs: Needs<'_>) -> Result<Access, Problem> 
     };
     let certificate = parts.extensions.get::<ClientCertificate>();
     let certificate = certificate.map_or(&[][..], |shown| &shown.names);
-    let known = app.callers.recognise(Credentials { authorization, certificate });
+    let shown = Credentials { authorization, certificate };
+    // Nodes prove themselves where they are answered.
+    if matches!(needs, Needs::Nothing | Needs::Node) {
+        return Ok(app.callers.recognise(shown).unwrap_or_default());
+    }
+    let access = app.callers.authenticate(shown).await.map_err(Problem::unauthenticated)?;
     let is_allowed = match needs {
-        // Nodes prove themselves where they are answered.
-        Needs::Nothing | Needs::Node => return Ok(known.unwrap_or_default()),
-        Needs::Caller | Needs::Reader => true,
-        Needs::Right(right) => known.as_ref().is_ok_and(|access| access.allows(right)),
-        Needs::On(right, id) => known.as_ref().is_ok_and(|access| access.allows_on(right, id)),
+        Needs::Nothing | Needs::Node | Needs::Caller | Needs::Reader => true,
+        Needs::Right(right) => access.allows(right),
+        Needs::On(right, id) => access.allows_on(right, id),
     };
-    let access = known.map_err(Problem::unrecognised)?;
     if is_allowed { Ok(access) } else { Err(Problem::forbidden()) }
 }
 

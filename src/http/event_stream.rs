@@ -1,9 +1,8 @@
 //! Answers that are server-sent events. A client that reads slowly holds up its own task only.
 
-use super::body::{Body, Chunk, uncached};
+use super::body::{Body, Chunk, streamed, uncached};
 use bytes::Bytes;
 use hyper::Response;
-use hyper::header::{CONTENT_TYPE, HeaderValue};
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
@@ -36,9 +35,7 @@ impl EventStream {
     ) -> Response<Body> {
         let (chunks, sent) = mpsc::channel(CHUNKS);
         let task = tokio::spawn(send_all(EventStream { chunks, stop, patience }));
-        let mut response = Response::new(Body::made(sent, task));
-        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
-        uncached(response)
+        uncached(streamed("text/event-stream", sent, task))
     }
 
     pub async fn send(&self, events: impl Into<Bytes>) -> Result<(), Gone> {

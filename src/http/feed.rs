@@ -18,7 +18,7 @@ use super::request_id::RequestId;
 use super::types::Types;
 use super::unread::Outgoing;
 use crate::access::bound::Bound;
-use crate::access::{Access, Reach, Right};
+use crate::access::{Access, Reach, Reason, Right};
 use crate::core::ids::ENTITY_ID_LIMIT;
 use crate::core::json::write_string;
 use crate::core::{EntityId, EntityKey, EntityType};
@@ -222,7 +222,7 @@ async fn page(
     let mut turn;
     loop {
         if access.has_ended() {
-            return Err(Problem::unauthenticated());
+            return Err(Problem::unauthenticated(Reason::Ended));
         }
         turn = Outgoing::page_turn(parts, &shared.stop).await?;
         let page =
@@ -258,7 +258,7 @@ async fn page(
                 () = sleep_until(deadline) => {}
                 () = shared.stop.cancelled() => {}
                 () = watch.left() => {}
-                () = access.ended() => return Err(Problem::unauthenticated()),
+                () = access.ended() => return Err(Problem::unauthenticated(Reason::Ended)),
             }
         }
     }

@@ -73,27 +73,30 @@ async fn within(
     let mut bounds: Vec<&Bound> = reach.bounds().filter(is_id).collect();
     // Ids that begin alike are next to each other, so one bound comes after another or lies within
     // it, where all of its ids have been passed already.
-    bounds.sort_by_key(|bound| bound.start());
-    let count = bounds.len();
-    for (at, bound) in bounds.into_iter().enumerate() {
-        let mut page = match bound {
-            Bound::Exactly(id) => one(source, entity_type, id, after.as_ref()).await?,
+    bounds.sort_by_key(|bound| (bound.start(), matches!(bound, Bound::Prefix(_))));
+    let mut entities: Vec<(EntityId, Version)> = Vec::new();
+    for bound in bounds {
+        let after = entities.last().map(|(id, _)| id).or(after.as_ref());
+        if entities.len() >= limit {
+            return Ok(Listing { next: after.cloned(), entities });
+        }
+        let page = match bound {
+            Bound::Exactly(id) => one(source, entity_type, id, after).await?,
             Bound::Prefix(start) => {
                 let start = EntityId::trusted(start);
-                let from = after.as_ref().filter(|after| **after > start).unwrap_or(&start);
-                source.list(entity_type, Some(from), limit).await?
+                let from = after.filter(|after| **after > start).unwrap_or(&start);
+                if !from.as_str().starts_with(start.as_str()) {
+                    continue;
+                }
+                source.list(entity_type, Some(from), limit - entities.len()).await?
             }
         };
-        page.entities.retain(|(id, _)| bound.holds(id.as_str()));
-        page.next = page.next.filter(|next| bound.holds(next.as_str()));
-        if page.next.is_none() && at + 1 < count {
-            page.next = page.entities.last().map(|(id, _)| id.clone());
-        }
-        if page.next.is_some() || !page.entities.is_empty() {
-            return Ok(page);
+        entities.extend(page.entities.into_iter().filter(|(id, _)| bound.holds(id.as_str())));
+        if let Some(next) = page.next.filter(|next| bound.holds(next.as_str())) {
+            return Ok(Listing { entities, next: Some(next) });
         }
     }
-    Ok(Listing { entities: Vec::new(), next: None })
+    Ok(Listing { entities, next: None })
 }
 
 /// The entity with this id, where it exists and comes after the other.

@@ -32,6 +32,8 @@ struct Content {
     members: String,
     allow: Option<&'static str>,
     retry_after: Option<Duration>,
+    /// Why a token was refused; a 401 has it in `WWW-Authenticate`.
+    token_refusal: Option<&'static str>,
     /// For the log only.
     cause: Option<String>,
     /// The details of a handler's failure as JSON, shown only with `handlers.dev`.
@@ -61,6 +63,7 @@ impl Problem {
             members: String::new(),
             allow: None,
             retry_after: None,
+            token_refusal: None,
             cause: None,
             handler: None,
             entity: None,
@@ -114,6 +117,11 @@ impl Problem {
     /// Says when to try again.
     pub fn with_retry_after(mut self, time: Duration) -> Problem {
         self.0.retry_after = Some(time);
+        self
+    }
+
+    fn with_token_refusal(mut self, description: &'static str) -> Problem {
+        self.0.token_refusal = Some(description);
         self
     }
 
@@ -223,6 +231,8 @@ impl Problem {
             Code::Overloaded | Code::ShuttingDown | Code::BundleTimeout | Code::ViewBehind => {
                 tracing::debug!(code, request_id, trace_id, "request refused")
             }
+            // Anybody can cause this, so `access` has logged it, at a limited rate.
+            _ if content.token_refusal.is_some() => {}
             _ if self.is_server_error() => tracing::warn!(
                 code,
                 cause,
@@ -254,7 +264,12 @@ impl Problem {
             headers.insert(RETRY_AFTER, HeaderValue::from(whole_seconds(time)));
         }
         if self.0.code == Code::Unauthenticated {
-            headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+            // RFC 6750, section 3.
+            let explained = self.0.token_refusal.and_then(|why| {
+                format!(r#"Bearer error="invalid_token", error_description="{why}""#).parse().ok()
+            });
+            headers
+                .insert(WWW_AUTHENTICATE, explained.unwrap_or(HeaderValue::from_static("Bearer")));
         }
         if self.0.code == Code::ShuttingDown {
             headers.insert(CONNECTION, HeaderValue::from_static("close"));

@@ -2,8 +2,8 @@
 
 use super::error::ServeError;
 use super::storage::{store_options, try_for};
-use crate::access::Callers;
 use crate::access::settings::Auth;
+use crate::access::{self, Callers};
 use crate::config::{Config, ConfigError};
 use crate::store;
 use std::sync::Arc;
@@ -56,6 +56,9 @@ pub(super) fn announce(auth: &Auth) {
             jwt = auth.jwt.as_ref().map(|jwt| jwt.issuer.as_str()),
             "auth: required"
         ),
+    }
+    for warning in access::warnings(auth) {
+        tracing::warn!("{warning}");
     }
 }
 

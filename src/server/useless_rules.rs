@@ -1,5 +1,7 @@
-//! Finds rules of `[auth.roles]` that allow nothing, since what they name is not there.
+//! Finds rules of `[auth.roles]` that allow nothing, because a type, command, view or claim that
+//! they need does not exist.
 
+use crate::access;
 use crate::access::rule::Rule;
 use crate::access::settings::Auth;
 use crate::core::EntityType;
@@ -26,6 +28,7 @@ pub(super) fn useless_rules(
             );
         }
     }
+    found.extend(access::warnings(auth));
     found
 }
 

@@ -1,5 +1,7 @@
 //! Who may ask: tokens as operators make them, hand them out and take them back.
 
+mod jwt;
+
 use crate::support::place::Place;
 use crate::support::quokka::{Server, client, get, post, send};
 use futures_util::StreamExt;

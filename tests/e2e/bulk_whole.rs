@@ -360,3 +360,29 @@ async fn bounded_http2_slows_a_stream_down_and_takes_a_body_of_known_length_whol
     assert_eq!(sent, whole);
     check_nonsense(&read_over_http2(answer).await, 80_000);
 }
+
+/// nginx sends no more of a request once it has the head of the response.
+#[tokio::test]
+async fn over_http_1_0_the_response_begins_after_the_whole_body() {
+    let Some(place) = Place::sqlite() else { return };
+    let server = place.setup().start();
+    let (first, rest) = (deposits(0..1), deposits(1..3));
+    let head = format!(
+        "POST /v1/commands HTTP/1.0\r\ncontent-type: application/x-ndjson\r\n\
+         content-length: {}\r\n\r\n",
+        first.len() + rest.len()
+    );
+    let mut socket = tokio::net::TcpStream::connect(("127.0.0.1", server.port())).await.unwrap();
+    socket.write_all((head + &first).as_bytes()).await.unwrap();
+    let first_has_run = async {
+        while get(&client(), &server.base, "/v1/entities/account/w0").await.unwrap().status != 200 {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(HANG, first_has_run).await.unwrap();
+    assert!(socket.try_read(&mut [0]).is_err(), "the response has begun");
+    socket.write_all(rest.as_bytes()).await.unwrap();
+    let mut response = String::new();
+    socket.read_to_string(&mut response).await.unwrap();
+    assert_eq!(response.matches("\"status\":200").count(), 3, "{response}");
+}

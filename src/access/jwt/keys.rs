@@ -1,20 +1,30 @@
-//! The keys that JWTs are signed with: a JSON Web Key Set in a file or at an address, read again
-//! from time to time, since issuers change them.
+//! The keys that JWTs are signed with: a JSON Web Key Set in a file or at a URL, reloaded
+//! periodically and when a token needs a key that is not loaded.
+//!
+//! Every well-formed set replaces the previous one, even if it is empty. If loading fails, the
+//! previous keys stay active.
 
+use super::key::Identity;
+pub use super::key::Key;
 use arc_swap::ArcSwap;
-use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, JwkSet, PublicKeyUse};
-use jsonwebtoken::{Algorithm, DecodingKey};
-use std::str::FromStr;
+use parking_lot::Mutex;
+use serde::Deserialize;
+use serde_json::Value;
+use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
+use url::Url;
 
-/// How often keys are read again, and how soon after a failure, or where a token names a key that
-/// is not known.
+/// How often keys are reloaded: regularly, and after a failure.
 const EVERY: Duration = Duration::from_secs(600);
-const SOON: Duration = Duration::from_secs(10);
-/// How long an address may take to answer, and with how many bytes.
+const RETRY_AFTER: Duration = Duration::from_secs(10);
+/// The shortest pause between two loads, however many tokens name unknown keys.
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+/// How long a request waits for a load.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+/// How long a URL may take to respond, and with how many bytes.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 const BYTES_MAX: usize = 1 << 20;
 
@@ -25,6 +35,16 @@ pub struct Keys {
     /// None until they were read.
     known: ArcSwap<Option<Vec<Arc<Key>>>>,
     is_missed: Notify,
+    loads: watch::Sender<Loads>,
+    /// The set that was loaded last, so that its faults are logged once.
+    last_set: Mutex<Option<Vec<Value>>>,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+struct Loads {
+    started: u64,
+    finished: u64,
+    has_last_failed: bool,
 }
 
 /// What has become of the keys that were known before.
@@ -39,33 +59,35 @@ pub enum Change {
 #[derive(Debug, PartialEq)]
 enum Place {
     File(std::path::PathBuf),
-    Address(url::Url),
+    Address(Url),
 }
 
-/// One key, and what may be signed with it.
-#[derive(Debug)]
-pub struct Key {
-    id: Option<String>,
-    source: Jwk,
-    /// The key.
-    pub key: DecodingKey,
-    /// What may be signed with it.
-    pub algorithms: Vec<Algorithm>,
+/// A key set, or an OpenID Connect discovery document that points to one.
+#[derive(Deserialize)]
+struct Document {
+    keys: Option<Vec<Value>>,
+    jwks_uri: Option<String>,
 }
 
 impl Keys {
     /// The keys in a file or at an address; nothing is read yet.
     pub fn new(place: &str) -> Result<Keys, String> {
-        let place = match url::Url::parse(place) {
-            Ok(url) if matches!(url.scheme(), "http" | "https") => Place::Address(url),
-            _ if place.is_empty() => {
+        let place = match http_url(place) {
+            Some(url) => Place::Address(url),
+            None if place.is_empty() => {
                 return Err(
                     "is empty: name a file or an address that holds a JSON Web Key Set".into()
                 );
             }
-            _ => Place::File(place.into()),
+            None => Place::File(place.into()),
         };
-        Ok(Keys { place, known: ArcSwap::default(), is_missed: Notify::new() })
+        Ok(Keys {
+            place,
+            known: ArcSwap::default(),
+            is_missed: Notify::new(),
+            loads: watch::Sender::default(),
+            last_set: Mutex::default(),
+        })
     }
 
     /// Whether they were read.
@@ -80,12 +102,16 @@ impl Keys {
         let found = match (id, keys.as_slice()) {
             (None, [only]) => Some(only),
             (None, _) => None,
-            (Some(id), _) => keys.iter().find(|key| key.id.as_deref() == Some(id)),
+            (Some(id), _) => keys.iter().find(|key| key.identity.id.as_deref() == Some(id)),
         };
         if found.is_none() {
             self.is_missed.notify_one();
         }
         found.cloned()
+    }
+
+    pub(super) fn contains(&self, identity: &Identity) -> bool {
+        self.known.load().iter().flatten().any(|key| key.identity == *identity)
     }
 
     /// Begins with the keys of others, where they are of the same place.
@@ -95,42 +121,108 @@ impl Keys {
         }
     }
 
+    /// Requests a load, and waits for one that starts after this call, because an earlier one may
+    /// predate the key. Returns whether the keys are now current.
+    pub(super) async fn refresh(&self) -> bool {
+        let mut loads = self.loads.subscribe();
+        let before = *loads.borrow();
+        if before.has_last_failed {
+            return false;
+        }
+        self.is_missed.notify_one();
+        let is_over = |now: &Loads| now.finished > before.started || now.has_last_failed;
+        let after = timeout(WAIT_MAX, loads.wait_for(is_over)).await;
+        matches!(after, Ok(Ok(after)) if !after.has_last_failed)
+    }
+
     /// Reads them once.
     pub async fn read(&self) -> Result<Change, String> {
-        let text = match &self.place {
-            Place::File(path) => tokio::fs::read(path).await.map_err(|error| error.to_string())?,
-            Place::Address(url) => timeout(ANSWER_WITHIN, fetch(url))
-                .await
-                .map_err(|_| "no answer in time".to_owned())?
-                .map_err(|error| error.to_string())?,
-        };
-        let set: JwkSet = serde_json::from_slice(&text)
-            .map_err(|error| format!("this is no JSON Web Key Set: {error}"))?;
-        let keys: Vec<Arc<Key>> = set.keys.into_iter().filter_map(Key::new).map(Arc::new).collect();
-        if keys.is_empty() {
-            return Err("there is no key that signs with RSA, ECDSA or Ed25519".into());
+        self.loads.send_modify(|loads| loads.started += 1);
+        let change = self.place.key_set().await.map(|set| self.activate(set));
+        self.loads.send_modify(|loads| {
+            loads.finished = loads.started;
+            loads.has_last_failed = change.is_err();
+        });
+        change
+    }
+
+    fn activate(&self, set: Vec<Value>) -> Change {
+        let is_new = self.last_set.lock().as_ref() != Some(&set);
+        let mut keys = Vec::new();
+        for jwk in set.iter().filter(|jwk| jwk["use"] != "enc") {
+            match Key::new(jwk) {
+                Ok(key) => keys.push(Arc::new(key)),
+                Err(reason) if is_new => {
+                    let (kid, alg) = (jwk["kid"].as_str(), jwk["alg"].as_str());
+                    tracing::warn!(kid, alg, reason, "a key in auth.jwt.keys is skipped");
+                }
+                Err(_) => {}
+            }
         }
-        let are_kept = |old: &Vec<Arc<Key>>| {
-            old.iter().all(|old| keys.iter().any(|key| key.source == old.source))
-        };
-        let change = match self.known.load().as_ref() {
-            Some(old) if !are_kept(old) => Change::Withdrawn,
-            _ => Change::None,
-        };
-        self.known.store(Arc::new(Some(keys)));
-        Ok(change)
+        if is_new && keys.is_empty() {
+            tracing::warn!("auth.jwt.keys has no usable key, so every JWT is refused");
+        }
+        *self.last_set.lock() = Some(set);
+        let old = self.known.swap(Arc::new(Some(keys)));
+        let are_kept = old.iter().flatten().all(|key| self.contains(&key.identity));
+        if are_kept { Change::None } else { Change::Withdrawn }
     }
 
     /// Waits until they should be read again.
     pub async fn pause(&self) {
-        sleep(SOON).await;
-        if self.are_known() {
-            let _ = timeout(EVERY, self.is_missed.notified()).await;
+        if self.loads.borrow().has_last_failed {
+            return sleep(RETRY_AFTER).await;
         }
+        sleep(PAUSE_MIN).await;
+        let _ = timeout(EVERY, self.is_missed.notified()).await;
     }
 }
 
-async fn fetch(url: &url::Url) -> Result<Vec<u8>, reqwest::Error> {
+impl Place {
+    async fn key_set(&self) -> Result<Vec<Value>, String> {
+        let mut document = self.document().await?;
+        if let (None, Some(uri)) = (&document.keys, &document.jwks_uri) {
+            let url = self.follow(uri)?;
+            let linked = Place::Address(url).document().await;
+            document = linked.map_err(|reason| format!("jwks_uri: {reason}"))?;
+        }
+        document.keys.ok_or_else(|| "this is no JSON Web Key Set: it has no field keys".into())
+    }
+
+    /// The `jwks_uri` of a discovery document that was loaded from here.
+    fn follow(&self, uri: &str) -> Result<Url, &'static str> {
+        let url = http_url(uri).ok_or("jwks_uri is not an http or https URL")?;
+        match self {
+            Place::Address(own) if own.scheme() == "https" && url.scheme() != "https" => {
+                Err("jwks_uri must use https, like the discovery document")
+            }
+            _ => Ok(url),
+        }
+    }
+
+    async fn document(&self) -> Result<Document, String> {
+        let text = match self {
+            Place::File(path) => tokio::fs::read(path).await.map_err(|error| error.to_string())?,
+            Place::Address(url) => timeout(ANSWER_WITHIN, fetch(url))
+                .await
+                .map_err(|_| "no response in time".to_owned())?
+                // The URL may contain a secret.
+                .map_err(|error| root_cause(&error.without_url()))?,
+        };
+        serde_json::from_slice(&text)
+            .map_err(|error| format!("this is no JSON Web Key Set: {error}"))
+    }
+}
+
+fn http_url(text: &str) -> Option<Url> {
+    Url::parse(text).ok().filter(|url| matches!(url.scheme(), "http" | "https"))
+}
+
+fn root_cause(error: &dyn Error) -> String {
+    error.source().map_or_else(|| error.to_string(), root_cause)
+}
+
+async fn fetch(url: &Url) -> Result<Vec<u8>, reqwest::Error> {
     // Whoever stands between could have tokens of its own believed.
     let client = crate::proxy::client_for(url).https_only(url.scheme() == "https").build()?;
     let mut answer = client.get(url.clone()).send().await?.error_for_status()?;
@@ -144,38 +236,16 @@ async fn fetch(url: &url::Url) -> Result<Vec<u8>, reqwest::Error> {
     Ok(text)
 }
 
-impl Key {
-    /// None where nothing that anybody can check is signed with it: a secret that both ends know
-    /// would let every reader of the set sign.
-    fn new(jwk: Jwk) -> Option<Key> {
-        if matches!(jwk.common.public_key_use, Some(PublicKeyUse::Encryption)) {
-            return None;
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_discovery_document_cannot_downgrade_to_http() {
+        let place = Keys::new("https://127.0.0.1/discovery").unwrap().place;
+        assert!(place.follow("https://127.0.0.1/keys").is_ok());
+        for uri in ["http://127.0.0.1/keys", "file:///keys.json", "keys.json"] {
+            assert!(place.follow(uri).is_err(), "{uri}");
         }
-        let mut algorithms = match &jwk.algorithm {
-            AlgorithmParameters::RSA(_) => vec![
-                Algorithm::RS256,
-                Algorithm::RS384,
-                Algorithm::RS512,
-                Algorithm::PS256,
-                Algorithm::PS384,
-                Algorithm::PS512,
-            ],
-            AlgorithmParameters::EllipticCurve(curve) => match curve.curve {
-                EllipticCurve::P256 => vec![Algorithm::ES256],
-                EllipticCurve::P384 => vec![Algorithm::ES384],
-                _ => return None,
-            },
-            AlgorithmParameters::OctetKeyPair(pair) if pair.curve == EllipticCurve::Ed25519 => {
-                vec![Algorithm::EdDSA]
-            }
-            _ => return None,
-        };
-        if let Some(only) = jwk.common.key_algorithm {
-            let only = Algorithm::from_str(&only.to_string()).ok()?;
-            algorithms.retain(|algorithm| *algorithm == only);
-        }
-        let key = DecodingKey::from_jwk(&jwk).ok()?;
-        let is_usable = !algorithms.is_empty();
-        is_usable.then(|| Key { id: jwk.common.key_id.clone(), source: jwk, key, algorithms })
     }
 }

@@ -9,6 +9,8 @@ use ring::hmac;
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
 use serde_json::json;
+use std::collections::BTreeMap;
+use std::time::Duration;
 use tempfile::NamedTempFile;
 
 /// Somebody who signs tokens.
@@ -61,9 +63,13 @@ fn claims() -> Value {
 
 /// Callers with the keys of an issuer, which are in a file.
 async fn callers(issuer: &Issuer) -> (JwtCallers, NamedTempFile) {
+    callers_with(issuer, |_| {}).await
+}
+
+async fn callers_with(issuer: &Issuer, change: fn(&mut Jwt)) -> (JwtCallers, NamedTempFile) {
     let file = NamedTempFile::new().unwrap();
     std::fs::write(file.path(), issuer.keys()).unwrap();
-    let settings = Jwt {
+    let mut settings = Jwt {
         issuer: "https://login".into(),
         audience: "quokka".into(),
         keys: file.path().display().to_string(),
@@ -71,6 +77,7 @@ async fn callers(issuer: &Issuer) -> (JwtCallers, NamedTempFile) {
         roles_claim: Some("roles".into()),
         claims: vec!["tenant".into()],
     };
+    change(&mut settings);
     let own =
         settings::Role { rules: vec!["read:account".into()], entity: Some("{tenant}-*".into()) };
     let roles = Roles::new(&[("own".to_owned(), own)].into()).unwrap();
@@ -120,18 +127,156 @@ async fn a_key_that_was_withdrawn_lets_nobody_in() {
     assert!(callers.recognise(next.sign(&header(), &claims()).as_bytes()).is_some());
 }
 
-/// A request may remember a caller just when all of them are to show their tokens again.
+/// A token with the usual claims, some of them replaced, or removed by `null`.
+fn token_with(issuer: &Issuer, changes: Value) -> String {
+    let mut claims = claims().as_object().unwrap().clone();
+    claims.extend(changes.as_object().unwrap().clone());
+    claims.retain(|_, value| !value.is_null());
+    issuer.sign(&header(), &claims.into())
+}
+
+fn reason(callers: &JwtCallers, token: &str) -> Option<Reason> {
+    callers.check(token.as_bytes()).err().map(|refusal| refusal.reason)
+}
+
+/// The reason that a request gets, which may wait for keys.
+async fn final_reason(callers: &JwtCallers, token: &str) -> Option<Reason> {
+    let refusal = callers.check(token.as_bytes()).err()?;
+    callers.recheck(token.as_bytes(), refusal).await.err().map(|refusal| refusal.reason)
+}
+
+fn key_set(keys: &[(&str, &Issuer)]) -> String {
+    let key = |(id, issuer): &(&str, &Issuer)| {
+        let mut key = serde_json::from_str::<Value>(&issuer.keys()).unwrap()["keys"][0].take();
+        key["kid"] = json!(id);
+        key
+    };
+    json!({ "keys": keys.iter().map(key).collect::<Vec<_>>() }).to_string()
+}
+
+#[tokio::test(start_paused = true)]
+async fn keys_are_rotated_without_refusing_a_valid_token() {
+    let (first, second, third) = (Issuer::new(), Issuer::new(), Issuer::new());
+    let (callers, file) = callers(&first).await;
+    let publish = |text: String| std::fs::write(file.path(), text).unwrap();
+    let sign = |issuer: &Issuer, id| issuer.sign(&json!({"alg": "ES256", "kid": id}), &claims());
+    let (old, new, newest) = (sign(&first, "k1"), sign(&second, "k2"), sign(&third, "k2"));
+    let steps = async {
+        let of_old = callers.recognise(old.as_bytes()).unwrap();
+        assert_eq!(final_reason(&callers, &new).await, Some(Reason::UnknownKey));
+        publish(key_set(&[("k1", &first), ("k2", &second)]));
+        assert_eq!(final_reason(&callers, &new).await, None, "right after a load");
+        let of_new = callers.recognise(new.as_bytes()).unwrap();
+
+        publish(key_set(&[("k1", &first), ("k2", &third)]));
+        assert_eq!(final_reason(&callers, &newest).await, None, "a key id is reused");
+        assert_eq!(final_reason(&callers, &new).await, Some(Reason::Signature));
+        assert!(of_new.has_ended() && !of_old.has_ended());
+
+        publish("<html>".into());
+        let unknown = sign(&second, "k3");
+        assert_eq!(final_reason(&callers, &unknown).await, Some(Reason::KeysUnavailable));
+        assert_eq!(final_reason(&callers, &new).await, Some(Reason::Signature));
+        assert_eq!(final_reason(&callers, &old).await, None, "a failure keeps the keys");
+
+        publish(key_set(&[]));
+        of_old.ended().await;
+        assert_eq!(final_reason(&callers, &old).await, Some(Reason::UnknownKey));
+    };
+    tokio::select! {
+        () = callers.follow_keys() => unreachable!(),
+        done = tokio::time::timeout(Duration::from_secs(60), steps) => done.unwrap(),
+    }
+}
+
 #[tokio::test]
-async fn who_was_remembered_too_late_gets_in_all_the_same() {
+async fn a_set_without_usable_keys_withdraws_all_keys() {
+    let issuer = Issuer::new();
+    let (callers, file) = callers(&issuer).await;
+    std::fs::write(file.path(), r#"{"keys":[{"kty":"EC","crv":"P-521","kid":"k1"},7]}"#).unwrap();
+    assert_eq!(callers.keys.read().await, Ok(Change::Withdrawn));
+    assert_eq!(reason(&callers, &token_with(&issuer, json!({}))), Some(Reason::UnknownKey));
+}
+
+#[tokio::test]
+async fn each_refusal_has_its_own_reason() {
     let issuer = Issuer::new();
     let (callers, _keys) = callers(&issuer).await;
-    let token = issuer.sign(&header(), &claims());
-    let late = callers.recognise(token.as_bytes()).unwrap();
-    callers.forget();
-    let Access::Of(caller) = &late else { panic!() };
-    callers.known.insert(token::hash(token.as_bytes()), caller.clone());
-    let again = callers.recognise(token.as_bytes()).unwrap();
-    assert!(late.has_ended() && !again.has_ended());
+    let with = |changes| token_with(&issuer, changes);
+    let headed = |alg, kid| issuer.sign(&json!({"alg": alg, "kid": kid}), &claims());
+    for (token, expected) in [
+        (with(json!({"iss": "https://login/"})), Reason::Issuer),
+        (with(json!({"iss": null})), Reason::Issuer),
+        (with(json!({"aud": "account"})), Reason::Audience),
+        (with(json!({"aud": null, "client_id": "quokka"})), Reason::NoAudience),
+        (with(json!({"exp": 1_000_000_000})), Reason::Expired),
+        (with(json!({"exp": null})), Reason::Times),
+        (with(json!({"exp": u64::MAX})), Reason::Times),
+        (with(json!({"nbf": get_current_timestamp() + 3600})), Reason::NotYetValid),
+        (with(json!({"sub": ""})), Reason::Subject),
+        (with(json!({"sub": null})), Reason::Subject),
+        (with(json!({"sub": ["alice", "bob"]})), Reason::Malformed),
+        (with(json!({"tenant": "x".repeat(2000)})), Reason::ClaimsTooLarge),
+        (headed("ES512", "k1"), Reason::UnsupportedAlgorithm),
+        (headed("HS256", "shared"), Reason::UnsupportedAlgorithm),
+        (headed("none", "k1"), Reason::UnsupportedAlgorithm),
+        (headed("RS256", "k1"), Reason::WrongAlgorithm),
+        (headed("ES256", "k2"), Reason::UnknownKey),
+        // Claims are judged only once the signature is valid.
+        (token_with(&Issuer::new(), json!({"iss": "other", "exp": 1})), Reason::Signature),
+        (with(json!({})) + ".x.y", Reason::Malformed),
+    ] {
+        assert_eq!(reason(&callers, &token), Some(expected), "{token}");
+        let is_allowed = |byte| matches!(byte, b' '..=b'~') && !matches!(byte, b'"' | b'\\');
+        assert!(expected.description().bytes().all(is_allowed), "{expected:?}");
+    }
+}
+
+#[tokio::test]
+async fn client_id_replaces_the_audience_only_for_tokens_without_one() {
+    let issuer = Issuer::new();
+    let (callers, _keys) = callers_with(&issuer, |jwt| jwt.audience = "client_id:app".into()).await;
+    for (changes, expected) in [
+        (json!({"aud": null, "client_id": "app"}), None),
+        (json!({"aud": null, "client_id": "other"}), Some(Reason::Client)),
+        (json!({"aud": null, "client_id": ["app"]}), Some(Reason::Client)),
+        (json!({"aud": null}), Some(Reason::Client)),
+        (json!({"aud": null, "client_id": "app", "iss": "other"}), Some(Reason::Issuer)),
+        (json!({"aud": "app"}), Some(Reason::Audience)),
+        (json!({"aud": "https://other", "client_id": "app"}), Some(Reason::Audience)),
+        (json!({"aud": 7, "client_id": "app"}), Some(Reason::Audience)),
+    ] {
+        assert_eq!(reason(&callers, &token_with(&issuer, changes.clone())), expected, "{changes}");
+    }
+}
+
+#[tokio::test]
+async fn nested_claims_and_lists_reach_roles_and_handlers() {
+    let issuer = Issuer::new();
+    let nest = |jwt: &mut Jwt| {
+        jwt.roles_claim = Some("realm_access.roles".into());
+        jwt.claims.push("app.plan".into());
+    };
+    let (callers, _keys) = callers_with(&issuer, nest).await;
+    let ask = |tenants: Value| {
+        let realm = json!({"roles": ["admin", "own"]});
+        let changes = json!({"realm_access": realm, "app": {"plan": "pro"}, "tenant": tenants});
+        let access = callers.recognise(token_with(&issuer, changes).as_bytes()).unwrap();
+        let known: Value = access.caller().unwrap().parse().unwrap();
+        assert_eq!(known["roles"], json!(["monitor", "own"]));
+        let ids = ["a-1", "7-1", "b-c-1", "b-1", "d-1"].into_iter();
+        let ids = ids.filter(|id| access.allows_on(Right::Read("account"), id));
+        (ids.collect::<Vec<_>>().join(" "), known["claims"].clone())
+    };
+    assert_eq!(
+        ask(json!(["a", 7, "b-c", ["d"], {"d": "d"}, null])),
+        ("a-1 7-1".into(), json!({"app.plan": "pro", "tenant": ["a", "7", "b-c"]}))
+    );
+    assert_eq!(ask(json!([])), (String::new(), json!({"app.plan": "pro", "tenant": []})));
+    let many = (0..200).map(|number| format!("{number:032}")).chain(["d".to_owned()]);
+    assert_eq!(ask(many.collect()), ("d-1".into(), json!({"app.plan": "pro"})));
+    let not_nested = callers.recognise(token_with(&issuer, json!({})).as_bytes()).unwrap();
+    assert!(!not_nested.allows(Right::Read("account")));
 }
 
 #[tokio::test]
@@ -209,6 +354,7 @@ fn settings_that_check_nothing_are_refused() {
     for (settings, key) in [
         (Jwt { issuer: String::new(), ..fine.clone() }, "auth.jwt.issuer"),
         (Jwt { audience: String::new(), ..fine.clone() }, "auth.jwt.audience"),
+        (Jwt { audience: "client_id:".into(), ..fine.clone() }, "auth.jwt.audience"),
         (Jwt { keys: String::new(), ..fine.clone() }, "auth.jwt.keys"),
         (Jwt { roles: vec!["boss".into()], ..fine.clone() }, "auth.jwt.roles"),
     ] {

@@ -2,7 +2,7 @@
 
 use super::code::RETRY_SOON;
 use super::{Code, Problem};
-use crate::access::callers::Unrecognised;
+use crate::access::Reason;
 use crate::core::batch::{HandlerFaultKind, SchemaError, Trace};
 use crate::core::{Answer, EntityType, Failure, IdError, Json, JsonError, LogIdentity, Version};
 use crate::feed::FeedError;
@@ -46,22 +46,15 @@ impl Problem {
         Problem::new(Code::InvalidQuery, detail).with_text("parameter", parameter)
     }
 
-    /// The request shows nobody whom the server knows.
-    pub fn unauthenticated() -> Problem {
-        let detail =
-            "the request shows no token that this server knows: send Authorization: Bearer TOKEN";
-        Problem::new(Code::Unauthenticated, detail)
-    }
-
-    /// Nobody was recognised.
-    pub fn unrecognised(reason: Unrecognised) -> Problem {
+    /// The request has no valid credentials.
+    pub(crate) fn unauthenticated(reason: Reason) -> Problem {
+        let detail = reason.description();
         match reason {
-            Unrecognised::Unknown => Problem::unauthenticated(),
-            Unrecognised::NotYet => Problem::new(
-                Code::StorageUnavailable,
-                "the keys that such tokens are signed with are not known yet",
-            )
-            .with_retry_after(RETRY_SOON),
+            Reason::Unknown => Problem::new(Code::Unauthenticated, detail),
+            Reason::KeysUnavailable => Problem::new(Code::StorageUnavailable, detail)
+                .with_token_refusal(detail)
+                .with_retry_after(RETRY_SOON),
+            _ => Problem::new(Code::Unauthenticated, detail).with_token_refusal(detail),
         }
     }
 

@@ -1,7 +1,8 @@
 //! The documents of a view that a caller may see, where those are not all.
 //!
 //! A role that is bound to entities says which column of the view holds the entity's id, or means
-//! the key. Where several roles allow a view to the same caller, the first one counts.
+//! the key. Where several roles allow a view to the same caller, the first one counts, with
+//! all the bounds that its list claims yield.
 
 use crate::access::bound::Bound;
 use crate::access::{Access, Reach, Right};
@@ -9,13 +10,16 @@ use crate::http::problem::Problem;
 use crate::view::definition::{Definition, KEY};
 use crate::view::document::Document;
 use crate::view::query::{Field, Test, after_prefix};
+use crate::view::sink::Sink;
 use crate::view::value::{Kind, Value};
+use std::sync::Arc;
 
 /// What all documents that the caller may see have in common.
 #[derive(Debug, PartialEq)]
 pub(super) struct Own {
     field: Field,
-    bound: Bound,
+    /// Never empty. They come from one template, so all are ids or all are prefixes.
+    bounds: Vec<Bound>,
 }
 
 impl Own {
@@ -25,17 +29,19 @@ impl Own {
         view: &str,
         definition: &Definition,
     ) -> Result<Option<Own>, Problem> {
-        let grant = match access.reach(Right::View(view)) {
+        let grants = match access.reach(Right::View(view)) {
             Reach::Everything => return Ok(None),
-            Reach::Nothing => None,
-            Reach::Only(grants) => grants.first().copied(),
+            Reach::Nothing => Vec::new(),
+            Reach::Only(grants) => grants,
         };
-        let (grant, bound) = grant
-            .and_then(|grant| Some((grant, grant.entity.clone()?)))
-            .ok_or_else(Problem::forbidden)?;
-        let column = grant.rule.column().unwrap_or(KEY);
+        let rule = &grants.first().ok_or_else(Problem::forbidden)?.rule;
+        // An equal rule of another role is another `Arc`.
+        let of_rule = grants.iter().filter(|grant| Arc::ptr_eq(&grant.rule, rule));
+        let bounds = of_rule.map(|grant| grant.entity.clone()).collect::<Option<Vec<Bound>>>();
+        let bounds = bounds.ok_or_else(Problem::forbidden)?;
+        let column = rule.column().unwrap_or(KEY);
         match Field::find(column, definition) {
-            Some((field, Kind::String)) => Ok(Some(Own { field, bound })),
+            Some((field, Kind::String)) => Ok(Some(Own { field, bounds })),
             _ => {
                 tracing::warn!(
                     view,
@@ -47,26 +53,41 @@ impl Own {
         }
     }
 
-    /// What queries are asked besides their own tests.
-    pub(super) fn tests(&self) -> Vec<(Field, Test)> {
+    /// Adds its conditions to a query's `tests`, and returns the sink that must run the query.
+    pub(super) fn restrict(
+        &self,
+        tests: &mut Vec<(Field, Test)>,
+        sink: &Arc<dyn Sink>,
+    ) -> Result<Arc<dyn Sink>, Problem> {
         let text = |text: &str| Value::Text(text.to_owned());
-        match &self.bound {
-            Bound::Exactly(id) => vec![(self.field, Test::Equal(text(id)))],
-            Bound::Prefix(start) => {
-                let above = Test::Above { bound: text(start), is_included: false };
-                let below = after_prefix(start)
-                    .map(|end| Test::Below { bound: Value::Text(end), is_included: false });
-                [Some(above), below].into_iter().flatten().map(|test| (self.field, test)).collect()
+        let starts = || self.bounds.iter().map(Bound::start);
+        let range = |first: Option<&str>, last: Option<&str>| {
+            let above = first.map(|start| Test::Above { bound: text(start), is_included: false });
+            let end = last.and_then(after_prefix);
+            let below = end.map(|end| Test::Below { bound: Value::Text(end), is_included: false });
+            above.into_iter().chain(below).map(|test| (self.field, test)).collect::<Vec<_>>()
+        };
+        match self.bounds.as_slice() {
+            [Bound::Exactly(id)] => tests.push((self.field, Test::Equal(text(id)))),
+            [Bound::Prefix(start)] => tests.extend(range(Some(start), Some(start))),
+            [Bound::Prefix(_), ..] => {
+                // The enclosing range selects the index, and the sink excludes the gaps in it.
+                tests.extend(range(starts().min(), starts().max()));
+                let each = starts().map(|start| range(Some(start), Some(start))).collect();
+                return sink.restricted(each).ok_or_else(Problem::forbidden);
             }
+            _ => tests.push((self.field, Test::OneOf(starts().map(text).collect()))),
         }
+        Ok(sink.clone())
     }
 
     /// Whether a document is one of them.
     pub(super) fn holds(&self, document: &Document) -> bool {
+        let holds = |id: &str| self.bounds.iter().any(|bound| bound.holds(id));
         match self.field {
-            Field::Key => self.bound.holds(&document.key),
+            Field::Key => holds(&document.key),
             Field::Column(column) => {
-                matches!(&document.values[column], Value::Text(id) if self.bound.holds(id))
+                matches!(&document.values[column], Value::Text(id) if holds(id))
             }
         }
     }

@@ -13,7 +13,7 @@ use crate::http::request;
 use crate::http::unread::Outgoing;
 use crate::http::{App, Shared};
 use crate::view::query::{Field, Figure, Filter, Group, GroupQuery, Ordering, Plan, Query};
-use crate::view::sink::Groups;
+use crate::view::sink::{Groups, Sink};
 use crate::view::value::Value;
 use crate::view::{LiveView, Reads};
 use hyper::Response;
@@ -71,6 +71,8 @@ pub(super) async fn view_for_query(
 /// What a caller's query asks of one generation of a view.
 pub(super) struct Page {
     view: Arc<LiveView>,
+    /// The view's sink, restricted to what the caller may see.
+    sink: Arc<dyn Sink>,
     pub parameters: Parameters,
     /// None for groups.
     plan: Option<Plan>,
@@ -81,9 +83,7 @@ impl Page {
         let name = view.name.as_str();
         let mut parameters =
             Parameters { token: None, wait: None, ..Parameters::read(&view.definition, query)? };
-        if let Some(own) = Own::of(access, name, &view.definition)? {
-            parameters.filter.tests.extend(own.tests());
-        }
+        let own = Own::of(access, name, &view.definition)?;
         if !view.sink.answers_queries() {
             let detail = format!(
                 "the documents of this view are in {:?}, where they are read by their keys: /v1/views/{name}/KEY",
@@ -91,12 +91,16 @@ impl Page {
             );
             return Err(Problem::new(Code::InvalidQuery, detail).with_text("view", name));
         }
+        let sink = match own {
+            Some(own) => own.restrict(&mut parameters.filter.tests, &view.sink)?,
+            None => view.sink.clone(),
+        };
         let plan = if parameters.is_grouped() {
             None
         } else {
             Some(plan(&view, &parameters.filter, &parameters.order)?)
         };
-        Ok(Page { view, parameters, plan })
+        Ok(Page { view, sink, parameters, plan })
     }
 
     pub fn reads(&self) -> Reads {
@@ -120,8 +124,10 @@ impl Page {
 
     async fn find(self, log: &LogIdentity, limit: usize) -> Result<String, Problem> {
         match self.plan {
-            Some(plan) => documents(log, &self.view, self.parameters, plan, limit).await,
-            None => groups(log, &self.view, self.parameters, limit).await,
+            Some(plan) => {
+                documents(log, &self.view, &*self.sink, self.parameters, plan, limit).await
+            }
+            None => groups(log, &self.view, &*self.sink, self.parameters, limit).await,
         }
     }
 }
@@ -135,6 +141,7 @@ fn plan(view: &LiveView, filter: &Filter, order: &[Ordering]) -> Result<Plan, Pr
 async fn documents(
     log: &LogIdentity,
     view: &LiveView,
+    sink: &dyn Sink,
     parameters: Parameters,
     plan: Plan,
     limit: usize,
@@ -142,7 +149,7 @@ async fn documents(
     let signature = of_documents(&plan.order);
     let after = read_cursor(log, &signature, parameters.cursor.as_deref())?;
     let query = Query { filter: parameters.filter, plan, after, limit };
-    let found = view.sink.find(&query).await.map_err(Problem::sink)?;
+    let found = sink.find(&query).await.map_err(Problem::sink)?;
     let mut out = String::from("{\"documents\":[");
     for (number, document) in found.documents.iter().enumerate() {
         out.push_str(if number > 0 { ",{\"key\":" } else { "{\"key\":" });
@@ -166,6 +173,7 @@ async fn documents(
 async fn groups(
     log: &LogIdentity,
     view: &LiveView,
+    sink: &dyn Sink,
     parameters: Parameters,
     limit: usize,
 ) -> Result<String, Problem> {
@@ -185,7 +193,7 @@ async fn groups(
     };
     let signature = of_groups(&query);
     query.after = read_cursor(log, &signature, parameters.cursor.as_deref())?;
-    let Groups { groups, has_more } = view.sink.group(&query).await.map_err(Problem::sink)?;
+    let Groups { groups, has_more } = sink.group(&query).await.map_err(Problem::sink)?;
     let names: Vec<&String> = view.definition.columns.keys().collect();
     let shown: Vec<String> = groups
         .iter()
