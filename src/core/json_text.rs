@@ -112,6 +112,17 @@ pub fn members(text: &str, at: usize) -> Option<Vec<(Range<usize>, Range<usize>)
     end.map(|_| found)
 }
 
+/// The offsets of the elements or members of the array or object that begins at `at`.
+pub(super) fn starts(text: &str, at: usize) -> Option<Vec<u32>> {
+    let is_object = *text.as_bytes().get(at)? == b'{';
+    let mut found = Vec::new();
+    let end = parts(text, at, |start| {
+        found.push(u32::try_from(start).ok()?);
+        if is_object { Some(member(text, start)?.1.end) } else { value_end(text, start) }
+    });
+    end.map(|_| found)
+}
+
 /// The member that begins at `at`: its key, with its quotes, and its value.
 pub fn member(text: &str, at: usize) -> Option<(Range<usize>, Range<usize>)> {
     let bytes = text.as_bytes();

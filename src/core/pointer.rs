@@ -1,7 +1,9 @@
 //! Places in documents, as JSON pointers (RFC 6901).
 
-use super::json_text::{compare_key, elements, members};
+use super::json_text::{compare_key, starts, value_end};
 use std::borrow::Cow;
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 
 /// The names along the way; none where this is no pointer.
 pub fn names(pointer: &str) -> Option<Vec<Cow<'_, str>>> {
@@ -13,21 +15,37 @@ pub fn names(pointer: &str) -> Option<Vec<Cow<'_, str>>> {
 
 /// What stands there in a canonical text; none where there is nothing.
 pub fn find<'t>(text: &'t str, pointer: &str) -> Option<&'t str> {
-    let mut range = 0..text.len();
-    for name in names(pointer)? {
-        range = match text.as_bytes().get(range.start)? {
-            b'[' => elements(text, range.start)?.get(index(&name)?)?.clone(),
-            b'{' => {
-                let members = members(text, range.start)?;
-                let at = members
-                    .binary_search_by(|(key, _)| compare_key(&text[key.clone()], &name))
-                    .ok()?;
-                members[at].1.clone()
-            }
-            _ => return None,
-        };
+    Finder::default().find(text, pointer)
+}
+
+/// Resolves many pointers in one text, and scans each array or object only once.
+#[derive(Default)]
+pub(crate) struct Finder {
+    /// The offsets of the children of each container that was visited, by its own offset.
+    children: HashMap<usize, Vec<u32>>,
+}
+
+impl Finder {
+    /// As [`find`]. Every call must pass the same text.
+    pub fn find<'t>(&mut self, text: &'t str, pointer: &str) -> Option<&'t str> {
+        let mut at = 0;
+        for name in names(pointer)? {
+            let opening = *text.as_bytes().get(at).filter(|byte| matches!(byte, b'[' | b'{'))?;
+            let children = match self.children.entry(at) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(new) => new.insert(starts(text, at)?),
+            };
+            at = if opening == b'[' {
+                *children.get(index(&name)?)? as usize
+            } else {
+                let key_end = |start: u32| value_end(text, start as usize).unwrap_or(text.len());
+                let key = |start: u32| &text[start as usize..key_end(start)];
+                let found = children.binary_search_by(|start| compare_key(key(*start), &name));
+                key_end(children[found.ok()?]) + 1
+            };
+        }
+        text.get(at..value_end(text, at)?)
     }
-    text.get(range)
 }
 
 /// An index of an array: without zeros in front.
@@ -48,6 +66,7 @@ mod tests {
     #[test]
     fn a_pointer_leads_to_a_part_of_a_text() {
         let text = r#"{"":0,"a":[1,{"b":null}],"m~n":"x","p/q":{"r":2.5}}"#;
+        let mut finder = Finder::default();
         for (pointer, expected) in [
             ("", Some(text)),
             ("/", Some("0")),
@@ -63,6 +82,7 @@ mod tests {
             ("a", None),
         ] {
             assert_eq!(find(text, pointer), expected, "{pointer}");
+            assert_eq!(finder.find(text, pointer), expected, "{pointer}");
         }
     }
 }

@@ -10,6 +10,7 @@ mod path;
 pub mod random;
 pub mod retired;
 mod schema;
+mod schema_errors;
 
 pub use contract::{
     CommandSchemas, Description, Functions, HandlerSet, Handlers, HandlersUnavailable, Ran, Schemas,

@@ -10,6 +10,11 @@ pub enum Step {
 }
 
 impl Step {
+    /// The length of its key; 0 for an index.
+    pub fn key_bytes(&self) -> usize {
+        if let Step::Key(name) = self { name.len() } else { 0 }
+    }
+
     /// Appends it to a JSON pointer.
     pub fn write_pointer(&self, pointer: &mut String) {
         pointer.push('/');

@@ -6,20 +6,15 @@
 //! (see [`super::integers`]); use `pattern` where a text must be checked.
 
 use super::integers::{Format, Integers};
-use super::keywords;
 use super::path::Step;
+use super::{keywords, schema_errors};
 use crate::core::Json;
 use crate::core::batch::SchemaError;
-use jsonschema::{Draft, PatternOptions, ValidationError, Validator};
+use jsonschema::{Draft, PatternOptions, Validator};
 use parking_lot::Mutex;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-
-/// The most errors told about one document.
-const ERRORS_MAX: usize = 20;
-/// The longest text of one error, in characters: it may quote the document.
-const MESSAGE_MAX: usize = 300;
 
 /// A compiled schema.
 #[derive(Debug)]
@@ -62,7 +57,7 @@ impl Schema {
             });
         }
         let whole = options().build(&value).map_err(|error| {
-            let mut error = schema_error(&error);
+            let mut error = schema_errors::describe(&error);
             if error.pointer.ends_with("/type") && error.message.ends_with("'anyOf' keyword") {
                 error.message = "must be object, array, string, integer, number, boolean or null, \
                                  or a list of them"
@@ -105,12 +100,7 @@ impl Schema {
         if self.whole.is_valid(&value) {
             return Ok(());
         }
-        Err(self
-            .whole
-            .iter_errors(&value)
-            .take(ERRORS_MAX)
-            .map(|error| schema_error(&error))
-            .collect())
+        Err(schema_errors::list(&self.whole, &self.text, &value))
     }
 }
 
@@ -282,15 +272,6 @@ fn options() -> jsonschema::ValidationOptions<'static> {
 
 const DRAFT: &str = "https://json-schema.org/draft/2020-12/schema";
 
-fn schema_error(error: &ValidationError<'_>) -> SchemaError {
-    let mut message = error.to_string();
-    if let Some((end, _)) = message.char_indices().nth(MESSAGE_MAX) {
-        message.truncate(end);
-        message.push('…');
-    }
-    SchemaError { pointer: error.instance_path().to_string(), message }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -345,16 +326,6 @@ mod tests {
             (errors[0].pointer.as_str(), errors[0].message.as_str()),
             ("/b", "-1 is no uint64 (an integer from 0 to 18446744073709551615)")
         );
-    }
-
-    #[test]
-    fn errors_are_bounded() {
-        let schema = Schema::compile(&json(r#"{"items":{"type":"integer"}}"#)).unwrap();
-        let errors = schema
-            .check(&json(&format!("[{}1]", format!("\"{}\",", "x".repeat(1000)).repeat(100))))
-            .unwrap_err();
-        assert_eq!(errors.len(), ERRORS_MAX);
-        assert!(errors.iter().all(|error| error.message.chars().count() <= MESSAGE_MAX + 1));
     }
 
     /// A path and a key below it as a pointer.

@@ -13,7 +13,7 @@ use super::command::{BundleError, BundleResult, Bundled, CommandError, Refusal, 
 use super::handlers::HandlersInForce;
 use super::metrics;
 use super::queue::RETRY_AFTER;
-use super::reference;
+use super::reference::{BUNDLE_BYTES_MAX, Filler};
 use super::shared::Shared;
 use super::trace::Trace;
 use crate::core::{Answer, BundleId, EntityType, EventOutcome, Replay, StoredEvent};
@@ -184,6 +184,8 @@ impl Bundle {
             stored.event.bundle.as_ref().is_some_and(|part| part.id == self.id)
         };
         let mut replay = if events.iter().all(is_own) { Replay::First } else { Replay::Again };
+        // Requests that exceed this cannot be the recorded ones.
+        let mut filler = Filler::new(BUNDLE_BYTES_MAX, BUNDLE_BYTES_MAX);
         for (index, (answer, Bundled { command, from, .. })) in
             answers.iter().zip(&self.commands).enumerate()
         {
@@ -198,7 +200,7 @@ impl Bundle {
                     (reference.command, reference.at) = (index, reference.to.clone());
                 }
             }
-            let request = reference::fill(&command.request, &from, |source| {
+            let request = filler.fill(&command.request, &from, |source| {
                 if source == index {
                     Some(&answer.request)
                 } else {

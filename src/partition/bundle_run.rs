@@ -14,7 +14,7 @@ use super::bundle_guards;
 use super::bundle_plan::{Part, Plan};
 use super::command::{BundleError, BundleResult, Bundled, Command, Refusal};
 use super::handlers::HandlersInForce;
-use super::reference;
+use super::reference::{FillError, Filler};
 use super::run::{task, weight};
 use super::shared::Shared;
 use super::state_encoder::{EntityChange, StateEncoder};
@@ -139,6 +139,7 @@ impl BundleRun {
     ) -> Result<(), StoreError> {
         self.begin(plan);
         let mut bytes_left = shared.store.append_bytes_max();
+        let mut filler = Filler::new(shared.options.row_bytes_max, bytes_left);
         let fewest = plan.commands.len() / CALLS_MAX;
         for step in &plan.steps {
             let entity_type = &plan.entities[plan.commands[step[0]].entity].partition.entity_type;
@@ -153,7 +154,7 @@ impl BundleRun {
                 let (call, later) =
                     rest.split_at(handlers.commands_per_call().max(fewest).min(rest.len()));
                 rest = later;
-                call.iter().for_each(|number| self.fill(plan, bundles, *number));
+                call.iter().for_each(|number| self.fill(plan, bundles, *number, &mut filler));
                 let call: Vec<usize> = call
                     .iter()
                     .copied()
@@ -212,7 +213,7 @@ impl BundleRun {
     }
 
     /// Takes what a request has from earlier commands.
-    fn fill(&mut self, plan: &Plan, bundles: &[Bundle], number: usize) {
+    fn fill(&mut self, plan: &Plan, bundles: &[Bundle], number: usize, filler: &mut Filler) {
         let Part { bundle, index, .. } = plan.commands[number];
         let Bundled { command, from, .. } = &bundles[bundle].commands[index];
         if from.is_empty() || self.is_out(bundle) {
@@ -220,13 +221,17 @@ impl BundleRun {
         }
         let response_of =
             |index: usize| self.outcomes[plan.firsts[bundle] + index].as_ref()?.response();
-        match reference::fill(&command.request, from, response_of) {
+        match filler.fill(&command.request, from, response_of) {
             Ok(request) => drop(self.filled.insert(number, request)),
-            Err(error) => self.refuse(
-                plan,
-                number,
-                Some(Refusal::Failed(Failure::InvalidRequest(vec![error]))),
-            ),
+            Err(FillError::Invalid(error)) => {
+                let failure = Failure::InvalidRequest(vec![error]);
+                self.refuse(plan, number, Some(Refusal::Failed(failure)))
+            }
+            // Other bundles may have used the budget. Alone, it gets a definite result.
+            Err(FillError::TooLarge) if bundles.len() > 1 => {
+                self.left_out.insert(bundle, LeftOut::RunsAlone);
+            }
+            Err(FillError::TooLarge) => self.refuse(plan, number, None),
         }
     }
 

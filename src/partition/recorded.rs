@@ -10,6 +10,7 @@ use super::bundle_plan::Part;
 use super::bundle_run::LeftOut;
 use super::command::{BundleError, Bundled, CommandError, Refusal};
 use super::group::Group;
+use super::reference::BUNDLE_BYTES_MAX;
 use crate::core::{
     Answer, CommandId, EntityId, EntityType, EventOutcome, Failure, Json, LoadedEntity, Partition,
     StoredEvent,
@@ -18,6 +19,9 @@ use crate::store::StoreError;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+
+/// How many command ids of one bundle a lookup has. Each may find an event of several megabytes.
+const LOOKUP_COMMANDS_MAX: usize = 8;
 
 impl Group {
     /// The entity and the id of a command.
@@ -99,12 +103,15 @@ impl Group {
     }
 
     /// The events that their commands made, durable, by the numbers of the plan's commands.
+    ///
+    /// Events that are too large to be those of one bundle were recorded separately. The lookup of
+    /// that bundle stops there, so it is refused like any that reuses some command ids.
     async fn find(
         &self,
         wanted: impl Fn(usize) -> bool,
     ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
         let mut found = vec![None; self.plan.commands.len()];
-        let mut by_type: BTreeMap<&EntityType, Vec<usize>> = BTreeMap::new();
+        let mut lookups: BTreeMap<(usize, &EntityType), Vec<usize>> = BTreeMap::new();
         for (number, Part { bundle, index, reads, .. }) in self.plan.commands.iter().enumerate() {
             let of = &self.bundles[*bundle];
             let Bundled { entity_type, command, .. } = &of.commands[*index];
@@ -112,14 +119,21 @@ impl Group {
             // there.
             let may_be_there = of.is_unknown || of.may_have_landed || !command.is_fresh_id;
             if !reads && wanted(*bundle) && !of.is_told() && may_be_there {
-                by_type.entry(entity_type).or_default().push(number);
+                lookups.entry((index / LOOKUP_COMMANDS_MAX, entity_type)).or_default().push(number);
             }
         }
-        for (entity_type, numbers) in by_type {
+        let bundle_of = |number: usize| self.plan.commands[number].bundle;
+        let mut bytes = vec![0; self.bundles.len()];
+        for ((_, entity_type), mut numbers) in lookups {
+            numbers.retain(|number| bytes[bundle_of(*number)] <= BUNDLE_BYTES_MAX);
+            if numbers.is_empty() {
+                continue;
+            }
             let keys: Vec<_> = numbers.iter().map(|number| self.key(*number)).collect();
             for (number, event) in
                 numbers.into_iter().zip(self.inner.shared.log.find(entity_type, &keys).await?)
             {
+                bytes[bundle_of(number)] += event.as_ref().map_or(0, |one| one.event.weight());
                 found[number] = event;
             }
         }

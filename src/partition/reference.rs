@@ -1,10 +1,17 @@
 //! References: members of a request that come from what earlier commands of the same bundle have
 //! answered. The event holds the request as the handler saw it.
+//!
+//! A short reference can name a large value, so each value is counted before it is copied.
 
+use crate::core::Json;
 use crate::core::batch::SchemaError;
 use crate::core::json::write_string;
-use crate::core::patch::Draft;
-use crate::core::{Json, pointer};
+use crate::core::patch::{Draft, PatchError};
+use crate::core::pointer::Finder;
+use std::collections::HashMap;
+
+/// More than the events of any bundle take together: twice the largest append of any store.
+pub(super) const BUNDLE_BYTES_MAX: usize = 16 << 20;
 
 /// One member of a request, and where it comes from.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -17,46 +24,112 @@ pub struct Reference {
     pub at: String,
 }
 
-/// The request with all of them; or which one there is not.
+/// Why a request cannot be filled.
+#[derive(Debug)]
+pub(super) enum FillError {
+    /// A reference names nothing, or does not fit the request.
+    Invalid(SchemaError),
+    /// The references copy more bytes than allowed.
+    TooLarge,
+}
+
+/// Fills several requests within one budget.
+pub(super) struct Filler {
+    /// The most bytes that the references of one request may copy.
+    request_bytes_max: usize,
+    /// How many bytes the references of all remaining requests may copy.
+    bytes_left: usize,
+    /// By the address of the response. Holding the response keeps that address unique.
+    finders: HashMap<usize, (Json, Finder)>,
+}
+
+impl Filler {
+    pub fn new(request_bytes_max: usize, total_bytes_max: usize) -> Filler {
+        Filler { request_bytes_max, bytes_left: total_bytes_max, finders: HashMap::new() }
+    }
+
+    /// The request with the values of all references.
+    pub fn fill<'r>(
+        &mut self,
+        request: &Json,
+        references: &[Reference],
+        response_of: impl Fn(usize) -> Option<&'r Json>,
+    ) -> Result<Json, FillError> {
+        if references.is_empty() {
+            return Ok(request.clone());
+        }
+        let (mut patch, mut copied) = (String::from("["), 0);
+        let bytes_max = self.request_bytes_max.min(self.bytes_left);
+        for Reference { to, command, at } in references {
+            let Some(value) = response_of(*command).and_then(|json| self.find(json, at)) else {
+                let message = format!("the response of command {command} has no {at:?} to put");
+                return Err(FillError::Invalid(SchemaError { pointer: to.clone(), message }));
+            };
+            copied += value.len();
+            if copied > bytes_max {
+                return Err(FillError::TooLarge);
+            }
+            patch.push_str(if patch.len() > 1 { "," } else { "" });
+            patch.push_str("{\"op\":\"add\",\"path\":");
+            write_string(&mut patch, to);
+            patch.push_str(",\"value\":");
+            patch.push_str(value);
+            patch.push('}');
+        }
+        patch.push(']');
+        self.bytes_left -= copied;
+        let request = if request.is_null() { Json::empty_object() } else { request.clone() };
+        let invalid = |error: PatchError| {
+            let pointer = references[0].to.clone();
+            FillError::Invalid(SchemaError { pointer, message: error.to_string() })
+        };
+        let mut draft = Draft::new(&request).map_err(invalid)?;
+        draft.apply(&Json::trusted(patch)).map_err(invalid)?;
+        Ok(draft.text())
+    }
+
+    fn find<'r>(&mut self, response: &'r Json, pointer: &str) -> Option<&'r str> {
+        let text = response.as_str();
+        let entry = self.finders.entry(text.as_ptr().addr());
+        entry.or_insert_with(|| (response.clone(), Finder::default())).1.find(text, pointer)
+    }
+}
+
+/// The request with the values of all references, which may take up to 16 MiB together.
 pub fn fill<'r>(
     request: &Json,
     references: &[Reference],
     response_of: impl Fn(usize) -> Option<&'r Json>,
 ) -> Result<Json, SchemaError> {
-    if references.is_empty() {
-        return Ok(request.clone());
-    }
-    let mut patch = String::from("[");
-    for Reference { to, command, at } in references {
-        let found = response_of(*command).and_then(|response| pointer::find(response.as_str(), at));
-        let missing = || SchemaError {
-            pointer: to.clone(),
-            message: format!("the response of command {command} has no {at:?} to put"),
-        };
-        patch.push_str(if patch.len() > 1 {
-            ",{\"op\":\"add\",\"path\":"
-        } else {
-            "{\"op\":\"add\",\"path\":"
-        });
-        write_string(&mut patch, to);
-        patch.push_str(",\"value\":");
-        patch.push_str(found.ok_or_else(missing)?);
-        patch.push('}');
-    }
-    patch.push(']');
-    let request = if request.is_null() { Json::empty_object() } else { request.clone() };
-    let wrong = |error: crate::core::patch::PatchError| SchemaError {
-        pointer: references[0].to.clone(),
-        message: error.to_string(),
-    };
-    let mut draft = Draft::new(&request).map_err(wrong)?;
-    draft.apply(&Json::trusted(patch)).map_err(wrong)?;
-    Ok(draft.text())
+    let mut filler = Filler::new(BUNDLE_BYTES_MAX, BUNDLE_BYTES_MAX);
+    filler.fill(request, references, response_of).map_err(|error| match error {
+        FillError::Invalid(error) => error,
+        FillError::TooLarge => SchemaError {
+            pointer: String::new(),
+            message: format!("the references copy more than {BUNDLE_BYTES_MAX} bytes"),
+        },
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn bounded_references_share_one_budget() {
+        let response = Json::trusted("1234567890");
+        let mut filler = Filler::new(30, 50);
+        let mut fits = |count: usize| {
+            let copy = |at| Reference { to: format!("/{at}"), command: 0, at: String::new() };
+            let references: Vec<Reference> = (0..count).map(copy).collect();
+            match filler.fill(&Json::null(), &references, |_| Some(&response)) {
+                Ok(_) => true,
+                Err(FillError::TooLarge) => false,
+                Err(FillError::Invalid(error)) => panic!("{error}"),
+            }
+        };
+        assert_eq!([4, 3, 3, 2, 1, 0].map(&mut fits), [false, true, false, true, false, true]);
+    }
 
     #[test]
     fn a_request_is_filled_from_answers() {

@@ -73,7 +73,8 @@ fn unavailable(error: HandlersUnavailable) -> StoreError {
 }
 
 impl Mapper<'_> {
-    /// What each of these accepted events changes.
+    /// What the first of these accepted events change: at least one, and all of them unless their
+    /// changes take much memory.
     pub async fn map(&self, entries: &[Arc<Entry>]) -> Result<Mapped, StoreError> {
         self.map_up_to(entries, u32::MAX).await
     }
@@ -87,11 +88,12 @@ impl Mapper<'_> {
         let shaped = self.in_shape(entries, shape_max).await?;
         let has_state = |entry: &&Arc<Entry>| !entry.event().is_deletion();
         let given: Vec<Arc<Entry>> = shaped.iter().flatten().filter(has_state).cloned().collect();
-        let mut mapped = self.module.map.map(&given).await.map_err(unavailable)?.into_iter();
-        let mut changes = |entry: Arc<Entry>| {
-            has_state(&&entry).then(|| mapped.next()).flatten().unwrap_or(Ok(Vec::new()))
-        };
-        Ok(shaped.into_iter().map(|entry| entry.and_then(&mut changes)).collect())
+        let mut mapped = self.module.map.map_prefix(&given).await.map_err(unavailable)?.into_iter();
+        let changes = shaped.into_iter().map_while(|entry| match entry {
+            Ok(entry) if has_state(&&entry) => mapped.next(),
+            other => Some(other.map(|_| Vec::new())),
+        });
+        Ok(changes.collect())
     }
 
     async fn in_shape(
@@ -146,9 +148,12 @@ impl Mapper<'_> {
         let (mut history, mut keys) = (self.history(entity, since, last), BTreeSet::new());
         while let Some(mut entries) = history.page().await? {
             for shape in (0..=newest).rev() {
-                let changes =
-                    self.map_up_to(&entries, shape).await?.into_iter().flatten().flatten();
-                keys.extend(changes.map(|change| change.key));
+                let mut rest = entries.as_slice();
+                while !rest.is_empty() {
+                    let mapped = self.map_up_to(rest, shape).await?;
+                    rest = &rest[mapped.len()..];
+                    keys.extend(mapped.into_iter().flatten().flatten().map(|change| change.key));
+                }
                 entries.retain(|entry| entry.event().shape < shape);
             }
         }
@@ -173,9 +178,12 @@ impl Mapper<'_> {
                 self.history(&entity, Since::LastDeletion, if time == 0 { 0 } else { version });
             let mut changes = Vec::new();
             while let Some(entries) = history.page().await? {
-                for (entry, made) in entries.iter().zip(self.map(&entries).await?) {
-                    for change in made.into_iter().flatten().filter(|made| made.key == before.key) {
-                        changes.push(sourced(&source, entry, change));
+                let mut rest = entries.iter();
+                while rest.len() > 0 {
+                    for (made, entry) in self.map(rest.as_slice()).await?.into_iter().zip(&mut rest)
+                    {
+                        let own = made.into_iter().flatten().filter(|made| made.key == before.key);
+                        changes.extend(own.map(|change| sourced(&source, entry, change)));
                     }
                 }
             }

@@ -416,25 +416,31 @@ impl Updater {
             entry.event().outcome == EventOutcome::Accepted
                 && !self.fence.erasing.contains(&entity_of(entry))
         });
-        let (blocked, due): (Vec<_>, Vec<_>) =
-            accepted.cloned().partition(|entry| self.waiting.contains(&entity_of(entry)));
-        let mut letters: Vec<DeadLetter> =
-            blocked.iter().map(|entry| dead_letter(entry, None)).collect();
-        let mut failures = self.apply_each(&due).await?;
-        let mut waiting = HashSet::new();
-        for (entry, failure) in due.iter().zip(&mut failures) {
-            if failure.is_some() || waiting.contains(&entity_of(entry)) {
-                waiting.insert(entity_of(entry));
-                letters.push(dead_letter(entry, failure.take()));
+        let mut rest: Vec<Arc<Entry>> = accepted.cloned().collect();
+        let (mut letters, mut failed) = (Vec::new(), HashSet::new());
+        while !rest.is_empty() {
+            let (blocked, mut due): (Vec<_>, Vec<_>) = rest.into_iter().partition(|entry| {
+                let entity = entity_of(entry);
+                self.waiting.contains(&entity) || failed.contains(&entity)
+            });
+            letters.extend(blocked.iter().map(|entry| dead_letter(entry, None)));
+            let failures = self.apply_each(&due).await?;
+            rest = due.split_off(failures.len());
+            for (entry, failure) in due.iter().zip(failures) {
+                if failure.is_some() || failed.contains(&entity_of(entry)) {
+                    failed.insert(entity_of(entry));
+                    letters.push(dead_letter(entry, failure));
+                }
             }
         }
         Ok(letters)
     }
 
-    /// Applies events, up to the first one of each entity that the view cannot take; returns what
-    /// was wrong with each.
+    /// Applies as many events as [`Mapper::map`] maps, up to the first one of each entity that the
+    /// view cannot take; returns what was wrong with each.
     async fn apply_each(&self, entries: &[Arc<Entry>]) -> Result<Vec<Option<String>>, Stopped> {
         let mut failures = self.apply_changes(entries).await?;
+        let entries = &entries[..failures.len()];
         let (mut deletions, mut places, mut failed) = (Vec::new(), Vec::new(), HashSet::new());
         for (at, entry) in entries.iter().enumerate() {
             if failures[at].is_some() {
@@ -466,11 +472,11 @@ impl Updater {
 
     /// The same for all but deletions.
     async fn apply_changes(&self, entries: &[Arc<Entry>]) -> Result<Vec<Option<String>>, Stopped> {
-        let mut failures = vec![None; entries.len()];
+        let mapped = self.mapper().map(entries).await?;
+        let (entries, mut failures) = (&entries[..mapped.len()], vec![None; mapped.len()]);
         let (mut changes, mut causes, mut failed) = (Vec::new(), Vec::new(), HashSet::new());
         let definition = &self.parts.module.definition;
-        for (at, (entry, made)) in entries.iter().zip(self.mapper().map(entries).await?).enumerate()
-        {
+        for (at, (entry, made)) in entries.iter().zip(mapped).enumerate() {
             let entity = entity_of(entry);
             match made {
                 _ if failed.contains(&entity)

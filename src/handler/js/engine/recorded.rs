@@ -226,7 +226,7 @@ impl<'js> Session<'_, 'js> {
         let is_same = left == recording.state;
         let changes = if is_same {
             let mut write = self.member_writer();
-            let changes = recording.changes(&mut write);
+            let changes = recording.changes(&mut write, self.bytes_max);
             drop(write);
             changes.map_err(|_| {
                 self.ctx.catch();

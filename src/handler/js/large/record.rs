@@ -192,24 +192,39 @@ impl<'js> Recording<'js> {
         self.session.get::<_, Function<'js>>("settle")?.call((slots,))
     }
 
-    /// What changed; none where the document is better told as a whole.
-    pub fn changes(&self, write: Write<'_, 'js>) -> Written<Option<Changes<'js>>> {
+    /// What changed; none where the document is better told as a whole, as it is if the patch would
+    /// take more than `bytes_max`.
+    pub fn changes(
+        &self,
+        write: Write<'_, 'js>,
+        bytes_max: usize,
+    ) -> Written<Option<Changes<'js>>> {
         let found: Value<'js> = self.session.get::<_, Function<'js>>("changes")?.call(())?;
         let Some(found) = found.into_array() else { return Ok(None) };
-        let containers =
-            found.iter::<Array<'js>>().map(|container| Container::read(&container?, write));
-        containers.collect::<Written<Vec<_>>>().map(|containers| Some(Changes(containers)))
+        let (mut containers, mut bytes_left) = (Vec::new(), bytes_max);
+        for container in found.iter::<Array<'js>>() {
+            match Container::read(&container?, write, &mut bytes_left) {
+                Err(WriteError::TooLarge) => return Ok(None),
+                container => containers.push(container?),
+            }
+        }
+        Ok(Some(Changes(containers)))
     }
 }
 
 impl<'js> Container<'js> {
-    fn read(told: &Array<'js>, write: Write<'_, 'js>) -> Written<Container<'js>> {
+    fn read(
+        told: &Array<'js>,
+        write: Write<'_, 'js>,
+        bytes_left: &mut usize,
+    ) -> Written<Container<'js>> {
         let path = told
             .get::<Array<'js>>(1)?
             .iter::<Value<'js>>()
             .map(|key| step(&key?))
             .collect::<Result<Vec<_>, Error>>()?;
         let is_array = told.get(2)?;
+        let path_bytes: usize = path.iter().map(Step::key_bytes).sum();
         let (mut edits, mut left_out) = (Vec::new(), Vec::new());
         for edit in told.get::<Array<'js>>(3)?.iter::<Array<'js>>() {
             let edit = edit?;
@@ -231,6 +246,9 @@ impl<'js> Container<'js> {
                     }
                 }
             }
+            // Every operation of a patch repeats the whole path.
+            let bytes = path_bytes + key.key_bytes() + text.len();
+            *bytes_left = bytes_left.checked_sub(bytes).ok_or(WriteError::TooLarge)?;
             edits.push(Changed { kind, key, text, before: edit.get(3)? });
         }
         Ok(Container {

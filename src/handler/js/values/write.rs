@@ -106,7 +106,7 @@ impl<'js> Writer<'_, 'js> {
                     return invalid(format!("{name} is no JSON"));
                 }
             }
-            Type::String => write_string(self.out, &text(&value)?),
+            Type::String => self.string(&text(&value)?)?,
             Type::BigInt => self.big_int(value)?,
             Type::Array | Type::Object | Type::Exception => return self.nested(value, key, depth),
             // The engine does not tell whether it stands for an array.
@@ -130,6 +130,15 @@ impl<'js> Writer<'_, 'js> {
             Type::Module | Type::Unknown => return invalid("an internal value is no JSON"),
         }
         Ok(true)
+    }
+
+    /// Checks the length before the copy, and again after it because of escapes.
+    fn string(&mut self, text: &str) -> Written<()> {
+        if self.out.len() + text.len() > self.bytes_max {
+            return Err(WriteError::TooLarge);
+        }
+        write_string(self.out, text);
+        if self.out.len() > self.bytes_max { Err(WriteError::TooLarge) } else { Ok(()) }
     }
 
     fn big_int(&mut self, value: Value<'js>) -> Written<()> {
@@ -209,7 +218,7 @@ impl<'js> Writer<'_, 'js> {
 
     fn object(&mut self, object: &Object<'js>, depth: usize) -> Written<()> {
         let mut keys = Vec::new();
-        let mut is_sorted = true;
+        let (mut is_sorted, mut key_bytes) = (true, 0);
         for atom in object.own_keys::<Atom<'js>>(Filter::default()) {
             let atom = atom?;
             let key = match text(&atom.to_value()?) {
@@ -218,6 +227,10 @@ impl<'js> Writer<'_, 'js> {
                 }
                 other => other?,
             };
+            key_bytes += key.len();
+            if key_bytes > self.bytes_max {
+                return Err(WriteError::TooLarge);
+            }
             is_sorted = is_sorted && keys.last().is_none_or(|(last, _)| *last < key);
             keys.push((key, atom));
         }

@@ -1,0 +1,178 @@
+//! Small requests that ask for huge values. The server runs under a memory cap, refuses them or
+//! works through them in parts, and grows by little.
+
+use crate::support::quokka::{Reply, Server, client, get, post, send};
+use serde_json::{Map, Value, json};
+use std::process::Command;
+
+const ADDRESS_SPACE_KIB: u64 = 4_000_000;
+const GROWTH_MAX: u64 = 64 << 20;
+
+const MODULE: &str = r#"
+const shared = (depth) => (depth === 0 ? ["x".repeat(1000)] : Array(2).fill(shared(depth - 1)));
+const command = (handle, more) => ({ creates: "if-missing", handle, ...more });
+const strings = { additionalProperties: { items: { type: "string" } } };
+export const commands = {
+  take: command(() => null),
+  write: command((state, bytes) => "x".repeat(bytes)),
+  read: command((state, bytes) => "x".repeat(bytes), { reads: true }),
+  zeros: command((state, count) => Array(count).fill(0), { reads: true }),
+  refuse: command((state, bytes) => { throw reject("no", "x".repeat(bytes)); }, { reads: true }),
+  respond: command(() => shared(40)),
+  schedule: command((state, _, context) => context.schedule("take", { in: 1e6, request: shared(40) })),
+  checked: command(() => null, { request: strings }),
+  nest: command((state) => void (state["k".repeat(100_000)] = Array(20_000).fill(0))),
+  touch: command((state) => void Object.values(state)[0].fill(1, 0, 1000)),
+  book: command((state, bytes) => void (state.bytes = bytes)),
+};"#;
+
+/// Each event sets the same row, so the view stays small however large the changes are.
+const VIEW: &str = r#"
+export default {
+  from: ["doc"],
+  columns: { text: "string", version: "integer" },
+  map: ({ state, version }) => state.bytes === undefined ? null : [
+    { key: "row", set: { text: "x".repeat(state.bytes), version } },
+    { key: "row", set: { text: "" } },
+  ],
+};"#;
+
+struct Capped {
+    server: Server,
+    _folder: tempfile::TempDir,
+}
+
+impl Capped {
+    fn start() -> Capped {
+        let folder = tempfile::tempdir().unwrap();
+        for (name, text) in [("entities", MODULE), ("views", VIEW)] {
+            std::fs::create_dir(folder.path().join(name)).unwrap();
+            std::fs::write(folder.path().join(name).join("doc.js"), text).unwrap();
+        }
+        let mut command = Command::new("sh");
+        let script = format!("ulimit -c 0 && ulimit -v {ADDRESS_SPACE_KIB} && exec \"$0\" \"$@\"");
+        command.args(["-c", &script, env!("CARGO_BIN_EXE_quokka"), "serve"]);
+        command.args(["--listen", "127.0.0.1:0", "--storage", "sqlite:quokka.db"]);
+        command.args(["--entities", "entities", "--views", "views"]).current_dir(folder.path());
+        command.envs([
+            ("QUOKKA_HANDLERS__TIME_LIMIT", "20s"),
+            ("QUOKKA_HANDLERS__PROCESSES", "2"),
+            ("QUOKKA_COMMANDS__CACHE_MAX", "4 MiB"),
+            ("QUOKKA_COMMANDS__TIMEOUT", "1m"),
+            ("QUOKKA_COMMANDS__BUNDLE_TIMEOUT", "1m"),
+            ("QUOKKA_FEED__MEMORY_MAX", "1 MiB"),
+            // Each thread reserves address space, so the cap must not depend on the cores.
+            ("TOKIO_WORKER_THREADS", "2"),
+            ("MALLOC_ARENA_MAX", "2"),
+        ]);
+        Capped { server: Server::run(command).unwrap(), _folder: folder }
+    }
+
+    async fn command(&self, name: &str, command_id: &str, request: Value) -> Reply {
+        let path = format!("doc/a/{name}");
+        post(&client(), &self.server.base, &path, command_id, &request.to_string()).await.unwrap()
+    }
+
+    async fn bundle(&self, commands: &[Value]) -> Reply {
+        let request = client().post(format!("{}/v1/bundles", self.server.base));
+        let request = request.header("content-type", "application/json");
+        send(request.body(json!({ "commands": commands }).to_string())).await.unwrap()
+    }
+
+    /// Checks the status and code of a response, and the growth of the server while it is made.
+    async fn expect(&self, expected: &str, request: impl Future<Output = Reply>) -> Reply {
+        let before = self.server.reset_peak();
+        let reply = request.await;
+        assert_eq!(reply.told(), expected, "{:.500}", reply.body);
+        let grown = self.server.peak().saturating_sub(before);
+        assert!(grown < GROWTH_MAX, "{expected}: {grown} bytes more");
+        reply
+    }
+}
+
+fn line(command: &str, request: Value) -> Value {
+    json!({ "entity_type": "doc", "entity_id": "a", "command": command, "request": request })
+}
+
+/// A command whose request has `count` copies of a part of the first response.
+fn copies(count: usize, pointer: &str) -> Value {
+    let from: Map<_, _> = (0..count).map(|at| (format!("/{at}"), json!([0, pointer]))).collect();
+    let mut command = line("take", Value::Null);
+    command["from"] = from.into();
+    command
+}
+
+#[tokio::test]
+async fn bounded_references_of_a_bundle() {
+    let node = Capped::start();
+    let bundle = |counts: &[usize]| -> Vec<Value> {
+        let takers = counts.iter().map(|count| copies(*count, ""));
+        [line("read", json!(200_000))].into_iter().chain(takers).collect()
+    };
+    for counts in [&[30_000][..], &[25], &[10; 900]] {
+        node.expect("413 request-too-large", node.bundle(&bundle(counts))).await;
+    }
+    node.expect("200", node.bundle(&bundle(&[15, 15]))).await;
+    // Bundles that run together do not use up each other's budget.
+    let (large, small) = (bundle(&[15, 15, 15]), bundle(&[1]));
+    let together = [&large, &small, &large, &small].map(|commands| node.bundle(commands));
+    let replies = futures_util::future::join_all(together).await;
+    assert_eq!(replies.iter().map(|it| it.status).collect::<Vec<_>>(), [413, 200, 413, 200]);
+    // One scan of the array for each reference would take hours.
+    let zeros = || line("zeros", json!(300_000));
+    node.expect("200", node.bundle(&[zeros(), copies(20_000, "/299999")])).await;
+    for pointer in ["/4000000000", &"/0".repeat(100_000)] {
+        node.expect("422 bundle-rejected", node.bundle(&[zeros(), copies(1, pointer)])).await;
+    }
+    let reads = vec![line("read", json!(1_000_000)); 1000];
+    node.expect("413 request-too-large", node.bundle(&reads)).await;
+}
+
+#[tokio::test]
+async fn bounded_bundles_that_reuse_command_ids() {
+    let node = Capped::start();
+    let with_id = |mut command: Value, id: usize| {
+        command["command_id"] = format!("k{id}").into();
+        command
+    };
+    let writes: Vec<Value> =
+        (0..80).map(|id| with_id(line("write", json!(1_000_000)), id)).collect();
+    for id in 0..writes.len() {
+        assert_eq!(node.command("write", &format!("k{id}"), json!(1_000_000)).await.status, 200);
+    }
+    let refused = node.expect("422 bundle-rejected", node.bundle(&writes)).await;
+    assert_eq!(refused.json()["problem"]["code"], "command-id-reused");
+    // The references are filled in order to compare the request with the recorded one.
+    let other = [writes[0].clone(), with_id(copies(30_000, ""), 1)];
+    let replayed = node.expect("200", node.bundle(&other)).await;
+    assert_eq!(replayed.header("idempotency-mismatch"), Some("true"));
+}
+
+#[tokio::test]
+async fn bounded_results_of_handlers() {
+    let node = Capped::start();
+    for (name, request, expected) in [
+        ("read", json!(30_000_000), "500 response-invalid"),
+        ("refuse", json!(20_000_000), "500 response-invalid"),
+        ("respond", Value::Null, "500 response-invalid"),
+        ("schedule", Value::Null, "500 handler-failed"),
+        ("checked", json!({ "k".repeat(500_000): vec![0; 20_000] }), "400 invalid-request"),
+        ("nest", Value::Null, "200"),
+        // As a patch, this repeats the long key for each changed element.
+        ("touch", Value::Null, "200"),
+    ] {
+        node.expect(expected, node.command(name, "", request)).await;
+    }
+}
+
+#[tokio::test]
+async fn bounded_changes_of_a_view() {
+    let node = Capped::start();
+    let (base, events) = (&node.server.base, 100);
+    let followed = async {
+        let booked = node.bundle(&vec![line("book", json!(1_000_000)); events]).await.json();
+        let path = format!("/v1/views/doc/row?wait=25s&min={}", booked["token"].as_str().unwrap());
+        get(&client(), base, &path).await.unwrap()
+    };
+    assert_eq!(node.expect("200", followed).await.json()["document"]["version"], events);
+}
