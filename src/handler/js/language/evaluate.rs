@@ -111,7 +111,10 @@ pub fn evaluate<'js>(
         if let Some(problem) = imports.refused.borrow_mut().take() {
             return vec![problem];
         }
-        let Explained { place, message, .. } = explain(error, &thrown, &imports.files);
+        let Explained { place, mut message, .. } = explain(error, &thrown, &imports.files);
+        if message.ends_with("object is not extensible") || message.ends_with("' is read-only") {
+            message.push_str(" (the global object and all built-in objects are frozen)");
+        }
         if let Some(problem) = type_imported_as_value(&message, &imports.files, file) {
             return vec![problem];
         }

@@ -4,6 +4,9 @@
 //! folders below are helpers, there to be imported by relative path. Names that start with a dot
 //! are left alone. `*.ts` files count the same, but may as well be the input of somebody's compiler:
 //! they give way to a `*.js` file of their name, and are no module unless they look like one.
+//!
+//! Symbolic links are followed as long as they stay inside the directory. A Kubernetes ConfigMap
+//! consists of such links (`lib -> ..data/lib`), and is updated by replacing `..data`.
 
 use crate::core::EntityType;
 use crate::handler::js::process::protocol::Problem;
@@ -18,6 +21,10 @@ use std::sync::LazyLock;
 const BYTES_MAX: u64 = 8 << 20;
 /// How deep folders with helpers may nest.
 const FOLDERS_MAX: usize = 16;
+/// How often a directory is read if its links change during the read.
+const ATTEMPTS_MAX: usize = 5;
+/// Extensions of files that other tools import, and that are not read here.
+const UNREAD_EXTENSIONS: [&str; 7] = ["mjs", "cjs", "mts", "cts", "jsx", "tsx", "json"];
 
 /// How the module of an entity type or a view exports. No parser is asked: this runs in the server,
 /// whose stack a file could exhaust.
@@ -40,17 +47,12 @@ pub struct Sources {
 impl Sources {
     /// Reads a folder. Blocks on the file system.
     pub fn read(folder: &Path) -> Result<Sources, Vec<Problem>> {
-        let root = std::fs::canonicalize(folder).unwrap_or_else(|_| folder.to_owned());
-        let mut reading = Reading {
-            root,
-            sources: Sources::default(),
-            problems: Vec::new(),
-            bytes_left: BYTES_MAX,
-            typed: Vec::new(),
+        let mut attempts = (0..ATTEMPTS_MAX).map(|_| Reading::of(folder));
+        let Some(Reading { mut sources, mut problems, .. }) = attempts.find(Reading::is_current)
+        else {
+            let message = format!("the links in {} keep changing: try again", folder.display());
+            return Err(vec![problem("", message)]);
         };
-        reading.folder(folder, "", 0);
-        reading.typescript();
-        let Reading { mut sources, mut problems, .. } = reading;
         for (file, text) in sources.files.iter().filter(|(file, _)| !file.contains('/')) {
             let name = file.strip_suffix(".ts").unwrap_or(file.trim_end_matches(".js"));
             let is_module = || {
@@ -130,10 +132,47 @@ struct Reading {
     bytes_left: u64,
     /// The files of TypeScript that were found, with their paths below the folder.
     typed: Vec<(PathBuf, String)>,
+    /// The directory itself and the links in it, each with its target when it was first seen.
+    links: Vec<(PathBuf, Option<PathBuf>)>,
 }
 
 impl Reading {
-    fn folder(&mut self, folder: &Path, below: &str, depth: usize) {
+    fn of(folder: &Path) -> Reading {
+        let root = std::fs::canonicalize(folder).ok();
+        let mut reading = Reading {
+            root: root.clone().unwrap_or_else(|| folder.to_owned()),
+            sources: Sources::default(),
+            problems: Vec::new(),
+            bytes_left: BYTES_MAX,
+            typed: Vec::new(),
+            links: vec![(folder.to_owned(), root)],
+        };
+        reading.folder(folder, "", 0, true);
+        reading.typescript();
+        reading
+    }
+
+    /// Whether all links still have the same targets. If not, the files may be of two versions.
+    fn is_current(&self) -> bool {
+        self.links.iter().all(|(link, target)| std::fs::canonicalize(link).ok() == *target)
+    }
+
+    /// Notes a link, and returns whether it leads to a directory inside the root that does not
+    /// contain the link.
+    fn note_link(&mut self, parent: &Path, link: PathBuf) -> bool {
+        let target = std::fs::canonicalize(&link).ok();
+        let leads_inside = target.as_ref().is_some_and(|target| {
+            target.is_dir()
+                && target.starts_with(&self.root)
+                && std::fs::canonicalize(parent).is_ok_and(|parent| !parent.starts_with(target))
+        });
+        self.links.push((link, target));
+        leads_inside
+    }
+
+    /// No links to directories are followed below such a link, where they could form a cycle or
+    /// multiply, or in `node_modules`, which some package managers fill with them.
+    fn folder(&mut self, folder: &Path, below: &str, depth: usize, follows_links: bool) {
         let entries =
             std::fs::read_dir(folder).and_then(|entries| entries.collect::<Result<Vec<_>, _>>());
         let entries = match entries {
@@ -154,17 +193,18 @@ impl Reading {
             if name.starts_with('.') {
                 continue;
             }
+            let follows_links = follows_links && name != "node_modules";
             let path = if below.is_empty() { name } else { format!("{below}/{name}") };
-            // Links to files are followed, for they are how files get into containers; links to
-            // folders are not, for they may form a ring.
-            if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+            let is_link = entry.file_type().is_ok_and(|kind| kind.is_symlink());
+            let is_followed = is_link && self.note_link(folder, entry.path()) && follows_links;
+            if is_followed || entry.file_type().is_ok_and(|kind| kind.is_dir()) {
                 if depth == FOLDERS_MAX {
                     self.problems.push(problem(
                         &path,
                         format!("folders nest deeper than {FOLDERS_MAX} levels"),
                     ));
                 } else {
-                    self.folder(&entry.path(), &path, depth + 1);
+                    self.folder(&entry.path(), &path, depth + 1, follows_links && !is_link);
                 }
             } else if path.ends_with(".js") {
                 self.file(&entry.path(), path);
@@ -234,7 +274,7 @@ pub fn module_file(files: &BTreeMap<String, String>, name: &str) -> String {
 pub fn resolve(files: &BTreeMap<String, String>, base: &str, name: &str) -> Result<String, String> {
     if !name.starts_with("./") && !name.starts_with("../") {
         return Err(format!(
-            "cannot import \"{name}\": only files of this folder can be imported, by a path that starts with ./ or ../"
+            "cannot import \"{name}\": only files of this folder can be imported, by a path that starts with ./ or ../ (bundle an npm package into one file)"
         ));
     }
     let path = beside(base, name);
@@ -250,6 +290,11 @@ pub fn resolve(files: &BTreeMap<String, String>, base: &str, name: &str) -> Resu
         ))
     } else if path.starts_with("../") {
         Err(format!("cannot import \"{name}\": it is outside the folder"))
+    } else if path.rsplit_once('.').is_some_and(|(_, end)| UNREAD_EXTENSIONS.contains(&end)) {
+        Err(format!(
+            "cannot import \"{name}\": only ES modules named *.js or *.ts can be imported; \
+             rename or convert the file"
+        ))
     } else {
         Err(format!("cannot import \"{name}\": there is no file {path}"))
     }
@@ -305,6 +350,7 @@ pub fn place_of(source: &str, at: usize) -> Option<(u32, u32)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::os::unix::fs::symlink;
 
     fn files(names: &[&str]) -> BTreeMap<String, String> {
         names.iter().map(|name| ((*name).to_owned(), String::new())).collect()
@@ -355,6 +401,7 @@ mod tests {
             ("account.js", "https://example.com/a.js", Err("only files of this folder")),
             ("account.js", "./lib/other.js", Err("there is no file lib/other.js")),
             ("account.js", "./lib/money", Err("there is no file")),
+            ("account.js", "./lib/money.mjs", Err("named *.js or *.ts")),
         ] {
             let resolved = resolve(&files, base, name);
             match expected {
@@ -412,6 +459,56 @@ mod tests {
                 .message
                 .contains("cannot be read")
         );
+    }
+
+    /// Writes a version of a ConfigMap and activates it, as the kubelet does.
+    fn publish(folder: &Path, version: &str) {
+        let data = folder.join(version);
+        std::fs::create_dir_all(data.join("lib/deep")).unwrap();
+        for file in ["account.js", "lib/money.js", "lib/deep/round.ts"] {
+            std::fs::write(data.join(file), version).unwrap();
+        }
+        symlink(version, folder.join("..data_tmp")).unwrap();
+        std::fs::rename(folder.join("..data_tmp"), folder.join("..data")).unwrap();
+    }
+
+    #[test]
+    fn a_config_map_is_read_in_one_version() {
+        let folder = tempfile::tempdir().unwrap();
+        let folder = folder.path();
+        publish(folder, "..2026_1");
+        for name in ["account.js", "lib"] {
+            symlink(format!("..data/{name}"), folder.join(name)).unwrap();
+        }
+        let expected = |version: &str| {
+            let names = ["account.js", "lib/money.js", "lib/deep/round.ts"];
+            BTreeMap::from(names.map(|name| (name.to_owned(), version.to_owned())))
+        };
+        assert_eq!(Sources::read(folder).unwrap().files, expected("..2026_1"));
+        let overtaken = Reading::of(folder);
+        publish(folder, "..2026_2");
+        assert!(!overtaken.is_current());
+        assert_eq!(Sources::read(folder).unwrap().files, expected("..2026_2"));
+    }
+
+    #[test]
+    fn links_neither_leave_the_directory_nor_form_cycles() {
+        let top = tempfile::tempdir().unwrap();
+        let path = |name: &str| top.path().join(name);
+        for file in ["outside/secret.js", "in/account.js", "in/a/one.js", "in/b/two.js"] {
+            std::fs::create_dir_all(path(file).parent().unwrap()).unwrap();
+            std::fs::write(path(file), "").unwrap();
+        }
+        for (link, target) in
+            [("out", "../outside"), ("own", "."), ("a/up", ".."), ("a/b", "../b"), ("b/a", "../a")]
+        {
+            symlink(target, path("in").join(link)).unwrap();
+        }
+        let files: Vec<String> = Sources::read(&path("in")).unwrap().files.into_keys().collect();
+        assert_eq!(files, ["a/b/two.js", "a/one.js", "account.js", "b/a/one.js", "b/two.js"]);
+        symlink("../../outside/secret.js", path("in/b/secret.js")).unwrap();
+        let problems = Sources::read(&path("in")).unwrap_err();
+        assert!(problems.iter().all(|it| it.message.contains("leads out")), "{problems:?}");
     }
 
     #[test]
