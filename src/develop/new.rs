@@ -13,6 +13,7 @@ const SETTINGS: &str = "# `quokka dev` and `quokka test` read this by themselves
                         `--config quokka.toml`.\n# `quokka config` shows all settings.\n\n\
                         [entities]\npath = \"entities\"\n\n";
 const TSCONFIG: &str = include_str!("tsconfig.json");
+const GLOBALS: &str = include_str!("globals.d.ts");
 
 /// Makes it from an example.
 pub async fn new(NewArgs { name: folder, template }: &NewArgs) -> anyhow::Result<()> {
@@ -23,6 +24,7 @@ pub async fn new(NewArgs { name: folder, template }: &NewArgs) -> anyhow::Result
     let settings = format!("{SETTINGS}{comment}[views]\n{comment}path = \"views\"\n");
     // These leave the top of the folder to the service, whose code runs elsewhere.
     files.extend([("quokka.toml", settings.as_str()), ("entities/tsconfig.json", TSCONFIG)]);
+    files.push(("entities/.globals.d.ts", GLOBALS));
     let of_views = "{ \"extends\": \"../entities/tsconfig.json\" }\n";
     files.extend(has_views.then_some(("views/tsconfig.json", of_views)));
     let ignored = format!("/{DATA}\n/quokka-data\n");

@@ -55,7 +55,8 @@ pub fn start_log_with(config: &Config, more: &str) -> anyhow::Result<()> {
     let mut level = config.log.level.clone();
     if level == Config::default().log.level {
         // Modules are loaded several times, and their warnings are shown once.
-        level = format!("warn,quokka::handler::console=debug,quokka::handler::js::load=off{more}");
+        let loaders = "quokka::handler::js::load=off,quokka::view::module=off";
+        level = format!("warn,quokka::handler::console=debug,{loaders}{more}");
     }
     Ok(logging::init(&logging::Options { format: config.log.format, level })?)
 }
@@ -91,7 +92,8 @@ impl Code {
         let handlers = handlers(config, &options).await?;
         let failed = |error| shown(config.views.path.as_deref(), error);
         let views = faultless_views(config, handlers.keys(), &options).await.map_err(failed)?;
-        for warning in handlers.values().flat_map(|handlers| handlers.warnings()) {
+        let of_views = views.iter().flat_map(|view| view.map.warnings());
+        for warning in handlers.values().flat_map(|handlers| handlers.warnings()).chain(of_views) {
             show::say(format!("warning: {warning}"));
         }
         Ok(Code { handlers, views })

@@ -22,7 +22,7 @@ pub struct Description {
     pub entity_id_max: usize,
     /// The commands that only read.
     pub reads: BTreeSet<CommandName>,
-    /// How many functions its list `reshape` has.
+    /// How many functions its `reshape` has.
     pub shape: u32,
     /// Changes with the functions of `unique`; none where it has none.
     pub unique: Option<String>,
@@ -90,6 +90,11 @@ pub trait Handlers: Send + Sync + 'static {
     /// Its module and all that this imports, by their paths; none where it is part of a program.
     fn files(&self) -> Option<&BTreeMap<String, String>> {
         None
+    }
+
+    /// The names of the functions of `reshape`, in order; empty if they are an unnamed list.
+    fn reshape_names(&self) -> &[String] {
+        &[]
     }
 
     /// What in its code cannot work as it is meant, in words. It is served all the same.

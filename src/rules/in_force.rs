@@ -1,10 +1,11 @@
 //! Compares code with that of the rules in force.
 
 use super::error::RulesError;
+use super::migrations::{self, Migrations};
 use crate::core::EntityType;
 use crate::handler::Handlers;
 use crate::handler::js::{self, Sources};
-use crate::store::rules::Rules;
+use crate::store::rules::{self, Rules};
 use crate::store::{Store, StoreError, sources};
 use std::sync::Arc;
 
@@ -19,11 +20,11 @@ pub async fn code(
         return Ok(None);
     };
     let sources = Sources { files, modules: vec![entity_type.clone()] };
-    let loaded = js::load_sources(&sources, "quokka_handlers", options).await;
+    let loaded = js::load_without_logging(&sources, "quokka_handlers", options).await;
     Ok(loaded.map_err(|error| StoreError::Unavailable(error.to_string()))?.remove(entity_type))
 }
 
-/// Refuses a list `reshape` that does not go on from that of `before`, which keeps these rules.
+/// Refuses a `reshape` that does not continue that of `before`, which keeps these rules.
 /// Gives back warnings of what else may not be meant.
 pub fn compare(
     handlers: &dyn Handlers,
@@ -40,26 +41,30 @@ pub fn compare(
         ));
     }
     let old = before.map(|before| before.description().functions.clone()).unwrap_or_default();
-    let (new, mut warnings) = (&code.functions, Vec::new());
-    for (number, (was, is)) in (1..).zip(old.reshape.iter().zip(&new.reshape)) {
-        if was == is {
-            continue;
-        }
-        let has_come = |at: &usize| new.reshape[*at] == *was && old.reshape.get(*at) != Some(was);
-        if let Some(at) = (0..new.reshape.len()).find(has_come) {
-            return refused(format!(
-                "function {number} of reshape has moved to place {}, so documents would see one \
-                 twice or never: add new functions at the end",
-                at + 1
-            ));
-        }
-        warnings.push(format!(
-            "{entity_type}: function {number} of reshape was changed; \
-             documents that have seen it do not see it again"
-        ));
-    }
+    let before = before.map_or(Migrations::unknown(rules.shape), Migrations::of);
+    let mut warnings: Vec<String> = match migrations::compare(before, Migrations::of(handlers)) {
+        Ok(changed) => changed.iter().map(|change| format!("{entity_type}: {change}")).collect(),
+        Err(reason) => return refused(reason),
+    };
+    let new = &code.functions;
     for name in old.unique.iter().filter(|name| !new.unique.contains(name)) {
         warnings.push(format!("{entity_type}: this code drops unique.{name}, on all nodes"));
     }
     Ok(warnings)
+}
+
+/// What a reload with this code would warn of or be refused for, as far as [`compare`] tells.
+pub(crate) async fn preview(
+    store: &dyn Store,
+    handlers: &dyn Handlers,
+    options: &js::Options,
+) -> Vec<String> {
+    let compared = async {
+        let entity_type = handlers.entity_type();
+        let Some(rules) = rules::read(store).await?.remove(entity_type) else {
+            return Ok(Vec::new());
+        };
+        compare(handlers, &rules, code(store, entity_type, &rules, options).await?.as_deref())
+    };
+    compared.await.unwrap_or_else(|error| vec![error.to_string()])
 }

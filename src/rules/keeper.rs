@@ -167,7 +167,14 @@ impl Keeper {
         let is_asked_for = matches!(occasion, Occasion::Reload { .. }) && unchanged.is_none();
         if keeps(&**handlers, rules) {
             if is_asked_for || (noted.is_none() && unchanged.is_none()) {
-                warnings.extend(self.try_on_documents(&**handlers, rules, occasion).await?);
+                let before = self.active_code(entity_type, rules, occasion).await?;
+                let has_names = |code: &Arc<dyn Handlers>| !code.reshape_names().is_empty();
+                let adds_names = has_names(handlers) && !before.as_ref().is_some_and(has_names);
+                warnings.extend(self.try_on_documents(&**handlers, rules, occasion, before).await?);
+                // Later code is compared with the code of the rules, so that must have the names.
+                if adds_names {
+                    return Ok(Standing::Next);
+                }
             }
             if noted != Some(rules.revision)
                 && let Err(error) =
@@ -196,8 +203,32 @@ impl Keeper {
                 format!("reshape and unique need quokka 0.3.0 on all nodes: upgrade {node}");
             return Err(RulesError::Refused(entity_type.clone(), vec![reason]));
         }
-        warnings.extend(self.try_on_documents(&**handlers, rules, occasion).await?);
+        let before = self.active_code(entity_type, rules, occasion).await?;
+        warnings.extend(self.try_on_documents(&**handlers, rules, occasion, before).await?);
         Ok(Standing::Next)
+    }
+
+    /// The code that new code is compared with: at a reload what this node serves, otherwise that of
+    /// the rules.
+    async fn active_code(
+        &self,
+        entity_type: &EntityType,
+        rules: &Rules,
+        occasion: &Occasion,
+    ) -> Result<Option<Arc<dyn Handlers>>, StoreError> {
+        let is_reload = matches!(occasion, Occasion::Reload { .. });
+        let served = self.partitions.handlers().get(entity_type).cloned();
+        let served = served.filter(|served| is_reload && keeps(&**served, rules));
+        let is_stored = |served: &Arc<dyn Handlers>| *served.version() == rules.handler_version;
+        if served.as_ref().is_some_and(|served| rules.shape == 0 || is_stored(served)) {
+            return Ok(served);
+        }
+        let stored = in_force::code(&*self.store, entity_type, rules, &self.js).await?;
+        let Some(served) = served else { return Ok(stored) };
+        // Another node may have given names to the functions that this one has as a list.
+        let has_other_names =
+            |stored: &Arc<dyn Handlers>| stored.reshape_names() != served.reshape_names();
+        Ok(stored.filter(has_other_names).or(Some(served)))
     }
 
     async fn try_on_documents(
@@ -205,14 +236,10 @@ impl Keeper {
         handlers: &dyn Handlers,
         rules: &Rules,
         occasion: &Occasion,
+        before: Option<Arc<dyn Handlers>>,
     ) -> Result<Vec<String>, RulesError> {
         let (entity_type, code) = (handlers.entity_type(), handlers.description());
         let is_reload = matches!(occasion, Occasion::Reload { .. });
-        let served = self.partitions.handlers().get(entity_type).cloned();
-        let before = match served.filter(|served| is_reload && keeps(&**served, rules)) {
-            Some(served) => Some(served),
-            None => in_force::code(&*self.store, entity_type, rules, &self.js).await?,
-        };
         let mut warnings = in_force::compare(handlers, rules, before.as_deref())?;
         let before = before.filter(|before| before.description().shape == code.shape);
         match trial::on_newest(&*self.store, self.partitions.log(), handlers, before.as_deref())

@@ -10,6 +10,7 @@ mod error;
 pub mod in_force;
 mod index;
 mod keeper;
+mod migrations;
 mod own;
 mod reshaper;
 mod stored;

@@ -57,6 +57,7 @@ pub async fn check(config: Config) -> Result<String, ServeError> {
             view.version,
             view.definition.from.join(", ")
         ));
+        found.extend(view.map.warnings().iter().map(|warning| format!("\nwarning: {warning}")));
     }
     for (name, options) in call_options(&config)? {
         // A path may be a secret.
@@ -136,7 +137,9 @@ async fn check_database(
         let found = coming_upgrade(&*store, tables).await;
         upgrade = found.map_err(|error| OpenError::Unsuitable(error.to_string()))?;
         let log = Log::new(store.clone());
+        let options = js_options(config, RandomKey::of(store.identity()));
         for handlers in tables.iter().filter_map(|name| handlers.get(name)) {
+            misfits.extend(in_force::preview(&*store, &**handlers, &options).await);
             if let Err(refused @ RulesError::Refused(..)) =
                 trial::on_newest(&*store, &log, &**handlers, None).await
             {

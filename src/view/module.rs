@@ -19,6 +19,7 @@ use crate::handler::{HandlerSet, Handlers, HandlersUnavailable};
 use crate::log::Entry;
 use async_trait::async_trait;
 use futures_util::future::join_all;
+use serde_json::value::RawValue;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -31,6 +32,10 @@ const EVENTS_BYTES_MAX: usize = 1 << 20;
 const COMMANDS_MAX: usize = 4;
 /// The most bytes of what one command returns.
 const BYTES_MAX: usize = 8 << 20;
+/// After about how many bytes of changes no further event is mapped until those are applied.
+const CHANGES_BYTES_MAX: usize = 8 << 20;
+/// About how many bytes a change takes in memory in addition to its JSON.
+const CHANGE_OVERHEAD: usize = 256;
 
 /// What each event changes in a view, or why its function failed.
 pub type Mapped = Vec<Result<Vec<Change>, String>>;
@@ -40,6 +45,18 @@ pub type Mapped = Vec<Result<Vec<Change>, String>>;
 pub trait Map: Send + Sync + 'static {
     /// For each event, in their order.
     async fn map(&self, entries: &[Arc<Entry>]) -> Result<Mapped, HandlersUnavailable>;
+
+    /// As [`Map::map`], but it may stop after any event once the changes take much memory.
+    async fn map_prefix(&self, entries: &[Arc<Entry>]) -> Result<Mapped, HandlersUnavailable> {
+        let mut mapped = self.map(entries).await?;
+        mapped.resize(entries.len(), Ok(Vec::new()));
+        Ok(mapped)
+    }
+
+    /// What in its code cannot work as intended. The view is served regardless.
+    fn warnings(&self) -> &[String] {
+        &[]
+    }
 }
 
 /// A view as its code describes it.
@@ -130,14 +147,17 @@ pub async fn load_sources(
     known: Option<&KnownNames>,
     options: &Options,
 ) -> Result<Vec<Module>, LoadError> {
-    let loaded: HandlerSet =
-        js::load_sources(&wrapped(own), label, options).await.map_err(|error| match error {
+    let loaded: HandlerSet = js::load_without_logging(&wrapped(own), label, options)
+        .await
+        .map_err(|error| match error {
             LoadError::Sources(problems) => LoadError::Sources(
                 problems.into_iter().map(|problem| in_folder(own, problem)).collect(),
             ),
             error @ LoadError::Process(_) => error,
         })?;
     let (mut modules, mut problems) = (Vec::new(), Vec::new());
+    let folder = format!("{}/", label.trim_end_matches('/'));
+    let wrapped_folder = format!("{folder}{FOLDER}");
     for (name, handlers) in loaded {
         let file = js::module_file(&own.files, name.as_str());
         let defined = define(&*handlers, known)
@@ -155,7 +175,10 @@ pub async fn load_sources(
             }
         };
         let version = handlers.version().0.to_string();
-        let map = Arc::new(JsMap { handlers, definition: definition.clone() });
+        let unwrapped = |warning: &String| warning.replacen(&wrapped_folder, &folder, 1);
+        let warnings: Vec<String> = handlers.warnings().iter().map(unwrapped).collect();
+        warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+        let map = Arc::new(JsMap { handlers, definition: definition.clone(), warnings });
         modules.push(Module { name, definition, version, code: Some(own.needed()), map });
     }
     if problems.is_empty() { Ok(modules) } else { Err(LoadError::Sources(problems)) }
@@ -234,20 +257,56 @@ fn in_folder(own: &Sources, problem: Problem) -> Problem {
 struct JsMap {
     handlers: Arc<dyn Handlers>,
     definition: Arc<Definition>,
+    warnings: Vec<String>,
 }
 
 #[async_trait]
 impl Map for JsMap {
     async fn map(&self, entries: &[Arc<Entry>]) -> Result<Mapped, HandlersUnavailable> {
         let mut mapped = Vec::with_capacity(entries.len());
-        let chunks = chunks(entries);
-        for chunks in chunks.chunks(COMMANDS_MAX) {
-            for made in join_all(chunks.iter().map(|chunk| self.map_chunk(chunk))).await {
-                mapped.extend(made?);
+        while mapped.len() < entries.len() {
+            mapped.extend(self.map_prefix(&entries[mapped.len()..]).await?);
+        }
+        Ok(mapped)
+    }
+
+    async fn map_prefix(&self, entries: &[Arc<Entry>]) -> Result<Mapped, HandlersUnavailable> {
+        let (mut mapped, mut bytes) = (Vec::with_capacity(entries.len()), 0);
+        for chunks in chunks(entries).chunks(COMMANDS_MAX) {
+            let results = join_all(chunks.iter().map(|chunk| self.map_chunk(chunk))).await;
+            for (chunk, result) in chunks.iter().zip(results) {
+                let result = result?;
+                let texts = split(&result, chunk.len());
+                for at in 0..chunk.len() {
+                    let (text_bytes, changes) = match &texts {
+                        Ok(texts) => self.read(texts[at]),
+                        Err(reason) if chunk.len() == 1 => (0, Err(reason.clone())),
+                        Err(_) => match split(&self.map_chunk(&chunk[at..=at]).await?, 1) {
+                            Ok(texts) => self.read(texts[0]),
+                            Err(reason) => (0, Err(reason)),
+                        },
+                    };
+                    bytes += text_bytes + changes.as_ref().map_or(0, Vec::len) * CHANGE_OVERHEAD;
+                    mapped.push(changes);
+                    if bytes > CHANGES_BYTES_MAX {
+                        return Ok(mapped);
+                    }
+                }
             }
         }
         Ok(mapped)
     }
+
+    fn warnings(&self) -> &[String] {
+        &self.warnings
+    }
+}
+
+/// What the function returned for each of `count` events.
+fn split(result: &Result<Json, String>, count: usize) -> Result<Vec<&RawValue>, String> {
+    let text = result.as_ref().map_err(String::clone)?.as_str();
+    let texts: Vec<&RawValue> = serde_json::from_str(text).map_err(|error| error.to_string())?;
+    if texts.len() == count { Ok(texts) } else { Err("map returned no result".into()) }
 }
 
 /// Cuts events into as many as one command maps.
@@ -268,35 +327,22 @@ fn chunks(entries: &[Arc<Entry>]) -> Vec<&[Arc<Entry>]> {
 }
 
 impl JsMap {
-    async fn map_chunk(&self, entries: &[Arc<Entry>]) -> Result<Mapped, HandlersUnavailable> {
+    async fn map_chunk(
+        &self,
+        entries: &[Arc<Entry>],
+    ) -> Result<Result<Json, String>, HandlersUnavailable> {
         let mut request = String::from("[");
         for entry in entries {
             request.push_str(if request.len() > 1 { "," } else { "" });
             entry.write(&mut request);
         }
         request.push(']');
-        let returned = run(&*self.handlers, "map", Json::trusted(request)).await?;
-        let mapped = returned.and_then(|returned| {
-            let of_events: Vec<&serde_json::value::RawValue> =
-                serde_json::from_str(returned.as_str()).map_err(|error| error.to_string())?;
-            Ok(of_events
-                .into_iter()
-                .map(|returned| change::read(returned.get(), &self.definition))
-                .collect::<Mapped>())
-        });
-        match mapped {
-            Ok(mapped) if mapped.len() == entries.len() => Ok(mapped),
-            mapped if entries.len() == 1 => {
-                Ok(vec![Err(mapped.err().unwrap_or_else(|| "map gave no answer".into()))])
-            }
-            _ => {
-                let mut mapped = Vec::with_capacity(entries.len());
-                for entry in entries {
-                    mapped.extend(Box::pin(self.map_chunk(std::slice::from_ref(entry))).await?);
-                }
-                Ok(mapped)
-            }
-        }
+        run(&*self.handlers, "map", Json::trusted(request)).await
+    }
+
+    /// The length of what the function returned for one event, and the changes in it.
+    fn read(&self, returned: &RawValue) -> (usize, Result<Vec<Change>, String>) {
+        (returned.get().len(), change::read(returned.get(), &self.definition))
     }
 }
 

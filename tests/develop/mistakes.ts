@@ -1,7 +1,7 @@
 // Beside the example bank, each marked line has to be an error, and no other.
 
 import { advance, answer, entity, pause } from "quokka:test";
-import type { Account, Context, View } from "../quokka";
+import type { Account, Context, Reshape, View } from "../quokka";
 
 export const charge: Account.Commands["charge"]["handle"] = (state, request, context) => {
   // @ts-expect-error: a BigInt does not mix with a Number
@@ -28,6 +28,25 @@ export const map: View<Account.Event>["map"] = (event) => {
   event.request.amount;
   return event.command === "charge" ? { key: "k", set: { amount: event.request.amount } } : null;
 };
+
+export function globals() {
+  // @ts-expect-error: the engine has no Intl
+  new Intl.DateTimeFormat("sv", { timeZone: "Europe/Berlin" });
+  // @ts-expect-error: neither as a constructor
+  new Intl.Collator();
+  // @ts-expect-error: nor as a function
+  Intl.NumberFormat("de").format(1);
+  // @ts-expect-error: nor its newer parts
+  Intl.RelativeTimeFormat;
+  // @ts-expect-error: handlers cannot observe the garbage collector
+  WeakRef;
+  // @ts-expect-error: nor other threads
+  Atomics;
+  return [BigInt.asIntN(64, BigInt("1")).toString(16), [..."aa".matchAll(/a/g)].toSorted().at(0)];
+}
+
+export const named: Reshape = { cents: (state) => void (state.price *= 100) };
+export const listed: Reshape = [(state, context) => context.replaceState({ state })];
 
 // @ts-expect-error: no such type
 entity("acount", "a");

@@ -2,6 +2,7 @@
 
 mod deleted;
 mod in_rust;
+mod migrations;
 mod reading;
 mod shape;
 mod unique;

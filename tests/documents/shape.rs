@@ -63,7 +63,7 @@ async fn code_that_documents_do_not_fit_is_refused_with_their_names() {
         ("reshape = [(state) => ({ ...state, a: 1 })]", "replaceState"),
         ("reshape = [(state) => { state.a = Date.now(); }]", "only while a command runs"),
         ("reshape = [async (state) => {}]", "neither async"),
-        ("reshape = (state) => {}", "must be a list"),
+        ("reshape = (state) => {}", "must be an object of functions"),
         ("unique = { a: () => Math.random() }", "only while a command runs"),
         ("unique = { a: (state) => state.name.toString }", "no JSON"),
         ("unique = ['name']", "must be an object"),
@@ -151,9 +151,7 @@ async fn a_function_that_has_moved_is_refused_and_other_likely_mistakes_are_told
         assert!(matches!(check(), (false, printed) if printed.contains("has moved")));
         assert!(code.on(&place).try_start().err().unwrap().contains("has moved"));
     }
-    code.export(
-        &(list(&[CENTS, other, note, CENTS]) + "export const unique = { nmae: (s) => s.nmae };"),
-    );
+    code.export(&(list(&[CENTS, other, note]) + "export const unique = { nmae: (s) => s.nmae };"));
     let ((fits, printed), reloaded) = (check(), node.reload().await);
     for told in ["function 2 of reshape was changed", "drops unique.name", "unique.nmae"] {
         assert!(fits && printed.contains(told), "{printed}");

@@ -41,6 +41,17 @@ pub async fn load_sources(
     label: &str,
     options: &Options,
 ) -> Result<HandlerSet, LoadError> {
+    let loaded = load_without_logging(sources, label, options).await?;
+    loaded.values().flat_map(|one| one.warnings()).for_each(|warning| warn!("{warning}"));
+    Ok(loaded)
+}
+
+/// As [`load_sources`], but the caller logs [`Handlers::warnings`].
+pub(crate) async fn load_without_logging(
+    sources: &Sources,
+    label: &str,
+    options: &Options,
+) -> Result<HandlerSet, LoadError> {
     let needed = sources.needed();
     let mut passed_over = passed_over(sources, &needed);
     let message = Message::Load(Load {
@@ -108,6 +119,7 @@ pub async fn load_sources(
                 entity_id_max,
                 reads,
                 shape,
+                reshape_names,
                 unique,
                 functions,
                 schemas,
@@ -122,7 +134,6 @@ pub async fn load_sources(
             let folder = label.trim_end_matches('/');
             let warnings: Vec<String> =
                 mistakes.iter().map(|found| format!("{folder}/{found}")).collect();
-            warnings.iter().for_each(|warning| warn!("{warning}"));
             let description = Description {
                 entity_type: entity_type.clone(),
                 version,
@@ -134,7 +145,8 @@ pub async fn load_sources(
                 functions,
                 schemas,
             };
-            let handlers = JsHandlers { description, files, warnings, place, pool: pool.clone() };
+            let pool = pool.clone();
+            let handlers = JsHandlers { description, files, reshape_names, warnings, place, pool };
             (entity_type.clone(), Arc::new(handlers) as Arc<dyn Handlers>)
         },
     );
@@ -159,6 +171,7 @@ fn passed_over(sources: &Sources, needed: &BTreeMap<String, String>) -> Vec<Prob
 struct JsHandlers {
     description: Description,
     files: BTreeMap<String, String>,
+    reshape_names: Vec<String>,
     warnings: Vec<String>,
     place: usize,
     pool: Arc<Pool>,
@@ -172,6 +185,10 @@ impl Handlers for JsHandlers {
 
     fn files(&self) -> Option<&BTreeMap<String, String>> {
         Some(&self.files)
+    }
+
+    fn reshape_names(&self) -> &[String] {
+        &self.reshape_names
     }
 
     fn warnings(&self) -> &[String] {

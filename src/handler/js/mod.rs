@@ -27,6 +27,7 @@ mod values;
 pub use child::child_main;
 pub use language::sources::{Sources, beside, locate, module_file};
 pub(crate) use language::test_file;
+pub(crate) use load::load_without_logging;
 pub use load::{LoadError, load, load_sources};
 pub use options::Options;
 pub use process::protocol::{Problem, SUBCOMMAND};

@@ -119,7 +119,8 @@ impl Execute for Session<'_, '_> {
     fn reshape(&mut self, id: &EntityId, state: &Json, shape: u32) -> Result<Json, Failure> {
         self.within_limits(|session| {
             let (exports, before) = session.without_command(state)?;
-            let made = session.prelude.reshape.call((exports, shape, before, id.as_str()));
+            let key = session.module.reshape_key(shape);
+            let made = session.prelude.reshape.call((exports, key, before, id.as_str()));
             let made = made.and_then(|made: Array<'_>| Ok((made.get(0)?, made.get(1)?)));
             let (after, has_returned) = made.map_err(|error| session.engine_failure(error))?;
             let after = session.write(after, Document::State)?;
@@ -423,6 +424,9 @@ impl<'js> Session<'_, 'js> {
             let fault = self.module.fault_at(HandlerFaultKind::Exception, &message, &text(made));
             return Err(Failure::HandlerFailed(fault));
         }
+        let message = rquickjs::String::from_str(self.ctx.clone(), &text(message));
+        let message = message.map_err(|error| self.engine_failure(error))?;
+        let message = self.write(message.into_value(), Document::Response)?;
         let mut rejection = String::from("{\"code\":");
         write_string(&mut rejection, &code);
         if let Some(details) = details {
@@ -430,7 +434,7 @@ impl<'js> Session<'_, 'js> {
             rejection.push_str(details.as_str());
         }
         rejection.push_str(",\"message\":");
-        write_string(&mut rejection, &text(message));
+        rejection.push_str(message.as_str());
         rejection.push('}');
         Ok(Decision::Reject { rejection: Json::trusted(rejection) })
     }

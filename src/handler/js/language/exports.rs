@@ -1,6 +1,7 @@
 //! Reads what a module exports, and says precisely what is wrong with it.
 
 use super::prelude::Prelude;
+use super::reshape::duplicate_name;
 use super::sources::locate;
 use crate::core::ids::{ENTITY_ID_DEFAULT_MAX, ENTITY_ID_LIMIT};
 use crate::core::{CommandName, Creates, Json};
@@ -10,7 +11,7 @@ use crate::handler::js::process::protocol::Problem;
 use crate::handler::js::values::{WriteError, Writer};
 use crate::handler::schema::Schema;
 use rquickjs::object::Filter;
-use rquickjs::{Atom, Coerced, Ctx, Function, Object, Persistent, Value};
+use rquickjs::{Array, Atom, Coerced, Ctx, Function, Object, Persistent, Value};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
@@ -68,6 +69,8 @@ pub struct Exports {
     pub entity_id_max: usize,
     /// As [`crate::handler::Functions::reshape`].
     pub reshape: Vec<String>,
+    /// As [`crate::handler::Handlers::reshape_names`].
+    pub reshape_names: Vec<String>,
     /// The texts of its functions, by their names.
     pub unique: BTreeMap<String, String>,
 }
@@ -86,6 +89,7 @@ pub fn read<'js>(
         state_schema: None,
         entity_id_max: ENTITY_ID_DEFAULT_MAX,
         reshape: Vec::new(),
+        reshape_names: Vec::new(),
         unique: BTreeMap::new(),
     };
     let members = reader.members(namespace, &[]);
@@ -100,7 +104,10 @@ pub fn read<'js>(
             "id" => {
                 exports.entity_id_max = reader.entity_id_max(value).unwrap_or(ENTITY_ID_DEFAULT_MAX)
             }
-            "reshape" => exports.reshape = reader.reshape(value),
+            "reshape" => match value.as_array() {
+                Some(list) => exports.reshape = reader.reshape_list(list),
+                None => (exports.reshape_names, exports.reshape) = reader.reshape_named(value),
+            },
             "unique" => exports.unique = reader.unique(value).unwrap_or_default(),
             other => reader.unknown(
                 &[other],
@@ -332,12 +339,36 @@ impl<'js> Reader<'_, 'js> {
         }
     }
 
-    fn reshape(&mut self, value: &Value<'js>) -> Vec<String> {
-        let mut texts = Vec::new();
-        let Some(list) = value.as_array() else {
-            self.problem(&["reshape"], "must be a list of functions: [(state) => { … }]");
-            return texts;
+    /// The names of the functions and their texts, in order.
+    fn reshape_named(&mut self, value: &Value<'js>) -> (Vec<String>, Vec<String>) {
+        // A `Map` has no properties, and a module namespace sorts them.
+        let is_plain = |it: &&Object<'js>| it.get_prototype().as_ref() == Some(&self.prelude.plain);
+        let Some(object) = value.as_object().filter(is_plain) else {
+            self.problem(
+                &["reshape"],
+                "must be an object of functions: { cents: (state) => { … } }",
+            );
+            return Default::default();
         };
+        if let Some(name) = duplicate_name(self.source) {
+            self.problem(&["reshape", &name], "two functions have this name: rename the new one");
+        }
+        let mut functions = Vec::new();
+        for (name, function) in self.members(object, &["reshape"]) {
+            if name.bytes().all(|byte| byte.is_ascii_digit()) {
+                let message = "a name cannot be a number, because JavaScript reorders such keys";
+                self.problem(&["reshape", &name], message);
+            }
+            match text_of(&function) {
+                Some(text) => functions.push((name, text.split_whitespace().collect::<String>())),
+                None => self.problem(&["reshape", &name], NO_FUNCTION),
+            }
+        }
+        functions.into_iter().unzip()
+    }
+
+    fn reshape_list(&mut self, list: &Array<'js>) -> Vec<String> {
+        let mut texts = Vec::new();
         for (place, function) in list.iter::<Value<'js>>().enumerate() {
             let Some(text) = function.ok().as_ref().and_then(text_of) else {
                 self.problem(&["reshape"], format!("number {} {NO_FUNCTION}", place + 1));

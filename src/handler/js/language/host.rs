@@ -92,7 +92,8 @@ impl Host {
     /// Logs a mistake of a handler, the same one only once while the module is loaded.
     pub fn complain(&self, text: &str) {
         let mut complaints = self.complaints.borrow_mut();
-        if complaints.len() < COMPLAINTS_MAX && complaints.insert(text.to_owned()) {
+        if complaints.len() < COMPLAINTS_MAX && !complaints.contains(text) {
+            complaints.insert(text.to_owned());
             self.say(format!("{ERROR_PREFIX} {}: {text}", self.entity_type));
         }
     }

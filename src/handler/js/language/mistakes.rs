@@ -2,8 +2,9 @@
 //! are used as Numbers.
 //!
 //! Only the handler's own text is looked at, with the names that it gives to parts of state and
-//! request; functions that it calls are not.
+//! request; functions that it calls are not. [`locale`] searches the module and all its imports.
 
+use super::locale;
 use super::module::Module;
 use super::sources::place_of;
 use crate::handler::integers::{Integers, Place};
@@ -73,6 +74,10 @@ pub fn find(
                 message: format!("{name}: `{code}`: {reason}"),
             });
         }
+    }
+    let is_own = |file: &String| file == module.file() || manifest.imports.contains(file);
+    for (file, source) in files.iter().filter(|(file, _)| is_own(file)) {
+        found.extend(locale::find(file, source));
     }
     found.sort();
     found

@@ -44,6 +44,7 @@ type Intrinsics = (
 pub struct Module {
     commands: BTreeMap<CommandName, Command>,
     state_schema: Option<Schema>,
+    reshape_names: Vec<String>,
     unique: Vec<String>,
     prelude: SavedPrelude,
     namespace: Persistent<Object<'static>>,
@@ -98,7 +99,8 @@ impl Module {
             Ok((exports, SavedPrelude::new(&ctx, prelude), namespace, functions, forms))
         });
         let (exports, prelude, namespace, functions, forms) = loaded?;
-        let Exports { commands, state_schema, entity_id_max, reshape, unique } = exports;
+        let Exports { commands, state_schema, entity_id_max, reshape, reshape_names, unique } =
+            exports;
         let reading = commands.iter().filter(|(_, command)| command.reads);
         is_stained.set(false);
         let manifest = Manifest {
@@ -109,6 +111,7 @@ impl Module {
             entity_id_max,
             reads: reading.map(|(name, _)| name.clone()).collect(),
             shape: reshape.len() as u32,
+            reshape_names: reshape_names.clone(),
             functions: Functions { reshape, unique: unique.keys().cloned().collect() },
             unique: name_unique(unique.iter().map(|(name, text)| (name.as_str(), text.as_str()))),
             schemas: Schemas {
@@ -128,6 +131,7 @@ impl Module {
             Module {
                 commands,
                 state_schema,
+                reshape_names,
                 unique: unique.into_keys().collect(),
                 prelude,
                 namespace,
@@ -212,6 +216,11 @@ impl Module {
             self.is_stained.set(true);
         }
         self.namespace.clone().restore(ctx)
+    }
+
+    /// The property of `reshape` that migrates a state of this shape: a name or an index.
+    pub fn reshape_key(&self, shape: u32) -> String {
+        self.reshape_names.get(shape as usize).cloned().unwrap_or_else(|| shape.to_string())
     }
 
     /// The names of the functions of `unique`.

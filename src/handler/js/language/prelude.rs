@@ -2,6 +2,7 @@
 //! functions that run handlers.
 
 use super::host::Host;
+use super::locale;
 use rquickjs::{Ctx, Error, Exception, Function, Object, Persistent};
 use std::rc::Rc;
 
@@ -24,8 +25,14 @@ pub struct Prelude<'js> {
 }
 
 impl<'js> Prelude<'js> {
-    /// Runs the script; `is_dev` has it remember where rejections are made.
+    /// Runs the script; `is_dev` has it remember where rejections are made, and throw on locales.
     pub fn run(ctx: &Ctx<'js>, host: &Rc<Host>, is_dev: bool) -> Result<Prelude<'js>, Error> {
+        if is_dev {
+            locale::throw_on_use(ctx)?;
+        } else {
+            let host = host.clone();
+            locale::log_on_use(ctx, move |message| host.complain(message))?;
+        }
         let prelude: Function<'js> = ctx.eval(PRELUDE)?;
         let dice = host.clone();
         let random = Function::new(ctx.clone(), move |ctx: Ctx<'js>| {

@@ -4,6 +4,7 @@
 use super::evaluate::evaluate;
 use super::fault::{explain, place_in};
 use super::imports::{Imports, Scripts};
+use super::locale;
 use crate::core::Json;
 use crate::handler::integers::Integers;
 use crate::handler::js::process::protocol::Problem;
@@ -101,6 +102,7 @@ impl TestFile {
         runtime.set_loader(imports.clone(), imports.clone());
         let context = Context::full(&runtime).map_err(broken)?;
         let names = context.with(|ctx| {
+            locale::throw_on_use(&ctx).map_err(broken)?;
             offer(&ctx, stage).map_err(broken)?;
             for file in [MODULE, file] {
                 evaluate(&ctx, file, &imports).map_err(|mut problems| {

@@ -109,6 +109,8 @@ pub struct Manifest {
     pub reads: BTreeSet<CommandName>,
     /// As [`crate::handler::Description::shape`].
     pub shape: u32,
+    /// As [`crate::handler::Handlers::reshape_names`].
+    pub reshape_names: Vec<String>,
     /// As [`crate::handler::Description::unique`].
     pub unique: Option<String>,
     /// What tells those functions apart.
