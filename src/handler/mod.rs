@@ -11,8 +11,10 @@ pub mod random;
 pub mod retired;
 mod schema;
 mod schema_errors;
+mod targets;
 
 pub use contract::{
     CommandSchemas, Description, Functions, HandlerSet, Handlers, HandlersUnavailable, Ran, Schemas,
 };
 pub use random::RandomKey;
+pub(crate) use targets::Targets;

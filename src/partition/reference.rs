@@ -12,6 +12,8 @@ use std::collections::HashMap;
 
 /// More than the events of any bundle take together: twice the largest append of any store.
 pub(super) const BUNDLE_BYTES_MAX: usize = 16 << 20;
+/// How many elements or members the insertions of all references may shift.
+const SHIFTS_MAX: usize = 50_000_000;
 
 /// One member of a request, and where it comes from.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -29,7 +31,7 @@ pub struct Reference {
 pub(super) enum FillError {
     /// A reference names nothing, or does not fit the request.
     Invalid(SchemaError),
-    /// The references copy more bytes than allowed.
+    /// The references copy more bytes, or shift more elements, than allowed.
     TooLarge,
 }
 
@@ -39,13 +41,19 @@ pub(super) struct Filler {
     request_bytes_max: usize,
     /// How many bytes the references of all remaining requests may copy.
     bytes_left: usize,
+    shifts_left: usize,
     /// By the address of the response. Holding the response keeps that address unique.
     finders: HashMap<usize, (Json, Finder)>,
 }
 
 impl Filler {
     pub fn new(request_bytes_max: usize, total_bytes_max: usize) -> Filler {
-        Filler { request_bytes_max, bytes_left: total_bytes_max, finders: HashMap::new() }
+        Filler {
+            request_bytes_max,
+            bytes_left: total_bytes_max,
+            shifts_left: SHIFTS_MAX,
+            finders: HashMap::new(),
+        }
     }
 
     /// The request with the values of all references.
@@ -84,8 +92,11 @@ impl Filler {
             FillError::Invalid(SchemaError { pointer, message: error.to_string() })
         };
         let mut draft = Draft::new(&request).map_err(invalid)?;
-        draft.apply(&Json::trusted(patch)).map_err(invalid)?;
-        Ok(draft.text())
+        match draft.apply_within(&Json::trusted(patch), &mut self.shifts_left) {
+            Ok(()) => Ok(draft.text()),
+            Err(_) if self.shifts_left == 0 => Err(FillError::TooLarge),
+            Err(error) => Err(invalid(error)),
+        }
     }
 
     fn find<'r>(&mut self, response: &'r Json, pointer: &str) -> Option<&'r str> {
@@ -106,7 +117,7 @@ pub fn fill<'r>(
         FillError::Invalid(error) => error,
         FillError::TooLarge => SchemaError {
             pointer: String::new(),
-            message: format!("the references copy more than {BUNDLE_BYTES_MAX} bytes"),
+            message: "the references copy or move too much data".into(),
         },
     })
 }

@@ -22,6 +22,8 @@ use futures_util::future::join_all;
 use serde_json::value::RawValue;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// The folder in which wrappers find the modules.
 const FOLDER: &str = "views/";
@@ -178,7 +180,12 @@ pub async fn load_sources(
         let unwrapped = |warning: &String| warning.replacen(&wrapped_folder, &folder, 1);
         let warnings: Vec<String> = handlers.warnings().iter().map(unwrapped).collect();
         warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
-        let map = Arc::new(JsMap { handlers, definition: definition.clone(), warnings });
+        let map = Arc::new(JsMap {
+            handlers,
+            definition: definition.clone(),
+            warnings,
+            chunk_events_max: EVENTS_MAX.into(),
+        });
         modules.push(Module { name, definition, version, code: Some(own.needed()), map });
     }
     if problems.is_empty() { Ok(modules) } else { Err(LoadError::Sources(problems)) }
@@ -258,6 +265,8 @@ struct JsMap {
     handlers: Arc<dyn Handlers>,
     definition: Arc<Definition>,
     warnings: Vec<String>,
+    /// Lowered while changes are large, so that few events are mapped in vain.
+    chunk_events_max: AtomicUsize,
 }
 
 #[async_trait]
@@ -272,7 +281,7 @@ impl Map for JsMap {
 
     async fn map_prefix(&self, entries: &[Arc<Entry>]) -> Result<Mapped, HandlersUnavailable> {
         let (mut mapped, mut bytes) = (Vec::with_capacity(entries.len()), 0);
-        for chunks in chunks(entries).chunks(COMMANDS_MAX) {
+        for chunks in chunks(entries, self.chunk_events_max.load(Relaxed)).chunks(COMMANDS_MAX) {
             let results = join_all(chunks.iter().map(|chunk| self.map_chunk(chunk))).await;
             for (chunk, result) in chunks.iter().zip(results) {
                 let result = result?;
@@ -289,11 +298,14 @@ impl Map for JsMap {
                     bytes += text_bytes + changes.as_ref().map_or(0, Vec::len) * CHANGE_OVERHEAD;
                     mapped.push(changes);
                     if bytes > CHANGES_BYTES_MAX {
+                        let fitting = mapped.len() / (2 * COMMANDS_MAX);
+                        self.chunk_events_max.store(fitting.clamp(1, EVENTS_MAX), Relaxed);
                         return Ok(mapped);
                     }
                 }
             }
         }
+        self.chunk_events_max.store(EVENTS_MAX, Relaxed);
         Ok(mapped)
     }
 
@@ -310,7 +322,7 @@ fn split(result: &Result<Json, String>, count: usize) -> Result<Vec<&RawValue>, 
 }
 
 /// Cuts events into as many as one command maps.
-fn chunks(entries: &[Arc<Entry>]) -> Vec<&[Arc<Entry>]> {
+fn chunks(entries: &[Arc<Entry>], events_max: usize) -> Vec<&[Arc<Entry>]> {
     let (mut chunks, mut rest) = (Vec::new(), entries);
     while !rest.is_empty() {
         let mut bytes = 0;
@@ -319,7 +331,7 @@ fn chunks(entries: &[Arc<Entry>]) -> Vec<&[Arc<Entry>]> {
             bytes < EVENTS_BYTES_MAX
         };
         let (chunk, after) =
-            rest.split_at(rest.iter().take(EVENTS_MAX).take_while(fits).count().max(1));
+            rest.split_at(rest.iter().take(events_max).take_while(fits).count().max(1));
         chunks.push(chunk);
         rest = after;
     }

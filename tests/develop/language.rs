@@ -60,7 +60,7 @@ fn a_locale_fails_in_tests() {
         });";
     project.write("entities/tests/thing.js", tests);
     let printed = project.run(&["test"], 1);
-    has(&printed, &["TypeError: localeCompare ignores", "1 passed", "22 failed"]);
+    has(&printed, &["TypeError: localeCompare ignores", "1 test passed, 22 failed"]);
 }
 
 #[tokio::test]
@@ -99,5 +99,5 @@ fn tests_run_named_migrations_in_order() {
           thing.is({ n });
         });";
     let project = Project::with(&[("entities/thing.js", module), ("entities/tests/a.js", tests)]);
-    has(&project.run(&["test"], 0), &["3 passed"]);
+    has(&project.run(&["test"], 0), &["3 tests passed"]);
 }

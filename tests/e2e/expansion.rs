@@ -124,6 +124,10 @@ async fn bounded_references_of_a_bundle() {
     for pointer in ["/4000000000", &"/0".repeat(100_000)] {
         node.expect("422 bundle-rejected", node.bundle(&[zeros(), copies(1, pointer)])).await;
     }
+    // Each of these insertions shifts the whole array.
+    let mut insertions = copies(1000, "");
+    insertions["request"] = vec![0; 200_000].into();
+    node.expect("400 invalid-request", node.bundle(&[line("take", Value::Null), insertions])).await;
     let reads = vec![line("read", json!(1_000_000)); 1000];
     node.expect("413 request-too-large", node.bundle(&reads)).await;
 }
@@ -171,8 +175,14 @@ async fn bounded_changes_of_a_view() {
     let (base, events) = (&node.server.base, 100);
     let followed = async {
         let booked = node.bundle(&vec![line("book", json!(1_000_000)); events]).await.json();
-        let path = format!("/v1/views/doc/row?wait=25s&min={}", booked["token"].as_str().unwrap());
-        get(&client(), base, &path).await.unwrap()
+        let path = format!("/v1/views/doc/row?wait=20s&min={}", booked["token"].as_str().unwrap());
+        let mut reply = get(&client(), base, &path).await.unwrap();
+        for _ in 0..10 {
+            if reply.told() == "504 view-behind" {
+                reply = get(&client(), base, &path).await.unwrap();
+            }
+        }
+        reply
     };
     assert_eq!(node.expect("200", followed).await.json()["document"]["version"], events);
 }

@@ -7,6 +7,10 @@ use rquickjs::object::Filter;
 use rquickjs::{Atom, Coerced, Error, Function, Object, Type, Value};
 use std::fmt;
 
+/// Where the last string of a document must end if [`Writer::bytes_max`] is lower. Up to here, the
+/// check of the whole event reports the size, and a command that only reads succeeds.
+const LAST_STRING_END_MAX: usize = 8 << 20;
+
 /// Why a value could not be written.
 #[derive(Debug)]
 pub enum WriteError {
@@ -134,11 +138,12 @@ impl<'js> Writer<'_, 'js> {
 
     /// Checks the length before the copy, and again after it because of escapes.
     fn string(&mut self, text: &str) -> Written<()> {
-        if self.out.len() + text.len() > self.bytes_max {
+        let bytes_max = self.bytes_max.max(LAST_STRING_END_MAX);
+        if self.out.len() + text.len() > bytes_max {
             return Err(WriteError::TooLarge);
         }
         write_string(self.out, text);
-        if self.out.len() > self.bytes_max { Err(WriteError::TooLarge) } else { Ok(()) }
+        if self.out.len() > bytes_max { Err(WriteError::TooLarge) } else { Ok(()) }
     }
 
     fn big_int(&mut self, value: Value<'js>) -> Written<()> {
