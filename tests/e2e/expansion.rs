@@ -127,7 +127,7 @@ async fn bounded_references_of_a_bundle() {
     // Each of these insertions shifts the whole array.
     let mut insertions = copies(1000, "");
     insertions["request"] = vec![0; 200_000].into();
-    node.expect("400 invalid-request", node.bundle(&[line("take", Value::Null), insertions])).await;
+    node.expect("422 bundle-rejected", node.bundle(&[line("take", Value::Null), insertions])).await;
     let reads = vec![line("read", json!(1_000_000)); 1000];
     node.expect("413 request-too-large", node.bundle(&reads)).await;
 }
