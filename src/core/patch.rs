@@ -124,6 +124,16 @@ impl Draft {
 
     /// Applies a patch. Where it does not fit, the draft is of no more use.
     pub fn apply(&mut self, patch: &Json) -> Result<(), PatchError> {
+        self.apply_within(patch, &mut { usize::MAX })
+    }
+
+    /// As [`Draft::apply`], for a patch from a caller. An insertion shifts all later elements or
+    /// members, so many insertions take quadratic time; fails once `shifts_left` is used up.
+    pub(crate) fn apply_within(
+        &mut self,
+        patch: &Json,
+        shifts_left: &mut usize,
+    ) -> Result<(), PatchError> {
         let operations: Vec<Operation<'_>> = serde_json::from_str(patch.as_str()).map_err(error)?;
         if operations.is_empty() {
             return Ok(());
@@ -138,12 +148,16 @@ impl Draft {
                 let start = value.get().as_ptr() as usize - patch.as_str().as_ptr() as usize;
                 source.part(&(start..start + value.get().len()))
             });
-            self.change(op, &path, value)?;
+            *shifts_left = shifts_left.saturating_sub(self.change(op, &path, value)?);
+            if *shifts_left == 0 {
+                return Err(error("too many insertions into large arrays or objects"));
+            }
         }
         Ok(())
     }
 
-    fn change(&mut self, op: Kind, path: &str, value: Option<Span>) -> Result<(), PatchError> {
+    /// Returns how many elements or members an insertion has shifted.
+    fn change(&mut self, op: Kind, path: &str, value: Option<Span>) -> Result<usize, PatchError> {
         let Draft { texts, root } = self;
         let missing = || PatchError(format!("there is nothing at {path:?}"));
         let value = match (op, value) {
@@ -159,7 +173,7 @@ impl Draft {
         }
         let Some((last, way)) = names.split_last() else {
             *root = Node::Text(value.ok_or_else(missing)?);
-            return Ok(());
+            return Ok(0);
         };
         let mut node = root;
         for name in way {
@@ -176,6 +190,7 @@ impl Draft {
                     index(last).filter(|at| *at <= elements.len()).ok_or_else(missing)?
                 };
                 elements.insert(at, Node::Text(value));
+                return Ok(elements.len() - 1 - at);
             }
             (Nested::Object(members), Kind::Add, Some(value)) => match find(texts, members, last) {
                 Ok(at) => members[at].1 = Node::Text(value),
@@ -183,6 +198,7 @@ impl Draft {
                     let mut literal = String::with_capacity(last.len() + 2);
                     write_string(&mut literal, last);
                     members.insert(at, (texts.add(Json::trusted(literal))?, Node::Text(value)));
+                    return Ok(members.len() - 1 - at);
                 }
             },
             (nested, _, Some(value)) => {
@@ -195,7 +211,7 @@ impl Draft {
                 drop(members.remove(find(texts, members, last).map_err(|_| missing())?))
             }
         }
-        Ok(())
+        Ok(0)
     }
 
     /// The document as it is now.

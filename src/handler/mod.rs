@@ -10,6 +10,7 @@ mod path;
 pub mod random;
 pub mod retired;
 mod schema;
+mod schema_errors;
 mod targets;
 
 pub use contract::{

@@ -128,11 +128,15 @@ export interface Command<State, Request, Response, Given = State> {
   handle: (state: Given, request: Request, context: Context<State>) => Response;
 }
 
-/** For `export const reshape`. Each function has a state of an earlier shape. */
-export type Reshape = ((
-  state: any,
-  context: { readonly entityId: string; replaceState(state: unknown): void },
-) => unknown)[];
+/** For `export const reshape`: migrations by name, in order. Each gets a state of an earlier shape. */
+export type Reshape = { [name: string]: Reshape.Migration } | Reshape.Migration[];
+
+export declare namespace Reshape {
+  type Migration = (
+    state: any,
+    context: { readonly entityId: string; replaceState(state: unknown): void },
+  ) => unknown;
+}
 
 /** An accepted command, as `map` of a view gets it. */
 export interface Accepted<Type, Name, Request, Response, State> {

@@ -346,10 +346,10 @@
   const holds = (value, part) => value === part || (isObject(value) && ownKeys(value).some((key) => holds(value[key], part)));
 
   // Runs one function of `reshape`: [the state, whether it returned an object that is no part of that].
-  const reshape = (exports, shape, state, entityId) => {
+  const reshape = (exports, key, state, entityId) => {
     now = undefined;
     const context = freeze({ entityId, replaceState: (value) => void (state = value) });
-    const returned = apply(exports.reshape[shape], undefined, [state, context]);
+    const returned = apply(exports.reshape[key], undefined, [state, context]);
     return [state, isObject(returned) && !holds(state, returned)];
   };
 
