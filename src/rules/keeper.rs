@@ -115,7 +115,7 @@ impl Keeper {
                 Standing::Behind(own) => {
                     warnings.push(format!(
                         "{entity_type}: this node's code is not served, since newer code has another \
-                         reshape or unique; to put it in force all the same, change its file"
+                         reshape or unique; to activate it anyway, change its file"
                     ));
                     served.insert(entity_type.clone(), self.instead_of(handlers, &rules).await?);
                     all.insert(entity_type.clone(), Own { handlers: handlers.clone(), ..own });

@@ -19,7 +19,7 @@ function inTwoParts(name) {
 }
 
 /** @type {Reshape} */
-export const reshape = [(state) => { state.name = inTwoParts(state.name); }];
+export const reshape = { splitName: (state) => { state.name = inTwoParts(state.name); } };
 /** @type {Customer.Unique} */
 export const unique = { email: (state) => state.email.toLowerCase() };
 

@@ -20,7 +20,7 @@ export const state = {
 };
 
 /** @type {Reshape} */
-export const reshape = [(state) => { state.currency = "EUR"; }];
+export const reshape = { currency: (state) => { state.currency = "EUR"; } };
 
 /** @type {(state: Order.State) => void} */
 function mustBeReserved({ status }) {
