@@ -105,8 +105,10 @@ impl Reader {
     pub fn next(&mut self) -> anyhow::Result<Option<Line>> {
         loop {
             read_line(&mut self.lines, &mut self.line)?;
-            ensure!(self.line.ends_with(b"\n"), CUT_OFF);
             self.number += 1;
+            let is_within_limit = (self.line.len() as u64) < LINE_BYTES_MAX;
+            ensure!(is_within_limit, "line {} is longer than 256 MiB", self.number);
+            ensure!(self.line.ends_with(b"\n"), CUT_OFF);
             if self.line.starts_with(b"{\"events\":") {
                 return self.end().map(|()| None);
             }
