@@ -152,8 +152,9 @@ async fn a_timer_that_cannot_run_fails_its_command_and_no_other() {
     }
 
     // In one batch, every other command counts and then fails.
-    let tasks =
-        |at: u64| timer("seat", "s", "expire", if at % 2 == 0 { json!([]) } else { json!(1) });
+    let tasks = |at: u64| {
+        timer("seat", "s", "expire", if at.is_multiple_of(2) { json!([]) } else { json!(1) })
+    };
     let lines: String = (0..40).map(|at| format!("{}\n", line("a", "count", tasks(at)))).collect();
     let answers = bells.post("commands", "application/x-ndjson", lines).await.body;
     assert_eq!(answers.matches("does not fit the schema").count(), 20, "{answers}");
