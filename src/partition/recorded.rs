@@ -86,7 +86,8 @@ impl Group {
                 break;
             }
             // It may have been committed between two looks; what was seen of it then is all to be
-            // seen in the next.
+            // seen in the next. The events may be large, so they are not held twice.
+            found.clear();
             found = self.find(&wanted).await?;
         }
         let recorded = (0..self.bundles.len()).map(|bundle| {
