@@ -363,7 +363,7 @@ fn what_a_module_may_keep_is_found() {
     let mut wrong = Vec::new();
     for (source, reason) in KEEPING {
         let (module, found) = load_source(source);
-        let count = |n: u32| format!("[true,{n},{{}},null,false,null]");
+        let count = |n: u32| format!("[true,{n},{{}},null,false,null,null,false]");
         if !found.as_ref().is_some_and(|found| found.contains(reason)) {
             wrong.push(format!("{source}\n   expected {reason}, got {found:?}"));
         }
@@ -382,8 +382,9 @@ fn what_a_module_may_keep_is_found() {
 fn a_handler_of_the_engine_may_change_its_command() {
     let (module, found) = load_source("const commands = { hit: { handle: [].push } };");
     assert!(found.is_some_and(|found| found.contains("takes a member")));
-    let lengths =
-        |lengths: [u32; 2]| lengths.map(|length| format!("[true,{length},{{}},null,false,null]"));
+    let lengths = |lengths: [u32; 2]| {
+        lengths.map(|length| format!("[true,{length},{{}},null,false,null,null,false]"))
+    };
     assert_eq!(answers(&module, true), lengths([3, 6]));
     assert_eq!(answers(&module, false), lengths([3, 3]));
 }
