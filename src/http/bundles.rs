@@ -232,7 +232,7 @@ fn failed(
         }
         BundleError::TooLarge => Problem::new(
             Code::RequestTooLarge,
-            "the events of the bundle are together more than the database takes at once; nothing happened",
+            "the bundle is too large: its events, its responses or the values that `from` copies exceed the limit; nothing happened",
         ),
         BundleError::TimedOut { limit } => Problem::bundle_timeout(limit),
         BundleError::Whole(error) => {

@@ -349,10 +349,20 @@ impl Log {
         entity_type: &EntityType,
         commands: &[(EntityId, CommandId)],
     ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
+        self.find_within(entity_type, commands, usize::MAX).await
+    }
+
+    /// The same, with the limit of [`crate::store::EventStore::find_within`].
+    pub(crate) async fn find_within(
+        &self,
+        entity_type: &EntityType,
+        commands: &[(EntityId, CommandId)],
+        bytes_max: usize,
+    ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
         let read_start = self.read_start();
         let found = self
             .durably(
-                || self.store().find(entity_type, commands),
+                || self.store().find(entity_type, commands, bytes_max),
                 |found| found.iter().all(Option::is_none),
             )
             .await?;

@@ -251,26 +251,32 @@ impl Rows {
         &self,
         entity_type: &EntityType,
         commands: &[(EntityId, CommandId)],
+        bytes_max: usize,
     ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
-        self.steadily(|| self.find_once(entity_type, commands)).await
+        self.steadily(|| self.find_once(entity_type, commands, bytes_max)).await
     }
 
     async fn find_once(
         &self,
         entity_type: &EntityType,
         commands: &[(EntityId, CommandId)],
+        bytes_max: usize,
     ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
-        let mut found = self.store.find(entity_type, commands).await?;
+        let mut found = self.store.find_within(entity_type, commands, bytes_max).await?;
         let Some(archive) = self.archive.as_ref().filter(|_| found.iter().any(Option::is_none))
         else {
             return Ok(found);
         };
         // After the look at the table: rows go from there to files.
-        let known = archive.refresh().await?;
+        let (known, mut bytes) = (archive.refresh().await?, 0);
         for ((id, command_id), found) in
             commands.iter().zip(&mut found).filter(|(_, found)| found.is_none())
         {
             *found = archive.find(&known, &self.partition(entity_type, id), id, command_id).await?;
+            bytes += found.as_ref().map_or(0, |stored| stored.event.weight());
+            if bytes > bytes_max && commands.len() > 1 {
+                return Err(StoreError::TooLarge);
+            }
         }
         Ok(found)
     }

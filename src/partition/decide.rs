@@ -16,7 +16,7 @@ use super::handlers::HandlersInForce;
 use super::metrics;
 use super::queue::Envelope;
 use super::run::{PendingChunk, Run};
-use super::shared::PartitionContext;
+use super::shared::{PartitionContext, RECORDED_BYTES_MAX};
 use super::state_encoder::EntityChange;
 use crate::core::{Answer, EntityId, Event, LoadedEntity, Outcome, Replay, State, StoredEvent};
 use crate::log::ReadStart;
@@ -193,6 +193,7 @@ impl PartitionContext {
     }
 
     /// Gives those of the commands that are recorded already their answers; whether there were any.
+    /// If these are too large to load at once, later commands go to the next batch.
     /// `own` are the events that an append of unknown outcome may have left there.
     async fn answer_recorded(
         &self,
@@ -201,8 +202,21 @@ impl PartitionContext {
         own: &[Event],
     ) -> Result<bool, CommandError> {
         let (read_start, keys) = (self.shared.log.read_start(), batch.keys(indices));
-        let found = if keys.is_empty() { Vec::new() } else { self.find(&keys).await? };
-        Ok(self.take_recorded(batch, indices, (read_start, found), own))
+        // A command whose own append may have landed must not wait as if it had not been tried.
+        let bytes_max = if own.is_empty() { RECORDED_BYTES_MAX } else { usize::MAX };
+        let mut count = keys.len();
+        let found = loop {
+            if count == 0 {
+                break Vec::new();
+            }
+            match self.find_within(&keys[..count], bytes_max).await? {
+                Some(found) => break found,
+                None => count = count.div_ceil(4),
+            }
+        };
+        let any_found = self.take_recorded(batch, &indices[..count], (read_start, found), own);
+        let rest = indices.get(count).map(|first| batch.put_off_from(*first));
+        Ok(any_found || rest.is_some())
     }
 
     /// Takes what was found since the start of a read.
@@ -254,7 +268,11 @@ impl PartitionContext {
             if !keys.is_empty() {
                 match timeout_at(
                     batch.deadline(),
-                    self.shared.log.find(&self.partition.entity_type, &keys),
+                    self.shared.log.find_within(
+                        &self.partition.entity_type,
+                        &keys,
+                        RECORDED_BYTES_MAX,
+                    ),
                 )
                 .await
                 {

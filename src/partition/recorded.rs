@@ -11,6 +11,7 @@ use super::bundle_run::LeftOut;
 use super::command::{BundleError, Bundled, CommandError, Refusal};
 use super::group::Group;
 use super::reference::BUNDLE_BYTES_MAX;
+use super::shared::RECORDED_BYTES_MAX;
 use crate::core::{
     Answer, CommandId, EntityId, EntityType, EventOutcome, Failure, Json, LoadedEntity, Partition,
     StoredEvent,
@@ -20,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// How many command ids of one bundle a lookup has. Each may find an event of several megabytes.
+/// How many command ids of one bundle a lookup has if their events are too large to load at once.
 const LOOKUP_COMMANDS_MAX: usize = 8;
 
 impl Group {
@@ -104,12 +105,26 @@ impl Group {
     }
 
     /// The events that their commands made, durable, by the numbers of the plan's commands.
-    ///
-    /// Events that are too large to be those of one bundle were recorded separately. The lookup of
-    /// that bundle stops there, so it is refused like any that reuses some command ids.
     async fn find(
         &self,
         wanted: impl Fn(usize) -> bool,
+    ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
+        match self.find_in_parts(&wanted, usize::MAX, RECORDED_BYTES_MAX).await {
+            Err(StoreError::TooLarge) => {}
+            found => return found,
+        }
+        self.find_in_parts(&wanted, LOOKUP_COMMANDS_MAX, usize::MAX).await
+    }
+
+    /// Each lookup has at most so many commands of one bundle, and so many bytes.
+    ///
+    /// Events that are too large to be those of one bundle were recorded separately. The lookup of
+    /// that bundle stops there, so it is refused like any that reuses some command ids.
+    async fn find_in_parts(
+        &self,
+        wanted: &impl Fn(usize) -> bool,
+        commands_max: usize,
+        bytes_max: usize,
     ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
         let mut found = vec![None; self.plan.commands.len()];
         let mut lookups: BTreeMap<(usize, &EntityType), Vec<usize>> = BTreeMap::new();
@@ -120,7 +135,7 @@ impl Group {
             // there.
             let may_be_there = of.is_unknown || of.may_have_landed || !command.is_fresh_id;
             if !reads && wanted(*bundle) && !of.is_told() && may_be_there {
-                lookups.entry((index / LOOKUP_COMMANDS_MAX, entity_type)).or_default().push(number);
+                lookups.entry((index / commands_max, entity_type)).or_default().push(number);
             }
         }
         let bundle_of = |number: usize| self.plan.commands[number].bundle;
@@ -131,8 +146,9 @@ impl Group {
                 continue;
             }
             let keys: Vec<_> = numbers.iter().map(|number| self.key(*number)).collect();
-            for (number, event) in
-                numbers.into_iter().zip(self.inner.shared.log.find(entity_type, &keys).await?)
+            for (number, event) in numbers
+                .into_iter()
+                .zip(self.inner.shared.log.find_within(entity_type, &keys, bytes_max).await?)
             {
                 bytes[bundle_of(number)] += event.as_ref().map_or(0, |one| one.event.weight());
                 found[number] = event;

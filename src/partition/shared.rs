@@ -32,6 +32,8 @@ const BACKOFF_SHORT: Duration = Duration::from_millis(40);
 /// The most bytes of states that one batch reads, and that large batches of all partitions work on
 /// at the same time. One entity's state may be larger.
 pub(super) const STATES_BYTES_MAX: usize = 8 << 20;
+/// The most bytes of recorded events that one lookup loads: more than any one append has.
+pub(super) const RECORDED_BYTES_MAX: usize = 12 << 20;
 /// From how many bytes of states on a batch is large.
 pub(super) const LARGE_MIN: usize = 256 << 10;
 /// How long a batch waits for its share, and how long it keeps it: whoever is held up holds up
@@ -210,6 +212,20 @@ impl PartitionContext {
         commands: &[(EntityId, CommandId)],
     ) -> Result<Vec<Option<StoredEvent>>, CommandError> {
         self.read(|| self.shared.log.find(&self.partition.entity_type, commands).boxed()).await
+    }
+
+    /// The same for several commands; none if their events take more than `bytes_max`.
+    pub async fn find_within(
+        &self,
+        commands: &[(EntityId, CommandId)],
+        bytes_max: usize,
+    ) -> Result<Option<Vec<Option<StoredEvent>>>, CommandError> {
+        let (log, entity_type) = (&self.shared.log, &self.partition.entity_type);
+        let if_within = |found| match found {
+            Err(StoreError::TooLarge) => Ok(None),
+            found => Result::map(found, Some),
+        };
+        self.read(|| log.find_within(entity_type, commands, bytes_max).map(if_within).boxed()).await
     }
 
     /// Takes the share for so many bytes of states. Where it does not wait, there may be none left

@@ -231,6 +231,17 @@ pub trait EventStore: Send + Sync + 'static {
         commands: &[(EntityId, CommandId)],
     ) -> Result<Vec<Option<StoredEvent>>, StoreError>;
 
+    /// As [`EventStore::find`]. May fail with [`StoreError::TooLarge`] if several events take more
+    /// than `bytes_max` together, in order not to load them.
+    async fn find_within(
+        &self,
+        entity_type: &EntityType,
+        commands: &[(EntityId, CommandId)],
+        _bytes_max: usize,
+    ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
+        self.find(entity_type, commands).await
+    }
+
     /// An entity's events above a version, in the order of their versions: at most `limit`, ending
     /// with the one that reaches `bytes_max` (by [`Event::weight`]), so at least one comes where
     /// there is one.

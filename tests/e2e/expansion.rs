@@ -153,6 +153,29 @@ async fn bounded_bundles_that_reuse_command_ids() {
 }
 
 #[tokio::test]
+async fn bounded_retries_of_commands_with_large_responses() {
+    let node = Capped::start();
+    let lines = |bytes: usize| -> String {
+        let with_id = |id: usize| {
+            let mut command = line("write", json!(bytes));
+            command["command_id"] = format!("k{id}").into();
+            format!("{command}\n")
+        };
+        (0..200).map(with_id).collect()
+    };
+    let stream = async |lines: String| {
+        let request = client().post(format!("{}/v1/commands", node.server.base));
+        send(request.header("content-type", "application/x-ndjson").body(lines)).await.unwrap()
+    };
+    for id in 0..200 {
+        assert_eq!(node.command("write", &format!("k{id}"), json!(1_000_000)).await.status, 200);
+    }
+    // Their new responses would be tiny, so all of them share one batch.
+    let replayed = node.expect("200", stream(lines(1))).await.body;
+    assert_eq!(replayed.lines().filter(|line| line.len() > 1_000_000).count(), 200);
+}
+
+#[tokio::test]
 async fn bounded_results_of_handlers() {
     let node = Capped::start();
     for (name, request, expected) in [

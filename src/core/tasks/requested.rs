@@ -3,9 +3,8 @@
 use super::firing::Firing;
 use super::names::{ALL, check_length, generated_name};
 use super::options::{changes, check};
-use crate::core::batch::Call;
 use crate::core::json::write_string;
-use crate::core::{CommandName, EntityType, Json};
+use crate::core::{CommandId, CommandName, EntityId, EntityType, Json};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
@@ -24,8 +23,9 @@ impl Requested {
     /// Names the unnamed calls and validates all tasks. `writes` is as for [`check`].
     pub fn into_field(
         self,
-        entity_type: &EntityType,
-        call: &Call<'_>,
+        (entity_type, entity_id): (&EntityType, &EntityId),
+        command_id: &CommandId,
+        now: i64,
         writes: impl Fn(&CommandName) -> bool,
     ) -> Result<Option<Json>, String> {
         let mut tasks = self.named;
@@ -34,18 +34,18 @@ impl Requested {
                 serde_json::from_str(unnamed.as_str()).map_err(|error| error.to_string())?;
             // The name goes into the webhook id, so it must survive a lost commit. The id of a
             // fired command does not: it holds a version and a time.
-            let cause = match Firing::of(call.command_id) {
+            let cause = match Firing::of(command_id) {
                 Some(firing) => format!("fired {}", firing.origin),
-                None => call.command_id.to_string(),
+                None => command_id.to_string(),
             };
             let named = calls.iter().enumerate();
             let named = named.map(|(index, options)| (generated_name(&cause, index), *options));
             tasks = Some(with(tasks.as_ref(), named)?);
         }
         if let Some(tasks) = &tasks {
-            check(tasks, entity_type, call.now, writes)?;
+            check(tasks, entity_type, now, writes)?;
             for (name, _) in changes(tasks) {
-                check_length(entity_type, call.entity_id, &name)?;
+                check_length(entity_type, entity_id, &name)?;
             }
         }
         if self.cancels_all {

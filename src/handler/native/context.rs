@@ -41,7 +41,7 @@ impl<'a> Context<'a> {
             unnamed: (!calls.is_empty()).then(|| Json::trusted(format!("[{}]", calls.join(",")))),
             cancels_all: self.cancels_all.get(),
         };
-        requested.into_field(entity_type, &self.call, writes)
+        requested.into_field((entity_type, self.entity_id()), self.command_id(), self.now(), writes)
     }
 
     /// The entity.

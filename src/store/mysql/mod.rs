@@ -22,6 +22,7 @@ mod failures;
 mod fence;
 mod findings;
 mod guards;
+mod lease;
 mod migrate;
 mod open;
 mod over_shards;

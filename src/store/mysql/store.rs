@@ -16,16 +16,12 @@ use super::statement::{Sight, Statement};
 use crate::core::tasks::Firing;
 use crate::core::{
     CommandId, EntityId, EntityType, Event, LogIdentity, Partition, Place, ShardCount, ShardId,
-    StoredEvent, Term, Version,
+    StoredEvent, Version,
 };
-use crate::store::error::{
-    AppendError, OpenError, StoreError, mysql_is_duplicate_key, mysql_is_killed,
-};
-use crate::store::lease::{read_member, write_member};
+use crate::store::error::{AppendError, OpenError, StoreError, mysql_is_killed};
 use crate::store::{
     Cells as TextCells, Content, Dialect, EVENT_COLUMNS, End, EventStore, FIRST_READ, Findings,
-    Heads, KeptState, Lease, LeaseStore, Listing, LogNow, Options, ServerPin, Sql, SqlStore, Store,
-    next_read,
+    Heads, KeptState, Listing, LogNow, Options, ServerPin, Sql, SqlStore, Store, next_read,
 };
 use async_trait::async_trait;
 use mysql_async::Row;
@@ -338,10 +334,21 @@ impl EventStore for MysqlStore {
         entity_type: &EntityType,
         commands: &[(EntityId, CommandId)],
     ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
-        let mut found = HashMap::with_capacity(commands.len());
+        self.find_within(entity_type, commands, usize::MAX).await
+    }
+
+    async fn find_within(
+        &self,
+        entity_type: &EntityType,
+        commands: &[(EntityId, CommandId)],
+        bytes_max: usize,
+    ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
+        let (mut found, mut bytes_left) = (HashMap::with_capacity(commands.len()), bytes_max);
         for chunk in commands.chunks(CHUNK) {
-            for row in self.rows(statement::find(entity_type, chunk, self.sight())).await? {
+            let statement = statement::find(entity_type, chunk, self.sight());
+            for row in self.rows_within(statement, commands.len(), bytes_left).await? {
                 let stored = Cells::new(row).event()?;
+                bytes_left = bytes_left.saturating_sub(stored.event.weight());
                 found.insert(
                     (stored.event.entity_id.clone(), stored.event.command_id.clone()),
                     stored,
@@ -553,42 +560,6 @@ impl EventStore for MysqlStore {
         self.barrier
             .pass(|slot| async move { self.rows(statement::barrier(slot)).await.map(|_| ()) })
             .await
-    }
-}
-
-#[async_trait]
-impl LeaseStore for MysqlStore {
-    async fn lease(&self) -> Result<Option<Lease>, StoreError> {
-        let rows = self
-            .pool
-            .query(b"SELECT holder, member, term, beat FROM quokka_lease WHERE id = 1")
-            .await
-            .map_err(read_error)?;
-        let Some(row) = rows.into_iter().next() else { return Ok(None) };
-        let mut cells = Cells::new(row);
-        let holder = cells.text_or_null("holder")?.map(|holder| holder.to_string());
-        let member = read_member(&cells.text("member")?)?;
-        Ok(Some(Lease {
-            holder,
-            member,
-            term: Term(cells.number("term")?),
-            beat: cells.number("beat")?,
-        }))
-    }
-
-    async fn swap_lease(&self, seen: Option<&Lease>, next: &Lease) -> Result<bool, StoreError> {
-        match self
-            .pool
-            .query(statement::swap_lease(seen, next, &write_member(&next.member)?).as_bytes())
-            .await
-        {
-            Ok(_) => {}
-            Err(Failure::Sent(error)) if mysql_is_duplicate_key(&error) => return Ok(false),
-            Err(failure) => return Err(read_error(failure)),
-        }
-        // Only this process writes itself as holder, so the row as it is now shows whether the swap
-        // happened.
-        Ok(self.lease().await?.as_ref() == Some(next))
     }
 }
 

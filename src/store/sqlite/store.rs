@@ -309,16 +309,29 @@ impl EventStore for SqliteStore {
         entity_type: &EntityType,
         commands: &[(EntityId, CommandId)],
     ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
+        self.find_within(entity_type, commands, usize::MAX).await
+    }
+
+    async fn find_within(
+        &self,
+        entity_type: &EntityType,
+        commands: &[(EntityId, CommandId)],
+        bytes_max: usize,
+    ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
         let sql = format!(
             "{SELECT_WITHOUT_STATE} FROM {} WHERE entity_id = ?1 AND command_id = ?2",
             table(entity_type)
         );
         let commands = commands.to_vec();
         let read = move |connection: &Connection| {
-            commands
-                .iter()
-                .map(|(id, command)| one(connection, &sql, [id.as_str(), command.as_str()], event))
-                .collect()
+            let (mut found, mut bytes) = (Vec::with_capacity(commands.len()), 0);
+            for (id, command) in &commands {
+                let stored = one(connection, &sql, [id.as_str(), command.as_str()], event)?;
+                bytes += stored.as_ref().map_or(0, |stored| stored.event.weight());
+                check_within(bytes, bytes_max, commands.len())?;
+                found.push(stored);
+            }
+            Ok(found)
         };
         self.readers.read(read).await
     }

@@ -270,7 +270,12 @@ impl<'js> Session<'_, 'js> {
         let (named, unnamed) = (write(&accepted.tasks)?, write(&accepted.unnamed_calls)?);
         let writes = |name: &CommandName| self.module.command(name).is_some_and(|one| !one.reads);
         Requested { named, unnamed, cancels_all: accepted.cancels_all }
-            .into_field(self.module.entity_type(), &call, writes)
+            .into_field(
+                (self.module.entity_type(), call.entity_id),
+                call.command_id,
+                call.now,
+                writes,
+            )
             .map_err(|reason| self.exception(&format!("command {}: {reason}", call.command)))
     }
 

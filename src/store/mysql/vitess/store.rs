@@ -259,11 +259,20 @@ impl EventStore for VitessStore {
         entity_type: &EntityType,
         commands: &[(EntityId, CommandId)],
     ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
+        self.find_within(entity_type, commands, usize::MAX).await
+    }
+
+    async fn find_within(
+        &self,
+        entity_type: &EntityType,
+        commands: &[(EntityId, CommandId)],
+        bytes_max: usize,
+    ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
         self.gather(
             commands,
             |(id, _)| id,
-            unweighed(),
-            |store, commands| async move { store.find(entity_type, &commands).await },
+            (|found: &Option<StoredEvent>| found.as_ref().map_or(0, |it| it.event.weight()), bytes_max),
+            |store, commands| async move { store.find_within(entity_type, &commands, bytes_max).await },
         )
         .await
     }
