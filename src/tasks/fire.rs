@@ -16,7 +16,7 @@ const RETRY_MAX: i64 = 3_600_000;
 /// So many tries take a day.
 const ATTEMPTS_MAX: u32 = 36;
 /// How much of a history is searched for a deletion.
-const HISTORY_MAX: usize = 1000;
+const HISTORY_MAX: usize = 20;
 const HISTORY_BYTES_MAX: usize = 1 << 20;
 
 /// Why a fired command has no event.
