@@ -6,6 +6,7 @@ use http_body_util::BodyExt;
 use hyper::Response;
 use hyper::header::RETRY_AFTER;
 use std::error::Error;
+use std::num::IntErrorKind;
 use std::time::{Duration, SystemTime};
 use tokio::time::{Instant, timeout_at};
 
@@ -50,8 +51,12 @@ async fn read_body(mut body: impl hyper::body::Body<Data = Bytes> + Unpin) -> Bo
 
 /// Seconds, or a date (RFC 9110, 10.2.3).
 fn retry_after(text: &str, now: SystemTime) -> Option<Duration> {
-    if let Ok(seconds) = text.trim().parse() {
-        return Some(Duration::from_secs(seconds));
+    match text.trim().parse() {
+        Ok(seconds) => return Some(Duration::from_secs(seconds)),
+        Err(error) if *error.kind() == IntErrorKind::PosOverflow => {
+            return Some(Duration::from_secs(u64::MAX));
+        }
+        Err(_) => {}
     }
     let time = jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(text).ok()?;
     SystemTime::from(time).duration_since(now).ok()
@@ -76,6 +81,7 @@ mod tests {
             ("120", Some(120)),
             ("Sun, 06 Nov 1994 08:49:37 GMT", Some(60)),
             ("Sun, 06 Nov 1994 08:00:00 GMT", None),
+            ("99999999999999999999999", Some(u64::MAX)),
             ("-1", None),
             ("soon", None),
         ] {

@@ -145,6 +145,7 @@ fn a_mark_that_may_separate_thousands_stops_the_run() {
         ("id,price\na1,\"12,50\"\na2,-1.234\n", 3, "write -1234 or -1.2340"),
         ("id;price\na1;1.234\n", 2, "write 1234 or 1.2340"),
         ("id\tprice\na1\t1,234\n", 2, "write 1234 or 1,2340"),
+        ("id;price\na1;1,234\na2;1,5\na3;2.5\n", 2, "write 1234 or 1,2340"),
         ("id;price\na1;1.234,5\n", 2, "thousands separator"),
         ("id;price\na1;1\u{a0}234\n", 2, "thousands separator"),
         ("id;price\na1;1,23,456.5\n", 2, "thousands separator"),
@@ -153,6 +154,7 @@ fn a_mark_that_may_separate_thousands_stops_the_run() {
         stops(text, "", line, cause);
     }
     assert_eq!(column("id,price\na,1.234\nb,1e-400\n", "", "price"), json!([1.234, "1e-400"]));
+    assert_eq!(column("id;price\na;1,789\nb;12,5\n", "", "price"), json!([1.789, 12.5]));
     let clear = "id;price\na;0,125\nb;1234,567\nc;1.2340\nd;1.5\n";
     assert_eq!(column(clear, "", "price"), json!([0.125, 1234.567, 1.234, 1.5]));
 }
@@ -187,6 +189,8 @@ fn total_rows_stop_the_run_and_coincidences_do_not() {
         ("Total,C,3 ann,A,1 bob,B,2", 2),
         ("ann,A,1 bob,B,2 north_total,C,3 cy,C,4", 4),
         ("a1,A,1 a2,B,2 a3,Total,3", 4),
+        ("a1,A,10.00 a2,B,20.00 TOTAL_EUR,,30.01", 4),
+        ("a1,A,10.004 a2,B,20.004 a3,Total,30.01", 4),
         ("a1,A,0.1 a2,B,0.2 Kokku,C,0.3", 4),
         ("ann,A,1 bob,B,2 all,,3", 4),
         ("a,A,1 b,B,2 c,C,4 d,D,8 e,E,16 f,F,31", 7),
@@ -202,6 +206,9 @@ fn total_rows_stop_the_run_and_coincidences_do_not() {
         "ann,A,1 bob,B,2 \"total\",C,3",
         "a1,A,0 a2,B,0 rest,,0",
         "a1,A,5 a2,Total,5",
+        "c1,A,100 c2,B,100 c3,Total_Ltd,200 c4,D,50",
+        "c1,A,50 c2,B,50 c3,,100",
+        "1,A,1 2,B,1 3,C,1 4,D,1 5,E,1 6,F,5",
     ] {
         let text = format!("id,name,price\n{}", rows.replace(' ', "\n"));
         assert_eq!(read(text, "").unwrap().len(), rows.split(' ').count());

@@ -55,6 +55,10 @@ pub(super) fn reload(loaded: Arc<Loaded>) -> Reload {
             let served = cluster.router().partitions().handlers();
             let loaded = versions(&served);
             views.replace(modules);
+            // Loading has logged these, and `quokka dev` has printed them with its tests.
+            if !options.dev {
+                warnings.extend(handlers.values().flat_map(|one| one.warnings()).cloned());
+            }
             for warning in check_pending(&**store, &served).await {
                 tracing::warn!(warning, "pending tasks need attention after a reload");
                 warnings.push(warning);

@@ -115,6 +115,8 @@ test("the answer to a call that was cancelled meanwhile is dropped", () => {
 test("a stand-in's response reaches the handler as that of a receiver does", () => {
   const items = "x".repeat(100_000);
   const responses = { big: [200, { items }], text: [200, items], none: [204, { a: 1 }] };
+  responses.marked = [200, Uint8Array.of(0xef, 0xbb, 0xbf, 0x37)];
+  responses.binary = [200, Uint8Array.of(0xfc)];
   answer("mail", ({ body }) => ({ status: responses[body][0], body: responses[body][1] }));
   for (const body in responses) {
     a.send({ to: "mail", body, then: "note" });
@@ -124,6 +126,8 @@ test("a stand-in's response reaches the handler as that of a receiver does", () 
     { status: 200, body: `{"items":"${items}`.slice(0, 65_536), truncated: true, attempts: 1 },
     { status: 200, body: items.slice(0, 65_536), truncated: true, attempts: 1 },
     { status: 204, body: "", attempts: 1 },
+    { status: 200, body: 7, attempts: 1 },
+    { status: 200, body: "\ufffd", undecodable: true, attempts: 1 },
   ]);
 });
 

@@ -188,6 +188,9 @@ async fn stranded(place: Place) {
         }
     };
     warns_of(&[]).await;
+    code.write("seat.js", &format!("{SEAT} const text = (date) => date.toLocaleString('de');"));
+    let reloaded = bells.post("admin/handlers/reload", "application/json", "".into()).await.body;
+    assert!(reloaded.contains("toLocaleString ignores its locale"), "{reloaded}");
     code.write("seat.js", &SEAT.replace("array", "object"));
     warns_of(&["expire: the request does not fit the schema of seat.expire"]).await;
     code.write("seat.js", &SEAT.replace("expire", "end"));

@@ -21,25 +21,28 @@ pub struct Numbers {
     comma: Option<(u64, String)>,
     /// The first number such as `1.234`, and its line.
     point: Option<(u64, String)>,
+    /// The first number such as `1,234`, and its line. Only other numbers can show what it means.
+    doubtful: Option<(u64, String)>,
+    has_points: bool,
 }
 
 impl Numbers {
     pub fn new(delimiter: char) -> Numbers {
-        Numbers { has_semicolons: delimiter == ';', comma: None, point: None }
+        let (comma, point, doubtful, has_points) = Default::default();
+        Numbers { has_semicolons: delimiter == ';', comma, point, doubtful, has_points }
     }
 
     pub fn add(&mut self, line: u64, text: &str, has_fractions: bool) -> anyhow::Result<()> {
+        self.has_points |= text.contains('.');
         if GROUPED.is_match(text) {
             let digits = text.replacen(['.', ','], "", 1);
             ensure!(
                 has_fractions && digits.parse::<i64>().is_ok(),
                 "{text:?} seems to have a thousands separator; save the numbers without one"
             );
-            ensure!(
-                text.contains('.') && !self.has_semicolons,
-                "{text:?} may be {digits} or a fraction; write {digits} or {text}0"
-            );
-            self.point.get_or_insert_with(|| (line, text.to_owned()));
+            ensure!(!(text.contains('.') && self.has_semicolons), ambiguous(text));
+            let first = if text.contains('.') { &mut self.point } else { &mut self.doubtful };
+            first.get_or_insert_with(|| (line, text.to_owned()));
         } else if self.comma.is_none() && DECIMAL_COMMA.is_match(text) {
             self.comma = Some((line, text.to_owned()));
         }
@@ -52,4 +55,18 @@ impl Numbers {
         }
         Ok(())
     }
+
+    pub fn finish(&self) -> anyhow::Result<()> {
+        match &self.doubtful {
+            Some((line, text)) if self.comma.is_none() || self.has_points => {
+                bail!("line {line}: {}", ambiguous(text))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+fn ambiguous(text: &str) -> String {
+    let digits = text.replacen(['.', ','], "", 1);
+    format!("{text:?} may be {digits} or a fraction; write {digits} or {text}0")
 }

@@ -87,6 +87,7 @@ impl Screen {
     /// Checks what only the whole file shows.
     pub fn finish(&self) -> anyhow::Result<()> {
         self.totals.as_ref().map_or(Ok(()), Totals::finish)?;
+        self.numbers.finish()?;
         self.columns.iter().try_for_each(|(_, name, kind)| match kind {
             Kind::Id(ids) => ids.finish(name),
             _ => Ok(()),

@@ -17,6 +17,8 @@ const CERTAIN_TOTALS: &str = "subtotal subtotals subtotale subtotaal grandtotal 
     endsumme teilergebnis delsumma 小计 小計 소계";
 /// A last row that is the sum of so many is a total even if it looks like them.
 const ADDENDS_CERTAIN: u64 = 5;
+/// By how much each row may make a labelled total differ, because amounts are shown in cents.
+const ROUNDING: f64 = 0.0051;
 
 pub struct Totals {
     /// The column of the entity id, or else the first one.
@@ -96,20 +98,28 @@ impl Totals {
             return Ok(());
         }
         // For each number of this row: of how many rows it is the sum, or 0.
-        let addends = self.columns.iter().zip(numbers).filter_map(|(sum, number)| {
-            number.map(|number| if is_close(number, sum.value) { sum.addends } else { 0 })
-        });
-        let (fewest, most) = (addends.clone().min().unwrap_or(0), addends.max().unwrap_or(0));
+        let addends = |rounding: f64| {
+            self.columns.iter().zip(numbers).filter_map(move |(sum, number)| {
+                let is_rounded =
+                    (number.as_ref()? - sum.value).abs() < rounding * sum.addends as f64;
+                Some(if is_rounded || is_close((*number)?, sum.value) { sum.addends } else { 0 })
+            })
+        };
+        let (fewest, most) =
+            (addends(0.0).min().unwrap_or(0), addends(ROUNDING).max().unwrap_or(0));
+        let has_word = mentions_total(key) || cells.iter().any(is_total_word);
+        // A total does not get an id of the same series as the rows above it.
+        let is_in_series = self.is_digit_in_all_keys && has_digit(key);
         let has_gap =
             || cells.iter().zip(&self.columns).any(|(a, b)| a.is_blank() && b.is_always_filled);
-        let looks_different = || has_gap() || (self.is_digit_in_all_keys && !has_digit(key));
+        let looks_different = || !is_in_series && (self.is_digit_in_all_keys || has_gap());
         if (most >= 1 && is_labelled)
-            || (most >= 2 && cells.iter().any(mentions_total))
+            || (most >= 2 && has_word)
             || (fewest >= 2 && looks_different())
         {
             return self.refuse(&row());
         }
-        self.bottom = (is_labelled || fewest >= ADDENDS_CERTAIN).then(row);
+        self.bottom = (is_labelled || (fewest >= ADDENDS_CERTAIN && !is_in_series)).then(row);
         Ok(())
     }
 
@@ -152,6 +162,11 @@ fn has_digit(cell: &Cell) -> bool {
 /// `Sub-Total:` is `subtotal`.
 fn label(cell: &Cell) -> String {
     cell.text.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase).collect()
+}
+
+fn is_total_word(cell: &Cell) -> bool {
+    let label = label(cell);
+    is_listed(TOTALS, &label) || is_listed(CERTAIN_TOTALS, &label)
 }
 
 /// As in `North Total` or `sum_2027`.

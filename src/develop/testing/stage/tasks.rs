@@ -41,13 +41,16 @@ fn reply(answer: Option<&Json>) -> anyhow::Result<Option<calls::Reply>> {
     struct Answer {
         status: u16,
         body: Box<RawValue>,
+        bytes: Option<Vec<u8>>,
     }
-    let Some(Answer { status, body }) = answer.map(Json::parse).transpose()?.flatten() else {
+    let Some(Answer { status, body, bytes }) = answer.map(Json::parse).transpose()?.flatten()
+    else {
         return Ok(None);
     };
-    let mut bytes = match serde_json::from_str::<String>(body.get()) {
+    let mut bytes = match (bytes, serde_json::from_str::<String>(body.get())) {
         _ if matches!(status, 204 | 205) => Vec::new(),
-        Ok(text) if body.get().len() > BODY_BYTES_MAX => text.into_bytes(),
+        (Some(bytes), _) => bytes,
+        (_, Ok(text)) if body.get().len() > BODY_BYTES_MAX => text.into_bytes(),
         _ => body.get().into(),
     };
     let is_cut = bytes.len() > BODY_BYTES_MAX;

@@ -191,7 +191,7 @@ const answerTo = ({ task, to, call: sent }) => {
     throw new TypeError(`the stand-in of ${to} has to return ${wanted}, not ${show(given)}`);
   }
   const { status, body = "" } = only(given, ["status", "body"]);
-  return { status, body };
+  return body instanceof Uint8Array ? { status, body: null, bytes: [...body] } : { status, body };
 };
 
 export function advance(by) {
