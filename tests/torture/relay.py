@@ -174,6 +174,8 @@ class Session(Connection):
             "127.0.0.1", self.target, limit=1 << 24
         )
         greeting = await wire.read_message(self.server_reader)
+        if greeting[4] == 0xFF:  # an error, such as "too many connections"
+            raise ConnectionError(greeting[7:].decode(errors="replace"))
         place = greeting.index(0, 5) + 1  # the connection id follows the version
         self.number = int.from_bytes(greeting[place : place + 4], "little")
         if self.login:
