@@ -155,13 +155,13 @@ async fn bounded_bundles_that_reuse_command_ids() {
 #[tokio::test]
 async fn bounded_retries_of_commands_with_large_responses() {
     let node = Capped::start();
-    let lines = |bytes: usize| -> String {
+    let lines = |prefix: &str, count: usize| -> String {
         let with_id = |id: usize| {
-            let mut command = line("write", json!(bytes));
-            command["command_id"] = format!("k{id}").into();
+            let mut command = line("write", json!(1));
+            command["command_id"] = format!("{prefix}{id}").into();
             format!("{command}\n")
         };
-        (0..200).map(with_id).collect()
+        (0..count).map(with_id).collect()
     };
     let stream = async |lines: String| {
         let request = client().post(format!("{}/v1/commands", node.server.base));
@@ -170,9 +170,12 @@ async fn bounded_retries_of_commands_with_large_responses() {
     for id in 0..200 {
         assert_eq!(node.command("write", &format!("k{id}"), json!(1_000_000)).await.status, 200);
     }
-    // Their new responses would be tiny, so all of them share one batch.
-    let replayed = node.expect("200", stream(lines(1))).await.body;
-    assert_eq!(replayed.lines().filter(|line| line.len() > 1_000_000).count(), 200);
+    // A stream has a small window right after single commands, and at its start. Only in the second
+    // one do the retries share a batch; their new responses would be tiny.
+    for body in [lines("k", 200), lines("new", 2000) + &lines("k", 200)] {
+        let replayed = node.expect("200", stream(body)).await.body;
+        assert_eq!(replayed.lines().filter(|line| line.len() > 1_000_000).count(), 200);
+    }
 }
 
 #[tokio::test]
