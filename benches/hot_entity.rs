@@ -249,7 +249,7 @@ fn build_cqrs_es() -> PathBuf {
     let package = Path::new(env!("CARGO_MANIFEST_DIR")).join("benches/cqrs_es/Cargo.toml");
     let target = Path::new(env!("CARGO_TARGET_TMPDIR")).join("cqrs_es");
     let (profile, folder) =
-        if cfg!(development) { ("dev", "debug") } else { ("release", "release") };
+        if cfg!(debug_assertions) { ("dev", "debug") } else { ("release", "release") };
     let built = Command::new("cargo")
         .args(["build", "--locked", "--profile", profile, "--manifest-path"])
         .arg(package)

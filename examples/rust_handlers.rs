@@ -44,8 +44,13 @@ fn add(request: Add, counter: &mut Counter) -> Result<Total, Rejection> {
     Ok(Total { total: counter.total })
 }
 
-#[tokio::main]
-async fn main() -> anyhow::Result<()> {
+fn main() -> anyhow::Result<()> {
+    // Needed if `views.path` names JavaScript views: they run in child processes of this binary.
+    Quokka::run_worker_if_asked();
+    tokio::runtime::Runtime::new()?.block_on(serve())
+}
+
+async fn serve() -> anyhow::Result<()> {
     let config = config::load(None, &Overrides::default())?;
     logging::init(&logging::Options {
         format: config.log.format,

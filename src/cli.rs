@@ -8,12 +8,12 @@ mod transfer;
 mod verify;
 
 use crate::bench;
-use crate::config::Overrides;
 pub use cert::{CertArgs, CertHolder};
 use clap::{Args, Parser, Subcommand};
 pub use develop::{
     ClientArgs, DevArgs, Folders, Language, NewArgs, ReplayArgs, TestArgs, TypesArgs,
 };
+use quokka_server::config::Overrides;
 pub use send::SendArgs;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -24,7 +24,7 @@ pub use verify::VerifyArgs;
 /// A document database server: JSON commands in, versioned JSON documents out, every command
 /// handled once.
 #[derive(Debug, Parser)]
-#[command(name = "quokka", version = crate::program::IN_WORDS.as_str(), after_help = EXAMPLES, arg_required_else_help = true)]
+#[command(name = "quokka", version = quokka_platform::program::IN_WORDS.as_str(), after_help = EXAMPLES, arg_required_else_help = true)]
 pub struct Cli {
     /// What to do.
     #[command(subcommand)]
@@ -502,6 +502,6 @@ mod tests {
             ("account", "deposit", r#"{"amount":1}"#)
         );
         assert_eq!(options.duration, Duration::from_secs(90));
-        assert!(crate::examples::ENTITIES.iter().any(|(file, _)| *file == "account.js"));
+        assert!(quokka_server::examples::ENTITIES.iter().any(|(file, _)| *file == "account.js"));
     }
 }

@@ -3,7 +3,9 @@
 use super::{load, print, start_log};
 use anyhow::{Context, ensure};
 use quokka::cli::{Settings, VerifyArgs};
-use quokka::verify::{self, DerivedOptions, DerivedReport, Options, Plan, Report, Saved};
+use quokka_maintenance::verify::{
+    self, DerivedOptions, DerivedReport, Options, Plan, Report, Saved,
+};
 use std::io::IsTerminal;
 use std::path::Path;
 use std::pin::pin;
@@ -17,9 +19,9 @@ pub async fn run(args: &VerifyArgs, checks_views: bool) -> anyhow::Result<()> {
     let config = load(&Settings { config, storage, ..Settings::default() })?;
     start_log(&config)?;
     let earlier = |path: &Path| Saved::read(path).with_context(|| path.display().to_string());
-    let checks = quokka::server::derived_options(&config, checks_views)?;
+    let checks = quokka_server::server::derived_options(&config, checks_views)?;
     let options = Options {
-        store: quokka::server::store_options(&config)?,
+        store: quokka_server::server::store_options(&config)?,
         archive: config.archive.url,
         saves: args.save.is_some(),
         plans: args.mend,

@@ -2,7 +2,7 @@
 
 use super::print;
 use quokka::cli::{CertArgs, CertHolder};
-use quokka::tls::issue::{self, Holder, Issued};
+use quokka_platform::tls::issue::{self, Holder, Issued};
 
 /// Makes what is asked for.
 pub fn certificate(args: &CertArgs) -> anyhow::Result<()> {

@@ -35,59 +35,91 @@
 //! # }
 //! ```
 //!
-//! The tour: [`core`] holds the rules, [`store`] keeps events, [`log`] reads them, [`handler`] runs
-//! the code that decides, [`partition`] queues, batches and commits, [`cluster`] brings commands to
-//! the node that owns them, [`feed`] gives the log out, [`view`] derives documents from it,
-//! [`archive`] moves old events to files, [`erasure`] removes an entity wherever it was copied,
-//! [`rules`] reshapes documents and keeps their values unique, [`tasks`] fires timers and makes
-//! calls, [`verify`] finds what is wrong in a log,
-//! [`transfer`] moves it to another database, [`access`] knows who may ask what, [`http`]
-//! speaks to clients, over [`tls`] where that is set, [`server`] puts them together.
-//! ARCHITECTURE.md follows one command through all of them.
+//! # The stable API
+//!
+//! | task | names |
+//! |---|---|
+//! | start a server | [`Quokka`], [`server::Builder`], [`server::ServeError`], [`server::Reread`] |
+//! | load settings | [`Config`], [`config::load`], [`config::Overrides`], [`config::ConfigError`] |
+//! | write logs | [`logging::init`], [`logging::Options`], [`logging::Format`], [`logging::LoggingError`] |
+//! | write handlers | [`Entity`], [`Context`], [`Rejection`] |
+//! | schedule work | [`Timer`], [`Call`], [`Fired`] |
+//! | write views | [`view::View`], [`view::RecordedEvent`], [`view::ViewError`] |
+//!
+//! Everything else, including the `quokka-*` crates, is internal and hidden from this
+//! documentation. Paths that an earlier release exported still compile.
 
-pub mod access;
-pub mod api;
-pub mod archive;
+#[doc(hidden)]
 pub mod bench;
-pub mod calls;
+#[doc(hidden)]
 pub mod cli;
-mod clock;
-pub mod cluster;
-pub mod config;
-pub mod core;
+mod compat;
+#[doc(hidden)]
 pub mod develop;
-pub mod erasure;
-pub mod examples;
-pub mod feed;
-pub mod handler;
-pub mod http;
-pub mod log;
-pub mod logging;
-pub mod metrics;
-pub mod partition;
-pub mod program;
-mod proxy;
-pub mod rules;
+#[doc(hidden)]
 pub mod send;
-pub mod server;
-pub mod store;
-pub mod tasks;
-mod text_file;
-pub mod tls;
-mod traces;
+#[doc(hidden)]
 pub mod transfer;
-pub mod verify;
-pub mod view;
 
-pub use config::Config;
-pub use handler::native::{Call, Context, Entity, Fired, Rejection, Timer};
+#[doc(hidden)]
+pub use compat::*;
+#[doc(inline)]
+pub use quokka_handler::native::{Call, Context, Entity, Fired, Rejection, Timer};
+#[doc(inline)]
+pub use quokka_server::config::Config;
 
-/// Where a server with handlers in Rust begins.
+/// Settings, from a file, the environment and overrides.
+pub mod config {
+    #[doc(hidden)]
+    pub use quokka_server::config::*;
+    #[doc(inline)]
+    pub use quokka_server::config::{ConfigError, Overrides, load};
+}
+
+/// Writes the server's log to standard error.
+pub mod logging {
+    #[doc(hidden)]
+    pub use quokka_platform::logging::*;
+    #[doc(inline)]
+    pub use quokka_platform::logging::{Format, LoggingError, Options, init};
+}
+
+/// Builds and runs a server.
+pub mod server {
+    #[doc(hidden)]
+    pub use quokka_server::server::*;
+    #[doc(inline)]
+    pub use quokka_server::server::{Builder, Reread, ServeError};
+}
+
+/// Views (projections) that are written in Rust.
+pub mod view {
+    #[doc(hidden)]
+    pub use crate::compat::view::*;
+    #[doc(inline)]
+    pub use quokka_views::{RecordedEvent, View, ViewError};
+}
+
+use quokka_handler::js;
+
+/// The entry point of a server whose handlers are written in Rust.
 pub struct Quokka;
 
 impl Quokka {
-    /// A server without entity types; add them, then serve.
+    /// Returns a builder for a server that has no entity types yet.
     pub fn builder() -> server::Builder {
+        quokka_platform::program::set_commit(env!("BUILT_FROM"));
         server::Builder::default()
+    }
+
+    /// Runs this process as a JavaScript worker and never returns, if a server started it as one.
+    /// Otherwise it returns at once.
+    ///
+    /// A server runs JavaScript in child processes of its own executable. If your server loads
+    /// JavaScript views from `views.path`, call this first in `main`, before you start a runtime
+    /// or parse arguments.
+    pub fn run_worker_if_asked() {
+        quokka_platform::program::set_commit(env!("BUILT_FROM"));
+        js::run_worker_if_asked();
     }
 }

@@ -5,19 +5,16 @@ mod issue;
 mod operate;
 
 use clap::{CommandFactory, FromArgMatches};
-use quokka::access::token;
 use quokka::cli::{BenchArgs, CheckArgs, Cli, Command, Folders, Settings, TokenAction, TokenArgs};
-use quokka::config::{self, Config};
-use quokka::handler::js;
 use quokka::{bench, develop, http, logging, server, transfer};
+use quokka_platform::access::token;
+use quokka_server::config::{self, Config};
 use std::io::Write;
 use std::process::ExitCode;
 use std::sync::Arc;
 
 fn main() -> ExitCode {
-    if std::env::args_os().nth(1).is_some_and(|argument| argument == js::SUBCOMMAND) {
-        return js::child_main();
-    }
+    quokka::Quokka::run_worker_if_asked();
     let matches = Cli::command().get_matches();
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let outcome = match cli.command {

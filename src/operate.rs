@@ -4,16 +4,16 @@
 use super::print;
 use anyhow::Context;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use quokka::api::Declared;
-use quokka::api::changes::{self, Change, Verdict};
-use quokka::archive::status::{ArchiveStatus, Files, Job};
 use quokka::cli::{ArchiveAction, ArchiveArgs, ClusterArgs, Trust, ViewAction, ViewArgs};
 use quokka::cli::{NamedTask, TaskFilter, TasksAction, TasksArgs};
-use quokka::cluster::Status;
-use quokka::cluster::peer::{PeerError, Server, delete, get, post};
-use quokka::config::Config;
-use quokka::rules::{self, TypeStatus};
-use quokka::tasks::status::TaskList;
+use quokka_codegen::Declared;
+use quokka_codegen::changes::{self, Change, Verdict};
+use quokka_engine::cluster::Status;
+use quokka_engine::cluster::peer::{PeerError, Server, delete, get, post};
+use quokka_engine::rules::{self, TypeStatus};
+use quokka_engine::tasks::status::TaskList;
+use quokka_maintenance::archive::status::{ArchiveStatus, Files, Job};
+use quokka_server::config::Config;
 use serde_json::Value;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -67,7 +67,8 @@ pub async fn compare(config: &Config, url: &str, trust: &Trust) -> anyhow::Resul
         ),
         error => failed(url, error),
     })?;
-    let changes = changes::between(&served, &quokka::server::declared(config, &served).await?);
+    let changes =
+        changes::between(&served, &quokka_server::server::declared(config, &served).await?);
     for Change { words, verdict } in &changes {
         print(&format!("{verdict:14}  {words}"))?;
     }
@@ -90,7 +91,7 @@ pub async fn compare(config: &Config, url: &str, trust: &Trust) -> anyhow::Resul
 pub async fn view(args: &ViewArgs) -> anyhow::Result<()> {
     let url = &server(&args.url, &args.trust)?;
     let status = async || {
-        get::<quokka::view::status::ViewsStatus>(url, "/v1/views")
+        get::<quokka_views::status::ViewsStatus>(url, "/v1/views")
             .await
             .map_err(|error| failed(url, error))
     };

@@ -6,17 +6,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The layers, lowest first. A module imports from lower layers only; modules that stand in no
-/// layer are on top.
-const LAYERS: &[&[&str]] = &[
-    &["core"],
-    &["clock", "metrics", "logging", "program", "proxy", "text_file", "tls"],
-    &["access", "calls", "store", "handler", "traces"],
-    &["log"],
-    &["partition"],
-    &["cluster", "view", "feed", "archive"],
-    &["api", "erasure", "rules", "tasks"],
-    &["http", "verify"],
+/// The layers of the crates that hold several components, lowest first. A module imports from
+/// lower layers only. Between crates, the compiler checks that.
+const LAYERS: &[(&str, &[&[&str]])] = &[
+    (
+        "platform",
+        &[
+            &["clock", "metrics", "logging", "program", "proxy", "text_file", "tls"],
+            &["access", "calls", "traces"],
+        ],
+    ),
+    ("storage", &[&["store"], &["log"]]),
+    ("engine", &[&["partition"], &["cluster", "feed"], &["rules", "tasks"]]),
+    ("maintenance", &[&["archive"], &["erasure"], &["verify"]]),
+    ("server", &[&["config", "examples", "http"], &["server"]]),
 ];
 const LINES_MAX: usize = 700;
 
@@ -43,6 +46,20 @@ fn files(folder: &str, ending: &str) -> Vec<PathBuf> {
     found
 }
 
+/// The `src` directory of every crate.
+fn source_directories() -> Vec<String> {
+    let crates = std::fs::read_dir(root().join("crates")).unwrap();
+    let names = crates.map(|entry| entry.unwrap().file_name().into_string().unwrap());
+    names.map(|name| format!("crates/{name}/src")).chain(["src".into()]).collect()
+}
+
+/// The Rust files of all crates, and those of these further directories.
+fn sources(further: &[&str]) -> Vec<PathBuf> {
+    let directories = source_directories();
+    let all = directories.iter().map(String::as_str).chain(further.iter().copied());
+    all.flat_map(|directory| files(directory, ".rs")).collect()
+}
+
 fn read(path: &Path) -> String {
     std::fs::read_to_string(root().join(path)).unwrap()
 }
@@ -60,22 +77,6 @@ fn code(path: &Path) -> String {
 #[track_caller]
 fn none(problems: Vec<String>) {
     assert!(problems.is_empty(), "\n{}\n", problems.join("\n"));
-}
-
-/// The module of the crate that a source file belongs to, such as `store`.
-fn module(path: &Path) -> String {
-    path.components()
-        .nth(1)
-        .unwrap()
-        .as_os_str()
-        .to_str()
-        .unwrap()
-        .trim_end_matches(".rs")
-        .to_string()
-}
-
-fn layer(module: &str) -> usize {
-    LAYERS.iter().position(|layer| layer.contains(&module)).unwrap_or(LAYERS.len())
 }
 
 /// The crate's modules that a text names as `crate::module` or `crate::{module, module}`.
@@ -124,35 +125,31 @@ fn imports_are_found_in_every_form() {
 
 #[test]
 fn imports_go_one_way() {
-    let sources = files("src", ".rs");
-    let modules: BTreeSet<String> = sources.iter().map(|path| module(path)).collect();
-    assert!(
-        ["core", "store", "handler", "log", "partition", "http"]
-            .iter()
-            .all(|name| modules.contains(*name) && layer(name) < LAYERS.len()),
-        "{modules:?}"
-    );
     let mut problems = Vec::new();
-    for path in &sources {
-        let own = module(path);
-        let is_top = layer(&own) == LAYERS.len();
-        for import in imports(&code(path)).intersection(&modules) {
-            if !is_top && *import != own && layer(import) >= layer(&own) {
-                problems.push(format!(
-                    "{}: {own} must not import {import}, which is not below it",
-                    path.display()
-                ));
+    for (name, layers) in LAYERS {
+        let layer = |module: &str| layers.iter().position(|layer| layer.contains(&module));
+        for path in files(&format!("crates/{name}/src"), ".rs") {
+            let Some(own) = module_path(&path).into_iter().next() else { continue };
+            let place = path.display();
+            if layer(&own).is_none() {
+                problems.push(format!("{place}: {own} is missing from LAYERS"));
+            }
+            for import in imports(&code(&path)) {
+                if import != own && layer(&import) >= layer(&own) {
+                    problems.push(format!("{place}: {own} must not import {import}"));
+                }
             }
         }
     }
     none(problems);
 }
 
-/// The module that a source file is, as a path of names: `src/http/bulk.rs` is `http`, `bulk`.
+/// The module that a source file is, as a path of names: `…/src/log/tail.rs` is `log`, `tail`.
 fn module_path(path: &Path) -> Vec<String> {
     let mut names: Vec<String> = path
         .with_extension("")
         .components()
+        .skip_while(|part| part.as_os_str() != "src")
         .skip(1)
         .map(|part| part.as_os_str().to_str().unwrap().to_owned())
         .collect();
@@ -339,22 +336,18 @@ fn circles_are_found() {
 
 #[test]
 fn files_take_from_each_other_in_one_direction() {
-    let sources: BTreeMap<Vec<String>, String> =
-        files("src", ".rs").iter().map(|path| (module_path(path), read(path))).collect();
-    let circles = taken_from(&sources)
-        .into_iter()
-        .filter_map(|(folder, taken)| Some((folder, circle(&taken)?)));
-    none(
-        circles
-            .map(|(folder, names)| {
-                format!(
-                    "src/{}: these take from each other in a circle: {}",
-                    folder.join("/"),
-                    names.join(" -> ")
-                )
-            })
-            .collect(),
-    );
+    let mut problems = Vec::new();
+    for directory in source_directories() {
+        let paths = files(&directory, ".rs");
+        let sources = paths.iter().map(|path| (module_path(path), read(path))).collect();
+        for (folder, taken) in taken_from(&sources) {
+            if let Some(names) = circle(&taken) {
+                let (folder, names) = (folder.join("/"), names.join(" -> "));
+                problems.push(format!("{directory}/{folder}: an import cycle: {names}"));
+            }
+        }
+    }
+    none(problems);
 }
 
 /// A folder's `mod.rs` is its table of contents: what it says of the folder, the files, and the
@@ -362,7 +355,7 @@ fn files_take_from_each_other_in_one_direction() {
 #[test]
 fn folders_begin_with_a_table_of_contents() {
     let mut problems = Vec::new();
-    for path in files("src", "mod.rs").into_iter().filter(|path| path.ends_with("mod.rs")) {
+    for path in sources(&[]).into_iter().filter(|path| path.ends_with("mod.rs")) {
         let found = syn::parse_file(&read(&path)).unwrap();
         let is_name = |item: &syn::Item| match item {
             syn::Item::Mod(module) => module.content.is_none(),
@@ -378,7 +371,7 @@ fn folders_begin_with_a_table_of_contents() {
 #[test]
 fn files_can_be_read_in_one_sitting() {
     let mut problems = Vec::new();
-    for path in ["src", "tests", "examples"].into_iter().flat_map(|folder| files(folder, ".rs")) {
+    for path in sources(&["tests", "examples"]) {
         let lines = read(&path).lines().count();
         if lines > LINES_MAX {
             problems.push(format!(
@@ -419,7 +412,9 @@ fn reach(path: &Path, reached: &mut BTreeSet<PathBuf>) {
 #[test]
 fn no_file_is_dead() {
     let mut reached = BTreeSet::new();
-    reach(Path::new("src/lib.rs"), &mut reached);
+    for directory in source_directories() {
+        reach(&Path::new(&directory).join("lib.rs"), &mut reached);
+    }
     reach(Path::new("src/main.rs"), &mut reached);
     for entry in std::fs::read_dir(root().join("tests")).unwrap() {
         let path = entry.unwrap().path();
@@ -427,7 +422,7 @@ fn no_file_is_dead() {
             reach(path.strip_prefix(root()).unwrap(), &mut reached);
         }
     }
-    let all = files("src", ".rs").into_iter().chain(files("tests", ".rs"));
+    let all = sources(&["tests"]).into_iter();
     none(
         all.filter(|path| !reached.contains(path))
             .map(|path| format!("{} is part of no crate", path.display()))
@@ -478,7 +473,7 @@ fn hidden_conflicts_are_found() {
 
 #[test]
 fn event_tables_never_hide_a_conflict() {
-    let sources = files("src", ".rs").into_iter().chain(files("schema", ".sql"));
+    let sources = sources(&[]).into_iter().chain(files("schema", ".sql"));
     none(
         sources
             .flat_map(|path| {
@@ -493,7 +488,7 @@ fn event_tables_never_hide_a_conflict() {
 #[test]
 fn no_test_is_switched_off() {
     let mark = concat!("#[", "ignore");
-    let sources = ["src", "tests", "examples"].into_iter().flat_map(|folder| files(folder, ".rs"));
+    let sources = sources(&["tests", "examples"]).into_iter();
     none(
         sources
             .filter(|path| read(path).contains(mark))
@@ -517,8 +512,10 @@ fn documents() -> Vec<PathBuf> {
 
 #[test]
 fn every_problem_has_a_section_among_the_errors() {
-    let (source, list) =
-        (read(Path::new("src/http/problem/code.rs")), read(Path::new("docs/errors.md")));
+    let (source, list) = (
+        read(Path::new("crates/server/src/http/problem/code.rs")),
+        read(Path::new("docs/errors.md")),
+    );
     // Each stands behind its status.
     let codes: Vec<&str> = source
         .split("StatusCode::")
@@ -631,7 +628,7 @@ fn links_and_paths_in_documents_lead_somewhere() {
             }
         }
         let is_path = |span: &str| {
-            ["src/", "tests/", "examples/", "config/", "schema/"]
+            ["crates/", "src/", "tests/", "examples/", "config/", "schema/"]
                 .iter()
                 .any(|top| span.starts_with(top))
                 && !span.contains([' ', '*', '<', '{'])
@@ -647,8 +644,7 @@ fn links_and_paths_in_documents_lead_somewhere() {
 
 #[test]
 fn the_tests_exist_that_show_what_nobody_can_do() {
-    let sources = ["src", "tests"].into_iter().flat_map(|folder| files(folder, ".rs"));
-    let sources: String = sources.map(|path| read(&path)).collect();
+    let sources: String = sources(&["tests"]).iter().map(|path| read(path)).collect();
     let table = read(Path::new("SECURITY.md"));
     let named = table.lines().filter_map(|line| line.strip_suffix("` |")?.rsplit('`').next());
     let missing = named.filter(|name| !sources.contains(&format!("fn {name}(")));

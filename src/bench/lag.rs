@@ -2,8 +2,8 @@
 
 use super::target::{ID_LENGTH, fresh_id};
 use super::{BenchError, Options};
-use crate::cluster::peer;
 use hdrhistogram::Histogram;
+use quokka_engine::cluster::peer;
 use serde_json::Value;
 use std::time::{Duration, Instant};
 

@@ -1,8 +1,8 @@
 //! Where commands go and what they say, checked once and kept as bytes.
 
 use super::{BenchError, CONNECTIONS_MAX, ENTITIES_MAX, Options};
-use crate::core::{CommandName, EntityType, Json};
-use crate::tls::{Address, Connector};
+use quokka_core::{CommandName, EntityType, Json};
+use quokka_platform::tls::{Address, Connector};
 use std::io::Write;
 
 /// How long an xid is.
@@ -132,7 +132,7 @@ impl Target {
 /// Writes a new xid; allocates nothing.
 pub(super) fn fresh_id(id: &mut [u8; ID_LENGTH]) {
     let written = write!(&mut id[..], "{}", xid::new());
-    assert!(written.is_ok() || !cfg!(development), "an xid has {ID_LENGTH} characters");
+    debug_assert!(written.is_ok(), "an xid has {ID_LENGTH} characters");
 }
 
 /// Where ids go in the text of a template. Neither comes in any JSON or header.

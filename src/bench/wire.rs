@@ -3,8 +3,8 @@
 
 use super::ANSWER_WITHIN;
 use super::target::Target;
-use crate::tls::Stream;
 use bytes::{Buf, BytesMut};
+use quokka_platform::tls::Stream;
 use std::io::{Error, ErrorKind};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -1,7 +1,7 @@
 //! `quokka cert`: certificates for whoever has none.
 
-use crate::core::NodeId;
 use clap::{Args, Subcommand};
+use quokka_core::NodeId;
 use std::path::PathBuf;
 
 pub(super) const EXAMPLES: &str = "\

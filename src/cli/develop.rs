@@ -68,7 +68,7 @@ pub struct NewArgs {
     /// The folder to make
     pub name: PathBuf,
     /// The example to begin with
-    #[arg(long, value_name = "NAME", default_value = "bank", value_parser = crate::examples::TEMPLATES.map(|(name, _)| name))]
+    #[arg(long, value_name = "NAME", default_value = "bank", value_parser = quokka_server::examples::TEMPLATES.map(|(name, _)| name))]
     pub template: String,
 }
 

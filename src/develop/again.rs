@@ -1,9 +1,9 @@
 //! Runs commands again, each on the state that it had, and tells what is different now.
 
 use super::show::{differences, short};
-use crate::core::batch::SchemaError;
-use crate::core::{AfterRefusal, EventOutcome, Failure, Json, LoadedEntity, Outcome, Task, Work};
-use crate::handler::{Handlers, HandlersUnavailable, js};
+use quokka_core::batch::SchemaError;
+use quokka_core::{AfterRefusal, EventOutcome, Failure, Json, LoadedEntity, Outcome, Task, Work};
+use quokka_handler::{Handlers, HandlersUnavailable, js};
 
 /// How many times its limit a command may take where only its result matters.
 const PATIENCE: u32 = 20;

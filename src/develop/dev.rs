@@ -7,9 +7,9 @@ use super::testing::{self, Report};
 use super::watch::{Watch, heading, time_of_day};
 use super::{generate, seeds};
 use crate::cli::DevArgs;
-use crate::config::{Config, Overrides};
-use crate::http::{HandlerError, ReloadError};
 use anyhow::{Context, anyhow, ensure};
+use quokka_server::config::{Config, Overrides};
+use quokka_server::http::{HandlerError, ReloadError};
 use rustix::fs::{FlockOperation, flock};
 use std::fs::File;
 use std::io::ErrorKind;
@@ -62,7 +62,7 @@ pub async fn dev(args: &DevArgs) -> anyhow::Result<()> {
 
 fn with_advice(error: anyhow::Error) -> anyhow::Error {
     match error.downcast_ref() {
-        Some(crate::server::ServeError::Rules(_)) => anyhow!("{error:#}\n{BEGIN_ANEW}"),
+        Some(quokka_server::server::ServeError::Rules(_)) => anyhow!("{error:#}\n{BEGIN_ANEW}"),
         _ => error,
     }
 }

@@ -2,10 +2,10 @@
 
 use super::project::{self, Code};
 use super::show::say;
-use crate::api::{self, Declared};
 use crate::cli::{ClientArgs, Language, TypesArgs};
-use crate::config::Overrides;
 use anyhow::{Context, ensure};
+use quokka_codegen::Declared;
+use quokka_server::config::Overrides;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
@@ -29,18 +29,18 @@ pub async fn client(args: &ClientArgs) -> anyhow::Result<()> {
         say("no ./entities and no --entities: this client is for the built-in example types");
     }
     let print = match args.language {
-        Language::Typescript => api::typescript::files,
-        Language::Python => api::python::files,
-        Language::Go => api::go::files,
-        Language::Rust => api::rust::files,
+        Language::Typescript => quokka_codegen::typescript::files,
+        Language::Python => quokka_codegen::python::files,
+        Language::Go => quokka_codegen::go::files,
+        Language::Rust => quokka_codegen::rust::files,
     };
     deliver(&args.to, print(&Code::load(&config).await?.declared()), &args.types)
 }
 
 pub fn declarations(declared: &Declared) -> Files {
     vec![
-        ("quokka.d.ts", api::declarations::print(declared)),
-        ("quokka-test.d.ts", api::declarations::print_for_tests(declared)),
+        ("quokka.d.ts", quokka_codegen::declarations::print(declared)),
+        ("quokka-test.d.ts", quokka_codegen::declarations::print_for_tests(declared)),
     ]
 }
 
@@ -70,7 +70,7 @@ fn outdated(folder: &Path, files: Files) -> anyhow::Result<Vec<(PathBuf, String)
     let mut found = Vec::new();
     for (name, text) in files {
         let path = folder.join(name);
-        let there = match crate::text_file::read(&path) {
+        let there = match quokka_platform::text_file::read(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
             there => there.with_context(|| format!("{} cannot be read", path.display()))?,
         };

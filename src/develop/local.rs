@@ -1,12 +1,12 @@
 //! A server on a database of its own, for `quokka dev` and `quokka test -- PROGRAM`.
 
-use crate::access::settings::Token;
-use crate::access::token;
-use crate::config::{Call, Config, StorageUrl};
-use crate::http::Reload;
-use crate::proxy;
-use crate::server::{Ready, ServeError, serve_locally};
 use futures_util::future::LocalBoxFuture;
+use quokka_platform::access::settings::Token;
+use quokka_platform::access::token;
+use quokka_platform::proxy;
+use quokka_server::config::{Call, Config, StorageUrl};
+use quokka_server::http::Reload;
+use quokka_server::server::{Ready, ServeError, serve_locally};
 use std::path::Path;
 use tokio::sync::oneshot;
 

@@ -4,9 +4,9 @@ use super::generate;
 use super::project::{Code, DATA};
 use super::show::say;
 use crate::cli::NewArgs;
-use crate::config::{self, Overrides};
-use crate::examples::TEMPLATES;
 use anyhow::{Context, ensure};
+use quokka_server::config::{self, Overrides};
+use quokka_server::examples::TEMPLATES;
 use std::path::Path;
 
 const SETTINGS: &str = "# `quokka dev` and `quokka test` read this by themselves; a server needs \

@@ -1,16 +1,16 @@
 //! Finds the modules of the folder that somebody works in, and loads them.
 
 use super::show;
-use crate::api::Declared;
 use crate::cli::Folders;
-use crate::config::{self, Config, Overrides};
-use crate::core::LogIdentity;
-use crate::handler::js::{self, LoadError};
-use crate::handler::{HandlerSet, RandomKey};
-use crate::logging;
-use crate::server::code::{faultless_views, in_folder, js_options, load};
-use crate::view::Module;
 use anyhow::{Context, anyhow};
+use quokka_codegen::Declared;
+use quokka_core::LogIdentity;
+use quokka_handler::js::{self, LoadError};
+use quokka_handler::{HandlerSet, RandomKey};
+use quokka_platform::logging;
+use quokka_server::config::{self, Config, Overrides};
+use quokka_server::server::code::{faultless_views, in_folder, js_options, load};
+use quokka_views::Module;
 use std::path::{Path, PathBuf};
 
 /// Where `quokka dev` keeps its data.

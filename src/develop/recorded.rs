@@ -2,21 +2,21 @@
 
 use super::project::{self, DATA};
 use crate::cli::{Database, Folders};
-use crate::config::{Config, Overrides, StorageUrl};
-use crate::core::EntityType;
-use crate::log::Log;
-use crate::log::archive::Archive;
-use crate::log::archive::folder::Folder;
-use crate::server::store_options;
-use crate::store::scan::Table;
-use crate::store::{self, OpenError, Store};
 use anyhow::{anyhow, ensure};
+use quokka_core::EntityType;
+use quokka_server::config::{Config, Overrides, StorageUrl};
+use quokka_server::server::store_options;
+use quokka_storage::log::Log;
+use quokka_storage::log::archive::Archive;
+use quokka_storage::log::archive::folder::Folder;
+use quokka_storage::store::scan::Table;
+use quokka_storage::store::{self, OpenError, Store};
 use std::path::Path;
 use std::sync::Arc;
 
 /// The configuration, and whether it or `storage` names a database.
 fn settings(folders: &Folders, storage: Option<String>) -> anyhow::Result<(Config, bool)> {
-    crate::tls::install_provider();
+    quokka_platform::tls::install_provider();
     let is_named = storage.is_some();
     let config = project::find(folders, Overrides { storage, ..Overrides::default() })?;
     let is_named = is_named || config.storage.url != Config::default().storage.url;

@@ -4,18 +4,18 @@ use super::again::{self, Happened};
 use super::show::{counted, say, short};
 use super::{project, recorded};
 use crate::cli::ReplayArgs;
-use crate::core::tasks::{CANCELLED, Firing};
-use crate::core::{
-    Chore, CommandName, EntityId, EntityKey, Event, EventOutcome, LoadedEntity, Partition, ShardId,
-    State, Task,
-};
-use crate::handler::{Handlers, RandomKey, chores, js};
-use crate::log::{Entry, Log, Sequence};
-use crate::server::code::js_options;
-use crate::store::{Content, StoreError};
 use anyhow::{Context, ensure};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use indicatif::{ProgressBar, ProgressStyle};
+use quokka_core::tasks::{CANCELLED, Firing};
+use quokka_core::{
+    Chore, CommandName, EntityId, EntityKey, Event, EventOutcome, LoadedEntity, Partition, ShardId,
+    State, Task,
+};
+use quokka_handler::{Handlers, RandomKey, chores, js};
+use quokka_server::server::code::js_options;
+use quokka_storage::log::{Entry, Log, Sequence};
+use quokka_storage::store::{Content, StoreError};
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::ops::Range;
 use std::path::Path;

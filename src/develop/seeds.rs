@@ -11,7 +11,7 @@ pub const FILE: &str = "seed.jsonl";
 
 /// One line after another, up to the first that is not accepted. Says how many were new.
 pub async fn send(server: &Server) -> anyhow::Result<String> {
-    let text = crate::text_file::read(Path::new(FILE)).context(FILE)?;
+    let text = quokka_platform::text_file::read(Path::new(FILE)).context(FILE)?;
     let mut link = Link::new(&server.url, server.token.as_deref(), None)?;
     let (mut all, mut new) = (0, 0);
     for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty()) {

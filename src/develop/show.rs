@@ -1,7 +1,7 @@
 //! Places in code, and differences of documents, for people at a terminal.
 
-use crate::core::Json;
-use crate::handler::js::Problem;
+use quokka_core::Json;
+use quokka_handler::js::Problem;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fmt::Display;

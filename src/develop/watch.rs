@@ -1,7 +1,7 @@
 //! Notices saved files. Their texts and times are compared, which works on every file system.
 
-use crate::config::Config;
-use crate::handler::js::Sources;
+use quokka_handler::js::Sources;
+use quokka_server::config::Config;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime};
@@ -44,7 +44,9 @@ impl Watch {
             texts.extend(files.into_iter().map(|(file, text)| (folder.join(file), text.into())));
         }
         for file in &self.others {
-            texts.extend(crate::text_file::read_bytes(file).map(|text| (file.clone(), text)));
+            texts.extend(
+                quokka_platform::text_file::read_bytes(file).map(|text| (file.clone(), text)),
+            );
         }
         for (file, text) in texts {
             let written = file.metadata().and_then(|metadata| metadata.modified()).ok();

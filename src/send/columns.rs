@@ -2,9 +2,9 @@
 //! never from what a cell looks like.
 
 use super::described::Described;
-use crate::core::Json;
-use crate::core::json::DEPTH_MAX;
 use anyhow::{bail, ensure};
+use quokka_core::Json;
+use quokka_core::json::DEPTH_MAX;
 use serde_json::{Map, Number, Value};
 use std::collections::BTreeSet;
 

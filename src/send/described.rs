@@ -50,7 +50,7 @@ impl Described {
             }
             parts.push(part);
             let reference = part["$ref"].as_str();
-            open.extend(reference.and_then(|to| crate::handler::integers::follow(&self.0, to)));
+            open.extend(reference.and_then(|to| quokka_handler::integers::follow(&self.0, to)));
             for keyword in ["allOf", "anyOf", "oneOf"] {
                 open.extend(part[keyword].as_array().into_iter().flatten());
             }

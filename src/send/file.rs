@@ -4,8 +4,8 @@
 
 use super::table::{Cell, Header, Table};
 use super::text::Text;
-use crate::core::Json;
 use anyhow::{Context, bail};
+use quokka_core::Json;
 use serde_json::{Map, Value};
 use std::path::Path;
 

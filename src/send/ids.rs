@@ -7,8 +7,8 @@
 //!
 //! Ids are recorded for ever. Made in another way, they would let all old files happen again.
 
-use crate::core::Json;
 use data_encoding::BASE32_DNSSEC;
+use quokka_core::Json;
 use rusqlite::Connection;
 use sha2::{Digest, Sha256};
 

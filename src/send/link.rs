@@ -1,7 +1,6 @@
 //! One connection to a server, and what its answers say about a try. It never tries twice.
 
 use super::printable::printable;
-use crate::tls::{Address, Connector};
 use anyhow::{Context, anyhow};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
@@ -9,6 +8,7 @@ use hyper::client::conn::http1::{self, SendRequest};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderMap, RETRY_AFTER};
 use hyper::{Method, Request};
 use hyper_util::rt::TokioIo;
+use quokka_platform::tls::{Address, Connector};
 use serde_json::{Value, json};
 use std::path::Path;
 use std::time::Duration;

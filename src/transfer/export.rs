@@ -8,15 +8,17 @@ use super::output::{Output, Packing};
 use super::pending::Pending;
 use super::progress;
 use crate::cli::ExportArgs;
-use crate::core::ids::ENTITY_ID_LIMIT;
-use crate::core::{EntityId, EntityKey, EntityType, Head, Partition, ShardId, Version};
 use crate::develop::{counted, recorded};
-use crate::log::archive::file::write_line;
-use crate::log::{Log, Sequence};
-use crate::program::{IN_WORDS, SCHEMA};
-use crate::store::{Content, LogNow, Store, StoreError, imports, rules, scan, sources, tasks};
 use anyhow::{Context, bail, ensure};
 use data_encoding::HEXLOWER;
+use quokka_core::ids::ENTITY_ID_LIMIT;
+use quokka_core::{EntityId, EntityKey, EntityType, Head, Partition, ShardId, Version};
+use quokka_platform::program::{IN_WORDS, SCHEMA};
+use quokka_storage::log::archive::file::write_line;
+use quokka_storage::log::{Log, Sequence};
+use quokka_storage::store::{
+    Content, LogNow, Store, StoreError, imports, rules, scan, sources, tasks,
+};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;

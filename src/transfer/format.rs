@@ -10,13 +10,13 @@
 //! Members that a program does not know are passed over. Where that would lose something, the
 //! header names a later format or schema.
 
-use crate::core::ids::ENTITY_ID_LIMIT;
-use crate::core::tasks::{TaskKey, task_name};
-use crate::core::{EntityId, EntityKey, EntityType, Event, Head, Json, Partition, Version};
-use crate::store::sources::Files;
-use crate::store::tasks::Row;
 use anyhow::ensure;
 use data_encoding::HEXLOWER;
+use quokka_core::ids::ENTITY_ID_LIMIT;
+use quokka_core::tasks::{TaskKey, task_name};
+use quokka_core::{EntityId, EntityKey, EntityType, Event, Head, Json, Partition, Version};
+use quokka_storage::store::sources::Files;
+use quokka_storage::store::tasks::Row;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};

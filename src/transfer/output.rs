@@ -5,8 +5,8 @@
 
 use super::format::{Header, Tally};
 use super::reader;
-use crate::core::ShardCount;
 use anyhow::{Context, bail, ensure};
+use quokka_core::ShardCount;
 use rustix::fs::{FlockOperation, flock};
 use serde::Serialize;
 use std::fs::File;

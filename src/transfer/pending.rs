@@ -5,12 +5,12 @@
 
 use super::format::TaskLine;
 use super::output::Output;
-use crate::core::tasks::{Effects, Firing, NewTask, TaskKey};
-use crate::core::{EntityKey, EntityType, LogIdentity, Partition, StoredEvent, Version};
-use crate::log::Log;
-use crate::store::Store;
-use crate::store::tasks::{self, Row};
 use anyhow::ensure;
+use quokka_core::tasks::{Effects, Firing, NewTask, TaskKey};
+use quokka_core::{EntityKey, EntityType, LogIdentity, Partition, StoredEvent, Version};
+use quokka_storage::log::Log;
+use quokka_storage::store::Store;
+use quokka_storage::store::tasks::{self, Row};
 use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
 use std::io::{BufRead, BufReader, BufWriter, Seek, Write};
@@ -161,9 +161,9 @@ fn after_runs(mut row: Row, runs: &[(i64, Firing)], until: i64) -> Option<Row> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::tasks::{Cause, PendingTasks};
-    use crate::core::{CommandName, Event, Json, ShardId};
-    use crate::store::conformance::{account, event, id};
+    use quokka_core::tasks::{Cause, PendingTasks};
+    use quokka_core::{CommandName, Event, Json, ShardId};
+    use quokka_storage::store::conformance::{account, event, id};
     use rand::rngs::StdRng;
     use rand::{RngExt, SeedableRng};
 

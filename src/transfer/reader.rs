@@ -1,12 +1,12 @@
 //! Reads an export, compressed or not, and holds it to its [format](super::format).
 
 use super::format::{FORMAT, Header, Holds, Tally, TaskLine, Trailer, TypeLine};
-use crate::core::ids::ENTITY_ID_LIMIT;
-use crate::core::{EntityId, EntityType, Partition, ShardCount, StoredEvent};
-use crate::log::archive::file;
-use crate::program::SCHEMA;
-use crate::store::tasks::Row;
 use anyhow::{Context, bail, ensure};
+use quokka_core::ids::ENTITY_ID_LIMIT;
+use quokka_core::{EntityId, EntityType, Partition, ShardCount, StoredEvent};
+use quokka_platform::program::SCHEMA;
+use quokka_storage::log::archive::file;
+use quokka_storage::store::tasks::Row;
 use serde::Deserialize;
 use std::io::{BufRead, BufReader, Cursor, Read};
 

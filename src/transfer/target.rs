@@ -5,16 +5,16 @@
 //! happen whole or not at all. So its head says where a run that was cut off goes on.
 
 use super::format::{Header, Holds, RulesInForce, Tally, TypeLine};
-use crate::core::{
+use anyhow::{Context, bail, ensure};
+use quokka_core::{
     EntityId, EntityKey, EntityType, Event, HandlerVersion, LogIdentity, Partition, StoredEvent,
     Version,
 };
-use crate::log::archive::Archive;
-use crate::store::prune::{self, Versions};
-use crate::store::rules::{self, Rules};
-use crate::store::tasks::{self, Row};
-use crate::store::{Store, StoreError, Whereabouts, imports, restore, sources};
-use anyhow::{Context, bail, ensure};
+use quokka_storage::log::archive::Archive;
+use quokka_storage::store::prune::{self, Versions};
+use quokka_storage::store::rules::{self, Rules};
+use quokka_storage::store::tasks::{self, Row};
+use quokka_storage::store::{Store, StoreError, Whereabouts, imports, restore, sources};
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;

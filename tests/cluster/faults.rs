@@ -321,7 +321,8 @@ async fn clocks_that_are_set_change_nothing() {
 /// set, its own or another node's.
 #[test]
 fn the_cluster_reads_no_clock_that_can_be_set() {
-    let mut folders = vec![std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("src/cluster")];
+    let mut folders =
+        vec![std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("crates/engine/src/cluster")];
     let mut files = 0;
     while let Some(folder) = folders.pop() {
         for entry in std::fs::read_dir(&folder).unwrap().flatten() {

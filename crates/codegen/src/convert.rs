@@ -5,7 +5,7 @@
 use super::declared::{Declared, DeclaredEntity, document_schema};
 use super::model::{Api, Command, Entity, Member, Record, Type, View};
 use super::names::{Scope, pascal, pascals};
-use crate::handler::integers::{Integers, Place, follow};
+use quokka_handler::integers::{Integers, Place, follow};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 

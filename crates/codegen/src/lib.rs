@@ -1,7 +1,8 @@
-//! What modules promise their callers, and the code that is printed from it.
+//! Generates OpenAPI documents, type declarations and clients from the schemas of loaded modules.
 //!
-//! [`Declared`] has the schemas as they were written. [`model`] makes of them what programming
-//! languages can say, and each printer writes that in its language. Nothing here does I/O.
+//! [`Declared`] holds the schemas as they were written, [`model`] reduces them to what programming
+//! languages can express, and one module per language prints that. [`changes`] finds changes that
+//! break callers. Nothing here does I/O.
 
 pub mod changes;
 mod convert;

@@ -4,9 +4,9 @@
 //! schemas in one document may have the same `$anchor` or `$id`. Plain pointers have neither
 //! trouble, and are the only references that all tools follow.
 
-use crate::handler::integers;
-use crate::handler::keywords::{NAMED, holds_schemas};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use quokka_handler::integers;
+use quokka_handler::keywords::{NAMED, holds_schemas};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use url::Url;

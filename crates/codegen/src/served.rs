@@ -1,9 +1,9 @@
 //! What loaded code declares.
 
 use super::declared::{Declared, DeclaredCommand, DeclaredEntity};
-use crate::core::{Creates, EntityType, Json};
-use crate::handler::{Description, HandlerSet};
-use crate::view::Definition;
+use quokka_core::{Creates, EntityType, Json};
+use quokka_handler::{Description, HandlerSet};
+use quokka_views::Definition;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 

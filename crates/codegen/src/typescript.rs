@@ -10,13 +10,13 @@ use serde_json::Value;
 
 /// What is the same for all users, each part after those that it imports.
 const PARTS: [&str; 7] = [
-    include_str!("../../clients/typescript/json.ts"),
-    include_str!("../../clients/typescript/errors.ts"),
-    include_str!("../../clients/typescript/transport.ts"),
-    include_str!("../../clients/typescript/outcome.ts"),
-    include_str!("../../clients/typescript/commands.ts"),
-    include_str!("../../clients/typescript/views.ts"),
-    include_str!("../../clients/typescript/client.ts"),
+    include_str!("../assets/clients/typescript/json.ts"),
+    include_str!("../assets/clients/typescript/errors.ts"),
+    include_str!("../assets/clients/typescript/transport.ts"),
+    include_str!("../assets/clients/typescript/outcome.ts"),
+    include_str!("../assets/clients/typescript/commands.ts"),
+    include_str!("../assets/clients/typescript/views.ts"),
+    include_str!("../assets/clients/typescript/client.ts"),
 ];
 /// What is printed here under the same name for all users.
 const PRINTED: [&str; 3] = ["Quokka", "Rejected", "FeedEvents"];

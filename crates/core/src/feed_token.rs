@@ -358,7 +358,7 @@ fn take_text<'c>(content: &mut &'c [u8]) -> Option<&'c str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::{CommandId, CommandName, Event, EventOutcome, HandlerVersion, Json};
+    use crate::{CommandId, CommandName, Event, EventOutcome, HandlerVersion, Json};
     use proptest::prelude::*;
 
     fn log() -> LogIdentity {

@@ -1,8 +1,7 @@
-//! The rules of quokka, pure and synchronous: no clock, no random numbers, no driver, no runtime.
+//! The rules of quokka, pure and synchronous: no clock, random numbers, driver or runtime.
 //!
-//! Everything that decides what a command does or how a document is written lives here, so that it
-//! can be tested with tables and so that the server and its handler processes follow one and the
-//! same rule.
+//! This crate owns ids, canonical JSON, events, shards, tokens and the rule that turns a command
+//! into an event. The server and its handler processes both use it, so they cannot disagree.
 
 pub mod answer;
 pub mod batch;

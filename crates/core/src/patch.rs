@@ -129,7 +129,7 @@ impl Draft {
 
     /// As [`Draft::apply`], for a patch from a caller. An insertion shifts all later elements or
     /// members, so many insertions take quadratic time; fails once `shifts_left` is used up.
-    pub(crate) fn apply_within(
+    pub fn apply_within(
         &mut self,
         patch: &Json,
         shifts_left: &mut usize,

@@ -20,7 +20,7 @@ pub fn find<'t>(text: &'t str, pointer: &str) -> Option<&'t str> {
 
 /// Resolves many pointers in one text, and scans each array or object only once.
 #[derive(Default)]
-pub(crate) struct Finder {
+pub struct Finder {
     /// The offsets of the children of each container that was visited, by its own offset.
     children: HashMap<usize, Vec<u32>>,
 }

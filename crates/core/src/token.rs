@@ -31,7 +31,7 @@ impl LogIdentity {
     }
 
     /// The bytes that the database holds.
-    pub(crate) fn secret(&self) -> &[u8; 32] {
+    pub fn secret(&self) -> &[u8; 32] {
         &self.secret
     }
 

@@ -1,9 +1,9 @@
 //! Runs chores on stored states, and records nothing.
 
 use super::contract::{Handlers, HandlersUnavailable};
-use crate::core::batch::SchemaError;
-use crate::core::unique::UniqueValue;
-use crate::core::{
+use quokka_core::batch::SchemaError;
+use quokka_core::unique::UniqueValue;
+use quokka_core::{
     AfterRefusal, Change, Chore, Event, Failure, Json, LoadedEntity, Outcome, State, Task, Work,
 };
 

@@ -1,10 +1,10 @@
 //! What quokka asks of handlers, whatever they are written in.
 
-use crate::core::batch::Execute;
-use crate::core::{
+use async_trait::async_trait;
+use quokka_core::batch::Execute;
+use quokka_core::{
     CommandName, Creates, EntityId, EntityType, HandlerVersion, Json, Outcome, State, Work,
 };
-use async_trait::async_trait;
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Finds keywords that JSON Schema does not have: `maximun` demands nothing, and nobody would
 //! notice.
 
-use crate::core::batch::SchemaError;
+use quokka_core::batch::SchemaError;
 use serde_json::{Map, Value};
 
 /// Keywords with a schema.

@@ -1,10 +1,13 @@
-//! Handlers: the code that decides what commands do, in JavaScript or in Rust.
+//! Runs handlers: the user's code that turns a request and a state into a response and a new state.
+//!
+//! [`js`] runs JavaScript and TypeScript in sandboxed child processes, and [`native`] runs Rust in
+//! the server. Both implement [`Handlers`], and neither touches the database.
 
 pub mod chores;
 mod contract;
-pub(crate) mod integers;
+pub mod integers;
 pub mod js;
-pub(crate) mod keywords;
+pub mod keywords;
 pub mod native;
 mod path;
 pub mod random;
@@ -17,4 +20,4 @@ pub use contract::{
     CommandSchemas, Description, Functions, HandlerSet, Handlers, HandlersUnavailable, Ran, Schemas,
 };
 pub use random::RandomKey;
-pub(crate) use targets::Targets;
+pub use targets::Targets;

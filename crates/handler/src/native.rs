@@ -22,14 +22,14 @@ use super::contract::{CommandSchemas, Schemas};
 use super::random::RandomKey;
 use super::schema::Schema;
 use super::{Description, Handlers, HandlersUnavailable, Ran};
-use crate::core::batch::{self, Decision, Execute, HandlerFaultKind, SchemaError};
-use crate::core::ids::{ENTITY_ID_DEFAULT_MAX, ENTITY_ID_LIMIT};
-use crate::core::unique::{UniqueChange, UniqueValue};
-use crate::core::{
+use async_trait::async_trait;
+use quokka_core::batch::{self, Decision, Execute, HandlerFaultKind, SchemaError};
+use quokka_core::ids::{ENTITY_ID_DEFAULT_MAX, ENTITY_ID_LIMIT};
+use quokka_core::unique::{UniqueChange, UniqueValue};
+use quokka_core::{
     Change, CommandName, Creates, EntityId, EntityType, Failure, HandlerFault, HandlerVersion,
     Json, Work,
 };
-use async_trait::async_trait;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sha2::{Digest, Sha256};
@@ -145,7 +145,8 @@ struct Command {
 /// An entity type whose commands are Rust functions.
 ///
 /// ```
-/// use quokka::handler::native::{Entity, Rejection};
+/// # use quokka_handler::native as quokka;
+/// use quokka::{Entity, Rejection};
 /// #[derive(Default, serde::Serialize, serde::Deserialize)]
 /// struct Account { balance: u64 }
 ///

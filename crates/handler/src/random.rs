@@ -4,7 +4,7 @@
 //! the same on every node and in every release, and nobody outside can foretell it. It must never
 //! change.
 
-use crate::core::{CommandId, EntityId, EntityType, LogIdentity};
+use quokka_core::{CommandId, EntityId, EntityType, LogIdentity};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use rand_xoshiro::rand_core::{Rng, SeedableRng};
 use serde::{Deserialize, Serialize};

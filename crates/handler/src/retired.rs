@@ -2,10 +2,10 @@
 //! commands.
 
 use super::{Description, Handlers, HandlersUnavailable, Ran};
-use crate::core::batch::{Call, Decision, Execute};
-use crate::core::ids::ENTITY_ID_LIMIT;
-use crate::core::{CommandName, Creates, EntityType, Failure, HandlerVersion, Work};
 use async_trait::async_trait;
+use quokka_core::batch::{Call, Decision, Execute};
+use quokka_core::ids::ENTITY_ID_LIMIT;
+use quokka_core::{CommandName, Creates, EntityType, Failure, HandlerVersion, Work};
 use std::collections::BTreeMap;
 
 /// What stands in the place of a retired type's handlers.

@@ -8,10 +8,10 @@
 use super::integers::{Format, Integers};
 use super::path::Step;
 use super::{keywords, schema_errors};
-use crate::core::Json;
-use crate::core::batch::SchemaError;
 use jsonschema::{Draft, PatternOptions, Validator};
 use parking_lot::Mutex;
+use quokka_core::Json;
+use quokka_core::batch::SchemaError;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::sync::Arc;

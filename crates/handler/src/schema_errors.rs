@@ -3,9 +3,9 @@
 //! The validator builds all errors before it returns any, each with its own copy of its pointer.
 //! A long key above many wrong values would take gigabytes, so the cost is estimated first.
 
-use crate::core::Json;
-use crate::core::batch::SchemaError;
 use jsonschema::{ValidationError, Validator};
+use quokka_core::Json;
+use quokka_core::batch::SchemaError;
 use serde_json::Value;
 
 /// The most errors reported for one document.

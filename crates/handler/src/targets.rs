@@ -3,15 +3,14 @@
 
 use super::contract::{HandlerSet, Handlers};
 use super::schema::Schema;
-use crate::core::batch::HandlerFaultKind;
-use crate::core::tasks::{OutsideCall, Timer, Wanted, changes};
-use crate::core::{CommandName, EntityType, Failure, HandlerFault, Json, Outcome};
+use quokka_core::batch::HandlerFaultKind;
+use quokka_core::tasks::{OutsideCall, Timer, Wanted, changes};
+use quokka_core::{CommandName, EntityType, Failure, HandlerFault, Json, Outcome};
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 /// The commands that tasks can run.
-#[derive(Default)]
-pub(crate) struct Targets(BTreeMap<EntityType, Target>);
+pub struct Targets(BTreeMap<EntityType, Target>);
 
 struct Target {
     code: Arc<dyn Handlers>,
@@ -20,6 +19,7 @@ struct Target {
 }
 
 impl Targets {
+    /// Collects the commands of these types.
     pub fn new(handlers: &HandlerSet) -> Targets {
         let target = |code: &Arc<dyn Handlers>| {
             let schemas = code.commands().keys().map(|name| (name.clone(), OnceLock::new()));

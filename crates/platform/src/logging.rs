@@ -1,6 +1,7 @@
 //! Logs: structured lines on standard error, for people or as JSON.
 
 mod repeats;
+mod targets;
 
 use repeats::Repeats;
 use serde::{Deserialize, Serialize};
@@ -69,7 +70,7 @@ fn subscriber<W>(
 where
     W: for<'w> MakeWriter<'w> + Send + Sync + 'static,
 {
-    let filter = EnvFilter::builder().parse(&options.level)?;
+    let filter = EnvFilter::builder().parse(targets::expand(&options.level))?;
     // Who asks for the level debug wants every line.
     let repeats = (filter.max_level_hint() < Some(LevelFilter::DEBUG)).then_some(repeats);
     let lines = tracing_subscriber::fmt().with_env_filter(filter).with_writer(writer);
@@ -131,6 +132,13 @@ mod tests {
         let text = logged(Format::Human, "debug");
         assert!(text.contains("batch written rows=3") && text.contains("not at info"), "{text}");
         assert!(!text.contains('\u{1b}'), "{text}");
+    }
+
+    #[test]
+    fn a_filter_selects_a_component_by_its_name() {
+        assert!(logged(Format::Human, "off,quokka::logging=debug").contains("not at info"));
+        assert_eq!(logged(Format::Human, "debug,quokka::logging=off"), "");
+        assert_eq!(logged(Format::Human, "off,quokka::store=debug"), "");
     }
 
     #[test]

@@ -20,12 +20,12 @@ pub use requests::RequestMetrics;
 pub(crate) use spans::SpanMetrics;
 pub use tasks::{TaskFigures, TaskOutcome, count_failed_task_command};
 
-use crate::core::EntityType;
 use metrics::{
     Counter, Gauge, Histogram, Unit, counter, describe_counter, describe_gauge, describe_histogram,
     gauge, histogram,
 };
 use metrics_exporter_prometheus::{BuildError, Matcher, PrometheusBuilder, PrometheusHandle};
+use quokka_core::EntityType;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -484,7 +484,7 @@ pub fn connections() -> Gauge {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::CommandName;
+    use quokka_core::CommandName;
 
     #[test]
     fn metrics_are_shown_with_their_names_and_unknown_commands_share_one_label() {

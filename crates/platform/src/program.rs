@@ -2,13 +2,21 @@
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
-use std::sync::LazyLock;
+use std::sync::{LazyLock, OnceLock};
 
 /// The format of the tables that this program makes.
 pub const SCHEMA: u32 = 6;
 
 /// [`Program::this`], in words.
 pub static IN_WORDS: LazyLock<String> = LazyLock::new(|| Program::this().to_string());
+
+static COMMIT: OnceLock<&str> = OnceLock::new();
+
+/// Records the commit of this build. The `quokka` crate passes it in at startup, so that a new
+/// commit does not rebuild the crates below it.
+pub fn set_commit(commit: &'static str) {
+    COMMIT.get_or_init(|| commit);
+}
 
 /// A build of quokka.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,8 +33,8 @@ pub struct Program {
 impl Program {
     /// The one that runs.
     pub fn this() -> Program {
-        let (version, commit) = (env!("CARGO_PKG_VERSION").into(), env!("BUILT_FROM").into());
-        Program { version, commit, schema: SCHEMA }
+        let commit = COMMIT.get().copied().unwrap_or("unknown").into();
+        Program { version: env!("CARGO_PKG_VERSION").into(), commit, schema: SCHEMA }
     }
 }
 

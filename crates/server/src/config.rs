@@ -21,8 +21,8 @@ pub(crate) use load::misleading::in_sqlite_url;
 pub use load::{ConfigError, Overrides, Problem, load, load_from};
 pub use units::{Secret, Size, StorageUrl};
 
-use crate::access::settings::Auth;
-use crate::logging;
+use quokka_platform::access::settings::Auth;
+use quokka_platform::logging;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -585,8 +585,8 @@ fn cores() -> usize {
 fn host_name() -> String {
     let system = rustix::system::uname();
     let name: String =
-        system.nodename().to_string_lossy().chars().take(crate::core::ids::NODE_ID_MAX).collect();
-    let name = name.replace(|character| !crate::core::NodeId::allows(character), "-");
+        system.nodename().to_string_lossy().chars().take(quokka_core::ids::NODE_ID_MAX).collect();
+    let name = name.replace(|character| !quokka_core::NodeId::allows(character), "-");
     if name.is_empty() { "node".into() } else { name }
 }
 

@@ -5,13 +5,13 @@
 /// The modules of the built-in entity types, as (file name, source text); the name is what messages
 /// show.
 pub const ENTITIES: &[(&str, &str)] = &[
-    ("account.js", include_str!("../examples/bank/entities/account.js")),
-    ("customer.js", include_str!("../examples/shop/entities/customer.js")),
-    ("event.js", include_str!("../examples/shop/entities/event.js")),
-    ("message.js", include_str!("../examples/chat/entities/message.js")),
-    ("order.js", include_str!("../examples/shop/entities/order.js")),
-    ("red_packet.js", include_str!("../examples/red_packet/entities/red_packet.js")),
-    ("room.js", include_str!("../examples/chat/entities/room.js")),
+    ("account.js", include_str!("../assets/examples/bank/entities/account.js")),
+    ("customer.js", include_str!("../assets/examples/shop/entities/customer.js")),
+    ("event.js", include_str!("../assets/examples/shop/entities/event.js")),
+    ("message.js", include_str!("../assets/examples/chat/entities/message.js")),
+    ("order.js", include_str!("../assets/examples/shop/entities/order.js")),
+    ("red_packet.js", include_str!("../assets/examples/red_packet/entities/red_packet.js")),
+    ("room.js", include_str!("../assets/examples/chat/entities/room.js")),
 ];
 
 /// The name of an example, and its files as (path, text).
@@ -19,7 +19,7 @@ pub type Template = (&'static str, &'static [(&'static str, &'static str)]);
 
 macro_rules! template {
     ($name:literal: $($path:literal),*) => {
-        ($name, &[$(($path, include_str!(concat!("../examples/", $name, "/", $path)))),*])
+        ($name, &[$(($path, include_str!(concat!("../assets/examples/", $name, "/", $path)))),*])
     };
 }
 
@@ -43,7 +43,7 @@ mod tests {
 
     #[test]
     fn every_example_entity_type_is_built_in() {
-        let examples = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("examples");
+        let examples = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("assets/examples");
         let mut files = Vec::new();
         for example in std::fs::read_dir(examples).unwrap() {
             let example = example.unwrap().path();

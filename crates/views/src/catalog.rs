@@ -4,9 +4,9 @@
 use super::definition::Definition;
 use super::document::CROWDED;
 use super::fence;
-use crate::core::{EntityId, EntityKey, EntityType, Version};
-use crate::store::table::{IfExists, create, insert, name, number, text};
-use crate::store::{Cells, SqlStore, StoreError};
+use quokka_core::{EntityId, EntityKey, EntityType, Version};
+use quokka_storage::store::table::{IfExists, create, insert, name, number, text};
+use quokka_storage::store::{Cells, SqlStore, StoreError};
 use sea_query::{CaseStatement, Expr, ExprTrait, Func, Order, Query, SelectStatement, Value};
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -15,18 +15,18 @@ use std::sync::Arc;
 const TABLES: [(&str, &str, &str); 3] = [
     (
         VIEWS,
-        include_str!("../../schema/mysql/quokka_views.sql"),
-        include_str!("../../schema/sqlite/quokka_views.sql"),
+        include_str!("../assets/schema/mysql/quokka_views.sql"),
+        include_str!("../assets/schema/sqlite/quokka_views.sql"),
     ),
     (
         OFFSETS,
-        include_str!("../../schema/mysql/quokka_views_offsets.sql"),
-        include_str!("../../schema/sqlite/quokka_views_offsets.sql"),
+        include_str!("../assets/schema/mysql/quokka_views_offsets.sql"),
+        include_str!("../assets/schema/sqlite/quokka_views_offsets.sql"),
     ),
     (
         DEAD_LETTERS,
-        include_str!("../../schema/mysql/quokka_views_dead_letters.sql"),
-        include_str!("../../schema/sqlite/quokka_views_dead_letters.sql"),
+        include_str!("../assets/schema/mysql/quokka_views_dead_letters.sql"),
+        include_str!("../assets/schema/sqlite/quokka_views_dead_letters.sql"),
     ),
 ];
 const OFFSETS: &str = "quokka_views_offsets";

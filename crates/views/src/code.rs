@@ -4,8 +4,8 @@ use super::catalog::Generation;
 use super::module::{Module, load_sources};
 use super::updater::Stopped;
 use super::views::Views;
-use crate::core::EntityType;
-use crate::handler::js::Sources;
+use quokka_core::EntityType;
+use quokka_handler::js::Sources;
 use std::sync::Arc;
 
 impl Views {

@@ -2,8 +2,8 @@
 
 use super::catalog::{DeadLetter, Settle};
 use super::views::{LiveView, Views};
-use crate::core::EntityKey;
-use crate::store::StoreError;
+use quokka_core::EntityKey;
+use quokka_storage::store::StoreError;
 
 impl Views {
     /// The generations whose dead letters operators see: the one that readers see, and the one that

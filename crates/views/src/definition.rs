@@ -3,7 +3,7 @@
 
 use super::search::Matching;
 use super::value::Kind;
-use crate::core::EntityType;
+use quokka_core::EntityType;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -6,9 +6,9 @@
 use super::document::Document;
 use super::mapper::{Mapper, Since};
 use super::sink::{Read, Sink};
-use crate::core::{EntityKey, Version};
-use crate::store::StoreError;
 use futures_util::future::try_join_all;
+use quokka_core::{EntityKey, Version};
+use quokka_storage::store::StoreError;
 use std::collections::{BTreeMap, HashMap};
 
 /// How many histories are read at once, and how many documents.

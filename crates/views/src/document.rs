@@ -8,7 +8,7 @@
 
 use super::change::Change;
 use super::value::Value;
-use crate::core::Version;
+use quokka_core::Version;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -12,9 +12,9 @@ use super::module::Module;
 use super::sink::Sink;
 use super::updater::Stopped;
 use super::views::Views;
-use crate::core::{EntityId, EntityKey, EntityType, Partition, Version};
-use crate::store::erasures::StaleViews;
-use crate::store::{SqlStore, StoreError};
+use quokka_core::{EntityId, EntityKey, EntityType, Partition, Version};
+use quokka_storage::store::erasures::StaleViews;
+use quokka_storage::store::{SqlStore, StoreError};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How often a document is rebuilt because somebody else has changed it.
@@ -141,7 +141,7 @@ impl Views {
 
     /// Stops all writers from adding an entity whose erasure has reached its views, and deletes its
     /// dead letters. Returns the newest generation of each view that may already hold it.
-    pub(crate) async fn fence_off(&self, entity: &EntityKey) -> Result<StaleViews, StoreError> {
+    pub async fn fence_off(&self, entity: &EntityKey) -> Result<StaleViews, StoreError> {
         self.0.catalog.prepare().await?;
         fence::raise(&*self.0.parts.store).await?;
         self.0.catalog.delete_entity(entity).await?;
@@ -151,7 +151,7 @@ impl Views {
     }
 
     /// Has stale generations rebuilt. Returns a view whose stale generation is not replaced yet.
-    pub(crate) async fn replace_stale(
+    pub async fn replace_stale(
         &self,
         entity_type: &EntityType,
         stale: &StaleViews,

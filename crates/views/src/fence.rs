@@ -6,16 +6,16 @@
 //! database rejects writes under an older number ([`super::sink::Sink::fenced`]). For other sinks,
 //! the writer checks the number after each write and undoes what it should not have written.
 
-use crate::core::EntityKey;
-use crate::store::erasures::{self, Step};
-use crate::store::scan::Reader;
-use crate::store::table::{self, IfExists};
-use crate::store::{Dialect, Sql, SqlStore, StoreError};
+use quokka_core::EntityKey;
+use quokka_storage::store::erasures::{self, Step};
+use quokka_storage::store::scan::Reader;
+use quokka_storage::store::table::{self, IfExists};
+use quokka_storage::store::{Dialect, Sql, SqlStore, StoreError};
 use std::collections::HashSet;
 
 const TABLE: &str = "quokka_views_fence";
-const ON_SERVERS: &str = include_str!("../../schema/mysql/quokka_views_fence.sql");
-const ON_SQLITE: &str = include_str!("../../schema/sqlite/quokka_views_fence.sql");
+const ON_SERVERS: &str = include_str!("../assets/schema/mysql/quokka_views_fence.sql");
+const ON_SQLITE: &str = include_str!("../assets/schema/sqlite/quokka_views_fence.sql");
 /// How often raising the number waits for the lock that running writes hold.
 const RAISE_ATTEMPTS_MAX: usize = 10;
 

@@ -1,6 +1,6 @@
 //! Files that views import from the folder of entity types, by the paths that lead there on disk.
 
-use crate::handler::js::{Sources, beside};
+use quokka_handler::js::{Sources, beside};
 use std::path::Path;
 
 /// Adds the files of `entities` that the sources in `views` may import. Blocks on the file system.

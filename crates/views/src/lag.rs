@@ -4,10 +4,10 @@ use super::definition::Definition;
 use super::sink::{Sink, SinkError};
 use super::status::ViewStatus;
 use super::views::Views;
-use crate::clock::now_micros;
-use crate::core::{EntityType, Partition};
-use crate::store::StoreError;
 use futures_util::future::join_all;
+use quokka_core::{EntityType, Partition};
+use quokka_platform::clock::now_micros;
+use quokka_storage::store::StoreError;
 use std::collections::BTreeMap;
 
 /// Of how many partitions the oldest event that is not in a view is looked for.

@@ -1,14 +1,14 @@
-//! Views: documents derived from events, kept where questions about them are answered fast.
+//! Views (projections): rows that are derived from events and stored where they can be queried.
 //!
-//! A view is a [`Definition`] and a function that makes changes of documents from an event. It is
-//! built anew for each version of its code, when somebody asks for it, and where the log has lost
-//! events. Each time makes a *generation*, which has documents of its own in a [`sink`]; it is
-//! built beside the one that readers see until it has caught up. [`Views`] has this node update the
-//! views that it owns, and tells readers where their documents are. Who owns a view is a hint, as
-//! it is with shards: two updaters cost work, never correctness ([`updater`] says why nothing is
-//! lost, [`document`] why nothing is applied twice).
+//! A view is a [`Definition`] and a function that maps an event to changes of rows. Each version of
+//! its code, and each rebuild, creates a *generation* with its own rows in a [`sink`]. A new
+//! generation replaces the current one once it has caught up.
+//!
+//! [`Views`] updates the views that this node owns, and tells readers where the rows are.
+//! Ownership is only a hint: two updaters cost work, never correctness. `updater.rs` explains why
+//! no event is lost, and [`document`] why none is applied twice.
 
-pub(crate) mod audit;
+pub mod audit;
 mod build;
 pub mod catalog;
 pub mod change;
@@ -41,7 +41,7 @@ mod views;
 
 pub use catalog::{DeadLetter, Settle};
 pub use definition::Definition;
-pub(crate) use erase::Generations;
+pub use erase::Generations;
 pub use module::Module;
 pub use native::{RecordedEvent, View, ViewError};
 pub use owners::{Owners, Question};

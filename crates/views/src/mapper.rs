@@ -4,11 +4,11 @@
 use super::change::Change;
 use super::document::{Document, Sourced};
 use super::module::{Mapped, Module};
-use crate::core::{Chore, EntityId, EntityKey, EntityType, Event, EventOutcome, Version};
-use crate::handler::{HandlersUnavailable, chores};
-use crate::log::{Entry, Sequence};
-use crate::partition::Partitions;
-use crate::store::{Content, StoreError};
+use quokka_core::{Chore, EntityId, EntityKey, EntityType, Event, EventOutcome, Version};
+use quokka_engine::partition::Partitions;
+use quokka_handler::{HandlersUnavailable, chores};
+use quokka_storage::log::{Entry, Sequence};
+use quokka_storage::store::{Content, StoreError};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 

@@ -4,13 +4,13 @@
 //! it can be told before: in an object such as `{ key, set: { owner: … } }`.
 
 use super::definition::Definition;
-use crate::handler::js::{Problem, locate};
 use oxc_allocator::Allocator;
 use oxc_ast::ast::{Expression, ObjectExpression, ObjectPropertyKind};
 use oxc_ast_visit::Visit;
 use oxc_ast_visit::walk::walk_object_expression;
 use oxc_parser::{ParseOptions, Parser};
 use oxc_span::SourceType;
+use quokka_handler::js::{Problem, locate};
 
 /// One problem for each such name. Members that are spread or computed are not known here.
 pub fn check(file: &str, source: &str, definition: &Definition) -> Vec<Problem> {

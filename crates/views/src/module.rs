@@ -10,15 +10,15 @@ use super::catalog::Code;
 use super::change::{self, Change};
 use super::definition::{Definition, KnownNames};
 use super::{imports, members};
-use crate::core::{
+use async_trait::async_trait;
+use futures_util::future::join_all;
+use quokka_core::{
     AfterRefusal, CommandId, CommandName, EntityId, EntityType, Failure, Json, LoadedEntity,
     Outcome, Task, Work,
 };
-use crate::handler::js::{self, LoadError, Options, Problem, Sources};
-use crate::handler::{HandlerSet, Handlers, HandlersUnavailable};
-use crate::log::Entry;
-use async_trait::async_trait;
-use futures_util::future::join_all;
+use quokka_handler::js::{self, LoadError, Options, Problem, Sources};
+use quokka_handler::{HandlerSet, Handlers, HandlersUnavailable};
+use quokka_storage::log::Entry;
 use serde_json::value::RawValue;
 use std::path::Path;
 use std::sync::Arc;

@@ -4,10 +4,10 @@
 use super::change::{self, Change};
 use super::definition::{Definition, KnownNames};
 use super::module::{Map, Mapped, Module};
-use crate::core::{CommandName, EntityId, EntityType, Json, Version};
-use crate::handler::HandlersUnavailable;
-use crate::log::Entry;
 use async_trait::async_trait;
+use quokka_core::{CommandName, EntityId, EntityType, Json, Version};
+use quokka_handler::HandlersUnavailable;
+use quokka_storage::log::Entry;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sha2::{Digest, Sha256};
@@ -79,6 +79,7 @@ type Function = dyn Fn(&RecordedEvent<'_>) -> Result<String, String> + Send + Sy
 /// returns there. Change the version whenever the function changes: the view is rebuilt then.
 ///
 /// ```
+/// # mod quokka { pub use quokka_views as view; }
 /// use quokka::view::View;
 /// use serde_json::json;
 /// #[derive(serde::Deserialize)]
@@ -191,8 +192,8 @@ fn map_one(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::{Event, StoredEvent};
-    use crate::store::conformance::{event, partition};
+    use quokka_core::{Event, StoredEvent};
+    use quokka_storage::store::conformance::{event, partition};
     use serde_json::json;
 
     #[tokio::test]

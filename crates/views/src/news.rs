@@ -2,7 +2,7 @@
 
 use super::updater::types_of;
 use super::views::{LiveView, Views};
-use crate::core::{EntityType, Partition, ShardId};
+use quokka_core::{EntityType, Partition, ShardId};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};

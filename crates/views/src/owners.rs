@@ -1,7 +1,7 @@
 //! Which node updates a view: a hint, as with shards.
 
-use crate::core::EntityType;
 use async_trait::async_trait;
+use quokka_core::EntityType;
 use serde::{Deserialize, Serialize};
 
 /// Knows which node updates a view.

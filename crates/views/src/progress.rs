@@ -2,7 +2,7 @@
 //! paused.
 
 use super::catalog::GenerationStatus;
-use crate::core::Partition;
+use quokka_core::Partition;
 use std::collections::HashMap;
 use std::sync::Arc;
 use tokio::sync::watch;

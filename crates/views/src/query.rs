@@ -357,7 +357,7 @@ pub fn words(text: &str, definition: &Definition) -> Option<Vec<String>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::view::definition::KnownNames;
+    use crate::definition::KnownNames;
 
     fn definition() -> Definition {
         let text = r#"{"from":["a"],"columns":{"a":"integer","b":"integer","c":"integer","d":"integer","s":"string"},"indexes":[["a","b"],["c"]]}"#;
@@ -455,7 +455,7 @@ mod tests {
                 assert!(advice.contains("s: it stands in no index"), "{advice}");
                 continue;
             }
-            let known = ["a"].map(crate::core::EntityType::trusted).into();
+            let known = ["a"].map(quokka_core::EntityType::trusted).into();
             let known = KnownNames { types: known, ..KnownNames::default() };
             assert!(definition.faults(&known).is_empty(), "{advice}");
             let followed = ask_of(&definition, &equal, &range, &order);

@@ -6,11 +6,11 @@ use super::module::Module;
 use super::places::QueryPlaces;
 use super::sink::SinkError;
 use super::views::{Inner, LiveView, Parts, Views};
-use crate::core::EntityType;
-use crate::store::{ServerPin, StoreError};
 use arc_swap::ArcSwap;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
+use quokka_core::EntityType;
+use quokka_storage::store::{ServerPin, StoreError};
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -63,7 +63,7 @@ impl Views {
 
     /// Restarts the updaters of this node. They recreate their SQL views, which belong to the
     /// database user who created them.
-    pub(crate) fn restart(&self) {
+    pub fn restart(&self) {
         self.0.restarts.store(true, Ordering::Release);
         self.0.refresh_now.notify_one();
     }

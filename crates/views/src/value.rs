@@ -6,11 +6,11 @@
 //! comparisons and figures a query may ask for (`http::views::parameters`). `docs/views.md` lists
 //! the kinds for users.
 
-use crate::core::event_json::write_time;
-use crate::core::json::write_string;
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
+use quokka_core::event_json::write_time;
+use quokka_core::json::write_string;
 use serde::{Deserialize, Serialize};
 
 /// What a column holds; each may hold nothing (`null`) as well.

@@ -8,13 +8,13 @@ use super::places::{QueryPlace, QueryPlaces, Reads};
 use super::progress::UpdateTask;
 use super::sink::database::Database;
 use super::sink::{Sink, SinkError, SinkFactory};
-use crate::core::{EntityType, Partition};
-use crate::handler::js;
-use crate::log::Tail;
-use crate::partition::Partitions;
-use crate::store::Store;
 use arc_swap::ArcSwap;
 use parking_lot::{Mutex, MutexGuard};
+use quokka_core::{EntityType, Partition};
+use quokka_engine::partition::Partitions;
+use quokka_handler::js;
+use quokka_storage::log::Tail;
+use quokka_storage::store::Store;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -89,7 +89,7 @@ pub struct LiveView {
     /// Why its updates have stopped; none while they run.
     pub reason: Option<String>,
     /// The generation that will replace it.
-    pub(crate) building: Option<Generation>,
+    pub building: Option<Generation>,
 }
 
 impl LiveView {

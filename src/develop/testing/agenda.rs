@@ -1,8 +1,8 @@
 //! The pending tasks of one test, and which of them runs next.
 
-use crate::core::tasks::{CHAIN_PAUSE, Effects, Pending, PendingTasks, TaskKey};
-use crate::core::{EntityKey, Event, Partition, ShardId};
 use anyhow::ensure;
+use quokka_core::tasks::{CHAIN_PAUSE, Effects, Pending, PendingTasks, TaskKey};
+use quokka_core::{EntityKey, Event, Partition, ShardId};
 use serde_json::{Map, Value, json};
 use std::collections::HashMap;
 

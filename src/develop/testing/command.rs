@@ -2,11 +2,11 @@
 
 use super::runner;
 use crate::cli::TestArgs;
-use crate::config::{Config, Overrides};
 use crate::develop::show::{counted, say};
 use crate::develop::watch::{Watch, heading};
 use crate::develop::{local, project, seeds};
 use anyhow::{Context, ensure};
+use quokka_server::config::{Config, Overrides};
 use rustix::process::{Pid, Signal, kill_process};
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
@@ -64,10 +64,10 @@ async fn beside_server(config: &Config, args: &TestArgs) -> anyhow::Result<ExitC
         eprintln!("no ./entities and no --entities: the server has the built-in example types");
     }
     let folder = tempfile::Builder::new().prefix("quokka-test-").tempdir()?;
-    crate::clock::make_movable();
+    quokka_platform::clock::make_movable();
     let ended = run_program(config, args, folder.path()).await;
     // What is left of the server would complain that its database goes.
-    crate::logging::end();
+    quokka_platform::logging::end();
     ended
 }
 

@@ -1,13 +1,13 @@
 //! What a database keeps of entities, for one test: states, answers, unique values, and a
 //! transaction for a bundle.
 
-use crate::core::unique::ValueHash;
-use crate::core::{
+use crate::develop::again::Happened;
+use quokka_core::unique::ValueHash;
+use quokka_core::{
     BundleId, BundlePart, CommandId, EntityKey, EntityType, Event, EventOutcome, LoadedEntity,
     Needs, State,
 };
-use crate::develop::again::Happened;
-use crate::handler::Description;
+use quokka_handler::Description;
 use std::collections::{HashMap, HashSet};
 
 #[derive(Clone)]

@@ -2,12 +2,12 @@
 
 use super::report::{Case, Report};
 use super::stage::World;
-use crate::api::Declared;
-use crate::config::Config;
 use crate::develop::{project, show};
-use crate::handler::js::test_file::{Library, MODULE, TestFile, Thrown};
-use crate::handler::js::{LoadError, Sources};
 use anyhow::{Context, bail};
+use quokka_codegen::Declared;
+use quokka_handler::js::test_file::{Library, MODULE, TestFile, Thrown};
+use quokka_handler::js::{LoadError, Sources};
+use quokka_server::config::Config;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::path::Path;

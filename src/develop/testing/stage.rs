@@ -6,22 +6,22 @@ mod tasks;
 use super::agenda::Agenda;
 use super::entities::Entities;
 use super::views::Views;
-use crate::api::Declared;
-use crate::api::declared::document_schema;
-use crate::config::Config;
-use crate::core::tasks::{Pending, TaskKey};
-use crate::core::{
-    BundleId, Chore, CommandId, CommandName, EntityId, EntityKey, EntityType, EventOutcome,
-    Failure, Json, LoadedEntity, Outcome, Precondition, State, Task,
-};
 use crate::develop::again::{self, Happened};
 use crate::develop::project::{self, Code};
 use crate::develop::show;
-use crate::handler::integers::Integers;
-use crate::handler::js::test_file::{Reply, Stage};
-use crate::handler::{HandlerSet, Targets};
-use crate::view::value::{Kind, Value as Cell};
 use anyhow::{Context, anyhow, bail, ensure};
+use quokka_codegen::Declared;
+use quokka_codegen::declared::document_schema;
+use quokka_core::tasks::{Pending, TaskKey};
+use quokka_core::{
+    BundleId, Chore, CommandId, CommandName, EntityId, EntityKey, EntityType, EventOutcome,
+    Failure, Json, LoadedEntity, Outcome, Precondition, State, Task,
+};
+use quokka_handler::integers::Integers;
+use quokka_handler::js::test_file::{Reply, Stage};
+use quokka_handler::{HandlerSet, Targets};
+use quokka_server::config::Config;
+use quokka_views::value::{Kind, Value as Cell};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, HashMap, HashSet};

@@ -1,18 +1,18 @@
 //! The views of one test. Changes are kept in memory; a query is answered as a server does it,
 //! from a table of SQLite that is filled for it.
 
-use crate::config::{Config, SinkKind};
-use crate::core::{EntityKey, Event, EventOutcome, Json, Partition, ShardId, StoredEvent};
 use crate::develop::local;
-use crate::http::page_of;
-use crate::log::Entry;
-use crate::server::store_options;
-use crate::store::{self, Store};
-use crate::view::document::{CROWDED, Sourced};
-use crate::view::sink::database::Database;
-use crate::view::sink::{Sink, apply};
-use crate::view::{LiveView, Module};
 use anyhow::{Context, anyhow, ensure};
+use quokka_core::{EntityKey, Event, EventOutcome, Json, Partition, ShardId, StoredEvent};
+use quokka_server::config::{Config, SinkKind};
+use quokka_server::http::page_of;
+use quokka_server::server::store_options;
+use quokka_storage::log::Entry;
+use quokka_storage::store::{self, Store};
+use quokka_views::document::{CROWDED, Sourced};
+use quokka_views::sink::database::Database;
+use quokka_views::sink::{Sink, apply};
+use quokka_views::{LiveView, Module};
 use serde_json::value::RawValue;
 use std::sync::Arc;
 use tempfile::TempDir;

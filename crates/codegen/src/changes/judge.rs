@@ -2,7 +2,7 @@
 
 use super::keywords::Effect;
 use super::schemas::{Difference, differences};
-use crate::api::declared::{Declared, DeclaredCommand, DeclaredEntity};
+use crate::declared::{Declared, DeclaredCommand, DeclaredEntity};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -1,8 +1,8 @@
 //! Whether two schemas demand the same in the same words, whatever they describe and wherever their
 //! references lead through.
 
-use crate::api::references::follow;
-use crate::handler::keywords::{NAMED, OTHER, holds_schemas};
+use crate::references::follow;
+use quokka_handler::keywords::{NAMED, OTHER, holds_schemas};
 use serde_json::Value;
 use std::collections::{BTreeSet, HashSet};
 use std::ptr;

@@ -2,7 +2,7 @@
 
 use super::keywords::{self, Effect, Found, kinds, listed};
 use super::same::{Met, Wholes, demands, resolved, takes_all};
-use crate::api::references::{self, follow, step};
+use crate::references::{self, follow, step};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::ptr;

@@ -1,7 +1,7 @@
 //! Tables of changes, and a check of the verdicts against a validator.
 
 use super::{Change, Verdict, between};
-use crate::api::Declared;
+use crate::Declared;
 use serde_json::{Value, json};
 
 /// JSON in which names and texts need no quotes.

@@ -1,7 +1,7 @@
 //! The schemas that operations refer to: quokka's own, and those of modules.
 
-use crate::api::names::{Scope, pascal};
-use crate::api::references;
+use crate::names::{Scope, pascal};
+use crate::references;
 use jsonschema::Draft;
 use serde_json::{Map, Value, json};
 

@@ -3,8 +3,8 @@
 use super::components::{Components, named};
 use super::operation::{Draft, Operation, ProblemKind, Reader};
 use super::{entities, fixed, views};
-use crate::api::Declared;
-use crate::api::names::Scope;
+use crate::Declared;
+use crate::names::Scope;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 

@@ -2,7 +2,7 @@
 
 use super::components::{Components, list, named, takes_null};
 use super::operation::{Draft, Operation};
-use crate::api::declared::{DeclaredCommand, DeclaredEntity};
+use crate::declared::{DeclaredCommand, DeclaredEntity};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! Documents of modules with awkward names and schemas.
 
 use super::{Reader, document};
-use crate::api::Declared;
+use crate::Declared;
 use serde_json::{Value, json};
 
 fn described(entities: Value, may_ask: &dyn Fn(&str, &str) -> bool) -> Value {

@@ -2,7 +2,7 @@
 
 use super::components::list;
 use super::operation::Draft;
-use crate::api::declared::document_schema;
+use crate::declared::document_schema;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 

@@ -4,7 +4,7 @@ use super::firing::{Firing, TaskKey};
 use super::names::ALL;
 use super::options::{Wanted, changes, interval};
 use super::times::First;
-use crate::core::{CommandName, EntityKey, Event, Json, LogIdentity, Partition, ShardId, Version};
+use crate::{CommandName, EntityKey, Event, Json, LogIdentity, Partition, ShardId, Version};
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, HashSet};
 
@@ -37,7 +37,8 @@ pub struct NewTask {
 
 /// What setting a task does to a pending one that has the same name and identical options.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum IfIdentical {
+pub enum IfIdentical {
+    /// The new task replaces the pending one.
     Replace,
     /// An interval that counts from the commit restarts, unless that would lose a run.
     KeepOverdue,
@@ -57,11 +58,12 @@ impl NewTask {
     }
 
     /// The `every` of a timer, in milliseconds.
-    pub(crate) fn interval(&self) -> Option<i64> {
+    pub fn interval(&self) -> Option<i64> {
         interval(&self.options)
     }
 
-    pub(crate) fn if_identical(&self) -> IfIdentical {
+    /// What this task does to an identical pending one.
+    pub fn if_identical(&self) -> IfIdentical {
         match (self.first, self.interval()) {
             (First::NextOf(_), _) | (First::At(_), Some(_)) => IfIdentical::Keep,
             (First::In(_), Some(_)) => IfIdentical::KeepOverdue,
@@ -71,7 +73,7 @@ impl NewTask {
 
     /// Whether a commit at `now` leaves a pending task of its name as it is, version included. A
     /// run that is under way then still commits, however often the timer is set.
-    pub(crate) fn keeps(&self, options: &Json, planned: i64, now: i64) -> bool {
+    pub fn keeps(&self, options: &Json, planned: i64, now: i64) -> bool {
         *options == self.options
             && match self.if_identical() {
                 IfIdentical::Replace => false,
@@ -84,7 +86,7 @@ impl NewTask {
 impl TaskKey {
     /// For a key of [`Effects::changes`] without a new task: the name of the task that it removes,
     /// or none if it removes all tasks of the entity.
-    pub(crate) fn removes(&self) -> Option<&str> {
+    pub fn removes(&self) -> Option<&str> {
         Some(self.name.as_str().trim_start_matches(ALL)).filter(|name| !name.is_empty())
     }
 
@@ -94,13 +96,13 @@ impl TaskKey {
     }
 
     /// The first possible key of an entity.
-    pub(crate) fn first_of(entity: &EntityKey) -> TaskKey {
+    pub fn first_of(entity: &EntityKey) -> TaskKey {
         TaskKey { entity: entity.clone(), name: CommandName::trusted("") }
     }
 }
 
 /// Applies a removal of [`Effects::changes`] to a map. Returns the keys that it has removed.
-pub(crate) fn remove_from<T>(tasks: &mut BTreeMap<TaskKey, T>, removal: &TaskKey) -> Vec<TaskKey> {
+pub fn remove_from<T>(tasks: &mut BTreeMap<TaskKey, T>, removal: &TaskKey) -> Vec<TaskKey> {
     let first = match removal.removes() {
         Some(name) => TaskKey { name: CommandName::trusted(name), ..removal.clone() },
         None => TaskKey::first_of(&removal.entity),
@@ -198,7 +200,7 @@ impl Effects {
 
     /// Makes the webhook ids specific to a database, since two databases may share a receiver.
     #[must_use]
-    pub(crate) fn in_database(mut self, log: &LogIdentity) -> Effects {
+    pub fn in_database(mut self, log: &LogIdentity) -> Effects {
         for id in self.changes.values_mut().flatten().filter_map(|new| new.webhook_id.as_mut()) {
             *id = webhook_id(&log.derive("webhook id", &[id.as_bytes()]));
         }

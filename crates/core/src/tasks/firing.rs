@@ -1,7 +1,7 @@
 //! The ids of commands that tasks fire. They hold spaces, so no caller can send one.
 
 use super::times::Times;
-use crate::core::{CommandId, CommandName, EntityId, EntityKey, EntityType, Json, Version};
+use crate::{CommandId, CommandName, EntityId, EntityKey, EntityType, Json, Version};
 use std::fmt;
 
 /// The command by which an operator cancels a task. No other can have that name. Its event is a

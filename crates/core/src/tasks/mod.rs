@@ -1,6 +1,6 @@
 //! Tasks: what an event sets to happen later, a timer or a call to the outside.
 //!
-//! The event is the truth: [`crate::core::Event::tasks`] is an object with the options of each task
+//! The event is the truth: [`crate::Event::tasks`] is an object with the options of each task
 //! that it set, and `null` for each that it cancelled. The table `quokka_tasks` is what is still to
 //! be done, and is written in the event's transaction ([`Effects`]). A task runs as a command whose
 //! id names its row ([`Firing`]). That command's event takes the row away, and is not written where
@@ -16,9 +16,9 @@ mod tests;
 mod times;
 
 pub use effects::{CHAIN_PAUSE, Effects, NewTask, Pending, PendingTasks, first_overtaken};
-pub(crate) use effects::{IfIdentical, remove_from};
+pub use effects::{IfIdentical, remove_from};
 pub use firing::{CANCELLED, Cause, Firing, TaskKey, cancellation};
 pub use names::{TASK_NAME_MAX, task_name};
 pub use options::{OutsideCall, Timer, Wanted, changes, check};
-pub(crate) use requested::Requested;
+pub use requested::Requested;
 pub use times::{First, Times};

@@ -1,18 +1,18 @@
 //! The names of tasks. For compatibility their Rust type is that of command names, but they follow
 //! the wider rule of entity ids, so that a name can contain an id.
 
-use crate::core::{CommandName, EntityId, EntityType};
+use crate::{CommandName, EntityId, EntityType};
 use sha2::{Digest, Sha256};
 
 /// The longest name of a task.
 pub const TASK_NAME_MAX: usize = 100;
 /// The most characters of entity type, entity id and task name together. The id of a fired command
 /// holds all three, and up to 86 more characters.
-const KEY_MAX: usize = crate::core::ids::COMMAND_ID_MAX - 86;
+const KEY_MAX: usize = crate::ids::COMMAND_ID_MAX - 86;
 
 /// In the `tasks` of an event, cancels all tasks that earlier events of the entity have set. It
 /// sorts before every name, so changes that are applied in order spare what the event itself sets.
-pub(crate) const ALL: &str = "*";
+pub const ALL: &str = "*";
 
 /// Validates the name of a task.
 pub fn task_name(text: &str) -> Result<CommandName, String> {

@@ -2,8 +2,8 @@
 
 use super::names::task_name;
 use super::times::{First, Rule, Times};
-use crate::core::ids::ENTITY_ID_LIMIT;
-use crate::core::{CommandName, EntityId, EntityKey, EntityType, Json};
+use crate::ids::ENTITY_ID_LIMIT;
+use crate::{CommandName, EntityId, EntityKey, EntityType, Json};
 use humantime_serde::re::humantime::parse_duration;
 use jiff::Timestamp;
 use jiff::tz::TimeZoneDatabase;

@@ -3,14 +3,14 @@
 use super::firing::Firing;
 use super::names::{ALL, check_length, generated_name};
 use super::options::{changes, check};
-use crate::core::json::write_string;
-use crate::core::{CommandId, CommandName, EntityId, EntityType, Json};
+use crate::json::write_string;
+use crate::{CommandId, CommandName, EntityId, EntityType, Json};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
 /// What a handler has set and cancelled.
 #[derive(Debug, Default)]
-pub(crate) struct Requested {
+pub struct Requested {
     /// An object: options by task name, and `null` for each cancellation.
     pub named: Option<Json>,
     /// An array with the options of each call that has no name.

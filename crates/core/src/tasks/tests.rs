@@ -1,5 +1,5 @@
 use super::*;
-use crate::core::{CommandId, CommandName, EntityId, EntityKey, EntityType, Json};
+use crate::{CommandId, CommandName, EntityId, EntityKey, EntityType, Json};
 use jiff::Timestamp;
 use std::collections::BTreeSet;
 
@@ -182,7 +182,7 @@ fn the_id_of_a_fired_command_says_all_and_fits_its_column() {
                 origin: u64::MAX,
             };
             let id = firing.command_id();
-            assert!(id.as_str().len() <= crate::core::ids::COMMAND_ID_MAX, "{id}");
+            assert!(id.as_str().len() <= crate::ids::COMMAND_ID_MAX, "{id}");
             assert!(CommandId::new(id.as_str()).is_err());
             assert_eq!(Firing::of(&id), Some(firing));
         }
@@ -210,7 +210,7 @@ fn the_longest_task_name_leaves_room_in_the_id_of_its_command() {
         cause: Cause::Due,
         origin: u64::MAX,
     };
-    assert_eq!(firing.command_id().as_str().len(), crate::core::ids::COMMAND_ID_MAX);
+    assert_eq!(firing.command_id().as_str().len(), crate::ids::COMMAND_ID_MAX);
     for wrong in ["", "*", "a.b", "a b", "a/b", "ü", "a\"", &"n".repeat(TASK_NAME_MAX + 1)] {
         assert!(task_name(wrong).is_err(), "{wrong}");
     }

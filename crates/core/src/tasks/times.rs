@@ -1,6 +1,6 @@
 //! When a timer is due. All times are milliseconds since 1970.
 
-use crate::core::EntityKey;
+use crate::EntityKey;
 use jiff::civil::Time;
 use jiff::tz::TimeZone;
 use jiff::{Span, Timestamp};

@@ -4,8 +4,8 @@
 //!
 //! A hint: a wrong count costs speed only.
 
-use crate::core::{EntityId, EntityType};
 use parking_lot::Mutex;
+use quokka_core::{EntityId, EntityType};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 use tokio::time::Instant;

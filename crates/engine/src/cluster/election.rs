@@ -10,8 +10,8 @@ pub mod etcd;
 
 pub use database::DatabaseElection;
 
-use crate::core::{Member, Term};
 use async_trait::async_trait;
+use quokka_core::{Member, Term};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 

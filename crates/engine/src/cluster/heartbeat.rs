@@ -4,9 +4,9 @@
 //! and each one that is added needs a default.
 
 use super::peer::{Peer, PeerError};
-use crate::core::{Member, NodeId, ShardMap};
-use crate::program::Program;
 use hyper::StatusCode;
+use quokka_core::{Member, NodeId, ShardMap};
+use quokka_platform::program::Program;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;

@@ -13,8 +13,8 @@
 //! has its name back at once where its old address refuses connections, else after `silence_max`.
 
 use super::heartbeat::{Heartbeat, NodeStatus, Refusal};
-use crate::core::{Epoch, NodeId, ShardCount, ShardMap, Term};
-use crate::program::Program;
+use quokka_core::{Epoch, NodeId, ShardCount, ShardMap, Term};
+use quokka_platform::program::Program;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -284,7 +284,7 @@ pub fn static_map(nodes: &BTreeMap<NodeId, String>, shards: ShardCount) -> Shard
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::Member;
+    use quokka_core::Member;
 
     const TIMEOUTS: Timeouts = Timeouts {
         silence_max: Duration::from_secs(2),
@@ -321,7 +321,7 @@ mod tests {
     fn owners(map: &ShardMap) -> String {
         (0..map.owners.len())
             .map(|shard| {
-                map.owner(crate::core::ShardId(shard as u16)).map_or("-", |owner| owner.id.as_str())
+                map.owner(quokka_core::ShardId(shard as u16)).map_or("-", |owner| owner.id.as_str())
             })
             .collect()
     }

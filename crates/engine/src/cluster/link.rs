@@ -27,9 +27,9 @@ pub use handle::{RemotePending, Sent, SessionHandle};
 pub use outcome::Handled;
 
 use super::peer::Peer;
-use crate::metrics::ForwardMetrics;
 use crate::partition::Partitions;
 use hyper::header::HeaderName;
+use quokka_platform::metrics::ForwardMetrics;
 use std::time::Duration;
 
 /// Where links are asked for.

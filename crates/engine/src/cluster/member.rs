@@ -16,12 +16,12 @@ use super::options::{
 use super::peer::Peer;
 use super::reach::{self, Identity, JoinError, ProbeResult};
 use super::router::Router;
-use crate::core::{Member, ShardMap};
-use crate::metrics::ClusterMetrics;
-use crate::program::Program;
-use crate::store::Store;
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
+use quokka_core::{Member, ShardMap};
+use quokka_platform::metrics::ClusterMetrics;
+use quokka_platform::program::Program;
+use quokka_storage::store::Store;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, watch};

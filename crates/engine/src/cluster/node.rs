@@ -13,14 +13,14 @@ use super::peer::{FORWARDED, Peer, SCHEMA};
 use super::reach::{Identity, JoinError};
 use super::router::Router;
 use super::status::{NodeEntry, Status};
-use crate::core::{Member, NodeId, ShardId, ShardMap};
-use crate::metrics::ForwardMetrics;
 use crate::partition::Partitions;
-use crate::program::Program;
-use crate::store::Store;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use hyper::http::request::Parts;
+use quokka_core::{Member, NodeId, ShardId, ShardMap};
+use quokka_platform::metrics::ForwardMetrics;
+use quokka_platform::program::Program;
+use quokka_storage::store::Store;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
@@ -289,7 +289,7 @@ impl Cluster {
         nodes.sort_by(|one, other| one.id.cmp(&other.id));
         let shards = (0..state.map.owners.len())
             .map(|shard| {
-                state.map.owner(crate::core::ShardId(shard as u16)).map(|owner| owner.id.clone())
+                state.map.owner(quokka_core::ShardId(shard as u16)).map(|owner| owner.id.clone())
             })
             .collect();
         let map_age_ms = if self.0.is_elected { age.map(milliseconds) } else { Some(0) };

@@ -1,8 +1,8 @@
 //! How a node takes part in its cluster.
 
 use super::election::Election;
-use crate::core::{Member, NodeId};
-use crate::tls::Connector;
+use quokka_core::{Member, NodeId};
+use quokka_platform::tls::Connector;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -7,8 +7,6 @@
 //! Where nodes have an authority (`cluster.ca`), that proves nothing any more: both ends have to show
 //! certificates. It only tells the nodes of two clusters apart that have one authority.
 
-use crate::core::{LogIdentity, NodeId};
-use crate::tls::{self, Address, Connector, FileError};
 use bytes::Bytes;
 use futures_util::stream;
 use http_body_util::{BodyExt, Either, Full, Limited, StreamBody};
@@ -18,6 +16,8 @@ use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderName, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
+use quokka_core::{LogIdentity, NodeId};
+use quokka_platform::tls::{self, Address, Connector, FileError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::convert::Infallible;
@@ -151,7 +151,7 @@ impl Peer {
         mut request: Request<Body>,
     ) -> Result<Response<Incoming>, PeerError> {
         request.headers_mut().insert(PROOF, self.proof.clone());
-        request.headers_mut().insert(SCHEMA, crate::program::SCHEMA.into());
+        request.headers_mut().insert(SCHEMA, quokka_platform::program::SCHEMA.into());
         request.headers_mut().insert(FORWARDED, self.node.clone());
         send(&self.connector, url, path, request).await
     }

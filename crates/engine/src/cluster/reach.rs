@@ -7,8 +7,8 @@
 
 use super::heartbeat::{self, Question};
 use super::peer::{Peer, PeerError};
-use crate::core::NodeId;
-use crate::program::Program;
+use quokka_core::NodeId;
+use quokka_platform::program::Program;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::io;
@@ -97,8 +97,8 @@ pub async fn probe(peer: &Peer, url: &str, instance: &str, patience: Duration) -
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::LogIdentity;
-    use crate::tls::Connector;
+    use quokka_core::LogIdentity;
+    use quokka_platform::tls::Connector;
     use tokio::io::AsyncWriteExt;
     use tokio::net::TcpListener;
 

@@ -12,13 +12,13 @@
 
 use super::busy::BusyEntities;
 use super::link::{Handled, Link, LinkContext, RemotePending, Sent, SessionHandle};
-use crate::core::{Answer, CommandId, EntityKey, EntityType, Member, NodeId, ShardId, ShardMap};
-use crate::metrics::Fallback;
 use crate::partition::{
     self, BundleResult, Bundled, Command, CommandError, HeldUntilAnswered, Partitions, Sampled,
     WhenFull,
 };
 use arc_swap::ArcSwap;
+use quokka_core::{Answer, CommandId, EntityKey, EntityType, Member, NodeId, ShardId, ShardMap};
+use quokka_platform::metrics::Fallback;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};

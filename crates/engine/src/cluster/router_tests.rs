@@ -7,8 +7,8 @@ use super::tests_support::{
     Here, Owner, PATIENCE, SILENCE_MAX, Session, account, command, handle, note, outcome_text,
     sent_by,
 };
-use crate::core::{Epoch, Member, NodeId, ShardId, ShardMap, Term};
 use crate::partition::{BundleError, BundleResult, Bundled, Command, CommandError, WhenFull};
+use quokka_core::{Epoch, Member, NodeId, ShardId, ShardMap, Term};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -260,9 +260,9 @@ async fn bounded_a_command_does_not_wait_for_its_way_for_ever() {
 #[tokio::test]
 async fn look_ups_go_to_the_owner_and_come_back() {
     let (net, mut session) = Net::new(LONG).await;
-    let entity = crate::core::EntityKey {
+    let entity = quokka_core::EntityKey {
         entity_type: account(),
-        entity_id: crate::core::EntityId::trusted("e"),
+        entity_id: quokka_core::EntityId::trusted("e"),
     };
     let there = net.here.another_node();
     let first = net.submit("a").await;

@@ -1,7 +1,7 @@
 //! What operators see of a cluster, as JSON and as a table.
 
-use crate::core::NodeId;
-use crate::program::Program;
+use quokka_core::NodeId;
+use quokka_platform::program::Program;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;

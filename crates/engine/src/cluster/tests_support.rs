@@ -4,15 +4,7 @@
 use super::link::wire::{BundleRequest, CommandRequest, FromOwner, Reader, ToOwner, write};
 use super::link::{LinkContext, MEDIA_TYPE, TAKES_BUNDLES, TAKES_CALLERS};
 use super::peer::Peer;
-use crate::core::{
-    CommandId, CommandName, EntityId, EntityType, Json, Member, NodeId, Precondition, ShardCount,
-};
-use crate::handler::native::{Entity, Rejection};
-use crate::handler::{HandlerSet, RandomKey};
-use crate::metrics::ForwardMetrics;
 use crate::partition::{self, BundleResult, Command, CommandResult, Partitions, WhenFull};
-use crate::store::{self, Content, Store};
-use crate::tls::Connector;
 use bytes::{Bytes, BytesMut};
 use futures_util::stream::{self, BoxStream};
 use http_body_util::{BodyExt, StreamBody};
@@ -21,6 +13,14 @@ use hyper::header::{CONTENT_TYPE, HeaderName};
 use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
+use quokka_core::{
+    CommandId, CommandName, EntityId, EntityType, Json, Member, NodeId, Precondition, ShardCount,
+};
+use quokka_handler::native::{Entity, Rejection};
+use quokka_handler::{HandlerSet, RandomKey};
+use quokka_platform::metrics::ForwardMetrics;
+use quokka_platform::tls::Connector;
+use quokka_storage::store::{self, Content, Store};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;

@@ -1,8 +1,8 @@
 //! What readers ask for, and what they get.
 
-use crate::core::{EntityId, EntityKey, EntityType, EventOutcome};
-use crate::log::{Entry, TailOptions};
-use crate::store::StoreError;
+use quokka_core::{EntityId, EntityKey, EntityType, EventOutcome};
+use quokka_storage::log::{Entry, TailOptions};
+use quokka_storage::store::StoreError;
 use std::sync::Arc;
 
 /// A page ends with the event that reaches this many bytes.

@@ -4,10 +4,10 @@
 //! and none while its cut is among the events in memory.
 
 use super::{Delivered, FeedError, PAGE_BYTES, Page, SCAN_MAX, Selection, Tokens};
-use crate::core::feed_token::{Cut, EntityCut, Mark};
-use crate::core::{EntityKey, LogIdentity, Partition};
-use crate::log::{Entry, Sequence, Tail, fitting};
-use crate::store::{Content, StoreError};
+use quokka_core::feed_token::{Cut, EntityCut, Mark};
+use quokka_core::{EntityKey, LogIdentity, Partition};
+use quokka_storage::log::{Entry, Sequence, Tail, fitting};
+use quokka_storage::store::{Content, StoreError};
 use std::sync::Arc;
 
 /// Stands at a cut of one entity.

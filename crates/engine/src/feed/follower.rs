@@ -5,9 +5,9 @@ use super::contract::{
 };
 use super::entity::EntityReader;
 use super::types::TypesReader;
-use crate::core::feed_token::Cut;
-use crate::log::{Interest, Log, ReadStart, Replica, Tail};
-use crate::metrics::FeedMetrics;
+use quokka_core::feed_token::Cut;
+use quokka_platform::metrics::FeedMetrics;
+use quokka_storage::log::{Interest, Log, ReadStart, Replica, Tail};
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::task::AbortOnDropHandle;

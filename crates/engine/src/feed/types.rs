@@ -1,11 +1,11 @@
 //! Reading the events of entity types: many partitions at once, by one cut through all of them.
 
 use super::{Delivered, FeedError, PAGE_BYTES, Page, SCAN_MAX, Selection, Tokens};
-use crate::core::feed_token::{Cut, Passed, TypesCut};
-use crate::core::{EntityType, LogIdentity, Partition, ShardId};
-use crate::log::{Entry, Sequence, Tail};
-use crate::store::StoreError;
 use futures_util::future::join_all;
+use quokka_core::feed_token::{Cut, Passed, TypesCut};
+use quokka_core::{EntityType, LogIdentity, Partition, ShardId};
+use quokka_storage::log::{Entry, Sequence, Tail};
+use quokka_storage::store::StoreError;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -377,11 +377,11 @@ impl End {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::{EntityId, Event, EventOutcome, StoredEvent};
     use crate::feed::{EntityFilter, Feed, Follower, Freshness, Options, Rejected, Scope, Since};
-    use crate::log::{Log, TailOptions};
-    use crate::store::conformance::{account, event};
-    use crate::store::memory::MemoryStore;
+    use quokka_core::{EntityId, Event, EventOutcome, StoredEvent};
+    use quokka_storage::log::{Log, TailOptions};
+    use quokka_storage::store::conformance::{account, event};
+    use quokka_storage::store::memory::MemoryStore;
     use std::sync::Arc;
     use std::time::Duration;
 

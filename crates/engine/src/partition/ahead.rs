@@ -3,10 +3,10 @@
 //! runs again.
 
 use super::cache::{CachedState, Caches};
-use crate::core::{EntityId, LoadedEntity, Partition};
-use crate::log::ReadStart;
-use crate::log::archive::FileList;
 use arc_swap::ArcSwapOption;
+use quokka_core::{EntityId, LoadedEntity, Partition};
+use quokka_storage::log::ReadStart;
+use quokka_storage::log::archive::FileList;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

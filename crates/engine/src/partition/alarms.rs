@@ -1,9 +1,9 @@
 //! What commits tell those who fire tasks: that one is due soon, and that clients are there.
 
 use super::command::handler_time;
-use crate::core::tasks::{Effects, Firing};
-use crate::core::{Event, EventOutcome, Partition};
 use parking_lot::Mutex;
+use quokka_core::tasks::{Effects, Firing};
+use quokka_core::{Event, EventOutcome, Partition};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

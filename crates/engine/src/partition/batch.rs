@@ -4,7 +4,7 @@ use super::command::CommandError;
 use super::queue::{self, Envelope};
 use super::trace::Trace;
 use super::unique::Taken;
-use crate::core::{Answer, CommandId, EntityId, Replay};
+use quokka_core::{Answer, CommandId, EntityId, Replay};
 use std::collections::HashMap;
 use std::sync::Arc;
 use tokio::time::Instant;

@@ -16,7 +16,7 @@ use super::queue::RETRY_AFTER;
 use super::reference::{BUNDLE_BYTES_MAX, Filler};
 use super::shared::Shared;
 use super::trace::Trace;
-use crate::core::{Answer, BundleId, EntityType, EventOutcome, Replay, StoredEvent};
+use quokka_core::{Answer, BundleId, EntityType, EventOutcome, Replay, StoredEvent};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

@@ -3,10 +3,10 @@
 
 use super::bundle_plan::Plan;
 use super::state_encoder::EntityChange;
-use crate::core::unique::{Claims, Ledger, UniqueIndex};
-use crate::core::{EntityKey, Json, Outcome, Unchanged};
-use crate::log::Log;
-use crate::store::StoreError;
+use quokka_core::unique::{Claims, Ledger, UniqueIndex};
+use quokka_core::{EntityKey, Json, Outcome, Unchanged};
+use quokka_storage::log::Log;
+use quokka_storage::store::StoreError;
 
 /// Gives unique values out to these bundles in their order. Returns what they claim, and the
 /// commands that are rejected, by their numbers.

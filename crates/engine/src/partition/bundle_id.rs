@@ -7,7 +7,7 @@
 //! hash, and always count as another bundle's.
 
 use super::command::{Bundled, handler_time};
-use crate::core::BundleId;
+use quokka_core::BundleId;
 use sha2::{Digest, Sha256};
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};

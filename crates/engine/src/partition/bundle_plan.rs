@@ -2,11 +2,11 @@
 
 use super::bundle::Bundle;
 use super::command::Bundled;
-use crate::core::{EntityId, EntityType, LoadedEntity, Partition, Place};
-use crate::log::Log;
-use crate::log::archive::FileList;
-use crate::store::StoreError;
 use futures_util::future::try_join_all;
+use quokka_core::{EntityId, EntityType, LoadedEntity, Partition, Place};
+use quokka_storage::log::Log;
+use quokka_storage::log::archive::FileList;
+use quokka_storage::store::StoreError;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
 

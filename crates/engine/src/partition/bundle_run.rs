@@ -18,14 +18,14 @@ use super::reference::{FillError, Filler};
 use super::run::{task, weight};
 use super::shared::Shared;
 use super::state_encoder::{EntityChange, StateEncoder};
-use crate::core::unique::Claims;
-use crate::core::{
+use quokka_core::unique::Claims;
+use quokka_core::{
     AfterRefusal, BundlePart, EntityType, Event, EventOutcome, Failure, Guards, Head, Json,
     LoadedEntity, Needs, Outcome, Partition, Replay, State, Task, Work,
 };
-use crate::handler::Ran;
-use crate::log::archive::FileList;
-use crate::store::StoreError;
+use quokka_handler::Ran;
+use quokka_storage::log::archive::FileList;
+use quokka_storage::store::StoreError;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use tokio::time::Instant;

@@ -5,14 +5,14 @@ use super::simulation::{Told, account, check_log, command, node, node_with, tell
 use super::{
     BundleError, BundleResult, Bundled, Command, CommandError, Partitions, Refusal, WhenFull,
 };
-use crate::core::batch::{Call, Decision, Execute};
-use crate::core::{
+use async_trait::async_trait;
+use quokka_core::batch::{Call, Decision, Execute};
+use quokka_core::{
     BundleId, BundlePart, CommandId, CommandName, Creates, EntityId, Failure, HandlerVersion, Json,
     Replay, StoredEvent, Work,
 };
-use crate::handler::{Description, HandlerSet, Handlers, HandlersUnavailable, Ran};
-use crate::store::memory::{Faults, MANY_FAULTS, MemoryStore, NO_FAULTS};
-use async_trait::async_trait;
+use quokka_handler::{Description, HandlerSet, Handlers, HandlersUnavailable, Ran};
+use quokka_storage::store::memory::{Faults, MANY_FAULTS, MemoryStore, NO_FAULTS};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::collections::{BTreeMap, HashSet};

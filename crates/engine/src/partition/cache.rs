@@ -2,17 +2,17 @@
 //! save reads: a commit on a stale state is refused by the database's unique keys (see
 //! [`CachedState::archived`]), and an answer never changes.
 //!
-//! What is kept carries the beginning of the log ([`crate::log::Published::beginning`]) at which it
+//! What is kept carries the beginning of the log ([`quokka_storage::log::Published::beginning`]) at which it
 //! was noted: where the log went back since, it counts no more.
 
-use crate::core::{
+use quick_cache::Weighter;
+use quick_cache::sync::Cache;
+use quokka_core::{
     Answer, CommandId, EntityId, EntityType, Json, LoadedEntity, Partition, State, StateRows,
     Version,
 };
-use crate::log::ReadStart;
-use crate::log::archive::FileList;
-use quick_cache::Weighter;
-use quick_cache::sync::Cache;
+use quokka_storage::log::ReadStart;
+use quokka_storage::log::archive::FileList;
 use std::sync::Arc;
 
 /// About how many bytes a cache entry takes besides its documents.
@@ -29,7 +29,7 @@ pub(super) struct CachedState {
     pub version: Version,
     pub state: Option<Json>,
     pub shape: u32,
-    /// As [`crate::core::LoadedEntity::seen`].
+    /// As [`quokka_core::LoadedEntity::seen`].
     pub seen: Option<i64>,
     /// How it is kept.
     pub rows: StateRows,

@@ -2,9 +2,9 @@
 //! it.
 
 use super::partitions::Partitions;
-use crate::core::unique::Claims;
-use crate::core::{EntityKey, Event, Guards, Head, Needs, Place};
-use crate::store::{AppendError, StoreError};
+use quokka_core::unique::Claims;
+use quokka_core::{EntityKey, Event, Guards, Head, Needs, Place};
+use quokka_storage::store::{AppendError, StoreError};
 use std::time::Duration;
 use tokio::time::sleep;
 

@@ -1,11 +1,11 @@
 //! Commands and bundles as callers hand them in, and what callers are told.
 
 use super::reference::Reference;
-use crate::core::{
+use quokka_core::{
     Answer, CommandId, CommandName, EntityId, EntityType, EventOutcome, Failure, Json, Partition,
     Position, Precondition, Replay, Version,
 };
-use crate::store::StoreError;
+use quokka_storage::store::StoreError;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -170,7 +170,7 @@ pub type BundleResult = Result<(Vec<Arc<Answer>>, Replay), BundleError>;
 
 /// The time that handlers see: milliseconds since 1970.
 pub(super) fn handler_time() -> i64 {
-    let now = crate::clock::now_micros() / 1000;
+    let now = quokka_platform::clock::now_micros() / 1000;
     #[cfg(test)]
     let now = {
         use std::sync::atomic::{AtomicI64, Ordering};

@@ -9,9 +9,9 @@
 use super::command::CommandError;
 use super::shared::{Backoff, PartitionContext};
 use super::trace::Appended;
-use crate::core::Event;
-use crate::metrics::Conflict;
-use crate::store::AppendError;
+use quokka_core::Event;
+use quokka_platform::metrics::Conflict;
+use quokka_storage::store::AppendError;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -125,7 +125,7 @@ impl PartitionContext {
                 }
                 AppendError::Unavailable(reason) => {
                     if let Err(error) =
-                        patience.wait(crate::store::StoreError::Unavailable(reason)).await
+                        patience.wait(quokka_storage::store::StoreError::Unavailable(reason)).await
                     {
                         return Commit::GaveUp(error);
                     }

@@ -18,8 +18,8 @@ use super::queue::Envelope;
 use super::run::{PendingChunk, Run};
 use super::shared::{PartitionContext, RECORDED_BYTES_MAX};
 use super::state_encoder::EntityChange;
-use crate::core::{Answer, EntityId, Event, LoadedEntity, Outcome, Replay, State, StoredEvent};
-use crate::log::ReadStart;
+use quokka_core::{Answer, EntityId, Event, LoadedEntity, Outcome, Replay, State, StoredEvent};
+use quokka_storage::log::ReadStart;
 use std::sync::Arc;
 use tokio::time::timeout_at;
 
@@ -54,7 +54,7 @@ impl PartitionContext {
     /// Sends the caller of a command its answer.
     pub fn answer(&self, envelope: Envelope, verdict: Verdict) {
         let result = match verdict {
-            Verdict::Answer(answer, crate::core::Replay::Mismatch)
+            Verdict::Answer(answer, quokka_core::Replay::Mismatch)
                 if self.shared.options.refuse_reuse =>
             {
                 Err(CommandError::Reused(Box::new(Answer::clone(&answer))))

@@ -4,8 +4,8 @@ use super::batch::{Batch, Verdict};
 use super::command::CommandError;
 use super::run::Run;
 use super::shared::PartitionContext;
-use crate::core::tasks::{Firing, first_overtaken};
-use crate::core::{Event, Failure, Partition};
+use quokka_core::tasks::{Firing, first_overtaken};
+use quokka_core::{Event, Failure, Partition};
 
 /// What a fired command is told whose task is gone. It has no precondition, so this says nothing
 /// else.

@@ -3,13 +3,13 @@
 
 use super::simulation::{account, command, node_with};
 use super::{Command, CommandError, Partitions, TASK_IS_GONE, WhenFull};
-use crate::core::tasks::{CANCELLED, Cause, Firing, Pending, TaskKey, changes};
-use crate::core::{CommandName, EntityId, Event, Json};
-use crate::handler::native::{Context, Entity, Rejection, Timer};
-use crate::handler::{HandlerSet, RandomKey};
-use crate::store::EventStore;
-use crate::store::memory::{Faults, MANY_FAULTS, MemoryStore, NO_FAULTS};
 use futures_util::future::join_all;
+use quokka_core::tasks::{CANCELLED, Cause, Firing, Pending, TaskKey, changes};
+use quokka_core::{CommandName, EntityId, Event, Json};
+use quokka_handler::native::{Context, Entity, Rejection, Timer};
+use quokka_handler::{HandlerSet, RandomKey};
+use quokka_storage::store::EventStore;
+use quokka_storage::store::memory::{Faults, MANY_FAULTS, MemoryStore, NO_FAULTS};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde_json::Value;

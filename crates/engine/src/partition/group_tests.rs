@@ -4,9 +4,9 @@
 use super::bundle_tests::{Slow, bundled, told};
 use super::simulation::node_with;
 use super::{BundleError, BundleResult, Bundled, CommandError, Partitions, Reference, Refusal};
-use crate::core::{EntityId, StoredEvent};
-use crate::store::memory::{Faults, MANY_FAULTS, MemoryStore, NO_FAULTS};
 use futures_util::future::join_all;
+use quokka_core::{EntityId, StoredEvent};
+use quokka_storage::store::memory::{Faults, MANY_FAULTS, MemoryStore, NO_FAULTS};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::collections::{BTreeMap, HashMap};

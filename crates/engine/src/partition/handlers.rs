@@ -1,11 +1,11 @@
 //! The handlers in force for an entity type, and what their calls have shown of them.
 
-use crate::core::{Chore, CommandName, Failure, Json, Outcome, Work};
-use crate::handler::{Handlers, Ran, Targets};
-use crate::log::archive::FileList;
-use crate::metrics::CommandCounters;
-use crate::store::StoreError;
-use crate::store::rules::Rules;
+use quokka_core::{Chore, CommandName, Failure, Json, Outcome, Work};
+use quokka_handler::{Handlers, Ran, Targets};
+use quokka_platform::metrics::CommandCounters;
+use quokka_storage::log::archive::FileList;
+use quokka_storage::store::StoreError;
+use quokka_storage::store::rules::Rules;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;

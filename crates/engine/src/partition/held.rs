@@ -3,8 +3,8 @@
 //! A bundle that needs one of them would keep the others of its group waiting, so it runs by
 //! itself. Only one bundle at a time tries whether the partition is free again.
 
-use crate::core::Partition;
 use parking_lot::Mutex;
+use quokka_core::Partition;
 use std::collections::HashMap;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -71,7 +71,7 @@ impl Held {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::conformance::partition;
+    use quokka_storage::store::conformance::partition;
 
     #[tokio::test(start_paused = true)]
     async fn one_tries_for_all() {

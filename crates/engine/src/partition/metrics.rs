@@ -1,8 +1,8 @@
 //! Maps a command's result to its metrics label.
 
 use super::command::{CommandError, CommandResult};
-use crate::core::{EventOutcome, Failure, Replay};
-use crate::metrics::CommandOutcome;
+use quokka_core::{EventOutcome, Failure, Replay};
+use quokka_platform::metrics::CommandOutcome;
 
 pub(super) fn outcome(result: &CommandResult) -> CommandOutcome {
     match result {

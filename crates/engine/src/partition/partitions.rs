@@ -14,12 +14,12 @@ use super::trace::{Sampled, Trace};
 use super::turns::Turn;
 use super::under_way::UnderWay;
 use super::worker::Worker;
-use crate::core::{Answer, CommandId, EntityId, EntityKey, EntityType, Partition, ShardId};
-use crate::handler::{HandlerSet, Handlers, Targets};
-use crate::log::Log;
-use crate::metrics::BatchMetrics;
-use crate::store::{EventStore, StoreError};
 use arc_swap::{ArcSwap, ArcSwapOption};
+use quokka_core::{Answer, CommandId, EntityId, EntityKey, EntityType, Partition, ShardId};
+use quokka_handler::{HandlerSet, Handlers, Targets};
+use quokka_platform::metrics::BatchMetrics;
+use quokka_storage::log::Log;
+use quokka_storage::store::{EventStore, StoreError};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -288,7 +288,7 @@ impl Partitions {
 
     /// Notes whether some type takes no commands because its code does not satisfy its rules. Returns
     /// whether that has lasted longer than loading another node's code takes.
-    pub(crate) fn check_code(&self) -> bool {
+    pub fn check_code(&self) -> bool {
         let lacks_code = self.handlers().iter().any(|(entity_type, handlers)| {
             !handlers.is_retired() && !keeps(&**handlers, &self.log().rules(entity_type))
         });

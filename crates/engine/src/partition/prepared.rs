@@ -5,10 +5,10 @@ use super::command::CommandError;
 use super::queue::{LookUp, Request};
 use super::run::{FinishedChunk, PendingChunk, Run};
 use super::shared::{Options, PartitionContext};
-use crate::core::{EntityId, LoadedEntity};
-use crate::log::archive::FileList;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use quokka_core::{EntityId, LoadedEntity};
+use quokka_storage::log::archive::FileList;
 use std::collections::HashMap;
 use std::sync::Arc;
 

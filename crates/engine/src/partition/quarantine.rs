@@ -2,7 +2,7 @@
 //! their partition.
 //!
 //! A batch takes as long as its slowest command, and a command that hangs takes as long as the time
-//! limit lets it. Commands that the handlers suspect ([`crate::handler::Handlers::is_suspect`]) are
+//! limit lets it. Commands that the handlers suspect ([`quokka_handler::Handlers::is_suspect`]) are
 //! therefore not gathered into a batch at first. Each is run by itself in a task of its own. Where
 //! it fails there, that is its answer, after the same checks as for any failure. Where it comes to
 //! its end, nothing of that run counts: handlers are repeatable, and the command goes back to the
@@ -18,7 +18,7 @@ use super::command::CommandError;
 use super::handlers::HandlersInForce;
 use super::queue::{Envelope, Request};
 use super::shared::PartitionContext;
-use crate::core::{Answer, EntityId, StoredEvent};
+use quokka_core::{Answer, EntityId, StoredEvent};
 use std::collections::HashMap;
 use std::sync::Arc;
 use tokio::sync::mpsc;

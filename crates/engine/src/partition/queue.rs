@@ -9,9 +9,9 @@
 
 use super::command::{Command, CommandError, CommandResult, handler_time};
 use super::trace::Trace;
-use crate::core::tasks::Firing;
-use crate::core::{Answer, CommandId, EntityId};
 use parking_lot::Mutex;
+use quokka_core::tasks::Firing;
+use quokka_core::{Answer, CommandId, EntityId};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::time::Duration;

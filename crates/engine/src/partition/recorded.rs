@@ -12,11 +12,11 @@ use super::command::{BundleError, Bundled, CommandError, Refusal};
 use super::group::Group;
 use super::reference::BUNDLE_BYTES_MAX;
 use super::shared::RECORDED_BYTES_MAX;
-use crate::core::{
+use quokka_core::{
     Answer, CommandId, EntityId, EntityType, EventOutcome, Failure, Json, LoadedEntity, Partition,
     StoredEvent,
 };
-use crate::store::StoreError;
+use quokka_storage::store::StoreError;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

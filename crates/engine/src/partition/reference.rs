@@ -3,11 +3,11 @@
 //!
 //! A short reference can name a large value, so each value is counted before it is copied.
 
-use crate::core::Json;
-use crate::core::batch::SchemaError;
-use crate::core::json::write_string;
-use crate::core::patch::{Draft, PatchError};
-use crate::core::pointer::Finder;
+use quokka_core::Json;
+use quokka_core::batch::SchemaError;
+use quokka_core::json::write_string;
+use quokka_core::patch::{Draft, PatchError};
+use quokka_core::pointer::Finder;
 use std::collections::HashMap;
 
 /// More than the events of any bundle take together: twice the largest append of any store.

@@ -18,14 +18,14 @@ use super::queue::Envelope;
 use super::shared::{LargeShare, PartitionContext, STATES_BYTES_MAX};
 use super::state_encoder::{EntityChange, StateEncoder};
 use super::trace::{Phase, Step, Trace};
-use crate::core::event::ROW_OVERHEAD;
-use crate::core::{
+use quokka_core::event::ROW_OVERHEAD;
+use quokka_core::{
     AfterRefusal, Change, EntityId, Event, Guards, Head, Json, LoadedEntity, Needs, Outcome, State,
     Task, Work,
 };
-use crate::handler::Ran;
-use crate::log::ReadStart;
-use crate::log::archive::FileList;
+use quokka_handler::Ran;
+use quokka_storage::log::ReadStart;
+use quokka_storage::log::archive::FileList;
 use std::collections::HashMap;
 use std::sync::Arc;
 

@@ -6,14 +6,14 @@ use super::command::CommandError;
 use super::handlers::{HandlersInForce, keeps};
 use super::queue::WaitsForStorage;
 use super::under_way::UnderWay;
-use crate::core::unique::{Holders, UniqueIndex, ValueHash};
-use crate::core::{CommandId, EntityId, Head, LoadedEntity, Partition, Place, StoredEvent};
-use crate::log::archive::FileList;
-use crate::log::{Log, Newest, ReadStart};
-use crate::metrics::BatchMetrics;
-use crate::store::{EventStore, StoreError};
 use arc_swap::ArcSwapOption;
 use futures_util::future::{BoxFuture, FutureExt};
+use quokka_core::unique::{Holders, UniqueIndex, ValueHash};
+use quokka_core::{CommandId, EntityId, Head, LoadedEntity, Partition, Place, StoredEvent};
+use quokka_platform::metrics::BatchMetrics;
+use quokka_storage::log::archive::FileList;
+use quokka_storage::log::{Log, Newest, ReadStart};
+use quokka_storage::store::{EventStore, StoreError};
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
@@ -143,7 +143,7 @@ pub(super) struct PartitionContext {
 
 impl PartitionContext {
     /// The newest events of entities. They were only seen: what is built on them says so
-    /// ([`crate::core::Needs`]). None where their documents are more than a batch may read.
+    /// ([`quokka_core::Needs`]). None where their documents are more than a batch may read.
     pub async fn read_newest(
         &self,
         ids: &[EntityId],

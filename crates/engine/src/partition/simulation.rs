@@ -6,15 +6,15 @@
 //! panic and can be run alone.
 
 use super::{Command, CommandError, CommandResult, Options, Partitions, Pending, WhenFull};
-use crate::core::batch::{Call, Decision, HandlerFault, HandlerFaultKind, SchemaError};
-use crate::core::{
+use async_trait::async_trait;
+use quokka_core::batch::{Call, Decision, HandlerFault, HandlerFaultKind, SchemaError};
+use quokka_core::{
     Answer, Change, CommandId, CommandName, Creates, EntityId, EntityKey, EntityType, Event,
     Failure, HandlerVersion, Json, Outcome, Precondition, Replay, Work,
 };
-use crate::handler::{Description, HandlerSet, Handlers, HandlersUnavailable, Ran};
-use crate::store::EventStore;
-use crate::store::memory::{Faults, MANY_FAULTS, MemoryStore, NO_FAULTS};
-use async_trait::async_trait;
+use quokka_handler::{Description, HandlerSet, Handlers, HandlersUnavailable, Ran};
+use quokka_storage::store::EventStore;
+use quokka_storage::store::memory::{Faults, MANY_FAULTS, MemoryStore, NO_FAULTS};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -57,7 +57,7 @@ impl Counter {
 
 struct Run<'a>(&'a Counter);
 
-impl crate::core::batch::Execute for Run<'_> {
+impl quokka_core::batch::Execute for Run<'_> {
     fn creates(&self, command: &CommandName) -> Option<Creates> {
         self.0.commands().get(command).copied()
     }

@@ -2,9 +2,9 @@
 
 use super::command::Command;
 use super::handlers::HandlersInForce;
-use crate::core::difference::difference;
-use crate::core::tasks::Firing;
-use crate::core::{
+use quokka_core::difference::difference;
+use quokka_core::tasks::Firing;
+use quokka_core::{
     Change, Event, EventOutcome, Json, LoadedEntity, Needs, Outcome, State, StatePatch, StateRows,
     Version,
 };
@@ -147,7 +147,7 @@ impl StateEncoder {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::EntityId;
+    use quokka_core::EntityId;
 
     #[test]
     fn a_lone_command_stores_what_it_changes_and_a_refusal_nothing() {

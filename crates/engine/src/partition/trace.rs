@@ -9,12 +9,12 @@ use super::command::{
 };
 use super::handlers::HandlersInForce;
 use super::metrics;
-use crate::core::{CommandName, EntityType, Replay};
-use crate::metrics::CommandOutcome;
-use crate::store::AppendError;
-use crate::traces::{Parent, Span, Traceparent, Tracer};
 use opentelemetry::{Array, StringValue, Value};
 use parking_lot::Mutex;
+use quokka_core::{CommandName, EntityType, Replay};
+use quokka_platform::metrics::CommandOutcome;
+use quokka_platform::traces::{Parent, Span, Traceparent, Tracer};
+use quokka_storage::store::AppendError;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};

@@ -1,11 +1,11 @@
 //! Turns: whoever of this node appends to a partition has its turn there, so that neighbours cost
 //! each other no conflicts. Correctness does not need them.
 
-use crate::core::{Event, Head, Partition};
-use crate::log::Log;
-use crate::store::StoreError;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, MaybeDone, join_all, maybe_done};
+use quokka_core::{Event, Head, Partition};
+use quokka_storage::log::Log;
+use quokka_storage::store::StoreError;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;

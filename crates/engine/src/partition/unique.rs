@@ -3,8 +3,8 @@
 //! A batch takes them for free, which costs no look. Where its append meets a taken key, or two of
 //! its commands want the same, it runs again, and those commands are told what they cannot have.
 
-use crate::core::unique::{Holders, Ledger, ValueHash};
-use crate::core::{EntityId, Outcome};
+use quokka_core::unique::{Holders, Ledger, ValueHash};
+use quokka_core::{EntityId, Outcome};
 use std::collections::HashMap;
 
 /// What a batch has learned.

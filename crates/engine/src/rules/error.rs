@@ -1,7 +1,7 @@
 //! Why code is not put in force.
 
-use crate::core::{EntityId, EntityType};
-use crate::store::StoreError;
+use quokka_core::{EntityId, EntityType};
+use quokka_storage::store::StoreError;
 
 /// How many documents a refusal names.
 const NAMED_MAX: usize = 20;

@@ -2,11 +2,11 @@
 
 use super::error::RulesError;
 use super::migrations::{self, Migrations};
-use crate::core::EntityType;
-use crate::handler::Handlers;
-use crate::handler::js::{self, Sources};
-use crate::store::rules::{self, Rules};
-use crate::store::{Store, StoreError, sources};
+use quokka_core::EntityType;
+use quokka_handler::Handlers;
+use quokka_handler::js::{self, Sources};
+use quokka_storage::store::rules::{self, Rules};
+use quokka_storage::store::{Store, StoreError, sources};
 use std::sync::Arc;
 
 /// The code that put these rules in force; none where it is part of a program.
@@ -54,7 +54,7 @@ pub fn compare(
 }
 
 /// What a reload with this code would warn of or be refused for, as far as [`compare`] tells.
-pub(crate) async fn preview(
+pub async fn preview(
     store: &dyn Store,
     handlers: &dyn Handlers,
     options: &js::Options,

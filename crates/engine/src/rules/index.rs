@@ -7,11 +7,11 @@
 use super::error::{RulesError, refuse_misfits};
 use super::stored::{PAGE, Stored, run};
 use super::trial::give;
-use crate::core::unique::{Claims, UniqueIndex};
-use crate::core::{Chore, EntityId, Partition};
-use crate::handler::Handlers;
-use crate::log::ReadStart;
-use crate::store::unique;
+use quokka_core::unique::{Claims, UniqueIndex};
+use quokka_core::{Chore, EntityId, Partition};
+use quokka_handler::Handlers;
+use quokka_storage::log::ReadStart;
+use quokka_storage::store::unique;
 use std::collections::{BTreeMap, HashMap};
 
 /// How many documents may seem not to fit before that is believed.

@@ -4,7 +4,7 @@
 //! its position would run twice or never. Names identify functions exactly. An unnamed list has only
 //! their source texts, so it may grow only if those leave no doubt.
 
-use crate::handler::Handlers;
+use quokka_handler::Handlers;
 
 const NAME_THEM: &str = "first give the existing functions names, as in \
                          `reshape = { cents: …, grams: … }`, and activate that; then add the new one";

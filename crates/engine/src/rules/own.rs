@@ -1,8 +1,8 @@
 //! The code that a node was given for a type, and how it relates to the active rules.
 
-use crate::core::HandlerVersion;
-use crate::handler::Handlers;
-use crate::store::rules::Rules;
+use quokka_core::HandlerVersion;
+use quokka_handler::Handlers;
+use quokka_storage::store::rules::Rules;
 use std::sync::Arc;
 
 /// The code that a node was given for a type.

@@ -6,10 +6,10 @@
 
 use super::stored::{Stored, run};
 use crate::cluster::{Asker, Cluster};
-use crate::core::{Chore, EntityId, EntityType, EventOutcome, Failure, Json, StoredEvent};
 use crate::partition::{Command, CommandError, Partitions, WhenFull};
-use crate::store::rules::{self, Progress, Rules};
-use crate::store::{ServerPin, Store, StoreError, unique};
+use quokka_core::{Chore, EntityId, EntityType, EventOutcome, Failure, Json, StoredEvent};
+use quokka_storage::store::rules::{self, Progress, Rules};
+use quokka_storage::store::{ServerPin, Store, StoreError, unique};
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -59,7 +59,7 @@ impl Reshaper {
         self.cluster.router().partitions()
     }
 
-    /// As [`crate::log::Log::entities`], in the newest shape. A document is written in that first,
+    /// As [`quokka_storage::log::Log::entities`], in the newest shape. A document is written in that first,
     /// so that a version means one state. Where that fails it is only shown so, and where a
     /// function throws, as it is stored.
     pub async fn read(

@@ -1,11 +1,11 @@
 //! Goes through the stored documents of a type, in bounded memory. It only reads, and waits for no
 //! barrier.
 
-use crate::core::{Chore, EntityId, EntityType, Event, Partition};
-use crate::handler::Handlers;
-use crate::handler::chores::{self, Made};
-use crate::log::Log;
-use crate::store::{Store, StoreError, scan};
+use quokka_core::{Chore, EntityId, EntityType, Event, Partition};
+use quokka_handler::Handlers;
+use quokka_handler::chores::{self, Made};
+use quokka_storage::log::Log;
+use quokka_storage::store::{Store, StoreError, scan};
 use std::collections::{BTreeSet, HashMap};
 
 /// How many documents are worked on at once, and of how many bytes.

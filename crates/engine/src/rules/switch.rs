@@ -7,10 +7,10 @@
 use super::error::RulesError;
 use super::index::Building;
 use super::stored::Stored;
-use crate::core::EntityType;
-use crate::handler::Handlers;
-use crate::store::rules::{self, Rules};
-use crate::store::{Store, StoreError, sources, unique};
+use quokka_core::EntityType;
+use quokka_handler::Handlers;
+use quokka_storage::store::rules::{self, Rules};
+use quokka_storage::store::{Store, StoreError, sources, unique};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 

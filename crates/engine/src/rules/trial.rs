@@ -2,11 +2,11 @@
 
 use super::error::{RulesError, refuse_misfits};
 use super::stored::{Stored, run};
-use crate::core::unique::{Holders, UniqueValue};
-use crate::core::{Chore, EntityId};
-use crate::handler::Handlers;
-use crate::log::Log;
-use crate::store::{Store, StoreError};
+use quokka_core::unique::{Holders, UniqueValue};
+use quokka_core::{Chore, EntityId};
+use quokka_handler::Handlers;
+use quokka_storage::log::Log;
+use quokka_storage::store::{Store, StoreError};
 use std::collections::BTreeMap;
 
 /// How many documents of a type are named that do not fit.

@@ -3,11 +3,11 @@
 use super::calls::{Calls, unknown};
 use super::lane::Lane;
 use super::runner::Tasks;
-use crate::calls::{self, Destination};
-use crate::core::ShardId;
-use crate::metrics::expect_calls;
-use crate::store::StoreError;
-use crate::store::tasks::{self, Due};
+use quokka_core::ShardId;
+use quokka_platform::calls::{self, Destination};
+use quokka_platform::metrics::expect_calls;
+use quokka_storage::store::StoreError;
+use quokka_storage::store::tasks::{self, Due};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

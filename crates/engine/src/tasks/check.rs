@@ -1,8 +1,8 @@
 //! Finds pending tasks that new code cannot run, before they fall due.
 
-use crate::handler::{HandlerSet, Targets};
-use crate::store::tasks::{self, Row};
-use crate::store::{Store, StoreError};
+use quokka_handler::{HandlerSet, Targets};
+use quokka_storage::store::tasks::{self, Row};
+use quokka_storage::store::{Store, StoreError};
 use std::collections::BTreeMap;
 
 /// How many tasks are checked, and how many kinds of problem are named.
@@ -21,7 +21,7 @@ impl From<StoreError> for Stop {
 }
 
 /// Returns one warning for each reason why pending tasks cannot run under this code.
-pub(crate) async fn check_pending(store: &dyn Store, handlers: &HandlerSet) -> Vec<String> {
+pub async fn check_pending(store: &dyn Store, handlers: &HandlerSet) -> Vec<String> {
     let (targets, mut checked) = (Targets::new(handlers), 0);
     // By reason, without its details: how many tasks, and the warning for the first.
     let mut found: BTreeMap<String, (u64, String)> = BTreeMap::new();

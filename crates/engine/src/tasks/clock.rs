@@ -1,9 +1,9 @@
 //! Runs what falls due while the clock of a throw-away server is moved.
 
 use super::runner::Tasks;
-use crate::clock;
-use crate::store::StoreError;
-use crate::store::tasks::{self, Due, TIMERS};
+use quokka_platform::clock;
+use quokka_storage::store::StoreError;
+use quokka_storage::store::tasks::{self, Due, TIMERS};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::sleep;

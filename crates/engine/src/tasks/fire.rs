@@ -2,13 +2,13 @@
 
 use super::runner::Tasks;
 use crate::cluster::{Asker, Pending};
-use crate::core::tasks::{Firing, Timer, Wanted};
-use crate::core::{Answer, CommandName, EntityKey, Event, EventOutcome, Failure, Json, Replay};
-use crate::log::Order;
-use crate::metrics::{TaskOutcome, count_failed_task_command};
 use crate::partition::{Command, CommandError, TASK_IS_GONE, WhenFull};
-use crate::store::tasks::{self, Retry, Row, TIMERS};
-use crate::store::{Content, StoreError};
+use quokka_core::tasks::{Firing, Timer, Wanted};
+use quokka_core::{Answer, CommandName, EntityKey, Event, EventOutcome, Failure, Json, Replay};
+use quokka_platform::metrics::{TaskOutcome, count_failed_task_command};
+use quokka_storage::log::Order;
+use quokka_storage::store::tasks::{self, Retry, Row, TIMERS};
+use quokka_storage::store::{Content, StoreError};
 
 /// After how many milliseconds a command that failed is tried again, doubling up to the second.
 const RETRY_FIRST: i64 = 1000;

@@ -7,12 +7,12 @@
 //! nodes. So while there is a backlog, no node gets more than a minute ahead of its oldest timer.
 
 use super::runner::Tasks;
-use crate::core::ShardId;
-use crate::core::tasks::TaskKey;
-use crate::store::tasks::{self, Due, Row, TIMERS};
-use crate::store::{ServerPin, StoreError};
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
+use quokka_core::ShardId;
+use quokka_core::tasks::TaskKey;
+use quokka_storage::store::tasks::{self, Due, Row, TIMERS};
+use quokka_storage::store::{ServerPin, StoreError};
 use std::collections::HashMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;

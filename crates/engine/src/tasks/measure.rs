@@ -3,9 +3,9 @@
 //! Each node tells of all tasks, not only of its own: those of a shard without an owner count most.
 
 use super::runner::Tasks;
-use crate::metrics::TaskFigures;
-use crate::store::tasks::{self, Due};
-use crate::store::{Store, StoreError};
+use quokka_platform::metrics::TaskFigures;
+use quokka_storage::store::tasks::{self, Due};
+use quokka_storage::store::{Store, StoreError};
 use std::time::Duration;
 use tokio::time::sleep;
 

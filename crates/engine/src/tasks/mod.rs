@@ -2,7 +2,7 @@
 //!
 //! The owner of a shard looks after the tasks that its entities have set, in one `lane` for timers
 //! and one for each address. It sends their commands the way of all commands. Nothing here decides
-//! whether a task runs: see [`crate::core::tasks`]. So two owners, or a frozen one, cost speed.
+//! whether a task runs: see [`quokka_core::tasks`]. So two owners, or a frozen one, cost speed.
 
 mod addresses;
 mod calls;
@@ -13,11 +13,11 @@ mod hosts;
 mod lane;
 mod measure;
 mod operate;
-pub(crate) mod replies;
+pub mod replies;
 mod runner;
 mod start;
 pub mod status;
 mod timers;
 
-pub(crate) use check::check_pending;
+pub use check::check_pending;
 pub use runner::{Options, Tasks};

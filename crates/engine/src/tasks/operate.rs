@@ -2,11 +2,11 @@
 
 use super::runner::Tasks;
 use crate::cluster::Asker;
-use crate::core::tasks::{CANCELLED, Cause, TaskKey};
-use crate::core::{CommandName, Json, Version};
 use crate::partition::{Command, CommandError, TASK_IS_GONE, WhenFull};
-use crate::store::StoreError;
-use crate::store::tasks::{self, Filter, Page, Place, Row};
+use quokka_core::tasks::{CANCELLED, Cause, TaskKey};
+use quokka_core::{CommandName, Json, Version};
+use quokka_storage::store::StoreError;
+use quokka_storage::store::tasks::{self, Filter, Page, Place, Row};
 use std::time::Duration;
 
 /// How often a task is read again that has changed before it could be acted on.

@@ -1,8 +1,8 @@
 //! What the answer to a try means: whether it ends the call, what `then` gets, how long to wait.
 
-use crate::calls::{Body, Reply};
-use crate::core::Json;
-use crate::core::json::write_string;
+use quokka_core::Json;
+use quokka_core::json::write_string;
+use quokka_platform::calls::{Body, Reply};
 use serde::de::IgnoredAny;
 use std::time::Duration;
 
@@ -12,7 +12,8 @@ const PAUSE_MAX: i64 = 2 * 3_600_000;
 /// The least that a call waits which was not let through to its host.
 const WAIT_MIN: i64 = 500;
 
-pub(crate) fn is_success(status: u16) -> bool {
+/// Whether the status is 2xx.
+pub fn is_success(status: u16) -> bool {
     (200..300).contains(&status)
 }
 
@@ -23,12 +24,12 @@ pub(super) fn is_answer(status: u16) -> bool {
 
 /// Whether that is the outcome of the call. A receiver that honours `Idempotency-Key` returns 409
 /// while an earlier attempt is still in progress, and that attempt may yet succeed.
-pub(crate) fn is_outcome(status: u16, attempts: u32) -> bool {
+pub fn is_outcome(status: u16, attempts: u32) -> bool {
     is_answer(status) && (status != 409 || attempts == 1)
 }
 
 /// The request of `then`; none where the body broke off.
-pub(crate) fn answered(Reply { status, body, .. }: &Reply, attempts: u32) -> Option<Json> {
+pub fn answered(Reply { status, body, .. }: &Reply, attempts: u32) -> Option<Json> {
     let request = |body: &str, more: &str| {
         format!(r#"{{"attempts":{attempts},"body":{body},"status":{status}{more}}}"#)
     };
@@ -53,7 +54,7 @@ pub(crate) fn answered(Reply { status, body, .. }: &Reply, attempts: u32) -> Opt
 }
 
 /// The request of `then` for a call that is given up.
-pub(crate) fn failed(reason: &str, attempts: u32) -> Json {
+pub fn failed(reason: &str, attempts: u32) -> Json {
     Json::trusted(format!(r#"{{"attempts":{attempts},"failed":{}}}"#, quoted(reason)))
 }
 
@@ -68,7 +69,7 @@ pub(super) fn millis(time: Duration) -> i64 {
 }
 
 /// The most milliseconds until the next try, after so many have failed.
-pub(crate) fn whole_pause(attempts: u32) -> i64 {
+pub fn whole_pause(attempts: u32) -> i64 {
     (PAUSE_FIRST << attempts.saturating_sub(1).min(20)).min(PAUSE_MAX)
 }
 

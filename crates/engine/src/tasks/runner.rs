@@ -1,10 +1,10 @@
 //! What the lanes of a node share.
 
-use crate::calls::Destination;
 use crate::cluster::Cluster;
-use crate::core::ShardId;
 use crate::partition::{Alarms, Partitions};
-use crate::store::Store;
+use quokka_core::ShardId;
+use quokka_platform::calls::Destination;
+use quokka_storage::store::Store;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

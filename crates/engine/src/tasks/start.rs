@@ -3,8 +3,8 @@
 use super::lane::Lane;
 use super::runner::Tasks;
 use super::timers::Timers;
-use crate::store::tasks::{self, TIMERS};
-use crate::store::{ServerPin, StoreError};
+use quokka_storage::store::tasks::{self, TIMERS};
+use quokka_storage::store::{ServerPin, StoreError};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

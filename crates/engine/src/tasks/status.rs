@@ -1,8 +1,8 @@
 //! What operators see of tasks, as JSON and as a table.
 
-use crate::core::Version;
-use crate::core::event_json::write_time;
-use crate::store::tasks::{Row, State};
+use quokka_core::Version;
+use quokka_core::event_json::write_time;
+use quokka_storage::store::tasks::{Row, State};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use std::fmt;

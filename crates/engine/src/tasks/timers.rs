@@ -3,12 +3,12 @@
 use super::fire::target;
 use super::lane::Work;
 use super::runner::Tasks;
-use crate::core::tasks::{Cause, OutsideCall, Timer, Wanted};
-use crate::store::StoreError;
-use crate::store::tasks::Row;
 use async_trait::async_trait;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use quokka_core::tasks::{Cause, OutsideCall, Timer, Wanted};
+use quokka_storage::store::StoreError;
+use quokka_storage::store::tasks::Row;
 
 /// Beside the commands of clients, timers have only one in so many of their places.
 const BESIDE_CLIENTS: usize = 4;

@@ -7,9 +7,9 @@ use super::options::Options;
 use super::process::pool::{Pool, Start, Worker};
 use super::process::protocol::Problem;
 use super::process::protocol::{self, End, Load, Manifest, Message};
-use crate::core::{CommandName, EntityId, EntityType, HandlerVersion, Work};
-use crate::handler::{Description, HandlerSet, Handlers, HandlersUnavailable, Ran};
+use crate::{Description, HandlerSet, Handlers, HandlersUnavailable, Ran};
 use async_trait::async_trait;
+use quokka_core::{CommandName, EntityId, EntityType, HandlerVersion, Work};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -47,7 +47,7 @@ pub async fn load_sources(
 }
 
 /// As [`load_sources`], but the caller logs [`Handlers::warnings`].
-pub(crate) async fn load_without_logging(
+pub async fn load_without_logging(
     sources: &Sources,
     label: &str,
     options: &Options,
@@ -81,7 +81,10 @@ pub(crate) async fn load_without_logging(
         resident_min: options.resident_min,
         resident_bytes_max: residents::bytes_max(options.memory_limit),
     };
-    let (worker, reports, end) = Worker::start(&start).await.map_err(LoadError::Process)?;
+    let (worker, reports, end) = Worker::start(&start)
+        .await
+        .map_err(super::worker_hook::explain)
+        .map_err(LoadError::Process)?;
     let mut manifests = Vec::new();
     let mut problems = Vec::new();
     let told = reports.len();

@@ -23,11 +23,13 @@ mod load;
 mod options;
 mod process;
 mod values;
+mod worker_hook;
 
 pub use child::child_main;
 pub use language::sources::{Sources, beside, locate, module_file};
-pub(crate) use language::test_file;
-pub(crate) use load::load_without_logging;
+pub use language::test_file;
+pub use load::load_without_logging;
 pub use load::{LoadError, load, load_sources};
 pub use options::Options;
 pub use process::protocol::{Problem, SUBCOMMAND};
+pub use worker_hook::{exit_if_worker, run_worker_if_asked};

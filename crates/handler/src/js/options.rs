@@ -1,6 +1,6 @@
 //! How handler processes are run.
 
-use crate::handler::random::RandomKey;
+use crate::random::RandomKey;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::Duration;

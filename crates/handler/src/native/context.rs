@@ -1,9 +1,9 @@
 //! The third argument of a handler.
 
 use super::tasks::{Call, Fired, Members, Timer};
-use crate::core::tasks::{Firing, Requested};
-use crate::core::{CommandId, CommandName, EntityId, EntityType, Json, Version, batch};
-use crate::handler::random::Dice;
+use crate::random::Dice;
+use quokka_core::tasks::{Firing, Requested};
+use quokka_core::{CommandId, CommandName, EntityId, EntityType, Json, Version, batch};
 use std::cell::{Cell, RefCell};
 
 /// What a handler may know besides request and state.

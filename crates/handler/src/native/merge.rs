@@ -1,6 +1,6 @@
 //! Keeps the members of a stored state that a handler's type does not know.
 
-use crate::core::Json;
+use quokka_core::Json;
 use serde_json::Value;
 
 /// The state after a command, with what the handler's type does not know as it was stored.

@@ -1,8 +1,8 @@
 //! Timers and calls, for handlers written in Rust. They make the same options as those in
 //! JavaScript, and are checked by the same rules when the handler has returned.
 
-use crate::core::Json;
-use crate::core::json::write_string;
+use quokka_core::Json;
+use quokka_core::json::write_string;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -47,6 +47,7 @@ fn milliseconds(time: Duration) -> u64 {
 /// When and what [`Context::schedule`](super::Context::schedule) runs.
 ///
 /// ```
+/// # use quokka_handler::native as quokka;
 /// use quokka::Timer;
 /// use std::time::Duration;
 ///

@@ -1,5 +1,5 @@
 use super::*;
-use crate::core::{CommandId, LoadedEntity, LogIdentity, Outcome, State, Task};
+use quokka_core::{CommandId, LoadedEntity, LogIdentity, Outcome, State, Task};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -106,7 +106,7 @@ async fn run(entity: Entity, state: Option<&str>, commands: &[(&str, &str)]) -> 
         done: 0,
         bytes_left: 1 << 20,
         row_bytes_max: 1 << 20,
-        after_refusal: crate::core::AfterRefusal::GoOn,
+        after_refusal: quokka_core::AfterRefusal::GoOn,
         ended: None,
     };
     let outcomes = handlers.run(work).await.unwrap().outcomes;

@@ -2,13 +2,13 @@
 //! write.
 
 use super::status::{Job, Task};
-use crate::core::{EntityType, Member, Partition};
-use crate::log::Log;
-use crate::log::archive::Archive;
-use crate::log::archive::folder::FolderError;
-use crate::store::{ServerPin, Store, StoreError};
 use async_trait::async_trait;
 use parking_lot::Mutex;
+use quokka_core::{EntityType, Member, Partition};
+use quokka_storage::log::Log;
+use quokka_storage::log::archive::Archive;
+use quokka_storage::log::archive::folder::FolderError;
+use quokka_storage::store::{ServerPin, Store, StoreError};
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! Deletes archived events from their tables, as long as the list names their file.
 
-use crate::log::archive::list::{File, may_be_deleted};
-pub use crate::store::prune::{Versions, erase, needed};
-use crate::store::{SqlStore, StoreError, prune};
+use quokka_storage::log::archive::list::{File, may_be_deleted};
+pub use quokka_storage::store::prune::{Versions, erase, needed};
+use quokka_storage::store::{SqlStore, StoreError, prune};
 
 /// Deletes the events of these versions, as long as the list names the file that holds them. After
 /// a failover the database may lack the entry.

@@ -2,10 +2,10 @@
 //! the file is all there is.
 
 use super::archiver::{Archiver, Stopped};
-use crate::core::{Partition, StoredEvent};
-use crate::log::archive::file::{self, Encoded, Filter};
-use crate::log::archive::folder::Folder;
 use bytes::Bytes;
+use quokka_core::{Partition, StoredEvent};
+use quokka_storage::log::archive::file::{self, Encoded, Filter};
+use quokka_storage::log::archive::folder::Folder;
 
 /// Where the files of a partition are, in the form that tools for data read as columns.
 pub(crate) fn folder_of(partition: &Partition) -> String {

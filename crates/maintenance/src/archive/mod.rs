@@ -1,4 +1,4 @@
-//! Moves old events from the tables into files, which [`crate::log::archive`] reads.
+//! Moves old events from the tables into files, which [`quokka_storage::log::archive`] reads.
 //!
 //! A file is written, read back and compared with the events, and entered in the list. Then another
 //! version of the list is put in force, and only after that the events are deleted from their

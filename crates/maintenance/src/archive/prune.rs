@@ -2,9 +2,9 @@
 
 use super::archiver::{Archiver, Stopped, Throttle};
 use super::clear::{self, Versions};
-use crate::core::{EntityId, EntityType, Version};
-use crate::log::archive::list::{File, TableRows};
-use crate::store::StoreError;
+use quokka_core::{EntityId, EntityType, Version};
+use quokka_storage::log::archive::list::{File, TableRows};
+use quokka_storage::store::StoreError;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 

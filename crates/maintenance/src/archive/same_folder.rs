@@ -2,10 +2,10 @@
 //! mounted looks like an empty one, and what is archived into it, no other node can read.
 
 use super::archiver::{Archiver, Probe, Stopped};
-use crate::core::Partition;
-use crate::log::archive::folder::FolderError;
 use bytes::Bytes;
 use futures_util::future::join_all;
+use quokka_core::Partition;
+use quokka_storage::log::archive::folder::FolderError;
 
 impl Archiver {
     /// Fails where an earlier file is not there: the last one of the partition, or any.

@@ -1,7 +1,7 @@
 //! What operators see of the archive, as JSON and as tables.
 
-use crate::core::EntityType;
-use crate::log::archive::FileList;
+use quokka_core::EntityType;
+use quokka_storage::log::archive::FileList;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;

@@ -2,9 +2,9 @@
 
 use super::archiver::{Archiver, Stopped};
 use super::status::{Job, Task};
-use crate::core::{EntityId, StoredEvent};
-use crate::log::archive::FileList;
-use crate::log::archive::list::File;
+use quokka_core::{EntityId, StoredEvent};
+use quokka_storage::log::archive::FileList;
+use quokka_storage::log::archive::list::File;
 use std::collections::HashSet;
 use std::sync::Arc;
 

@@ -2,12 +2,12 @@
 
 use super::archiver::{Archiver, Scope, Stopped, Throttle};
 use super::files::folder_of;
-use crate::clock::micros;
-use crate::core::{EntityId, Partition, StoredEvent, Version};
-use crate::log::archive::FileList;
-use crate::log::archive::list::{File, TableRows};
-use crate::store::StoreError;
 use parking_lot::MutexGuard;
+use quokka_core::{EntityId, Partition, StoredEvent, Version};
+use quokka_platform::clock::micros;
+use quokka_storage::log::archive::FileList;
+use quokka_storage::log::archive::list::{File, TableRows};
+use quokka_storage::store::StoreError;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};

@@ -2,10 +2,10 @@
 //! or a restored backup has lost after they had emptied archived files.
 
 use super::steps::{EraseError, Eraser};
-use crate::core::EntityKey;
-use crate::store::ServerPin;
-use crate::store::erasures::{self, Erasure};
 use futures_util::{StreamExt, stream};
+use quokka_core::EntityKey;
+use quokka_storage::store::ServerPin;
+use quokka_storage::store::erasures::{self, Erasure};
 use std::collections::HashMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

@@ -1,14 +1,14 @@
 //! The steps of an erasure.
 
 use crate::archive::Archiver;
-use crate::core::{EntityId, EntityKey, Partition, Place, Version};
-use crate::log::archive::Archive;
-use crate::log::{Log, Tail};
-use crate::partition::Partitions;
-use crate::store::erasures::{self, Erasure, StaleViews, Step};
-use crate::store::prune::{self, Versions};
-use crate::store::{ServerPin, SqlStore, StoreError, tasks, unique};
-use crate::view::{Generations, Views};
+use quokka_core::{EntityId, EntityKey, Partition, Place, Version};
+use quokka_engine::partition::Partitions;
+use quokka_storage::log::archive::Archive;
+use quokka_storage::log::{Log, Tail};
+use quokka_storage::store::erasures::{self, Erasure, StaleViews, Step};
+use quokka_storage::store::prune::{self, Versions};
+use quokka_storage::store::{ServerPin, SqlStore, StoreError, tasks, unique};
+use quokka_views::{Generations, Views};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

@@ -11,9 +11,9 @@
 //! The content has whole states, so tables and files give the same bytes. A member that is NULL is
 //! left out, so one that a later version adds changes nothing for the events before it.
 
-use crate::core::json::write_string;
-use crate::core::{Event, EventOutcome, Json, LogIdentity, Partition, StoredEvent};
 use data_encoding::HEXLOWER;
+use quokka_core::json::write_string;
+use quokka_core::{Event, EventOutcome, Json, LogIdentity, Partition, StoredEvent};
 use sha2::{Digest, Sha256};
 use std::collections::VecDeque;
 use std::fmt::Write;
@@ -160,7 +160,7 @@ fn root(leaves: &[Hash]) -> Hash {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::conformance::{event, partition};
+    use quokka_storage::store::conformance::{event, partition};
 
     fn hashed(ids: impl Iterator<Item = u64>, earlier: &[Block]) -> Blocks {
         let mut blocks =

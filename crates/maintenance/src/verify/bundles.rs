@@ -1,7 +1,7 @@
 //! Finds bundles of which only a part is there. Where the rest was the end of its partition,
 //! nothing else shows that it is lost.
 
-use crate::core::{BundleId, EntityId, Event, Partition};
+use quokka_core::{BundleId, EntityId, Event, Partition};
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 

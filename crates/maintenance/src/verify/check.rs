@@ -1,11 +1,11 @@
 //! What the checks of derived data share.
 
 use super::source::Source;
-use crate::core::EntityType;
-use crate::handler::{RandomKey, js};
-use crate::log::Log;
-use crate::store::scan::Table;
-use crate::store::{Store, StoreError};
+use quokka_core::EntityType;
+use quokka_handler::{RandomKey, js};
+use quokka_storage::log::Log;
+use quokka_storage::store::scan::Table;
+use quokka_storage::store::{Store, StoreError};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -5,11 +5,11 @@ use super::ledger::Ledger;
 use super::run::{Options, Report, VerifyError, open, read};
 use super::source::Source;
 use super::{tasks, unique, views};
-use crate::core::tasks::TaskKey;
-use crate::handler::js;
-use crate::store::erasures::{self, Erasure};
-use crate::store::{self, ServerPin, imports};
-use crate::view::Sinks;
+use quokka_core::tasks::TaskKey;
+use quokka_handler::js;
+use quokka_storage::store::erasures::{self, Erasure};
+use quokka_storage::store::{self, ServerPin, imports};
+use quokka_views::Sinks;
 use std::sync::Arc;
 
 /// How to check derived data.

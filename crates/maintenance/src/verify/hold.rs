@@ -3,9 +3,9 @@
 //! This is the hold that a change of rules uses. Servers end a hold that lasts more than a few
 //! seconds, so a repair that is killed does not block them.
 
-use crate::core::EntityType;
-use crate::store::rules::{self, Rules};
-use crate::store::{Store, StoreError};
+use quokka_core::EntityType;
+use quokka_storage::store::rules::{self, Rules};
+use quokka_storage::store::{Store, StoreError};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 

@@ -3,11 +3,11 @@
 //! Events must come in order within a partition. Partitions may come in any order. Some tasks end
 //! without an event, so the log cannot always tell whether a missing row is a fault.
 
-use crate::core::tasks::{
+use quokka_core::tasks::{
     Effects, Firing, IfIdentical, NewTask, TaskKey, Timer, Wanted, remove_from,
 };
-use crate::core::{EntityKey, Event, Partition, ShardCount, Version};
-use crate::store::tasks::Row;
+use quokka_core::{EntityKey, Event, Partition, ShardCount, Version};
+use quokka_storage::store::tasks::Row;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 

@@ -3,9 +3,9 @@
 use super::plan::Plan;
 use super::run::{Options, VerifyError, open, plan};
 use super::source::Source;
-use crate::store::scan::Table;
-use crate::store::{self, Dialect, ServerPin, Sql, Store, StoreError, restore};
-use crate::view::catalog::{Catalog, Generation, GenerationStatus};
+use quokka_storage::store::scan::Table;
+use quokka_storage::store::{self, Dialect, ServerPin, Sql, Store, StoreError, restore};
+use quokka_views::catalog::{Catalog, Generation, GenerationStatus};
 use std::sync::Arc;
 
 /// Writes the rows of the plans, into tables that it brings up to date first.
@@ -47,7 +47,7 @@ async fn write(source: &Source, agreed: &Plan) -> Result<(), VerifyError> {
 /// Servers and followers may remember what is lost.
 async fn tell_of_loss(store: &dyn Store) -> Result<u64, StoreError> {
     let seen = store.ends(&[]).await?.1.restored;
-    store.raise_restored(seen, seen + crate::store::tasks::RAISED_BY_ITSELF).await
+    store.raise_restored(seen, seen + quokka_storage::store::tasks::RAISED_BY_ITSELF).await
 }
 
 /// A view that has taken a lost version would pass over the one that takes its number.

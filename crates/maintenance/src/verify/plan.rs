@@ -6,7 +6,7 @@
 
 use super::ledger::LOST;
 use super::walk::{Gap, Hole, numbered};
-use crate::core::{
+use quokka_core::{
     CommandId, CommandName, EntityId, Event, EventOutcome, HandlerVersion, Json, Needs, Partition,
     ShardCount, StoredEvent, Version,
 };
@@ -154,9 +154,9 @@ fn lost(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::StatePatch;
-    use crate::store::conformance::{event, partition};
     use crate::verify::walk::{Found, Walk};
+    use quokka_core::StatePatch;
+    use quokka_storage::store::conformance::{event, partition};
     use rand::{RngExt, SeedableRng};
 
     fn walked(log: &BTreeMap<u64, StoredEvent>) -> (usize, Plan) {

@@ -7,12 +7,12 @@ use super::plan::Plan;
 use super::saved::Saved;
 use super::source::Source;
 use super::walk::{Walk, numbered};
-use crate::core::{EntityType, Partition, ShardId};
-use crate::log::archive::Archive;
-use crate::log::archive::folder::Folder;
-use crate::store::scan::Table;
-use crate::store::{self, OpenError, Store, StoreError, format};
 use futures_util::{StreamExt, stream};
+use quokka_core::{EntityType, Partition, ShardId};
+use quokka_storage::log::archive::Archive;
+use quokka_storage::log::archive::folder::Folder;
+use quokka_storage::store::scan::Table;
+use quokka_storage::store::{self, OpenError, Store, StoreError, format};
 use rand::seq::IteratorRandom;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -157,7 +157,7 @@ async fn heads(store: &dyn Store) -> Result<HashMap<Partition, u64>, StoreError>
 }
 
 pub(super) async fn open(options: &Options) -> Result<Source, VerifyError> {
-    crate::tls::install_provider();
+    quokka_platform::tls::install_provider();
     let store = store::open_as_it_is(&options.store).await?;
     let mut archive = None;
     if format::oldest_allowed(&*store).await? >= SCHEMA_WITH_ARCHIVE {

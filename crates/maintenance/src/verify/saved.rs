@@ -1,8 +1,8 @@
 //! The file of `--save` and `--against`: a head, a line for each block, and an end.
 
 use super::blocks::Block;
-use crate::core::{EntityType, LogIdentity, Partition, ShardId};
-use crate::text_file;
+use quokka_core::{EntityType, LogIdentity, Partition, ShardId};
+use quokka_platform::text_file;
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::path::Path;

@@ -1,7 +1,7 @@
 //! The state of an entity, as far as its rows were followed.
 
-use crate::core::Json;
-use crate::core::patch::{Draft, PatchError};
+use quokka_core::Json;
+use quokka_core::patch::{Draft, PatchError};
 use serde_json::value::RawValue;
 
 #[derive(Default)]

@@ -6,9 +6,9 @@
 use super::check::{Context, Findings, RECHECK_PAUSE, RECHECKS_MAX};
 use super::hold::{BATCH, while_held};
 use super::ledger::{Expected, Ledger, Run, Verdict};
-use crate::core::tasks::{Cause, Effects, Firing, TaskKey, Wanted};
-use crate::store::StoreError;
-use crate::store::tasks::{self, Row};
+use quokka_core::tasks::{Cause, Effects, Firing, TaskKey, Wanted};
+use quokka_storage::store::StoreError;
+use quokka_storage::store::tasks::{self, Row};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use tokio::time::sleep;
 
@@ -184,6 +184,6 @@ async fn restore(
         (row.planned_at, row.due_at) = (next, Some(next));
     }
     // Servers rarely poll for tasks that were due long ago.
-    row.due_at = row.due_at.max(Some(crate::clock::now_micros() / 1000));
+    row.due_at = row.due_at.max(Some(quokka_platform::clock::now_micros() / 1000));
     Ok(row)
 }

@@ -5,13 +5,13 @@
 
 use super::check::{Context, Findings, RECHECK_PAUSE, RECHECKS_MAX};
 use super::hold::{BATCH, while_held};
-use crate::core::unique::{Claims, Holders, UniqueIndex, UniqueValue, ValueHash};
-use crate::core::{Chore, EntityId, EntityType, Event, Version};
-use crate::handler::{Handlers, chores};
-use crate::rules::in_force;
-use crate::store::rules::{self, Rules};
-use crate::store::unique::{self, Entities};
-use crate::store::{StoreError, scan};
+use quokka_core::unique::{Claims, Holders, UniqueIndex, UniqueValue, ValueHash};
+use quokka_core::{Chore, EntityId, EntityType, Event, Version};
+use quokka_engine::rules::in_force;
+use quokka_handler::{Handlers, chores};
+use quokka_storage::store::rules::{self, Rules};
+use quokka_storage::store::unique::{self, Entities};
+use quokka_storage::store::{StoreError, scan};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use tokio::time::sleep;

@@ -1,17 +1,17 @@
 //! Loads the stored code of each view, and has its current generation compared with the log.
 
 use super::check::{Context, Findings};
-use crate::core::EntityType;
-use crate::handler::HandlerSet;
-use crate::handler::js::Sources;
-use crate::rules::in_force;
-use crate::store::{StoreError, rules, table};
-use crate::view::audit::{Audit, Outcome};
-use crate::view::catalog::{Catalog, Generation, GenerationStatus};
-use crate::view::definition::DATABASE;
-use crate::view::sink::Sink;
-use crate::view::sink::database::Database;
-use crate::view::{Module, Sinks, Stopped, module};
+use quokka_core::EntityType;
+use quokka_engine::rules::in_force;
+use quokka_handler::HandlerSet;
+use quokka_handler::js::Sources;
+use quokka_storage::store::{StoreError, rules, table};
+use quokka_views::audit::{Audit, Outcome};
+use quokka_views::catalog::{Catalog, Generation, GenerationStatus};
+use quokka_views::definition::DATABASE;
+use quokka_views::sink::Sink;
+use quokka_views::sink::database::Database;
+use quokka_views::{Module, Sinks, Stopped, module};
 use std::sync::Arc;
 
 /// What is needed to check a generation.

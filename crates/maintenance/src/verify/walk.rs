@@ -6,7 +6,7 @@ use super::blocks::Blocks;
 use super::bundles::Bundles;
 use super::ledger::{LOST, Ledger};
 use super::state::{State, patched};
-use crate::core::{EntityId, Event, Json, Partition, ShardCount, StoredEvent, Version};
+use quokka_core::{EntityId, Event, Json, Partition, ShardCount, StoredEvent, Version};
 use serde::de::IgnoredAny;
 use std::collections::HashMap;
 use std::fmt::Display;

@@ -4,7 +4,7 @@ use super::bound::Bound;
 use super::claims::{self, Claim, Claims};
 use super::role::Grant;
 use super::rule::Right;
-use crate::core::Json;
+use quokka_core::Json;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -92,7 +92,7 @@ impl Callers {
 
     /// Like [`Callers::recognise`], but waits for the signing key of a JWT if that may be new, and
     /// logs why a JWT is refused.
-    pub(crate) async fn authenticate(&self, shown: Credentials<'_>) -> Result<Access, Reason> {
+    pub async fn authenticate(&self, shown: Credentials<'_>) -> Result<Access, Reason> {
         match self.check(shown) {
             Ok(access) => Ok(access),
             Err(Refusal { reason: Reason::Unknown, .. }) => Err(Reason::Unknown),
@@ -256,7 +256,7 @@ mod tests {
     use super::*;
     use crate::access::rule::Right;
     use crate::access::settings::Role;
-    use crate::core::Json;
+    use quokka_core::Json;
 
     const READ: Right<'_> = Right::Read("account");
 

@@ -26,6 +26,6 @@ mod warnings;
 
 pub use caller::{Access, Caller, Reach};
 pub use callers::{Callers, Credentials};
-pub(crate) use refusal::Reason;
+pub use refusal::Reason;
 pub use rule::{Area, Right};
-pub(crate) use warnings::warnings;
+pub use warnings::warnings;

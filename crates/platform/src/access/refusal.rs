@@ -8,7 +8,8 @@ const FOUND_MAX: usize = 200;
 
 /// The reason for a 401, or for a 503 in the case of [`Reason::KeysUnavailable`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum Reason {
+#[allow(missing_docs, reason = "each has its message below")]
+pub enum Reason {
     /// No credentials, or ones that are neither configured nor a JWT.
     Unknown,
     NotConfigured,
@@ -81,7 +82,7 @@ impl Reason {
 
 /// A reason, with evidence for the log.
 #[derive(Debug)]
-pub(crate) struct Refusal {
+pub struct Refusal {
     pub reason: Reason,
     /// Untrusted: log it as a field, which is escaped, and never send it back.
     pub found: Option<String>,

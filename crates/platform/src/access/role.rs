@@ -4,8 +4,8 @@ use super::bound::{Bound, Gap, Template};
 use super::claims::{self, Claims};
 use super::rule::Rule;
 use super::settings;
-use crate::core::EntityId;
-use crate::core::ids::ENTITY_ID_LIMIT;
+use quokka_core::EntityId;
+use quokka_core::ids::ENTITY_ID_LIMIT;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 //! What there is to allow, and the rules that allow it, such as `command:account.*`.
 
-use crate::core::{CommandName, EntityType};
+use quokka_core::{CommandName, EntityType};
 
 /// What somebody asks to do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use super::role::Roles;
 use super::settings::Auth;
 
 /// One line for each role that is bound to entities and gives one of its holders none.
-pub(crate) fn warnings(auth: &Auth) -> Vec<String> {
+pub fn warnings(auth: &Auth) -> Vec<String> {
     let Ok(roles) = Roles::new(&auth.roles) else { return Vec::new() };
     let tokens = auth.tokens.iter().map(|(name, it)| ("tokens", name, &it.roles, &it.claims));
     let certificates =

@@ -9,7 +9,7 @@ use hyper::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderMap};
 use std::io::Read;
 
 /// How much of a body is read.
-pub(crate) const BODY_BYTES_MAX: usize = 64 << 10;
+pub const BODY_BYTES_MAX: usize = 64 << 10;
 const CODINGS_MAX: usize = 3;
 
 /// The body of a response: UTF-8 if it could be decoded.
@@ -23,7 +23,8 @@ pub enum Body {
     Broken,
 }
 
-pub(crate) fn decode(headers: &HeaderMap, body: Body) -> Body {
+/// Decompresses a response body and converts it to UTF-8, as its headers say.
+pub fn decode(headers: &HeaderMap, body: Body) -> Body {
     let (mut bytes, mut is_cut) = match body {
         Body::Whole(bytes) => (bytes, false),
         Body::Cut(bytes) => (bytes, true),

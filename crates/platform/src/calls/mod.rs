@@ -19,7 +19,7 @@ mod target;
 mod tests;
 
 pub use decode::Body;
-pub(crate) use decode::{BODY_BYTES_MAX, decode};
+pub use decode::{BODY_BYTES_MAX, decode};
 pub use destination::{Call, Destination, Failure, Options, reserved_header};
 pub use reply::Reply;
 pub use signature::Keys;

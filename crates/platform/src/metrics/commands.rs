@@ -1,8 +1,8 @@
 //! Commands: how many there were, how long they took, and which one was the slowest.
 
-use crate::core::{CommandName, EntityId, EntityType};
 use metrics::{Counter, Histogram, Unit, counter, describe_counter, describe_histogram, histogram};
 use parking_lot::Mutex;
+use quokka_core::{CommandName, EntityId, EntityType};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -65,7 +65,8 @@ impl CommandOutcome {
         CommandOutcome::Unknown,
     ];
 
-    pub(crate) fn label(self) -> &'static str {
+    /// The value of the `outcome` label.
+    pub fn label(self) -> &'static str {
         match self {
             CommandOutcome::Accepted => "accepted",
             CommandOutcome::Rejected => "rejected",

@@ -47,7 +47,7 @@ impl RequestMetrics {
     /// Counts an answer on one of the routes.
     pub fn count(&self, route: &'static str, status: u16, time: Duration) {
         let known = self.0.iter().find(|known| known.route == route);
-        assert!(known.is_some() || !cfg!(development), "{route} is not among the routes");
+        debug_assert!(known.is_some(), "{route} is not among the routes");
         let Some(known) = known else { return };
         known.seconds.record(time);
         match STATUSES.iter().position(|known| *known == status) {

@@ -12,7 +12,7 @@ mod certificates;
 mod connector;
 pub mod issue;
 mod names;
-pub(crate) mod pem;
+pub mod pem;
 mod provider;
 mod stream;
 

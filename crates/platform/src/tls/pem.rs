@@ -30,7 +30,7 @@ impl FileError {
 }
 
 /// All certificates of a file, in their order; at least one.
-pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, FileError> {
+pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, FileError> {
     let found: Vec<CertificateDer<'static>> = CertificateDer::pem_file_iter(path)
         .and_then(Iterator::collect)
         .map_err(|error| FileError::reading(path, error))?;
@@ -41,7 +41,7 @@ pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, 
 }
 
 /// The private key of a file.
-pub(crate) fn key(path: &Path) -> Result<PrivateKeyDer<'static>, FileError> {
+pub fn key(path: &Path) -> Result<PrivateKeyDer<'static>, FileError> {
     PrivateKeyDer::from_pem_file(path).map_err(|error| match error {
         pem::Error::NoItemsFound => FileError::new(path, "holds no private key"),
         error => FileError::reading(path, error),

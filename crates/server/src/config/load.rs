@@ -13,14 +13,14 @@ mod traces;
 
 use super::units::has_secret_path;
 use super::{Config, StorageUrl};
-use crate::access::Callers;
-use crate::text_file;
 use calls::{finish_call, keys_of_calls};
 use certificates::check_certificates;
 use cluster::finish_cluster;
 use figment::providers::{Format, Serialized, Toml};
 use figment::value::{Dict, Map, Value};
 use figment::{Figment, Metadata, Profile, Provider};
+use quokka_platform::access::Callers;
+use quokka_platform::text_file;
 pub(super) use rules::{CALL_RULES, RULES};
 use rules::{Rule, is_storage_url};
 use std::fmt;

@@ -2,7 +2,7 @@ use super::load::RULES;
 use super::*;
 use std::path::Path;
 
-const FILE: &str = include_str!("../../config/quokka.toml");
+const FILE: &str = include_str!("../../../../config/quokka.toml");
 
 /// Loads a file of this text, these variables and these overrides; what is wrong, one line each.
 fn loaded(
@@ -648,7 +648,7 @@ fn what_is_wrong_with_calls_is_named_without_their_secrets() {
 
 #[test]
 fn the_keys_of_calls_are_all_explained() {
-    let manual = include_str!("../../docs/calls.md");
+    let manual = include_str!("../../../../docs/calls.md");
     for (key, _) in load::CALL_RULES {
         assert!(FILE.contains(key) && manual.contains(&format!("`{key}`")), "{key}");
     }

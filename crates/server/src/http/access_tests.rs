@@ -2,8 +2,8 @@
 
 use super::routes::RESOURCES;
 use super::serve_tests::{Server, start_for};
-use crate::access::settings::{Auth, Role, Token};
-use crate::access::token;
+use quokka_platform::access::settings::{Auth, Role, Token};
+use quokka_platform::access::token;
 use serde_json::{Value, json};
 
 /// Those who ask. Their tokens are their names; `alice` is a customer, `stranger` has no token that

@@ -4,12 +4,12 @@ use super::body::{self, Body};
 use super::problem::Problem;
 use super::request::IDEMPOTENCY_KEY;
 use super::request_id::RequestId;
-use crate::cluster::peer::FORWARDED;
-use crate::core::event::EventOutcome;
-use crate::core::json::write_string;
-use crate::core::{Answer, CommandId, LogIdentity, NodeId, Replay, Version};
 use hyper::Response;
 use hyper::header::{ETAG, HeaderName, HeaderValue};
+use quokka_core::event::EventOutcome;
+use quokka_core::json::write_string;
+use quokka_core::{Answer, CommandId, LogIdentity, NodeId, Replay, Version};
+use quokka_engine::cluster::peer::FORWARDED;
 
 /// The header that names the node that handled a request.
 pub const HANDLED_BY: HeaderName = HeaderName::from_static("quokka-handled-by");
@@ -130,7 +130,7 @@ pub fn write_members(out: &mut String, answer: &Answer, identity: &LogIdentity) 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::{CommandName, EntityId, EntityType, Json, Partition, Position, ShardId};
+    use quokka_core::{CommandName, EntityId, EntityType, Json, Partition, Position, ShardId};
 
     fn answer(outcome: EventOutcome, response: &str) -> Answer {
         let partition =

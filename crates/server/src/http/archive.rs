@@ -6,12 +6,12 @@ use super::problem::{Code, Problem};
 use super::request;
 use super::request_id::RequestId;
 use super::{App, Shared};
-use crate::access::Access;
-use crate::archive::status::{ArchiveStatus, Files, Task};
-use crate::archive::{Archiver, Stopped};
-use crate::core::EntityKey;
-use crate::erasure::EraseError;
 use hyper::Response;
+use quokka_core::EntityKey;
+use quokka_maintenance::archive::status::{ArchiveStatus, Files, Task};
+use quokka_maintenance::archive::{Archiver, Stopped};
+use quokka_maintenance::erasure::EraseError;
+use quokka_platform::access::Access;
 use std::sync::Arc;
 
 /// `GET /v1/admin/archive`.

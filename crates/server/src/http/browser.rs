@@ -9,7 +9,6 @@
 
 use super::body::Body;
 use super::problem::{Code, NO_CONTENT, Problem};
-use crate::access::Access;
 use hyper::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
     ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE, ACCESS_CONTROL_REQUEST_HEADERS,
@@ -18,6 +17,7 @@ use hyper::header::{
 use hyper::http::request::Parts;
 use hyper::http::uri::Authority;
 use hyper::{Method, Response};
+use quokka_platform::access::Access;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 

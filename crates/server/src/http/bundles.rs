@@ -9,14 +9,16 @@ use super::read_body::RequestBody;
 use super::request::{self, Media};
 use super::request_id::RequestId;
 use super::{App, Shared, cluster, commands, reads};
-use crate::access::Access;
-use crate::core::feed_token::TypesCut;
-use crate::core::json::write_string;
-use crate::core::{Answer, Failure, Json, LogIdentity, Position, Replay, pointer};
-use crate::partition::{BundleError, Bundled, Command, CommandError, Reference, Refusal, fill};
 use hyper::Response;
 use hyper::header::HeaderMap;
 use hyper::http::request::Parts;
+use quokka_core::feed_token::TypesCut;
+use quokka_core::json::write_string;
+use quokka_core::{Answer, Failure, Json, LogIdentity, Position, Replay, pointer};
+use quokka_engine::partition::{
+    BundleError, Bundled, Command, CommandError, Reference, Refusal, fill,
+};
+use quokka_platform::access::Access;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use std::collections::HashSet;

@@ -5,13 +5,13 @@ use super::problem::{Code, Problem};
 use super::read_body::RequestBody;
 use super::request::{self, Media};
 use super::{App, Shared, reads};
-use crate::clock;
-use crate::core::Json;
-use crate::core::event_json::write_time;
-use crate::feed::{Rejected, Scope, Selection, Since};
 use humantime_serde::re::humantime::parse_duration;
 use hyper::Response;
 use hyper::http::request::Parts;
+use quokka_core::Json;
+use quokka_core::event_json::write_time;
+use quokka_engine::feed::{Rejected, Scope, Selection, Since};
+use quokka_platform::clock;
 use serde::Deserialize;
 use std::ops::Range;
 

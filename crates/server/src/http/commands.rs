@@ -10,17 +10,17 @@ use super::request::{self, Media};
 use super::request_id::RequestId;
 use super::types::Types;
 use super::{App, Shared, cluster};
-use crate::access::{Access, Right};
-use crate::cluster::link::Handled;
-use crate::core::{
-    Answer, CommandId, CommandName, EntityId, EntityKey, EntityType, Failure, Json, LogIdentity,
-    Precondition, Replay,
-};
-use crate::log::{Found, When};
-use crate::partition::{Command, CommandError, WhenFull};
 use hyper::Response;
 use hyper::header::{HeaderValue, LOCATION};
 use hyper::http::request::Parts;
+use quokka_core::{
+    Answer, CommandId, CommandName, EntityId, EntityKey, EntityType, Failure, Json, LogIdentity,
+    Precondition, Replay,
+};
+use quokka_engine::cluster::link::Handled;
+use quokka_engine::partition::{Command, CommandError, WhenFull};
+use quokka_platform::access::{Access, Right};
+use quokka_storage::log::{Found, When};
 use std::sync::Arc;
 
 /// What a command is for, as the caller wrote it.

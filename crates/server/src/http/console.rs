@@ -22,7 +22,7 @@ const POLICY: &str =
 
 macro_rules! files {
     ($($name:literal),* $(,)?) => {
-        &[$(($name, include_str!(concat!("../../console/", $name)))),*]
+        &[$(($name, include_str!(concat!("../../assets/console/", $name)))),*]
     };
 }
 

@@ -18,12 +18,12 @@ use super::{
     App, Shared, answers, archive, bulk, bundles, clock, cluster, console, counted, description,
     documents, explanations, feed, listing, minimum, operations, reads, tasks, views,
 };
-use crate::access::{Access, Credentials, Right};
-use crate::cluster::peer::FORWARDED;
-use crate::traces::Tracer;
 use hyper::header::{AUTHORIZATION, CONNECTION, CONTENT_LENGTH, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, Version};
+use quokka_engine::cluster::peer::FORWARDED;
+use quokka_platform::access::{Access, Credentials, Right};
+use quokka_platform::traces::Tracer;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Instant;

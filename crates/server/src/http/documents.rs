@@ -8,12 +8,12 @@ use super::reads::{self, PAGE_BYTES};
 use super::request::{self, Media};
 use super::unread::Outgoing;
 use super::{App, Shared, minimum};
-use crate::access::{Access, Right};
-use crate::core::{EntityId, EntityKey, EntityType, Json, StoredEvent};
-use crate::log::{Source, When};
-use crate::store::{Listing, StoreError};
 use hyper::Response;
 use hyper::http::request::Parts;
+use quokka_core::{EntityId, EntityKey, EntityType, Json, StoredEvent};
+use quokka_platform::access::{Access, Right};
+use quokka_storage::log::{Source, When};
+use quokka_storage::store::{Listing, StoreError};
 use serde::Deserialize;
 use serde_json::json;
 use std::collections::{HashMap, HashSet};
@@ -32,7 +32,7 @@ fn shape_of(app: &App, entity_type: &EntityType) -> u32 {
     app.partitions.handlers().get(entity_type).map_or(0, |code| code.description().shape)
 }
 
-/// As [`crate::rules::Reshaper::read`]; from the replica, where that may answer.
+/// As [`quokka_engine::rules::Reshaper::read`]; from the replica, where that may answer.
 async fn newest(
     app: &App,
     source: &Source,

@@ -4,7 +4,7 @@
 use super::browser::{Browsers, Wary};
 use super::options::Options;
 use super::rights::Needs;
-use crate::access::Right;
+use quokka_platform::access::Right;
 use std::io;
 use tokio::net::TcpListener;
 

@@ -7,14 +7,14 @@ use super::App;
 use super::body::{self, Body};
 use super::problem::{Code, Problem};
 use super::request;
-use crate::access::{Access, Right};
-use crate::api::Declared;
 use hyper::Response;
 use hyper::header::{
     CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderMap, HeaderValue, VARY,
 };
+use quokka_codegen::Declared;
+use quokka_platform::access::{Access, Right};
 
-const ERRORS: &str = include_str!("../../docs/errors.md");
+const ERRORS: &str = include_str!("../../assets/docs/errors.md");
 const STYLE: &str = "body{font:1rem/1.5 system-ui;max-width:44rem;margin:2rem auto;padding:0 1rem}";
 
 /// What is said of one code.

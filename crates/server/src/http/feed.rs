@@ -17,21 +17,21 @@ use super::request::{self, Media};
 use super::request_id::RequestId;
 use super::types::Types;
 use super::unread::Outgoing;
-use crate::access::bound::Bound;
-use crate::access::{Access, Reach, Reason, Right};
-use crate::core::ids::ENTITY_ID_LIMIT;
-use crate::core::json::write_string;
-use crate::core::{EntityId, EntityKey, EntityType};
-use crate::feed::{
-    Delivered, EntityFilter, Feed, FeedError, Follower, Freshness, PAGE_BYTES, Rejected, Scope,
-    Selection, Since, Tokens,
-};
-use crate::log::Order;
-use crate::store::StoreError;
 use humantime_serde::re::humantime::parse_duration;
 use hyper::Response;
 use hyper::header::HeaderName;
 use hyper::http::request::Parts;
+use quokka_core::ids::ENTITY_ID_LIMIT;
+use quokka_core::json::write_string;
+use quokka_core::{EntityId, EntityKey, EntityType};
+use quokka_engine::feed::{
+    Delivered, EntityFilter, Feed, FeedError, Follower, Freshness, PAGE_BYTES, Rejected, Scope,
+    Selection, Since, Tokens,
+};
+use quokka_platform::access::bound::Bound;
+use quokka_platform::access::{Access, Reach, Reason, Right};
+use quokka_storage::log::Order;
+use quokka_storage::store::StoreError;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -397,7 +397,7 @@ mod tests {
     use super::super::problem::Code;
     use super::super::tests_support::handlers;
     use super::*;
-    use crate::core::{EntityId, EntityKey};
+    use quokka_core::{EntityId, EntityKey};
 
     #[test]
     fn queries_are_read_by_fixed_rules() {

@@ -1,9 +1,9 @@
 //! What those who follow views share: one task for each view and each question, however many ask
 //! it, and their part of the database and of the memory.
 
-use crate::view::Reads;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quokka_views::Reads;
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};

@@ -1,7 +1,7 @@
 //! Whether a node should get requests.
 
-use crate::metrics::node;
-use crate::store::Store;
+use quokka_platform::metrics::node;
+use quokka_storage::store::Store;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

@@ -6,13 +6,13 @@ use super::problem::Problem;
 use super::reads;
 use super::request;
 use super::types::Types;
-use crate::access::bound::Bound;
-use crate::access::{Access, Reach, Right};
-use crate::core::ids::ENTITY_ID_LIMIT;
-use crate::core::{EntityId, EntityKey, EntityType, Version};
-use crate::log::{Found, Source, When};
-use crate::store::{Listing, StoreError};
 use hyper::Response;
+use quokka_core::ids::ENTITY_ID_LIMIT;
+use quokka_core::{EntityId, EntityKey, EntityType, Version};
+use quokka_platform::access::bound::Bound;
+use quokka_platform::access::{Access, Reach, Right};
+use quokka_storage::log::{Found, Source, When};
+use quokka_storage::store::{Listing, StoreError};
 use serde::Serialize;
 
 #[derive(Serialize)]

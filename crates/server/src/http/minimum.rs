@@ -3,9 +3,9 @@
 use super::App;
 use super::problem::{Code, Problem};
 use super::request;
-use crate::core::feed_token::Cut;
-use crate::core::{EntityKey, Partition, Position, ShardId};
-use crate::log::{Log, Source};
+use quokka_core::feed_token::Cut;
+use quokka_core::{EntityKey, Partition, Position, ShardId};
+use quokka_storage::log::{Log, Source};
 
 /// Where a request may read entities. `known` are the parameters of its route.
 pub(super) fn source<const N: usize>(

@@ -81,6 +81,6 @@ pub use open_files::raise_open_files;
 pub use options::Options;
 pub use reload::{HandlerError, Reload, ReloadError};
 pub use serve::serve;
-pub(crate) use views::page_of;
+pub use views::page_of;
 
 use app::Shared;

@@ -6,13 +6,13 @@ use super::problem::{Code, NOT_READY, Problem};
 use super::reload::ReloadError;
 use super::request;
 use super::{App, Shared};
-use crate::access::{Access, Area, Right};
-use crate::core::{EntityType, HandlerVersion};
-use crate::metrics;
-use crate::program::Program;
 use hyper::Response;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::http::request::Parts;
+use quokka_core::{EntityType, HandlerVersion};
+use quokka_platform::access::{Access, Area, Right};
+use quokka_platform::metrics;
+use quokka_platform::program::Program;
 use serde::Serialize;
 
 #[derive(Serialize)]

@@ -1,6 +1,6 @@
 //! The settings of the HTTP server.
 
-use crate::tls::Acceptor;
+use quokka_platform::tls::Acceptor;
 use std::num::NonZeroU32;
 use std::time::Duration;
 

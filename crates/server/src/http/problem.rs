@@ -9,12 +9,12 @@ mod code;
 
 use super::body::{self, Body};
 use super::request_id::RequestId;
-use crate::core::json::write_string;
-use crate::core::{CommandId, EntityId, EntityType};
 pub use cases::{tls_expected, too_many_connections};
 pub use code::{Code, MOVED, NO_CONTENT, NOT_MODIFIED, NOT_READY};
 use hyper::Response;
 use hyper::header::{ALLOW, CONNECTION, CONTENT_TYPE, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
+use quokka_core::json::write_string;
+use quokka_core::{CommandId, EntityId, EntityType};
 use serde::Serialize;
 use std::borrow::Cow;
 use std::fmt::Write;

@@ -3,16 +3,16 @@
 use super::body::Body;
 use super::problem::Problem;
 use super::request_id::RequestId;
-use crate::core::batch::{HandlerFaultKind, SchemaError, Trace};
-use crate::core::event::EventOutcome;
-use crate::core::{
+use hyper::Response;
+use hyper::header::HeaderMap;
+use quokka_core::batch::{HandlerFaultKind, SchemaError, Trace};
+use quokka_core::event::EventOutcome;
+use quokka_core::{
     Answer, CommandId, CommandName, EntityId, EntityType, Failure, HandlerFault, Json, Partition,
     Position, ShardId,
 };
-use crate::partition::CommandError;
-use crate::store::StoreError;
-use hyper::Response;
-use hyper::header::HeaderMap;
+use quokka_engine::partition::CommandError;
+use quokka_storage::store::StoreError;
 use std::time::Duration;
 
 fn request_id() -> RequestId {

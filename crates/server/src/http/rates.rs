@@ -4,11 +4,11 @@
 //! by the address that the requests come from. A stream is slowed down, all else refused.
 
 use super::problem::{Code, Problem};
-use crate::access::Access;
 use compact_str::CompactString;
 use governor::clock::{Clock, DefaultClock};
 use governor::{DefaultKeyedRateLimiter, Quota, RateLimiter};
 use hyper::http::request::Parts;
+use quokka_platform::access::Access;
 use std::net::{IpAddr, Ipv6Addr};
 use std::num::NonZeroU32;
 use std::time::Duration;

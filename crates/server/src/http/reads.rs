@@ -7,16 +7,16 @@ use super::body::{self, Body};
 use super::problem::{Code, NOT_MODIFIED, Problem};
 use super::request;
 use super::types::Types;
-use crate::access::Right;
-use crate::core::json::write_string;
-use crate::core::{EntityId, EntityKey, EntityType, Json, StoredEvent, Version, event_json};
-use crate::log::{Found, History, Order, Source, When};
-use crate::store::Content;
 use hyper::Response;
 use hyper::header::{ETAG, HeaderMap};
 use jiff::SignedDuration;
 use jiff::civil::date;
 use jiff::fmt::temporal::Pieces;
+use quokka_core::json::write_string;
+use quokka_core::{EntityId, EntityKey, EntityType, Json, StoredEvent, Version, event_json};
+use quokka_platform::access::Right;
+use quokka_storage::log::{Found, History, Order, Source, When};
+use quokka_storage::store::Content;
 use std::fmt::Write;
 
 /// A page of history ends with the event that reaches this many bytes.

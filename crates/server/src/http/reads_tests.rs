@@ -6,16 +6,16 @@ use super::problem::Problem;
 use super::reads;
 use super::tests_support::handlers;
 use super::types::Types;
-use crate::access::Access;
-use crate::core::event::EventOutcome;
-use crate::core::{
+use hyper::Response;
+use hyper::header::HeaderMap;
+use quokka_core::event::EventOutcome;
+use quokka_core::{
     CommandId, CommandName, EntityId, EntityKey, EntityType, Event, HandlerVersion, Json,
     StoredEvent,
 };
-use crate::log::{Log, Source};
-use crate::store::memory::MemoryStore;
-use hyper::Response;
-use hyper::header::HeaderMap;
+use quokka_platform::access::Access;
+use quokka_storage::log::{Log, Source};
+use quokka_storage::store::memory::MemoryStore;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 

@@ -1,7 +1,7 @@
 //! What loading handlers again comes to.
 
-use crate::core::{EntityType, HandlerVersion};
 use futures_util::future::BoxFuture;
+use quokka_core::{EntityType, HandlerVersion};
 use serde::Serialize;
 use std::sync::Arc;
 

@@ -2,7 +2,6 @@
 //! [`HeaderMap`] and texts.
 
 use super::problem::{Code, Problem};
-use crate::core::{CommandId, IdError, Precondition, Version};
 use hyper::Uri;
 use hyper::header::{
     ACCEPT, CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderName, IF_MATCH, IF_NONE_MATCH,
@@ -10,6 +9,7 @@ use hyper::header::{
 };
 use mediatype::{MediaTypeList, ReadParams, names};
 use percent_encoding::percent_decode_str;
+use quokka_core::{CommandId, IdError, Precondition, Version};
 use std::borrow::Cow;
 
 /// The header that carries command ids.

@@ -1,7 +1,7 @@
 //! The id of a request, and the trace that it belongs to, as its headers say.
 
-use crate::traces::Traceparent;
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
+use quokka_platform::traces::Traceparent;
 
 /// The header that carries request ids.
 pub const REQUEST_ID: HeaderName = HeaderName::from_static("request-id");
@@ -60,7 +60,7 @@ impl RequestId {
         self.trace().map(Traceparent::trace_id_in)
     }
 
-    /// What commands take along: the `trace_id` of [`crate::cluster::Asker::Client`].
+    /// What commands take along: the `trace_id` of [`quokka_engine::cluster::Asker::Client`].
     pub fn trace(&self) -> Option<&str> {
         self.trace.as_deref()
     }

@@ -3,8 +3,8 @@
 //! There is no arm for "all others", so that a new route cannot be without an answer.
 
 use super::routes::Route;
-use crate::access::{Area, Right};
 use hyper::Method;
+use quokka_platform::access::{Area, Right};
 
 /// What a caller has to be, or to be allowed, before anything else of a request is looked at.
 #[derive(Debug, PartialEq)]

@@ -4,10 +4,10 @@
 //! after they are split.
 
 use super::cluster;
-use crate::archive::status::Task;
-use crate::cluster::{heartbeat, link};
-use crate::view::Settle;
 use percent_encoding::percent_decode_str;
+use quokka_engine::cluster::{heartbeat, link};
+use quokka_maintenance::archive::status::Task;
+use quokka_views::Settle;
 use std::borrow::Cow;
 
 /// Where a path leads. What stands in its segments is not checked yet.
@@ -124,7 +124,7 @@ impl<'p> Route<'p> {
             "/metrics" => Some(Route::Metrics),
             "/v1/openapi.json" => Some(Route::OpenApi),
             "/v1/schemas" => Some(Route::Schemas),
-            "/v1/admin/clock" if crate::clock::is_movable() => Some(Route::Clock),
+            "/v1/admin/clock" if quokka_platform::clock::is_movable() => Some(Route::Clock),
             "/v1/admin/handlers/reload" => Some(Route::Reload),
             "/v1/admin/archive" => Some(Route::Archive),
             "/v1/admin/archive/files" => Some(Route::ArchivedFiles),

@@ -7,7 +7,7 @@ use super::door::{Answers, Door};
 use super::listener;
 use super::open_files::{connections_within, raise_open_files};
 use super::options::Options;
-use crate::metrics;
+use quokka_platform::metrics;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;

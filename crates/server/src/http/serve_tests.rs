@@ -2,22 +2,22 @@
 
 use super::tests_support::handlers;
 use super::{App, Health, Options, serve};
-use crate::access::Callers;
-use crate::access::settings::Auth;
-use crate::cluster::{self, Cluster, Topology};
-use crate::core::{EntityType, HandlerVersion, LogIdentity, Member, NodeId};
-use crate::erasure::Eraser;
-use crate::feed::{self, Feed};
-use crate::handler::{RandomKey, js};
 use crate::http::{HandlerError, Reload, ReloadError};
-use crate::log::TailOptions;
-use crate::log::archive::Archive;
-use crate::partition::{self, Partitions};
-use crate::store::memory::MemoryStore;
-use crate::tls::Connector;
-use crate::view::{self, Views};
 use async_trait::async_trait;
 use metrics_exporter_prometheus::PrometheusBuilder;
+use quokka_core::{EntityType, HandlerVersion, LogIdentity, Member, NodeId};
+use quokka_engine::cluster::{self, Cluster, Topology};
+use quokka_engine::feed::{self, Feed};
+use quokka_engine::partition::{self, Partitions};
+use quokka_handler::{RandomKey, js};
+use quokka_maintenance::erasure::Eraser;
+use quokka_platform::access::Callers;
+use quokka_platform::access::settings::Auth;
+use quokka_platform::tls::Connector;
+use quokka_storage::log::TailOptions;
+use quokka_storage::log::archive::Archive;
+use quokka_storage::store::memory::MemoryStore;
+use quokka_views::Views;
 use reqwest::{Client, Method, RequestBuilder};
 use serde_json::Value;
 use std::sync::Arc;
@@ -40,12 +40,12 @@ pub struct Server {
 struct Alone;
 
 #[async_trait]
-impl view::Owners for Alone {
+impl quokka_views::Owners for Alone {
     fn is_own(&self, _: &EntityType) -> bool {
         true
     }
 
-    async fn ask(&self, _: &view::Question) -> Option<bool> {
+    async fn ask(&self, _: &quokka_views::Question) -> Option<bool> {
         None
     }
 }
@@ -107,7 +107,7 @@ pub async fn start_for(auth: &Auth) -> Server {
         partitions.log().clone(),
     );
     let js = js::Options::new(RandomKey::of(&LogIdentity::new([7; 32])));
-    let views = view::Parts {
+    let views = quokka_views::Parts {
         store: store.clone(),
         tail: feed.tail().clone(),
         owners: Arc::new(Alone),
@@ -129,8 +129,8 @@ pub async fn start_for(auth: &Auth) -> Server {
     let app = App {
         callers: Arc::new(Callers::new(auth).unwrap()),
         partitions: partitions.clone(),
-        reshaper: crate::rules::Reshaper { store: store.clone(), cluster: cluster.clone() },
-        tasks: crate::tasks::Tasks::new(Default::default(), store.clone(), cluster.clone()),
+        reshaper: quokka_engine::rules::Reshaper { store: store.clone(), cluster: cluster.clone() },
+        tasks: quokka_engine::tasks::Tasks::new(Default::default(), store.clone(), cluster.clone()),
         cluster,
         feed,
         views,

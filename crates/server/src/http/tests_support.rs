@@ -1,9 +1,9 @@
 //! What several tests of this module need: handlers of one small entity type.
 
-use crate::core::batch::{Call, Decision, Execute, HandlerFault, HandlerFaultKind, SchemaError};
-use crate::core::{CommandName, Creates, EntityType, Failure, HandlerVersion, Json, Work};
-use crate::handler::{Description, HandlerSet, Handlers, HandlersUnavailable, Ran};
 use async_trait::async_trait;
+use quokka_core::batch::{Call, Decision, Execute, HandlerFault, HandlerFaultKind, SchemaError};
+use quokka_core::{CommandName, Creates, EntityType, Failure, HandlerVersion, Json, Work};
+use quokka_handler::{Description, HandlerSet, Handlers, HandlersUnavailable, Ran};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -4,8 +4,8 @@ use super::Options;
 use super::connection_tests::{
     GET, Running, check_problem, options, read_to_end, read_until, send, start,
 };
-use crate::tls::issue::{self, Holder, Issued};
-use crate::tls::{Address, Certificates, Connector, Files, Pair, Stream};
+use quokka_platform::tls::issue::{self, Holder, Issued};
+use quokka_platform::tls::{Address, Certificates, Connector, Files, Pair, Stream};
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;

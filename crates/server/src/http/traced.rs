@@ -6,11 +6,11 @@
 use super::answers::HANDLED_BY;
 use super::request_id::{RequestId, traceparent};
 use super::routes::Route;
-use crate::traces::{Parent, Span, Tracer};
-use crate::view::Settle;
 use hyper::http::request::Parts;
 use hyper::{Response, Version};
 use parking_lot::Mutex;
+use quokka_platform::traces::{Parent, Span, Tracer};
+use quokka_views::Settle;
 use std::sync::Arc;
 use std::time::SystemTime;
 

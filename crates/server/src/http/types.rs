@@ -4,9 +4,9 @@
 //! does not exist have one answer.
 
 use super::problem::Problem;
-use crate::access::{Access, Right};
-use crate::core::{CommandName, EntityId, EntityKey, EntityType};
-use crate::handler::{HandlerSet, Handlers};
+use quokka_core::{CommandName, EntityId, EntityKey, EntityType};
+use quokka_handler::{HandlerSet, Handlers};
+use quokka_platform::access::{Access, Right};
 use std::sync::Arc;
 
 /// The entity types that a caller may know of.

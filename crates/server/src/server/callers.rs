@@ -2,10 +2,10 @@
 
 use super::error::ServeError;
 use super::storage::{store_options, try_for};
-use crate::access::settings::Auth;
-use crate::access::{self, Callers};
 use crate::config::{Config, ConfigError};
-use crate::store;
+use quokka_platform::access::settings::Auth;
+use quokka_platform::access::{self, Callers};
+use quokka_storage::store;
 use std::sync::Arc;
 
 /// Reads the configuration again.

@@ -7,19 +7,19 @@ use super::replica::check_replica;
 use super::storage::store_options;
 use super::useless_rules::useless_rules;
 use super::warnings::{lacking_privileges, warnings};
-use crate::api::Declared;
 use crate::config::Config;
-use crate::core::EntityType;
-use crate::handler::{HandlerSet, RandomKey};
-use crate::log::Log;
-use crate::program::SCHEMA;
-use crate::rules::trial::{self, Report};
-use crate::rules::{RulesError, in_force};
-use crate::store::format::{self, OLDEST_PROGRAM, OLDEST_SCHEMA};
-use crate::store::scan::Table;
-use crate::store::{self, Inspection, OpenError, Store, StoreError};
-use crate::tasks::check_pending;
-use crate::tls::{Certificates, install_provider};
+use quokka_codegen::Declared;
+use quokka_core::EntityType;
+use quokka_engine::rules::trial::{self, Report};
+use quokka_engine::rules::{RulesError, in_force};
+use quokka_engine::tasks::check_pending;
+use quokka_handler::{HandlerSet, RandomKey};
+use quokka_platform::program::SCHEMA;
+use quokka_platform::tls::{Certificates, install_provider};
+use quokka_storage::log::Log;
+use quokka_storage::store::format::{self, OLDEST_PROGRAM, OLDEST_SCHEMA};
+use quokka_storage::store::scan::Table;
+use quokka_storage::store::{self, Inspection, OpenError, Store, StoreError};
 
 /// Loads and validates everything that [`serve`] would, looks at the database without changing it,
 /// and gives what was found back as text for people.
@@ -28,14 +28,14 @@ pub async fn check(config: Config) -> Result<String, ServeError> {
     store::check_url(config.storage.url.expose())?;
     Certificates::load(certificate_files(&config))?;
     // No handler is run, so no secret of a database is needed.
-    let options = js_options(&config, RandomKey::of(&crate::core::LogIdentity::new([0; 32])));
+    let options = js_options(&config, RandomKey::of(&quokka_core::LogIdentity::new([0; 32])));
     let handlers = load(&config, &options)
         .await
         .map_err(|error| in_folder(config.entities.path.as_deref(), error))?;
     let mut found = String::from("the configuration and all handlers are valid");
     for handlers in handlers.values() {
         let commands: Vec<&str> =
-            handlers.commands().keys().map(crate::core::CommandName::as_str).collect();
+            handlers.commands().keys().map(quokka_core::CommandName::as_str).collect();
         found.push_str(&format!(
             "\n  {} ({}): {}",
             handlers.entity_type(),
@@ -76,7 +76,7 @@ pub async fn check(config: Config) -> Result<String, ServeError> {
 /// What the modules of a configuration declare. No database is asked which types there are besides,
 /// for views to refer to: those are the ones that a server has.
 pub async fn declared(config: &Config, served: &Declared) -> Result<Declared, ServeError> {
-    let options = js_options(config, RandomKey::of(&crate::core::LogIdentity::new([0; 32])));
+    let options = js_options(config, RandomKey::of(&quokka_core::LogIdentity::new([0; 32])));
     let handlers = load(config, &options)
         .await
         .map_err(|error| in_folder(config.entities.path.as_deref(), error))?;
@@ -91,7 +91,7 @@ pub async fn declared(config: &Config, served: &Declared) -> Result<Declared, Se
 /// Tries the code on all stored documents. Gives back what was found, for people, and how many do
 /// not fit.
 pub async fn check_documents(config: &Config) -> Result<(String, u64), ServeError> {
-    let options = js_options(config, RandomKey::of(&crate::core::LogIdentity::new([0; 32])));
+    let options = js_options(config, RandomKey::of(&quokka_core::LogIdentity::new([0; 32])));
     let handlers = load(config, &options).await?;
     let tables = store::inspect(&store_options(config)?).await?.tables;
     if tables.is_empty() {

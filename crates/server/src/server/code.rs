@@ -1,19 +1,20 @@
 //! The modules of entity types and views that the configuration names.
 
 use crate::config::{Config, Sandbox, SinkKind};
-use crate::core::EntityType;
 use crate::examples;
-use crate::handler::js::{self, LoadError, Sources};
-use crate::handler::retired::Retired;
-use crate::handler::{HandlerSet, RandomKey};
-use crate::store::{self, Store, imports};
-use crate::view::definition::KnownNames;
-use crate::view::{self, Module};
+use quokka_core::EntityType;
+use quokka_handler::js::{self, LoadError, Sources};
+use quokka_handler::retired::Retired;
+use quokka_handler::{HandlerSet, RandomKey};
+use quokka_storage::store::{self, Store, imports};
+use quokka_views::Module;
+use quokka_views::definition::KnownNames;
 use std::num::NonZeroUsize;
 use std::path::Path;
 use std::sync::Arc;
 
-pub(crate) fn js_options(config: &Config, random: RandomKey) -> js::Options {
+/// The options of handler processes, from the configuration.
+pub fn js_options(config: &Config, random: RandomKey) -> js::Options {
     js::Options {
         processes: NonZeroUsize::new(config.handlers.processes).unwrap_or(NonZeroUsize::MIN),
         time_limit: config.handlers.time_limit,
@@ -24,7 +25,8 @@ pub(crate) fn js_options(config: &Config, random: RandomKey) -> js::Options {
     }
 }
 
-pub(crate) async fn load(config: &Config, options: &js::Options) -> Result<HandlerSet, LoadError> {
+/// Loads the entity types in `entities.path`, or the built-in examples.
+pub async fn load(config: &Config, options: &js::Options) -> Result<HandlerSet, LoadError> {
     match &config.entities.path {
         Some(folder) => js::load(folder, options).await,
         None => js::load_sources(&built_in(), "examples", options).await,
@@ -39,7 +41,7 @@ pub(super) async fn load_views(
 ) -> Result<Vec<Module>, LoadError> {
     let Some(folder) = &config.views.path else { return Ok(Vec::new()) };
     let entities = config.entities.path.as_deref();
-    view::module::load_beside(folder, entities, &known(config, types), options).await
+    quokka_views::module::load_beside(folder, entities, &known(config, types), options).await
 }
 
 /// What views may refer to.
@@ -61,7 +63,7 @@ pub(super) fn known<'t>(
 }
 
 /// As [`load_views`], and fails also for what would show only once events come.
-pub(crate) async fn faultless_views(
+pub async fn faultless_views(
     config: &Config,
     types: impl Iterator<Item = &EntityType>,
     options: &js::Options,
@@ -134,7 +136,7 @@ pub(super) async fn refuse_imports(
 
 /// Puts the folder in front of the files that problems name, so that they can be opened from where
 /// they are read.
-pub(crate) fn in_folder(folder: Option<&Path>, error: LoadError) -> LoadError {
+pub fn in_folder(folder: Option<&Path>, error: LoadError) -> LoadError {
     let Some(folder) = folder else { return error };
     match error {
         LoadError::Sources(problems) => LoadError::Sources(

@@ -1,13 +1,13 @@
 //! Why a server does not start.
 
-use crate::cluster;
-use crate::core::EntityType;
-use crate::handler::js::LoadError;
-use crate::handler::native::EntityError;
-use crate::store;
-use crate::tls::FileError;
-use crate::view::ViewError;
 use metrics_exporter_prometheus::BuildError;
+use quokka_core::EntityType;
+use quokka_engine::cluster;
+use quokka_handler::js::LoadError;
+use quokka_handler::native::EntityError;
+use quokka_platform::tls::FileError;
+use quokka_storage::store;
+use quokka_views::ViewError;
 use std::io;
 
 /// Why the server does not start, or had to give up.
@@ -18,7 +18,7 @@ pub enum ServeError {
     Storage(#[from] store::OpenError),
     /// The database can have no replica.
     #[error(transparent)]
-    Replica(#[from] crate::log::ReplicaError),
+    Replica(#[from] quokka_storage::log::ReplicaError),
     /// The URL of the replica cannot be read.
     #[error("storage.replica_url: {0}")]
     ReplicaUrl(String),
@@ -30,7 +30,7 @@ pub enum ServeError {
     Handlers(#[from] LoadError),
     /// The code does not fit what is stored.
     #[error(transparent)]
-    Rules(#[from] crate::rules::RulesError),
+    Rules(#[from] quokka_engine::rules::RulesError),
     /// Documents are to be tried in tables of an earlier format.
     #[error("no document was tried: first start this version with the modules in force")]
     NotUpgraded,

@@ -1,12 +1,12 @@
 //! A server for somebody who develops or tests, inside the command that wants it.
 
 use crate::config::Config;
-use crate::core::EntityType;
 use crate::http::Reload;
-use crate::store::Store;
-use crate::view::sink::database::Database;
-use crate::view::sink::{Sink, SinkFactory};
-use crate::view::{Definition, Sinks};
+use quokka_core::EntityType;
+use quokka_storage::store::Store;
+use quokka_views::sink::database::Database;
+use quokka_views::sink::{Sink, SinkFactory};
+use quokka_views::{Definition, Sinks};
 use std::sync::Arc;
 
 /// A server that has become ready.

@@ -7,7 +7,7 @@
 
 mod callers;
 mod check;
-pub(crate) mod code;
+pub mod code;
 mod error;
 mod local;
 mod options;
@@ -25,8 +25,8 @@ mod warnings;
 pub use callers::Reread;
 pub use check::{check, check_documents, declared};
 pub use error::ServeError;
-pub(crate) use local::Ready;
-pub(crate) use run::serve_locally;
+pub use local::Ready;
+pub use run::serve_locally;
 pub use run::{Builder, serve, serve_again};
 pub use storage::store_options;
 pub use verify::derived_options;

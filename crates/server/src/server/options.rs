@@ -1,20 +1,20 @@
 //! What the parts are told of the configuration.
 
 use super::error::ServeError;
-use crate::calls::{self, Keys};
-use crate::cluster;
 use crate::config::{self, Config, Reuse, SinkKind};
-use crate::feed;
 use crate::http;
-use crate::log::TailOptions;
-use crate::partition;
-use crate::store::Store;
-use crate::tls::{self, Certificates};
-use crate::traces;
-use crate::view::Sinks;
-use crate::view::sink::elasticsearch::Elasticsearch;
-use crate::view::sink::redis::Redis;
-use crate::view::sink::{PREFIX, SinkFactory};
+use quokka_engine::cluster;
+use quokka_engine::feed;
+use quokka_engine::partition;
+use quokka_platform::calls::{self, Keys};
+use quokka_platform::tls::{self, Certificates};
+use quokka_platform::traces;
+use quokka_storage::log::TailOptions;
+use quokka_storage::store::Store;
+use quokka_views::Sinks;
+use quokka_views::sink::elasticsearch::Elasticsearch;
+use quokka_views::sink::redis::Redis;
+use quokka_views::sink::{PREFIX, SinkFactory};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;

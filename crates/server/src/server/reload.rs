@@ -1,17 +1,17 @@
 //! Loads changed modules and certificates while the server runs.
 
 use super::code::{load, load_views, prepare_types, refuse_imports};
-use crate::cluster::Cluster;
 use crate::config::Config;
-use crate::core::{EntityType, HandlerVersion};
-use crate::handler::js::{self, LoadError};
-use crate::handler::{HandlerSet, Handlers};
 use crate::http::{HandlerError, Reload, ReloadError};
-use crate::rules::{Keeper, Occasion, RulesError};
-use crate::store::Store;
-use crate::tasks::{Tasks, check_pending};
-use crate::tls::Certificates;
-use crate::view::Views;
+use quokka_core::{EntityType, HandlerVersion};
+use quokka_engine::cluster::Cluster;
+use quokka_engine::rules::{Keeper, Occasion, RulesError};
+use quokka_engine::tasks::{Tasks, check_pending};
+use quokka_handler::js::{self, LoadError};
+use quokka_handler::{HandlerSet, Handlers};
+use quokka_platform::tls::Certificates;
+use quokka_storage::store::Store;
+use quokka_views::Views;
 use std::sync::Arc;
 
 /// What a reload reads and replaces.

@@ -3,8 +3,8 @@
 use super::error::ServeError;
 use super::storage::store_options;
 use crate::config::{Config, StorageUrl};
-use crate::log::{Log, Replica, ReplicaError, open_replica, refuse_vitess};
-use crate::store::{self, Inspection, OpenError, Options, Store};
+use quokka_storage::log::{Log, Replica, ReplicaError, open_replica, refuse_vitess};
+use quokka_storage::store::{self, Inspection, OpenError, Options, Store};
 use std::sync::Arc;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;

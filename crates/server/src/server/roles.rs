@@ -1,18 +1,18 @@
 //! What a node does for others: shards decide who handles, updates and archives.
 
-use crate::archive;
-use crate::cluster::election::{DatabaseElection, Election};
-use crate::cluster::{self, Cluster};
 use crate::config::{self, Config};
-use crate::core::{EntityId, EntityType, Member, NodeId, Partition, ShardCount, ShardId};
-use crate::feed::Feed;
-use crate::handler::js;
 use crate::http;
-use crate::partition::Partitions;
-use crate::store::Store;
-use crate::tls::Connector;
-use crate::view::{self, Module, Sinks, Views};
 use async_trait::async_trait;
+use quokka_core::{EntityId, EntityType, Member, NodeId, Partition, ShardCount, ShardId};
+use quokka_engine::cluster::election::{DatabaseElection, Election};
+use quokka_engine::cluster::{self, Cluster};
+use quokka_engine::feed::Feed;
+use quokka_engine::partition::Partitions;
+use quokka_handler::js;
+use quokka_maintenance::archive;
+use quokka_platform::tls::Connector;
+use quokka_storage::store::Store;
+use quokka_views::{Module, Sinks, Views};
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -72,12 +72,12 @@ impl ViewOwners {
 }
 
 #[async_trait]
-impl view::Owners for ViewOwners {
+impl quokka_views::Owners for ViewOwners {
     fn is_own(&self, view: &EntityType) -> bool {
         self.cluster.handles(self.shard(view))
     }
 
-    async fn ask(&self, question: &view::Question) -> Option<bool> {
+    async fn ask(&self, question: &quokka_views::Question) -> Option<bool> {
         self.cluster.ask_owner(self.shard(&question.view), http::VIEW_QUESTION, question).await
     }
 }
@@ -94,7 +94,7 @@ pub(super) fn start_views(
 ) -> Views {
     let owners = Arc::new(ViewOwners { cluster: cluster.clone(), shards: store.shards() });
     Views::start(
-        view::Parts {
+        quokka_views::Parts {
             store: store.clone(),
             tail: feed.tail().clone(),
             partitions: cluster.router().partitions().clone(),
@@ -170,7 +170,7 @@ fn etcd_election(
     store: &Arc<dyn Store>,
     ttl: Duration,
 ) -> Box<dyn Election> {
-    use crate::cluster::election::etcd::{EtcdElection, Options};
+    use quokka_engine::cluster::election::etcd::{EtcdElection, Options};
     let settings = &config.cluster;
     let user = settings
         .etcd_user

@@ -14,29 +14,29 @@ use super::roles::{ArchivePolicy, join_cluster, own_url, start_views};
 use super::signals::{Again, leave_when_told};
 use super::storage::{open_store, try_for};
 use super::systemd::{notify, taking_time};
-use crate::access::Callers;
-use crate::archive::{self, Archiver};
-use crate::cluster::Cluster;
 use crate::config::{Config, Topology};
-use crate::erasure::Eraser;
-use crate::feed::Feed;
-use crate::handler::js;
-use crate::handler::native::Entity;
-use crate::handler::{HandlerSet, RandomKey};
 use crate::http::{self, App, Health, Reload};
-use crate::log::Log;
-use crate::log::archive::Archive;
-use crate::log::archive::folder::Folder;
-use crate::metrics;
-use crate::partition::Partitions;
-use crate::program::{self, Program};
-use crate::rules::{Keeper, Occasion, Reshaper, RulesError};
-use crate::store::{self, Store};
-use crate::tasks::{self, Tasks};
-use crate::tls::{Certificates, install_provider};
-use crate::traces::Tracer;
-use crate::view::{Module, View, Views};
 use metrics_exporter_prometheus::PrometheusHandle;
+use quokka_engine::cluster::Cluster;
+use quokka_engine::feed::Feed;
+use quokka_engine::partition::Partitions;
+use quokka_engine::rules::{Keeper, Occasion, Reshaper, RulesError};
+use quokka_engine::tasks::{self, Tasks};
+use quokka_handler::js;
+use quokka_handler::native::Entity;
+use quokka_handler::{HandlerSet, RandomKey};
+use quokka_maintenance::archive::{self, Archiver};
+use quokka_maintenance::erasure::Eraser;
+use quokka_platform::access::Callers;
+use quokka_platform::metrics;
+use quokka_platform::program::{self, Program};
+use quokka_platform::tls::{Certificates, install_provider};
+use quokka_platform::traces::Tracer;
+use quokka_storage::log::Log;
+use quokka_storage::log::archive::Archive;
+use quokka_storage::log::archive::folder::Folder;
+use quokka_storage::store::{self, Store};
+use quokka_views::{Module, View, Views};
 use sd_notify::NotifyState;
 use std::io::Write;
 use std::net::SocketAddr;
@@ -67,25 +67,24 @@ impl Builder {
         self
     }
 
-    /// Adds a view. Those of `views.path` are served as well.
+    /// Adds a view. The JavaScript views in `views.path` are served too, provided that `main`
+    /// starts with `Quokka::run_worker_if_asked()`.
     #[must_use]
     pub fn view(mut self, view: View) -> Builder {
         self.views.push(view);
         self
     }
 
-    /// Says how to read the configuration again, so that SIGHUP puts in force who may ask.
+    /// Sets the function that reloads the configuration on SIGHUP, to update callers and roles.
     #[must_use]
     pub fn reread(mut self, reread: Reread) -> Builder {
         self.reread = Some(reread);
         self
     }
 
-    /// Serves until the process is told to stop. `entities.path` of the configuration is not used.
+    /// Serves until the process gets SIGTERM or SIGINT. The setting `entities.path` is ignored.
     pub async fn serve(self, config: Config) -> Result<(), ServeError> {
-        install_provider();
-        refuse_open(&config).await?;
-        let store = open_store(&config).await?;
+        let store = prepare(&config).await?;
         let random = RandomKey::of(store.identity());
         let mut handlers = HandlerSet::new();
         for entity in self.entities {
@@ -113,21 +112,25 @@ pub async fn serve(config: Config) -> Result<(), ServeError> {
 
 /// As [`serve`]; `reread` reads the configuration again where the process gets SIGHUP.
 pub async fn serve_again(config: Config, reread: Option<Reread>) -> Result<(), ServeError> {
-    install_provider();
-    refuse_open(&config).await?;
-    let store = open_store(&config).await?;
+    let store = prepare(&config).await?;
     run(config, store, Origin::JavaScript, reread, None).await
 }
 
 /// As [`serve`], with all views in the database; tells `ready` in place of the standard output.
-pub(crate) async fn serve_locally(
+pub async fn serve_locally(
     config: Config,
     ready: oneshot::Sender<Ready>,
 ) -> Result<(), ServeError> {
-    install_provider();
-    refuse_open(&config).await?;
-    let store = open_store(&config).await?;
+    let store = prepare(&config).await?;
     run(config, store, Origin::JavaScript, None, Some(ready)).await
+}
+
+/// Checks that this process may serve, and opens the database.
+async fn prepare(config: &Config) -> Result<Arc<dyn Store>, ServeError> {
+    quokka_handler::js::exit_if_worker();
+    install_provider();
+    refuse_open(config).await?;
+    open_store(config).await
 }
 
 /// The code that is served, and the tables that it needs are there.

@@ -3,8 +3,8 @@
 use super::error::ServeError;
 use super::warnings::warnings;
 use crate::config::Config;
-use crate::core::ShardCount;
-use crate::store::{self, Store};
+use quokka_core::ShardCount;
+use quokka_storage::store::{self, Store};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;

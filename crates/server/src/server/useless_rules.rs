@@ -1,14 +1,14 @@
 //! Finds rules of `[auth.roles]` that allow nothing, because a type, command, view or claim that
 //! they need does not exist.
 
-use crate::access;
-use crate::access::rule::Rule;
-use crate::access::settings::Auth;
-use crate::core::EntityType;
-use crate::handler::HandlerSet;
-use crate::view::Module;
-use crate::view::definition::KEY;
-use crate::view::value::Kind;
+use quokka_core::EntityType;
+use quokka_handler::HandlerSet;
+use quokka_platform::access;
+use quokka_platform::access::rule::Rule;
+use quokka_platform::access::settings::Auth;
+use quokka_views::Module;
+use quokka_views::definition::KEY;
+use quokka_views::value::Kind;
 
 /// One line for each. `tables` are the entity types that need no code to be read.
 pub(super) fn useless_rules(

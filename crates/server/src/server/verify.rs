@@ -4,9 +4,9 @@ use super::code::js_options;
 use super::error::ServeError;
 use super::options::sinks;
 use crate::config::Config;
-use crate::core::LogIdentity;
-use crate::handler::{RandomKey, js};
-use crate::verify::DerivedOptions;
+use quokka_core::LogIdentity;
+use quokka_handler::{RandomKey, js};
+use quokka_maintenance::verify::DerivedOptions;
 
 /// How to check derived data under this configuration, with or without views.
 pub fn derived_options(config: &Config, views: bool) -> Result<DerivedOptions, ServeError> {

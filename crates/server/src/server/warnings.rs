@@ -1,7 +1,7 @@
 //! What the start and `quokka check` tell of a database that does not quite fit the configuration.
 
 use crate::config::{self, Config, Topology};
-use crate::store::Findings;
+use quokka_storage::store::Findings;
 
 /// From how many seconds on a difference between the clocks is told.
 const CLOCK_OFFSET_MAX: f64 = 1.0;

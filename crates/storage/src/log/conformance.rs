@@ -10,10 +10,10 @@
 )]
 
 use super::{Found, Log, Order, Sequence, When};
-use crate::core::patch::Draft;
-use crate::core::{EntityKey, Event, EventOutcome, Json, StatePatch, StoredEvent, Version};
 use crate::store::conformance::{account, event, id, partition, store};
 use crate::store::{Content, Store, StoreError};
+use quokka_core::patch::Draft;
+use quokka_core::{EntityKey, Event, EventOutcome, Json, StatePatch, StoredEvent, Version};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde_json::{Map, Value, json};

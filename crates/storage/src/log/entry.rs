@@ -1,8 +1,8 @@
 //! Events as readers share them: with their documents as texts, which nobody has to parse again.
 
-use crate::core::event_json;
-use crate::core::json::write_string;
-use crate::core::{Event, Json, Partition, StoredEvent};
+use quokka_core::event_json;
+use quokka_core::json::write_string;
+use quokka_core::{Event, Json, Partition, StoredEvent};
 use std::sync::{Arc, OnceLock};
 
 /// One event of a partition, read once for all who follow.

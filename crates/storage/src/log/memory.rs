@@ -1,6 +1,6 @@
 //! What a node knows of the log as a whole.
 
-use crate::core::LogIdentity;
+use quokka_core::LogIdentity;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::{Mutex, Notify, watch};
@@ -38,7 +38,7 @@ impl Memory {
             is_asked: Notify::new(),
             has_other_edition: Notify::new(),
             erased: watch::channel(0).0,
-            went_back: crate::metrics::log_went_back(),
+            went_back: quokka_platform::metrics::log_went_back(),
         }
     }
 }

@@ -11,8 +11,8 @@
 //! later is not taken, since whoever tells something says at which [`Published::beginning`] it
 //! began.
 
-use crate::core::{Head, Partition, ShardId};
 use parking_lot::Mutex;
+use quokka_core::{Head, Partition, ShardId};
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::sync::atomic::{AtomicU64, Ordering};

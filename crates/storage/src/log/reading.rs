@@ -7,12 +7,12 @@ use super::archive::FileList;
 use super::sequence::Sequence;
 use super::states::{Keep, put_newest_together, put_together};
 use super::whole::{Log, ReadStart};
-use crate::core::unique::{Holders, UniqueIndex, ValueHash};
-use crate::core::{
+use crate::store::{Content, Heads, Listing, StoreError, unique};
+use quokka_core::unique::{Holders, UniqueIndex, ValueHash};
+use quokka_core::{
     CommandId, EntityId, EntityKey, EntityType, Event, Head, Partition, Place, StateRows,
     StoredEvent, Version,
 };
-use crate::store::{Content, Heads, Listing, StoreError, unique};
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -353,7 +353,7 @@ impl Log {
     }
 
     /// The same, with the limit of [`crate::store::EventStore::find_within`].
-    pub(crate) async fn find_within(
+    pub async fn find_within(
         &self,
         entity_type: &EntityType,
         commands: &[(EntityId, CommandId)],
@@ -409,7 +409,7 @@ impl Log {
     }
 
     /// The newest events of entities, in the order asked, and how their states are kept. They were
-    /// only seen: whoever builds on them says so ([`crate::core::Needs`]), or makes sure that they
+    /// only seen: whoever builds on them says so ([`quokka_core::Needs`]), or makes sure that they
     /// are durable. Fails with [`StoreError::TooLarge`] where they take more than `bytes_max`
     /// together; one alone never does.
     pub async fn newest_seen(

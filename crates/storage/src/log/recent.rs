@@ -6,7 +6,7 @@
 //! all of them together take at most `bytes_max`, and the oldest that came go first.
 
 use super::entry::Entry;
-use crate::core::{EntityType, Partition};
+use quokka_core::{EntityType, Partition};
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 
@@ -118,8 +118,7 @@ impl Recent {
         self.bytes += entries.iter().map(|entry| entry.weight()).sum::<usize>();
         self.order.extend(entries.iter().map(|_| partition.clone()));
         let end = self.end_mut(partition);
-        #[cfg(development)]
-        assert!(
+        debug_assert!(
             entries
                 .iter()
                 .zip(end.head + 1..)
@@ -158,8 +157,8 @@ impl Recent {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::{ShardId, StoredEvent};
     use crate::store::conformance::event;
+    use quokka_core::{ShardId, StoredEvent};
 
     fn partition(shard: u16) -> Partition {
         Partition { entity_type: EntityType::trusted("account"), shard: ShardId(shard) }

@@ -6,8 +6,8 @@
 //! that this node knows may be old, so before a gap is reported, the list is read again.
 
 use super::archive::{Archive, FileList};
-use crate::core::{CommandId, EntityId, EntityType, Event, Partition, Place, StoredEvent, Version};
 use crate::store::{Content, EventStore, KeptState, StoreError};
+use quokka_core::{CommandId, EntityId, EntityType, Event, Partition, Place, StoredEvent, Version};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 

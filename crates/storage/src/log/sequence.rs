@@ -6,8 +6,8 @@
 use super::rows::Rows;
 use super::states::{Keep, put_together};
 use super::{Entry, Log};
-use crate::core::{EntityKey, EntityType, Event, Partition, StoredEvent};
 use crate::store::{Content, FIRST_READ, StoreError, next_read};
+use quokka_core::{EntityKey, EntityType, Event, Partition, StoredEvent};
 use std::sync::Arc;
 
 /// Events whose places are 1, 2, 3 …

@@ -5,9 +5,9 @@
 //! counted as they stand: a page of small rows may be one of very large states.
 
 use super::rows::Rows;
-use crate::core::patch::Draft;
-use crate::core::{EntityId, EntityType, Json, StatePatch, StateRows, StoredEvent, Version};
 use crate::store::{KeptState, StoreError};
+use quokka_core::patch::Draft;
+use quokka_core::{EntityId, EntityType, Json, StatePatch, StateRows, StoredEvent, Version};
 use std::collections::{HashMap, VecDeque};
 
 /// The most bytes of states that are remembered to go on from; beyond it, they are read again.

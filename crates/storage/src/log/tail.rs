@@ -13,11 +13,11 @@
 
 use super::recent::Recent;
 use super::{Entry, Log, ReadStart, Replica, Sequence, fitting};
-use crate::core::{EntityType, Head, Partition, ShardId};
-use crate::metrics::TailMetrics;
 use crate::store::StoreError;
 use futures_util::future::join_all;
 use parking_lot::{Mutex, MutexGuard};
+use quokka_core::{EntityType, Head, Partition, ShardId};
+use quokka_platform::metrics::TailMetrics;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;

@@ -4,7 +4,7 @@
 //! MySQL then goes on with a shorter, whole history, and so does quokka. What is lost is lost;
 //! nothing that is remembered of it may reach the log, a caller or a follower:
 //! - **Writers** name in each append the event before it as they remember it
-//!   ([`crate::core::Needs`]). Where that is gone, or another one, nothing is written.
+//!   ([`quokka_core::Needs`]). Where that is gone, or another one, nothing is written.
 //! - **Whoever reads the head of a partition** has what this node knows of it compared with what is
 //!   there, at the same moment ([`Log::heads_of`]). What differs makes the node begin anew: all
 //!   that it remembers carries the number of a beginning ([`super::Published::beginning`]) and
@@ -21,9 +21,9 @@
 
 use super::memory::Memory;
 use super::{Log, ReadStart};
-use crate::core::{Head, LogIdentity, Partition};
 use crate::store::tasks::RAISED_BY_ITSELF;
 use crate::store::{End, LogNow, StoreError};
+use quokka_core::{Head, LogIdentity, Partition};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -100,7 +100,7 @@ impl Log {
                 continue;
             }
             let head = Head::id_of(end.newest.as_ref());
-            tracing::error!(%partition, known = known.event_id, head, "the log went back: the database lacks events that this server has seen, and goes on without them");
+            tracing::error!(target: "quokka::log::went_back", %partition, known = known.event_id, head, "the log went back: the database lacks events that this server has seen, and goes on without them");
             self.0.memory.went_back.increment(1);
             self.hear(read_start, now).await?;
         }
@@ -126,7 +126,7 @@ impl Log {
         if archived <= head {
             return Ok(());
         }
-        tracing::error!(%partition, head, archived, "the database lacks events that are archived: it takes no commands for them until `quokka archive restore` has brought them back");
+        tracing::error!(target: "quokka::log::went_back", %partition, head, archived, "the database lacks events that are archived: it takes no commands for them until `quokka archive restore` has brought them back");
         Err(StoreError::Corrupt(format!(
             "{partition} ends at event {head}, and archived files at {archived}"
         )))
@@ -192,6 +192,7 @@ impl Log {
             && self.begin_anew(self.published().beginning())
         {
             tracing::warn!(
+                target: "quokka::log::went_back",
                 "the log went back, or was restored from a backup, as the database says; what this server remembers counts no more"
             );
         }

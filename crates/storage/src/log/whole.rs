@@ -4,9 +4,9 @@ use super::archive::{Archive, FileList};
 use super::memory::Memory;
 use super::published::Published;
 use super::rows::Rows;
-use crate::core::{CommandId, EntityId, EntityKey, EntityType, Partition, ShardCount};
 use crate::store::rules::Rules;
 use crate::store::{EventStore, StoreError};
+use quokka_core::{CommandId, EntityId, EntityKey, EntityType, Partition, ShardCount};
 use std::sync::Arc;
 
 /// How often something is read while connections to the database are lost.
@@ -59,7 +59,7 @@ impl Log {
     }
 
     /// The archived files, as they were last looked up. Whoever appends builds on this: see
-    /// [`crate::core::Needs`].
+    /// [`quokka_core::Needs`].
     pub fn archived(&self) -> Arc<FileList> {
         self.store().archive().map(|archive| archive.known()).unwrap_or_default()
     }

@@ -5,8 +5,8 @@ use super::events::EventStore;
 use super::lease::Lease;
 use super::pin::ServerPin;
 use super::sql::{Cells, Dialect, Sql};
-use crate::core::{EntityId, EntityType, ShardCount, ShardId};
 use async_trait::async_trait;
+use quokka_core::{EntityId, EntityType, ShardCount, ShardId};
 use std::time::Duration;
 
 /// How to open a store.

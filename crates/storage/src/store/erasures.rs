@@ -1,16 +1,16 @@
-//! The stored state of unfinished erasures: `quokka_erasures`. [`crate::erasure`] runs the steps;
+//! The stored state of unfinished erasures: `quokka_erasures`. [`quokka_maintenance::erasure`] runs the steps;
 //! views and the archive read them.
 
 use super::scan::Reader;
 use super::table::{self, IfExists, number, text};
 use super::{Sql, SqlStore, StoreError};
-use crate::core::{EntityId, EntityKey, EntityType};
+use quokka_core::{EntityId, EntityKey, EntityType};
 use sea_query::Value;
 use std::collections::BTreeMap;
 
 const TABLE: &str = "quokka_erasures";
-const ON_SERVERS: &str = include_str!("../../schema/mysql/quokka_erasures.sql");
-const ON_SQLITE: &str = include_str!("../../schema/sqlite/quokka_erasures.sql");
+const ON_SERVERS: &str = include_str!("../../assets/schema/mysql/quokka_erasures.sql");
+const ON_SQLITE: &str = include_str!("../../assets/schema/sqlite/quokka_erasures.sql");
 const SELECT: &str =
     "SELECT entity_type, entity_id, step, heartbeat, stale_views FROM quokka_erasures";
 const IS_ENTITY: &str = "entity_type = ? AND entity_id = ?";
@@ -51,7 +51,9 @@ pub type StaleViews = BTreeMap<EntityType, u32>;
 /// An unfinished erasure.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Erasure {
+    /// The entity that is being erased.
     pub entity: EntityKey,
+    /// The next step.
     pub step: Step,
     /// Changes as long as a node works on it.
     pub heartbeat: u64,

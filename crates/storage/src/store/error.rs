@@ -58,12 +58,12 @@ pub enum AppendError {
     #[error("an event id is taken")]
     PositionTaken,
     /// Surely not there: a version or a command id of an entity is taken (an event id may be, too),
-    /// or what an event needs ([`crate::core::Needs`]) is not there any more. Look all of them up,
+    /// or what an event needs ([`quokka_core::Needs`]) is not there any more. Look all of them up,
     /// and read the entities again.
     #[error("a version or a command id is taken")]
     KeyTaken,
     /// Surely not there: the writer does not know the archived files that are in force
-    /// ([`crate::core::Needs::archive`]). Look them up, and read the head again.
+    /// ([`quokka_core::Needs::archive`]). Look them up, and read the head again.
     #[error("other files are archived than the writer knows")]
     Outdated,
     /// Surely not there: a deadlock, a lock wait timeout or a killed query. The same append may

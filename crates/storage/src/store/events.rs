@@ -1,12 +1,12 @@
 //! Events: what a store keeps, and what may be asked of it.
 
 use super::error::{AppendError, StoreError};
-use crate::core::tasks::Firing;
-use crate::core::{
+use async_trait::async_trait;
+use quokka_core::tasks::Firing;
+use quokka_core::{
     CommandId, EntityId, EntityType, Event, Head, Json, LogIdentity, Partition, Place, ShardCount,
     ShardId, StatePatch, StoredEvent, Version,
 };
-use async_trait::async_trait;
 use std::ops::RangeInclusive;
 
 /// How many events are read first where nobody knows how large they are; and how many times more
@@ -169,7 +169,7 @@ pub trait EventStore: Send + Sync + 'static {
     /// Writes the events in one atomic statement and returns once they are durable.
     ///
     /// `events` is not empty, its ids are dense and rise by one, and the first follows a head that
-    /// the caller has seen committed. Where something that they need ([`crate::core::Needs`]) is
+    /// the caller has seen committed. Where something that they need ([`quokka_core::Needs`]) is
     /// not there any more, none of them is written. A returned error says whether the events are
     /// there: see [`AppendError`]. Either all are or none is.
     async fn append(&self, partition: &Partition, events: &[Event]) -> Result<(), AppendError>;
@@ -182,7 +182,7 @@ pub trait EventStore: Send + Sync + 'static {
     async fn append_all(&self, appends: &[(Partition, Vec<Event>)]) -> Result<(), AppendError>;
 
     /// Whether the task of each fired command is still there, in the order asked. Appends write
-    /// tasks with their events ([`crate::core::tasks::Effects`]), and meet a taken key where one is
+    /// tasks with their events ([`quokka_core::tasks::Effects`]), and meet a taken key where one is
     /// not.
     async fn are_pending(&self, firings: &[Firing]) -> Result<Vec<bool>, StoreError> {
         Ok(vec![false; firings.len()])

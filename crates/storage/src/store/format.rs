@@ -26,7 +26,7 @@ use super::database::SqlStore;
 use super::error::{OpenError, StoreError};
 use super::sql::{Dialect, Sql};
 use super::table::{self, IfExists, number, text};
-use crate::program::{IN_WORDS, SCHEMA};
+use quokka_platform::program::{IN_WORDS, SCHEMA};
 
 /// What this program leaves in `quokka_meta.schema_version`: programs of earlier formats refuse to
 /// start. It is raised only where they would do harm.
@@ -34,8 +34,8 @@ pub const OLDEST_SCHEMA: u32 = 5;
 /// The first released program of that format.
 pub const OLDEST_PROGRAM: &str = "0.1.0 (commit caa1b03, schema 5)";
 
-const ON_SERVERS: &str = include_str!("../../schema/mysql/quokka_formats.sql");
-const ON_SQLITE: &str = include_str!("../../schema/sqlite/quokka_formats.sql");
+const ON_SERVERS: &str = include_str!("../../assets/schema/mysql/quokka_formats.sql");
+const ON_SQLITE: &str = include_str!("../../assets/schema/sqlite/quokka_formats.sql");
 
 /// Refuses a database that asks for a later program.
 pub(super) fn admit(stored: u32) -> Result<(), OpenError> {

@@ -3,12 +3,12 @@
 use super::scan::Reader;
 use super::table::{self, IfExists, number, text};
 use super::{Sql, SqlStore, StoreError};
-use crate::core::LogIdentity;
+use quokka_core::LogIdentity;
 use std::collections::BTreeMap;
 
 const TABLE: &str = "quokka_imports";
-const ON_SERVERS: &str = include_str!("../../schema/mysql/quokka_imports.sql");
-const ON_SQLITE: &str = include_str!("../../schema/sqlite/quokka_imports.sql");
+const ON_SERVERS: &str = include_str!("../../assets/schema/mysql/quokka_imports.sql");
+const ON_SQLITE: &str = include_str!("../../assets/schema/sqlite/quokka_imports.sql");
 
 /// Stands in the place of an entity type where a whole log is imported.
 pub const WHOLE_LOG: &str = "";

@@ -1,7 +1,7 @@
 //! The leader's lease, as a store keeps it.
 
 use super::StoreError;
-use crate::core::{Member, Term};
+use quokka_core::{Member, Term};
 
 /// The one row that says who leads.
 #[derive(Debug, Clone, PartialEq, Eq)]

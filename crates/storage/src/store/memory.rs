@@ -3,6 +3,7 @@
 //!
 //! As InnoDB does without a binary log, it shows a commit before that is durable, and a crash takes
 //! back what was only shown.
+#![allow(clippy::unwrap_used, reason = "only tests use it, and they fail by panicking")]
 
 mod tables;
 
@@ -10,14 +11,14 @@ use super::{
     AppendError, Cells, Content, Dialect, End, EventStore, Heads, KeptState, Lease, LeaseStore,
     Listing, LogNow, OpenError, Options, Sql, SqlStore, Store, StoreError,
 };
-use crate::core::patch::Draft;
-use crate::core::tasks::{Effects, Firing, PendingTasks};
-use crate::core::{
+use async_trait::async_trait;
+use parking_lot::{Mutex, MutexGuard};
+use quokka_core::patch::Draft;
+use quokka_core::tasks::{Effects, Firing, PendingTasks};
+use quokka_core::{
     CommandId, EntityId, EntityType, Event, LogIdentity, Partition, Place, ShardCount, ShardId,
     StoredEvent, Version,
 };
-use async_trait::async_trait;
-use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};
@@ -641,23 +642,28 @@ impl Store for MemoryStore {
     }
 }
 
-/// A database of its own for a test.
-struct Fresh(String);
+#[cfg(test)]
+mod tests {
+    use super::NAMED;
 
-impl Fresh {
-    fn new() -> Option<Fresh> {
-        Some(Fresh(format!("memory:{}", xid::new())))
+    /// A database of its own for a test.
+    struct Fresh(String);
+
+    impl Fresh {
+        fn new() -> Option<Fresh> {
+            Some(Fresh(format!("memory:{}", xid::new())))
+        }
+
+        fn url(&self) -> &str {
+            &self.0
+        }
     }
 
-    fn url(&self) -> &str {
-        &self.0
+    impl Drop for Fresh {
+        fn drop(&mut self) {
+            NAMED.lock().remove(self.0.trim_start_matches("memory:"));
+        }
     }
+
+    crate::store_conformance! { Fresh::new() }
 }
-
-impl Drop for Fresh {
-    fn drop(&mut self) {
-        NAMED.lock().remove(self.0.trim_start_matches("memory:"));
-    }
-}
-
-crate::store_conformance! { Fresh::new() }

@@ -14,21 +14,21 @@
 
 pub mod conformance;
 mod database;
-pub(crate) mod erasures;
+pub mod erasures;
 mod error;
 mod events;
 pub mod format;
-pub(crate) mod imports;
+pub mod imports;
 mod lease;
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 pub mod memory;
 pub mod mysql;
 mod open;
 mod pin;
 pub mod prune;
-pub(crate) mod restore;
+pub mod restore;
 pub mod rules;
-pub(crate) mod scan;
+pub mod scan;
 pub mod sources;
 pub mod sql;
 pub mod sqlite;

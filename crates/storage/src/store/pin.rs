@@ -10,7 +10,7 @@
 //! it fails, every later write of the job fails too, so the job has to start again from what is
 //! stored. A write outside of any job is a job of its own.
 //!
-//! Appends do not need this: each names the events that it builds on ([`crate::core::Needs`]).
+//! Appends do not need this: each names the events that it builds on ([`quokka_core::Needs`]).
 
 use std::time::Instant;
 

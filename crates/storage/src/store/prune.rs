@@ -3,8 +3,8 @@
 
 use super::table::{name, of_events};
 use super::{Cells, Dialect, SqlStore, Store, StoreError, Whereabouts};
-use crate::core::event::ERASED;
-use crate::core::{EntityId, EntityType, Version};
+use quokka_core::event::ERASED;
+use quokka_core::{EntityId, EntityType, Version};
 use sea_query::{Condition, Expr, ExprTrait, Query, Value};
 use std::collections::HashMap;
 
@@ -77,7 +77,7 @@ fn read(cells: Cells) -> Option<(EntityId, Version, Option<Version>, bool)> {
 }
 
 /// Whether the table holds this version of an entity, and it is not erased.
-pub(crate) async fn has_content(
+pub async fn has_content(
     store: &dyn SqlStore,
     entity_type: &EntityType,
     id: &EntityId,
@@ -121,7 +121,7 @@ pub async fn delete(
     store.execute_at(Whereabouts::Entity(&first.id), vec![delete]).await.map(drop)
 }
 
-/// Erases versions of an entity, except their places, as [`crate::core::Event::erased`] does.
+/// Erases versions of an entity, except their places, as [`quokka_core::Event::erased`] does.
 pub async fn erase(
     store: &dyn SqlStore,
     entity_type: &EntityType,

@@ -5,8 +5,8 @@
 
 use super::table::{self, IfExists, number, text};
 use super::{ADDED_COLUMNS, Dialect, EVENT_COLUMNS, SqlStore, StoreError, Whereabouts};
-use crate::core::{EventOutcome, Json, Partition, StoredEvent};
 use jiff::Timestamp;
+use quokka_core::{EventOutcome, Json, Partition, StoredEvent};
 use sea_query::{Expr, ExprTrait, Query, SelectStatement, Value};
 
 /// About how many bytes one statement writes.

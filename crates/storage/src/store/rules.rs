@@ -6,14 +6,14 @@
 use super::scan::Reader;
 use super::table::{self, IfExists, number, text};
 use super::{Dialect, Sql, SqlStore, StoreError};
-use crate::core::unique::UniqueIndex;
-use crate::core::{EntityType, HandlerVersion};
+use quokka_core::unique::UniqueIndex;
+use quokka_core::{EntityType, HandlerVersion};
 use sea_query::Value;
 use std::collections::BTreeMap;
 
 const TABLE: &str = "quokka_rules";
-const ON_SERVERS: &str = include_str!("../../schema/mysql/quokka_rules.sql");
-const ON_SQLITE: &str = include_str!("../../schema/sqlite/quokka_rules.sql");
+const ON_SERVERS: &str = include_str!("../../assets/schema/mysql/quokka_rules.sql");
+const ON_SQLITE: &str = include_str!("../../assets/schema/sqlite/quokka_rules.sql");
 
 /// The shape and the unique values of a type. The default is that of a type without a row.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -4,7 +4,7 @@ use super::table::of_events;
 use super::{
     ADDED_COLUMNS, Cells, Dialect, EVENT_COLUMNS, KeptState, Sql, SqlStore, StoreError, Whereabouts,
 };
-use crate::core::{
+use quokka_core::{
     BundlePart, CommandId, CommandName, EntityId, EntityType, Event, EventOutcome, HandlerVersion,
     Json, Needs, Partition, ShardCount, ShardId, StoredEvent,
 };
@@ -177,9 +177,10 @@ fn row(cells: Cells) -> Result<Row, StoreError> {
 }
 
 /// The cells of a row, taken from left to right.
-pub(crate) struct Reader(pub std::vec::IntoIter<Option<String>>);
+pub struct Reader(pub std::vec::IntoIter<Option<String>>);
 
 impl Reader {
+    /// Takes a cell that must not be NULL.
     pub fn text(&mut self, column: &str) -> Result<String, StoreError> {
         self.0.next().flatten().ok_or_else(|| StoreError::unreadable(column))
     }
@@ -188,11 +189,13 @@ impl Reader {
         self.0.next().flatten().map(Json::trusted)
     }
 
+    /// Takes and parses a cell that may be NULL.
     pub fn optional<T: FromStr>(&mut self, column: &str) -> Result<Option<T>, StoreError> {
         let parsed = self.0.next().flatten().map(|text| text.parse()).transpose();
         parsed.map_err(|_| StoreError::unreadable(column))
     }
 
+    /// Takes and parses a cell that must not be NULL.
     pub fn number<T: FromStr>(&mut self, column: &str) -> Result<T, StoreError> {
         self.optional(column)?.ok_or_else(|| StoreError::unreadable(column))
     }

@@ -2,14 +2,14 @@
 
 use super::table::{self, IfExists, number, text};
 use super::{Sql, SqlStore, StoreError};
-use crate::core::{EntityType, HandlerVersion};
+use quokka_core::{EntityType, HandlerVersion};
 use sea_query::Value;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 
 const TABLE: &str = "quokka_handlers";
-const ON_SERVERS: &str = include_str!("../../schema/mysql/quokka_handlers.sql");
-const ON_SQLITE: &str = include_str!("../../schema/sqlite/quokka_handlers.sql");
+const ON_SERVERS: &str = include_str!("../../assets/schema/mysql/quokka_handlers.sql");
+const ON_SQLITE: &str = include_str!("../../assets/schema/sqlite/quokka_handlers.sql");
 
 /// Texts by their paths.
 pub type Files = BTreeMap<String, String>;

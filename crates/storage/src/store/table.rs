@@ -2,7 +2,7 @@
 //! are written.
 
 use super::{Dialect, Sql, SqlStore, StoreError};
-use crate::core::EntityType;
+use quokka_core::EntityType;
 use sea_query::{Alias, DynIden, Expr, IntoIden, OnConflict, Query, Value};
 
 /// How many rows one statement writes.

@@ -5,25 +5,25 @@
 
 use super::scan::Reader;
 use super::{Dialect, Sql, SqlStore, StoreError, table};
-use crate::core::unique::{Claims, Holders, UniqueIndex, ValueHash};
-use crate::core::{EntityId, EntityType};
+use quokka_core::unique::{Claims, Holders, UniqueIndex, ValueHash};
+use quokka_core::{EntityId, EntityType};
 
 const TABLE: &str = "quokka_unique";
-const ON_SERVERS: &str = include_str!("../../schema/mysql/quokka_unique.sql");
+const ON_SERVERS: &str = include_str!("../../assets/schema/mysql/quokka_unique.sql");
 const ON_SQLITE: [&str; 2] = [
-    include_str!("../../schema/sqlite/quokka_unique.sql"),
-    include_str!("../../schema/sqlite/quokka_unique_holder.sql"),
+    include_str!("../../assets/schema/sqlite/quokka_unique.sql"),
+    include_str!("../../assets/schema/sqlite/quokka_unique_holder.sql"),
 ];
 /// How many values are looked up, or cleared away, at once.
 const ROWS_MAX: usize = 900;
 
 /// Creates the table if it is missing.
-pub(crate) async fn create(store: &dyn SqlStore) -> Result<(), StoreError> {
+pub async fn create(store: &dyn SqlStore) -> Result<(), StoreError> {
     table::create(store, TABLE, ON_SERVERS, &ON_SQLITE).await
 }
 
 /// Whether the table exists.
-pub(crate) async fn exists(store: &dyn SqlStore) -> Result<bool, StoreError> {
+pub async fn exists(store: &dyn SqlStore) -> Result<bool, StoreError> {
     table::exists(store, TABLE).await
 }
 
@@ -126,7 +126,7 @@ pub async fn holders(
 }
 
 /// Which entities [`held_by`] reads the values of.
-pub(crate) enum Entities<'e> {
+pub enum Entities<'e> {
     /// At least one.
     Listed(&'e [EntityId]),
     /// The ids above the first, up to and including the second if there is one.
@@ -134,7 +134,7 @@ pub(crate) enum Entities<'e> {
 }
 
 /// The values that some entities hold.
-pub(crate) async fn held_by(
+pub async fn held_by(
     store: &dyn SqlStore,
     index: &UniqueIndex,
     entities: Entities<'_>,

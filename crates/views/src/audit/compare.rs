@@ -2,16 +2,16 @@
 
 use super::progress::Progress;
 use super::replay::{Expected, Replay, Stored, contributors};
-use crate::core::{Partition, ShardId};
-use crate::handler::HandlerSet;
-use crate::log::Log;
-use crate::store::Store;
-use crate::view::document::Document;
-use crate::view::module::Module;
-use crate::view::query::{Field, Filter, Index, Ordering, Plan, Query};
-use crate::view::sink::{Read, Sink};
-use crate::view::updater::Stopped;
-use crate::view::value::Value;
+use crate::document::Document;
+use crate::module::Module;
+use crate::query::{Field, Filter, Index, Ordering, Plan, Query};
+use crate::sink::{Read, Sink};
+use crate::updater::Stopped;
+use crate::value::Value;
+use quokka_core::{Partition, ShardId};
+use quokka_handler::HandlerSet;
+use quokka_storage::log::Log;
+use quokka_storage::store::Store;
 use std::collections::BTreeSet;
 
 /// How many rows are read at once.
@@ -19,10 +19,15 @@ const PAGE: usize = 500;
 
 /// One generation of a view, to be compared with the log.
 pub struct Audit<'a> {
+    /// The database.
     pub store: &'a dyn Store,
+    /// The events.
     pub log: &'a Log,
+    /// The code of the view.
     pub module: &'a Module,
+    /// The generation to check.
     pub generation: u32,
+    /// The rows of that generation.
     pub sink: &'a dyn Sink,
     /// The code of the source types that have a `reshape` list.
     pub reshapers: HandlerSet,
@@ -31,12 +36,14 @@ pub struct Audit<'a> {
 /// What an audit has found, as lines for the operator.
 #[derive(Default)]
 pub struct Outcome {
+    /// Differences between the view and the log.
     pub faults: Vec<String>,
     /// What could not be compared.
     pub notes: Vec<String>,
 }
 
 impl Audit<'_> {
+    /// Replays the log and compares the result with the stored rows.
     pub async fn run(&self) -> Result<Outcome, Stopped> {
         let (mut outcome, progress) = (Outcome::default(), self.progress().await?);
         if progress.offsets.is_empty() {

@@ -1,11 +1,11 @@
 //! Which events a generation must contain.
 
-use crate::core::{EntityType, Partition, Version};
-use crate::log::Entry;
-use crate::store::table::{number, text};
-use crate::store::{Sql, SqlStore, StoreError};
-use crate::view::sink::{Offset, Sink};
-use crate::view::updater::Stopped;
+use crate::sink::{Offset, Sink};
+use crate::updater::Stopped;
+use quokka_core::{EntityType, Partition, Version};
+use quokka_storage::log::Entry;
+use quokka_storage::store::table::{number, text};
+use quokka_storage::store::{Sql, SqlStore, StoreError};
 use std::collections::{HashMap, HashSet};
 
 /// An empty reason marks an event that an operator has skipped.

@@ -1,15 +1,15 @@
 //! Computes the rows of a view in memory, from the log.
 
 use super::progress::Progress;
-use crate::core::{Chore, Event, EventOutcome, Partition, Version};
-use crate::handler::{HandlerSet, chores};
-use crate::log::{Entry, Log, Sequence};
-use crate::view::change::Change;
-use crate::view::document::{Document, Sourced};
-use crate::view::mapper::sourced;
-use crate::view::module::Mapped;
-use crate::view::module::Module;
-use crate::view::updater::Stopped;
+use crate::change::Change;
+use crate::document::{Document, Sourced};
+use crate::mapper::sourced;
+use crate::module::Mapped;
+use crate::module::Module;
+use crate::updater::Stopped;
+use quokka_core::{Chore, Event, EventOutcome, Partition, Version};
+use quokka_handler::{HandlerSet, chores};
+use quokka_storage::log::{Entry, Log, Sequence};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! Has a sink take changes, by the one rule of all sinks.
 
 use super::contract::{Read, Sink, SinkError, Written};
-use crate::view::document::{Document, Origin, Sourced};
+use crate::document::{Document, Origin, Sourced};
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 /// How many documents are written at once.

@@ -24,15 +24,15 @@ pub use groups::{
 
 use super::database::Database;
 use super::{Documents, Offset, Sink, SinkFactory, apply};
-use crate::core::{EntityType, Partition, ShardId};
-use crate::store::Store;
-use crate::view::catalog::Catalog;
-use crate::view::change::Change;
-use crate::view::definition::Definition;
-use crate::view::document::{Document, Sourced};
-use crate::view::query::{Field, Filter, Ordering, Query, Test, plan, words};
-use crate::view::value::Value;
+use crate::catalog::Catalog;
+use crate::change::Change;
+use crate::definition::Definition;
+use crate::document::{Document, Sourced};
+use crate::query::{Field, Filter, Ordering, Query, Test, plan, words};
+use crate::value::Value;
 use futures_util::future::BoxFuture;
+use quokka_core::{EntityType, Partition, ShardId};
+use quokka_storage::store::Store;
 use sha2::{Digest, Sha256};
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -50,7 +50,7 @@ macro_rules! sink_conformance {
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             async fn $case() {
                 if let Some((make, _kept)) = $make {
-                    $crate::view::sink::conformance::$case(make).await;
+                    $crate::sink::conformance::$case(make).await;
                 }
             }
         )*

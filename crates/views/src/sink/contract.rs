@@ -1,10 +1,10 @@
 //! What a sink promises.
 
-use crate::core::{EntityType, Partition};
-use crate::view::definition::Definition;
-use crate::view::document::Document;
-use crate::view::query::{Field, Group, GroupQuery, Query, Test};
+use crate::definition::Definition;
+use crate::document::Document;
+use crate::query::{Field, Group, GroupQuery, Query, Test};
 use async_trait::async_trait;
+use quokka_core::{EntityType, Partition};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 

@@ -9,18 +9,18 @@ mod place;
 mod tables;
 
 use super::{Documents, Groups, Offset, Read, Sink, SinkError, Written};
-use crate::core::{EntityType, Partition, ShardId};
-use crate::store::table::{name, number, text};
-use crate::store::{Cells, Dialect, Sql, SqlStore, StoreError};
-use crate::view::definition::{Definition, KEY};
-use crate::view::document::Document;
-use crate::view::fence;
-use crate::view::query::{Field, Filter, GroupQuery, Index, Ordering, Plan, Query, Test};
-use crate::view::search;
-use crate::view::value::{Kind, Value};
+use crate::definition::{Definition, KEY};
+use crate::document::Document;
+use crate::fence;
+use crate::query::{Field, Filter, GroupQuery, Index, Ordering, Plan, Query, Test};
+use crate::search;
+use crate::value::{Kind, Value};
 use async_trait::async_trait;
 use futures_util::future::try_join_all;
 use place::Passed;
+use quokka_core::{EntityType, Partition, ShardId};
+use quokka_storage::store::table::{name, number, text};
+use quokka_storage::store::{Cells, Dialect, Sql, SqlStore, StoreError};
 use sea_query::extension::mysql::{IndexHintScope, MySqlSelectStatementExt as _};
 use sea_query::{
     Condition, Expr, ExprTrait, Func, InsertStatement, OnConflict, Order, Query as Statement,
@@ -584,8 +584,8 @@ impl Database {
 
 #[cfg(test)]
 mod tests {
-    use crate::store::conformance::store;
-    use crate::view::sink::conformance::{Make, in_database};
+    use crate::sink::conformance::{Make, in_database};
+    use quokka_storage::store::conformance::store;
 
     async fn sqlite() -> Option<(Make, tempfile::TempDir)> {
         let folder = tempfile::tempdir().unwrap();

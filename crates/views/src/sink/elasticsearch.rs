@@ -13,13 +13,13 @@ mod queries;
 mod server;
 
 use super::{Documents, Groups, Offset, PREFIX, Read, Sink, SinkError, SinkFactory, Written};
-use crate::core::{EntityType, Partition, ShardId};
-use crate::view::definition::Definition;
-use crate::view::document::Document;
-use crate::view::query::{Field, GroupQuery, Ordering, Query, Test};
+use crate::definition::Definition;
+use crate::document::Document;
+use crate::query::{Field, GroupQuery, Ordering, Query, Test};
 use async_trait::async_trait;
 use documents::Hit;
 use parking_lot::Mutex;
+use quokka_core::{EntityType, Partition, ShardId};
 use reqwest::{Method, StatusCode};
 use serde::Deserialize;
 use serde_json::{Value as Json, json};

@@ -12,12 +12,12 @@
 //! breaks then, and the updater goes on from the offsets that are there.
 
 use super::{Documents, Groups, Offset, PREFIX, Read, Sink, SinkError, SinkFactory, Written};
-use crate::core::{EntityType, Partition, ShardId};
-use crate::view::definition::{Definition, KEY};
-use crate::view::document::Document;
-use crate::view::query::{GroupQuery, Query};
-use crate::view::value::{Kind, Value};
+use crate::definition::{Definition, KEY};
+use crate::document::Document;
+use crate::query::{GroupQuery, Query};
+use crate::value::{Kind, Value};
 use async_trait::async_trait;
+use quokka_core::{EntityType, Partition, ShardId};
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Client, Cmd, FromRedisValue, RedisError, Script, cmd};
 use std::collections::HashMap;

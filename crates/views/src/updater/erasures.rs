@@ -1,12 +1,12 @@
-//! How an updater respects erasures: see [`crate::view::fence`].
+//! How an updater respects erasures: see [`crate::fence`].
 
 use super::{Parts, Stopped, Updater, entity_of};
-use crate::core::{EntityId, EntityKey, Partition};
-use crate::log::Entry;
-use crate::store::prune;
-use crate::view::document::Sourced;
-use crate::view::erase::remove_source;
-use crate::view::fence::{self, Fence};
+use crate::document::Sourced;
+use crate::erase::remove_source;
+use crate::fence::{self, Fence};
+use quokka_core::{EntityId, EntityKey, Partition};
+use quokka_storage::log::Entry;
+use quokka_storage::store::prune;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 

@@ -2,10 +2,10 @@
 //! no earlier one any more.
 
 use super::{Parts, SAVE_EVERY, Stopped, Updater};
-use crate::core::{EntityKey, Version};
-use crate::log::Sequence;
-use crate::store::Content;
-use crate::view::catalog::DeadLetter;
+use crate::catalog::DeadLetter;
+use quokka_core::{EntityKey, Version};
+use quokka_storage::log::Sequence;
+use quokka_storage::store::Content;
 use std::collections::HashSet;
 use std::time::Duration;
 use tokio::time::Instant;

@@ -2,14 +2,14 @@
 //! stand-in answer where that is a call, and has it fired. No request is ever sent.
 
 use super::{World, plain, read, refusal};
-use crate::calls::{self, BODY_BYTES_MAX, Body, Call, Destination, Options};
-use crate::core::tasks::{Cause, Firing, OutsideCall, Pending, TaskKey, Timer, Wanted};
-use crate::core::{CommandName, Creates, EntityKey, Json, Task};
 use crate::develop::show;
-use crate::handler::js::test_file::Reply;
-use crate::tasks::replies::{self, is_outcome, is_success, whole_pause};
 use anyhow::Context;
 use humantime_serde::re::humantime::{format_duration, parse_duration};
+use quokka_core::tasks::{Cause, Firing, OutsideCall, Pending, TaskKey, Timer, Wanted};
+use quokka_core::{CommandName, Creates, EntityKey, Json, Task};
+use quokka_engine::tasks::replies::{self, is_outcome, is_success, whole_pause};
+use quokka_handler::js::test_file::Reply;
+use quokka_platform::calls::{self, BODY_BYTES_MAX, Body, Call, Destination, Options};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};

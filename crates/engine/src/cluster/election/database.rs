@@ -6,9 +6,9 @@
 //! so no clock that can be set, neither a node's nor the database's, decides anything.
 
 use super::{Candidacy, Election, Leadership};
-use crate::core::{Member, Term};
-use crate::store::{Lease, LeaseStore, StoreError};
 use async_trait::async_trait;
+use quokka_core::{Member, Term};
+use quokka_storage::store::{Lease, LeaseStore, StoreError};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;

@@ -7,12 +7,12 @@
 //! begins a new one.
 
 use super::{Candidacy, Election, Leadership};
-use crate::core::{LogIdentity, Member, Term};
 use async_trait::async_trait;
 use etcd_client::{
     Client, Compare, CompareOp, ConnectOptions, Error, LeaseKeepAliveStream, LeaseKeeper,
     PutOptions, Txn, TxnOp, TxnOpResponse,
 };
+use quokka_core::{LogIdentity, Member, Term};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;

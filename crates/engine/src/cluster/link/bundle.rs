@@ -4,11 +4,11 @@
 use super::LinkContext;
 use super::outcome::{Handled, WasSent, certain_bundle_result};
 use super::wire::BundleRequest;
-use crate::core::{Answer, NodeId, Replay};
-use crate::metrics::Fallback;
 use crate::partition::{
     BUNDLE_LATE_MAX, BundleError, BundleResult, Bundled, CommandError, Refusal, Sampled,
 };
+use quokka_core::{Answer, NodeId, Replay};
+use quokka_platform::metrics::Fallback;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 use tokio::time::Instant;

@@ -4,11 +4,11 @@ use super::bundle::ForwardedBundle;
 use super::forwarded::{Forwarded, LookUpResult, PATIENCE};
 use super::outcome::Handled;
 use super::wire::{BundleRequest, CommandRequest, have_callers};
-use crate::core::{CommandId, EntityKey, EntityType};
 use crate::partition::{
     BUNDLE_LATE_MAX, BundleError, BundleResult, Bundled, Command, CommandError, HeldUntilAnswered,
     WhenFull,
 };
+use quokka_core::{CommandId, EntityKey, EntityType};
 use std::time::Duration;
 use tokio::sync::mpsc::error::{SendTimeoutError, TrySendError};
 use tokio::sync::{mpsc, oneshot};

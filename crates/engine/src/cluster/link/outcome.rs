@@ -4,8 +4,8 @@
 //! whenever it wakes up. The command id keeps it from happening twice. But nobody can say then that
 //! it did *not* happen, so an answer of that kind becomes [`CommandError::OutcomeUnknown`].
 
-use crate::core::{Failure, NodeId, Precondition};
 use crate::partition::{BundleError, BundleResult, CommandError, CommandResult, Refusal};
+use quokka_core::{Failure, NodeId, Precondition};
 
 /// A result, and which other node handled the command or bundle; none where this one did.
 pub struct Handled<R = CommandResult> {

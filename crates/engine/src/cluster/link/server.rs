@@ -6,15 +6,15 @@
 //! was taken is still answered.
 
 use super::wire::{BundleRequest, CommandRequest, FromOwner, Reader, ToOwner, write};
-use crate::core::{Answer, EntityKey, Failure, Partition, Replay};
 use crate::partition::{
     BundleError, CommandError, Partitions, Pending, Refusal, Sampled, WhenFull,
 };
-use crate::traces::Traceparent;
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use quokka_core::{Answer, EntityKey, Failure, Partition, Replay};
+use quokka_platform::traces::Traceparent;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;

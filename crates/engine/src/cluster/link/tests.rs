@@ -6,9 +6,9 @@ use crate::cluster::tests_support::{
     Here, Owner, PATIENCE, SILENCE_MAX, account, at_version, command, frame, handle, note,
     outcome_text,
 };
-use crate::core::{Member, NodeId};
 use crate::partition::{BundleError, Bundled, Command, CommandError, HeldUntilAnswered, WhenFull};
 use bytes::BytesMut;
+use quokka_core::{Member, NodeId};
 use std::borrow::Cow;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -394,7 +394,7 @@ async fn bundles_that_come_late_are_not_run() {
 /// wrong one where a new one is put anywhere but last.
 #[test]
 fn refusals_keep_their_numbers() {
-    use crate::core::batch::{Failure, HandlerFault, HandlerFaultKind};
+    use quokka_core::batch::{Failure, HandlerFault, HandlerFaultKind};
     let all = [
         Failure::Erased,
         Failure::UnknownCommand,

@@ -1,9 +1,9 @@
 //! Frames: a length, then a message by postcard. Several may share a chunk, and one may be spread
 //! over several.
 
-use crate::core::{Answer, CommandId, EntityId, EntityType, Json, Replay};
 use crate::partition::{BundleError, Bundled, Command, CommandError, WhenFull};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use quokka_core::{Answer, CommandId, EntityId, EntityType, Json, Replay};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::borrow::Cow;
@@ -173,7 +173,7 @@ impl Reader {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::CommandName;
+    use quokka_core::CommandName;
 
     #[test]
     fn messages_are_found_wherever_the_chunks_end() {

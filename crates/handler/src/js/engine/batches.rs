@@ -2,13 +2,13 @@
 
 use super::recorded;
 use super::session::{Limits, Session, Stop};
-use crate::core::Work;
-use crate::handler::js::language::context::LoadContext;
-use crate::handler::js::language::mistakes;
-use crate::handler::js::language::module::Module;
-use crate::handler::js::language::sources::module_file;
-use crate::handler::js::process::protocol::{End, Flush, Keep, Load, Problem, Report};
-use crate::handler::js::process::watch::Shared;
+use crate::js::language::context::LoadContext;
+use crate::js::language::mistakes;
+use crate::js::language::module::Module;
+use crate::js::language::sources::module_file;
+use crate::js::process::protocol::{End, Flush, Keep, Load, Problem, Report};
+use crate::js::process::watch::Shared;
+use quokka_core::Work;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -7,17 +7,17 @@
 //! answered never depends on whether their state stayed here.
 
 use super::session::{Answer, Document, Limits, Session, Stop, check};
-use crate::core::batch::{Call, Decision, HandlerFaultKind};
-use crate::core::event::ROW_OVERHEAD;
+use quokka_core::batch::{Call, Decision, HandlerFaultKind};
+use quokka_core::event::ROW_OVERHEAD;
 
-use crate::core::{Change, EntityId, Failure, HandlerFault, Json, Outcome, State, Work};
-use crate::handler::integers::Integers;
-use crate::handler::js::language::exports::Command;
-use crate::handler::js::language::module::Module;
-use crate::handler::js::large::record::{Changes, Recorder, Recording};
-use crate::handler::js::large::residents::Resident;
-use crate::handler::js::process::protocol::Keep;
-use crate::handler::js::values::{Key, Writer, Written, to_js};
+use crate::integers::Integers;
+use crate::js::language::exports::Command;
+use crate::js::language::module::Module;
+use crate::js::large::record::{Changes, Recorder, Recording};
+use crate::js::large::residents::Resident;
+use crate::js::process::protocol::Keep;
+use crate::js::values::{Key, Writer, Written, to_js};
+use quokka_core::{Change, EntityId, Failure, HandlerFault, Json, Outcome, State, Work};
 use rquickjs::{Error, Object, Persistent, Value};
 
 /// From how many reads of a handler on, in times of the bytes of its state's text, reading the

@@ -1,21 +1,21 @@
 //! One command after another of a batch, on one module. What concerns states that stay is in
 //! [`super::recorded`].
 
-use crate::core::batch::{Call, Decision, Execute, HandlerFaultKind, SchemaError};
-use crate::core::json::write_string;
-use crate::core::tasks::{Firing, Requested};
-use crate::core::unique::{UniqueChange, UniqueValue};
-use crate::core::{Change, CommandName, Creates, EntityId, Failure, HandlerFault, Json};
-use crate::handler::integers::Integers;
-use crate::handler::js::language::context::LoadContext;
-use crate::handler::js::language::exports::Command;
-use crate::handler::js::language::module::Module;
-use crate::handler::js::language::prelude::Prelude;
-use crate::handler::js::large::residents;
-use crate::handler::js::process::protocol::Keep;
-use crate::handler::js::process::watch::Shared;
-use crate::handler::js::values::{WriteError, Writer, to_js};
-use crate::handler::schema::Schema;
+use crate::integers::Integers;
+use crate::js::language::context::LoadContext;
+use crate::js::language::exports::Command;
+use crate::js::language::module::Module;
+use crate::js::language::prelude::Prelude;
+use crate::js::large::residents;
+use crate::js::process::protocol::Keep;
+use crate::js::process::watch::Shared;
+use crate::js::values::{WriteError, Writer, to_js};
+use crate::schema::Schema;
+use quokka_core::batch::{Call, Decision, Execute, HandlerFaultKind, SchemaError};
+use quokka_core::json::write_string;
+use quokka_core::tasks::{Firing, Requested};
+use quokka_core::unique::{UniqueChange, UniqueValue};
+use quokka_core::{Change, CommandName, Creates, EntityId, Failure, HandlerFault, Json};
 use rquickjs::function::Args;
 use rquickjs::{Array, Ctx, Error, Function, Object, Type, Value};
 

@@ -2,10 +2,10 @@
 
 use super::fresh::Forms;
 use super::imports::Scripts;
-use crate::core::EntityType;
-use crate::handler::js::process::protocol::{Load, Problem};
-use crate::handler::js::process::watch::Shared;
-use crate::handler::random::RandomKey;
+use crate::js::process::protocol::{Load, Problem};
+use crate::js::process::watch::Shared;
+use crate::random::RandomKey;
+use quokka_core::EntityType;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;

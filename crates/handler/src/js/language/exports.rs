@@ -3,13 +3,13 @@
 use super::prelude::Prelude;
 use super::reshape::duplicate_name;
 use super::sources::locate;
-use crate::core::ids::{ENTITY_ID_DEFAULT_MAX, ENTITY_ID_LIMIT};
-use crate::core::{CommandName, Creates, Json};
-use crate::handler::CommandSchemas;
+use crate::CommandSchemas;
+use quokka_core::ids::{ENTITY_ID_DEFAULT_MAX, ENTITY_ID_LIMIT};
+use quokka_core::{CommandName, Creates, Json};
 
-use crate::handler::js::process::protocol::Problem;
-use crate::handler::js::values::{WriteError, Writer};
-use crate::handler::schema::Schema;
+use crate::js::process::protocol::Problem;
+use crate::js::values::{WriteError, Writer};
+use crate::schema::Schema;
 use rquickjs::object::Filter;
 use rquickjs::{Array, Atom, Coerced, Ctx, Function, Object, Persistent, Value};
 use std::cell::Cell;
@@ -67,9 +67,9 @@ pub struct Exports {
     pub commands: BTreeMap<CommandName, Command>,
     pub state_schema: Option<Schema>,
     pub entity_id_max: usize,
-    /// As [`crate::handler::Functions::reshape`].
+    /// As [`crate::Functions::reshape`].
     pub reshape: Vec<String>,
-    /// As [`crate::handler::Handlers::reshape_names`].
+    /// As [`crate::Handlers::reshape_names`].
     pub reshape_names: Vec<String>,
     /// The texts of its functions, by their names.
     pub unique: BTreeMap<String, String>,

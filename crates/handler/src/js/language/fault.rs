@@ -1,6 +1,6 @@
 //! What went wrong in the engine, as a kind, a place and a message.
 
-use crate::core::batch::HandlerFaultKind;
+use quokka_core::batch::HandlerFaultKind;
 use rquickjs::{Ctx, Error, Exception, Type, Value};
 use std::collections::BTreeMap;
 

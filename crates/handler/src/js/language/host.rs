@@ -1,9 +1,9 @@
 //! What handlers may ask of the process: random numbers that depend on the command alone, and lines
 //! in the log.
 
-use crate::core::{CommandId, EntityId, EntityType};
-use crate::handler::js::process::protocol::{ERROR_PREFIX, LOG_PREFIX};
-use crate::handler::random::{Dice, RandomKey};
+use crate::js::process::protocol::{ERROR_PREFIX, LOG_PREFIX};
+use crate::random::{Dice, RandomKey};
+use quokka_core::{CommandId, EntityId, EntityType};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 

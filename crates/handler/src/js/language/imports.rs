@@ -2,7 +2,7 @@
 
 use super::sources::{locate, place_of, resolve};
 use super::typescript;
-use crate::handler::js::process::protocol::Problem;
+use crate::js::process::protocol::Problem;
 use rquickjs::loader::{ImportAttributes, Loader, Resolver};
 use rquickjs::module::Declared;
 use rquickjs::{Ctx, Error};

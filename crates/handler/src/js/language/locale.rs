@@ -3,7 +3,7 @@
 //! Calls that pass them are found in the source when a module loads, and detected when they run.
 
 use super::sources::place_of;
-use crate::handler::js::process::protocol::Problem;
+use crate::js::process::protocol::Problem;
 use oxc_allocator::Allocator;
 use oxc_ast::AstKind;
 use oxc_ast::ast::{Argument, CallExpression, Expression};

@@ -7,9 +7,9 @@
 use super::locale;
 use super::module::Module;
 use super::sources::place_of;
-use crate::handler::integers::{Integers, Place};
-use crate::handler::js::process::protocol::{Manifest, Problem};
-use crate::handler::schema::Schema;
+use crate::integers::{Integers, Place};
+use crate::js::process::protocol::{Manifest, Problem};
+use crate::schema::Schema;
 use oxc_allocator::Allocator;
 use oxc_ast::AstKind;
 use oxc_ast::ast::{

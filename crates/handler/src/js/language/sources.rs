@@ -8,9 +8,9 @@
 //! Symbolic links are followed as long as they stay inside the directory. A Kubernetes ConfigMap
 //! consists of such links (`lib -> ..data/lib`), and is updated by replacing `..data`.
 
-use crate::core::EntityType;
-use crate::handler::js::process::protocol::Problem;
+use crate::js::process::protocol::Problem;
 use heck::ToSnakeCase;
+use quokka_core::EntityType;
 use regex::Regex;
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};

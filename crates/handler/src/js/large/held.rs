@@ -4,7 +4,7 @@
 //! ever be there. Neither a version nor equal bytes are asked for. So a batch that is run again on
 //! another state, or on one read back, never meets what an earlier run left; it only costs more.
 
-use crate::core::{EntityId, Json};
+use quokka_core::{EntityId, Json};
 
 /// The most states of a process.
 const COUNT_MAX: usize = 32;

@@ -4,12 +4,12 @@
 //! The objects are looked after by `record.js`. This side writes what they hold: the new values,
 //! and the old ones for their lengths.
 
-use crate::core::Json;
-use crate::core::json::write_string;
-use crate::handler::integers::Integers;
-use crate::handler::js::values::{Key, WriteError, Written, to_js};
-use crate::handler::path::Step;
-use crate::handler::schema::Edit;
+use crate::integers::Integers;
+use crate::js::values::{Key, WriteError, Written, to_js};
+use crate::path::Step;
+use crate::schema::Edit;
+use quokka_core::Json;
+use quokka_core::json::write_string;
 use rquickjs::context::EvalOptions;
 use rquickjs::{Array, Ctx, Error, Function, Object, Persistent, Value};
 

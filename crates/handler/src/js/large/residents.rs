@@ -1,7 +1,7 @@
 //! The large states that a realm keeps between commands, and between batches, as objects of its
 //! engine.
 
-use crate::core::EntityId;
+use quokka_core::EntityId;
 use rquickjs::{Object, Persistent};
 
 /// The most states in a realm.

@@ -1,8 +1,8 @@
 //! The whole states of a batch's entities, put together on the server from what handler processes
 //! tell.
 
-use crate::core::patch::{Draft, PatchError};
-use crate::core::{Change, Json, LoadedEntity, Outcome, State};
+use quokka_core::patch::{Draft, PatchError};
+use quokka_core::{Change, Json, LoadedEntity, Outcome, State};
 
 /// The states as they are after the outcomes that were followed.
 pub struct States(Vec<Followed>);
@@ -72,7 +72,7 @@ impl Followed {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::EntityId;
+    use quokka_core::EntityId;
 
     fn accepted(state: Change) -> Outcome {
         Outcome::Accepted { unique: None, tasks: None, response: Json::null(), state }

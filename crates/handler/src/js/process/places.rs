@@ -11,9 +11,9 @@
 //! commands that arrive together, the first ones to fail move the others behind the healthy
 //! commands that have come in the meantime.
 
-use crate::core::batch::HandlerFaultKind;
-use crate::core::{CommandName, EntityId, Failure, HandlerFault, Outcome, Work};
 use parking_lot::Mutex;
+use quokka_core::batch::HandlerFaultKind;
+use quokka_core::{CommandName, EntityId, Failure, HandlerFault, Outcome, Work};
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -323,9 +323,9 @@ fn calls(module: usize, work: &Work) -> Vec<Call> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::Json;
-    use crate::handler::js::process::shared_calls::tests::batch;
+    use crate::js::process::shared_calls::tests::batch;
     use futures_util::FutureExt;
+    use quokka_core::Json;
 
     fn work(entity: &str, command: &str) -> Work {
         batch(command, &[entity])

@@ -16,13 +16,13 @@ use super::protocol::{
     ERROR_PREFIX, End, Flush, HEADER, Keep, LOG_PREFIX, Message, Named, Report, SUBCOMMAND, frame,
 };
 use super::shared_calls::{CALL_MAX, SharedCalls};
-use crate::core::batch::HandlerFaultKind;
-use crate::core::patch::PatchError;
-use crate::core::{CommandName, EntityId, Failure, HandlerFault, Json, Outcome, State, Work};
-use crate::handler::js::large::held::Held;
-use crate::handler::js::large::states::States;
-use crate::handler::{HandlersUnavailable, Ran};
+use crate::js::large::held::Held;
+use crate::js::large::states::States;
+use crate::{HandlersUnavailable, Ran};
 use parking_lot::Mutex;
+use quokka_core::batch::HandlerFaultKind;
+use quokka_core::patch::PatchError;
+use quokka_core::{CommandName, EntityId, Failure, HandlerFault, Json, Outcome, State, Work};
 use serde::de::DeserializeOwned;
 use std::borrow::Cow;
 use std::path::PathBuf;

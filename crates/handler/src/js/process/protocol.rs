@@ -3,12 +3,12 @@
 //!
 //! The server sends one [`Message`] at a time: first [`Message::Load`], then batches. The process
 //! answers each with frames of items, in order: one [`Report`] per module, or one
-//! [`crate::core::Outcome`] per task; the last frame says how it ended. Frames are length-prefixed.
+//! [`quokka_core::Outcome`] per task; the last frame says how it ended. Frames are length-prefixed.
 //! Both ends are the same build, so the format needs no versions.
 
-use crate::core::{CommandName, Creates, EntityType, Work};
-use crate::handler::random::RandomKey;
-use crate::handler::{Functions, Schemas};
+use crate::random::RandomKey;
+use crate::{Functions, Schemas};
+use quokka_core::{CommandName, Creates, EntityType, Work};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -107,11 +107,11 @@ pub struct Manifest {
     pub entity_id_max: usize,
     /// The commands that only read.
     pub reads: BTreeSet<CommandName>,
-    /// As [`crate::handler::Description::shape`].
+    /// As [`crate::Description::shape`].
     pub shape: u32,
-    /// As [`crate::handler::Handlers::reshape_names`].
+    /// As [`crate::Handlers::reshape_names`].
     pub reshape_names: Vec<String>,
-    /// As [`crate::handler::Description::unique`].
+    /// As [`crate::Description::unique`].
     pub unique: Option<String>,
     /// What tells those functions apart.
     pub functions: Functions,

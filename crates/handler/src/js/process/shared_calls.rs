@@ -8,9 +8,9 @@
 //! where a call does not come to its end, or has no room for all, each of its batches is run again by
 //! itself: nothing of a run has happened yet.
 
-use crate::core::{AfterRefusal, CommandName, State, Task, Work};
-use crate::handler::{HandlersUnavailable, Ran};
+use crate::{HandlersUnavailable, Ran};
 use parking_lot::Mutex;
+use quokka_core::{AfterRefusal, CommandName, State, Task, Work};
 use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
@@ -187,7 +187,7 @@ impl Call {
 #[cfg(test)]
 pub mod tests {
     use super::*;
-    use crate::core::{CommandId, EntityId, Json, LoadedEntity, Outcome};
+    use quokka_core::{CommandId, EntityId, Json, LoadedEntity, Outcome};
 
     /// A batch with a command for each entity.
     pub fn batch(command: &str, entities: &[&str]) -> Work {

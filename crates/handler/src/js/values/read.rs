@@ -1,8 +1,8 @@
 //! Documents as objects of the engine.
 
-use crate::core::Json;
-use crate::core::json::SAFE_INTEGER_MAX;
-use crate::handler::integers::Place;
+use crate::integers::Place;
+use quokka_core::Json;
+use quokka_core::json::SAFE_INTEGER_MAX;
 use rquickjs::object::Property;
 use rquickjs::{Array, Atom, BigInt, Ctx, Error, Object, Value};
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};

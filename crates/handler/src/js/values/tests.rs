@@ -1,8 +1,8 @@
 use super::read::has_long_number;
 use super::*;
-use crate::core::Json;
-use crate::core::json::DEPTH_MAX;
 use proptest::prelude::*;
+use quokka_core::Json;
+use quokka_core::json::DEPTH_MAX;
 use rquickjs::{Context, Ctx, Function, Object, Runtime, Value};
 
 /// Runs `with` on a realm with the engine's bare objects and a function that unwraps nothing.

@@ -1,7 +1,7 @@
 //! Objects of the engine as documents.
 
-use crate::core::batch::SchemaError;
-use crate::core::json::{DEPTH_MAX, write_f64, write_string};
+use quokka_core::batch::SchemaError;
+use quokka_core::json::{DEPTH_MAX, write_f64, write_string};
 use rquickjs::atom::PredefinedAtom;
 use rquickjs::object::Filter;
 use rquickjs::{Atom, Coerced, Error, Function, Object, Type, Value};

@@ -1,13 +1,13 @@
 //! The sections `[calls.NAME]`: their keys, what these mean together, and secrets from files.
 
 use super::rules::{CALL_RULES, HEADERS, Rule, SECRETS, are_headers, are_secrets};
-use crate::calls::reserved_header;
 use crate::config::{Call, Secret};
-use crate::text_file;
-use crate::tls::pem;
-use crate::traces::parse_headers;
 use figment::Figment;
 use figment::value::Dict;
+use quokka_platform::calls::reserved_header;
+use quokka_platform::text_file;
+use quokka_platform::tls::pem;
+use quokka_platform::traces::parse_headers;
 use std::collections::BTreeMap;
 use std::path::Path;
 

@@ -1,7 +1,7 @@
 //! Rules that span several keys of `[cluster]`.
 
 use crate::config::{Cluster, Config, Election, Secret, Topology};
-use crate::text_file;
+use quokka_platform::text_file;
 
 /// Checks rules that span several keys of `[cluster]`, and reads the password from its file.
 pub(super) fn finish_cluster(config: &mut Config, refuse: &mut impl FnMut(&str, &str, String)) {

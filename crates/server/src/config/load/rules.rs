@@ -1,12 +1,12 @@
 //! What each setting may be, and the words in which messages and `config/quokka.toml` say it.
 
 use super::PROCESSES_MAX;
-use crate::access::settings::{Certificate, Jwt, Role, Token};
 use crate::config::{Node, Sink, Size};
-use crate::core::NodeId;
 use figment::Figment;
 use figment::value::Dict;
 use humantime_serde::re::humantime::format_duration;
+use quokka_core::NodeId;
+use quokka_platform::access::settings::{Certificate, Jwt, Role, Token};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
@@ -114,7 +114,7 @@ pub(in crate::config) const RULES: &[(&str, Rule)] = &[
     ("storage.replica_url", Text(is_replica_url, REPLICA_URL)),
     ("storage.replica_url_file", Text(is_given, "the path of a readable file")),
     ("storage.replica_lag_max", Time(s(2), s(3600))),
-    ("storage.shards", Count(1, crate::core::ShardCount::MAX as u64)),
+    ("storage.shards", Count(1, quokka_core::ShardCount::MAX as u64)),
     ("storage.pool", Count(1, 1000)),
     ("storage.statement_timeout", Time(ms(100), s(600))),
     ("storage.retry_for", Time(s(0), s(600))),
@@ -288,22 +288,22 @@ pub(super) const HEADERS: &str =
     "name=value with commas between, such as \"authorization=Bearer abc\"";
 
 pub(super) fn are_headers(text: &str) -> bool {
-    crate::traces::parse_headers(text).is_some()
+    quokka_platform::traces::parse_headers(text).is_some()
 }
 
 pub(super) const SECRETS: &str =
     "whsec_ and at least 16 random bytes in Base64, or two of these with a space between";
 
 pub(super) fn are_secrets(text: &str) -> bool {
-    crate::calls::Keys::parse(text).is_some()
+    quokka_platform::calls::Keys::parse(text).is_some()
 }
 
 fn is_call_name(name: &str) -> bool {
-    crate::core::CommandName::new(name).is_ok()
+    quokka_core::CommandName::new(name).is_ok()
 }
 
 pub(super) fn is_sink_name(name: &str) -> bool {
-    name != crate::view::definition::DATABASE
+    name != quokka_views::definition::DATABASE
         && !name.is_empty()
         && name
             .bytes()
@@ -365,7 +365,7 @@ pub(super) fn is_host(text: &str) -> bool {
 }
 
 pub(super) fn is_node_url(text: &str) -> bool {
-    crate::cluster::peer::is_node_url(text)
+    quokka_engine::cluster::peer::is_node_url(text)
 }
 
 /// The client of etcd is built without TLS.

@@ -2,7 +2,7 @@
 
 use super::rules::{HEADERS, are_headers};
 use crate::config::{Secret, Traces};
-use crate::text_file;
+use quokka_platform::text_file;
 
 pub(super) fn finish_traces(traces: &mut Traces, refuse: &mut impl FnMut(&str, &str, String)) {
     let Some(path) = &traces.headers_file else { return };

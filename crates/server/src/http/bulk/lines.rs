@@ -1,15 +1,15 @@
 //! Lines of commands, taken apart.
 
-use crate::access::Access;
-use crate::core::{CommandId, EntityType, Json, Precondition, Version};
 use crate::http::App;
 use crate::http::commands::{self, Target};
 use crate::http::problem::{Code, Problem};
 use crate::http::read_body::without_mark;
 use crate::http::request::IDEMPOTENCY_KEY;
-use crate::partition::{Command, Reference};
 use bytes::{Buf, Bytes};
 use hyper::header::HeaderMap;
+use quokka_core::{CommandId, EntityType, Json, Precondition, Version};
+use quokka_engine::partition::{Command, Reference};
+use quokka_platform::access::Access;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;

@@ -6,7 +6,7 @@
 
 use super::{LINGER, Limits};
 use crate::http::problem;
-use crate::tls::{Acceptor, Shown, Stream};
+use quokka_platform::tls::{Acceptor, Shown, Stream};
 use std::io;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

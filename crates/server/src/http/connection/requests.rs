@@ -2,7 +2,6 @@
 //! answers are given on the way back.
 
 use super::activity::{Activity, InFlight};
-use crate::cluster::peer::ShownByNode;
 use crate::http::body::Body;
 use crate::http::incoming::{Client, ClientCertificate, CommandTurns, IncomingBody};
 use crate::http::problem::Problem;
@@ -10,10 +9,11 @@ use crate::http::rates::Origin;
 use crate::http::request;
 use crate::http::request_id::RequestId;
 use crate::http::unread::{AnswerTo, Outgoing};
-use crate::tls::Shown;
 use hyper::body::Incoming;
 use hyper::header::{CONNECTION, HeaderValue};
 use hyper::{Request, Response, Version};
+use quokka_engine::cluster::peer::ShownByNode;
+use quokka_platform::tls::Shown;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -11,9 +11,9 @@
 
 use super::{Activity, Client, LINGER, Refusal};
 use crate::http::problem::{Code, Problem};
-use crate::tls::Stream;
 use bytes::{Buf, Bytes, BytesMut};
 use hyper::StatusCode;
+use quokka_platform::tls::Stream;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;

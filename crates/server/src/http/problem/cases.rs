@@ -2,13 +2,13 @@
 
 use super::code::RETRY_SOON;
 use super::{Code, Problem};
-use crate::access::Reason;
-use crate::core::batch::{HandlerFaultKind, SchemaError, Trace};
-use crate::core::{Answer, EntityType, Failure, IdError, Json, JsonError, LogIdentity, Version};
-use crate::feed::FeedError;
-use crate::partition::CommandError;
-use crate::store::StoreError;
-use crate::view::sink::SinkError;
+use quokka_core::batch::{HandlerFaultKind, SchemaError, Trace};
+use quokka_core::{Answer, EntityType, Failure, IdError, Json, JsonError, LogIdentity, Version};
+use quokka_engine::feed::FeedError;
+use quokka_engine::partition::CommandError;
+use quokka_platform::access::Reason;
+use quokka_storage::store::StoreError;
+use quokka_views::sink::SinkError;
 use serde::Serialize;
 use std::borrow::Cow;
 use std::time::Duration;

@@ -1,17 +1,17 @@
 //! What operators see of views, and have done to them.
 
 use super::wait::find_view;
-use crate::access::{Access, Area, Right};
-use crate::core::{EntityId, EntityType, Version};
 use crate::http::App;
 use crate::http::body::{self, Body, uncached};
 use crate::http::json;
 use crate::http::problem::Problem;
 use crate::http::reads;
 use crate::http::request;
-use crate::view::Settle;
-use crate::view::status::ViewsStatus;
 use hyper::Response;
+use quokka_core::{EntityId, EntityType, Version};
+use quokka_platform::access::{Access, Area, Right};
+use quokka_views::Settle;
+use quokka_views::status::ViewsStatus;
 use serde::Serialize;
 
 /// The most events that one page of dead letters shows.

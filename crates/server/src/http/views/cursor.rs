@@ -1,10 +1,10 @@
 //! Cursors: where a page ended, for its query only.
 
-use crate::core::LogIdentity;
-use crate::core::token::{open_place, seal_place};
 use crate::http::problem::Problem;
-use crate::view::query::{Field, GroupField, GroupQuery, Ordering};
-use crate::view::value::Value;
+use quokka_core::LogIdentity;
+use quokka_core::token::{open_place, seal_place};
+use quokka_views::query::{Field, GroupField, GroupQuery, Ordering};
+use quokka_views::value::Value;
 
 /// What a page is ordered by, as numbers, and whether the largest comes first: columns by their
 /// places, keys as none, and what is worked out of groups from [`WORKED_OUT`] on.
@@ -56,7 +56,7 @@ pub(super) fn read_cursor(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::view::query::{Figure, Filter, GroupOrdering};
+    use quokka_views::query::{Figure, Filter, GroupOrdering};
 
     #[test]
     fn cursors_belong_to_their_queries() {

@@ -3,16 +3,16 @@
 use super::own::Own;
 use super::page::write_columns;
 use super::wait::{Wait, find_view};
-use crate::access::Access;
-use crate::core::feed_token::TypesCut;
-use crate::core::json::write_string;
 use crate::http::body::{self, Body, uncached};
 use crate::http::problem::{Code, Problem};
 use crate::http::{App, request};
-use crate::view::document::Document;
-use crate::view::sink::{Sink, SinkError};
-use crate::view::{LiveView, change};
 use hyper::Response;
+use quokka_core::feed_token::TypesCut;
+use quokka_core::json::write_string;
+use quokka_platform::access::Access;
+use quokka_views::document::Document;
+use quokka_views::sink::{Sink, SinkError};
+use quokka_views::{LiveView, change};
 use std::sync::Arc;
 
 /// `GET /v1/views/{view}/{key}`.

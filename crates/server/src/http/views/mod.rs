@@ -12,5 +12,5 @@ mod wait;
 pub(super) use admin::{dead_letters, list, rebuild, settle};
 pub(super) use document::document;
 pub(super) use follow::follow;
-pub(crate) use page::page_of;
+pub use page::page_of;
 pub(super) use page::query;

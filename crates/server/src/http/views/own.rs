@@ -4,14 +4,14 @@
 //! the key. Where several roles allow a view to the same caller, the first one counts, with
 //! all the bounds that its list claims yield.
 
-use crate::access::bound::Bound;
-use crate::access::{Access, Reach, Right};
 use crate::http::problem::Problem;
-use crate::view::definition::{Definition, KEY};
-use crate::view::document::Document;
-use crate::view::query::{Field, Test, after_prefix};
-use crate::view::sink::Sink;
-use crate::view::value::{Kind, Value};
+use quokka_platform::access::bound::Bound;
+use quokka_platform::access::{Access, Reach, Right};
+use quokka_views::definition::{Definition, KEY};
+use quokka_views::document::Document;
+use quokka_views::query::{Field, Test, after_prefix};
+use quokka_views::sink::Sink;
+use quokka_views::value::{Kind, Value};
 use std::sync::Arc;
 
 /// What all documents that the caller may see have in common.

@@ -4,20 +4,20 @@ use super::cursor::{cursor, of_documents, of_groups, read_cursor};
 use super::own::Own;
 use super::parameters::Parameters;
 use super::wait::{Wait, find_view};
-use crate::access::Access;
-use crate::core::LogIdentity;
-use crate::core::json::write_string;
 use crate::http::body::{self, Body, uncached};
 use crate::http::problem::{Code, Problem};
 use crate::http::request;
 use crate::http::unread::Outgoing;
 use crate::http::{App, Shared};
-use crate::view::query::{Field, Figure, Filter, Group, GroupQuery, Ordering, Plan, Query};
-use crate::view::sink::{Groups, Sink};
-use crate::view::value::Value;
-use crate::view::{LiveView, Reads};
 use hyper::Response;
 use hyper::http::request::Parts;
+use quokka_core::LogIdentity;
+use quokka_core::json::write_string;
+use quokka_platform::access::Access;
+use quokka_views::query::{Field, Figure, Filter, Group, GroupQuery, Ordering, Plan, Query};
+use quokka_views::sink::{Groups, Sink};
+use quokka_views::value::Value;
+use quokka_views::{LiveView, Reads};
 use std::fmt::Write;
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,7 +37,7 @@ pub async fn query(
 }
 
 /// What a server would answer to a query of a view, or why it would refuse that.
-pub(crate) async fn page_of(
+pub async fn page_of(
     view: Arc<LiveView>,
     log: &LogIdentity,
     query: &str,
@@ -133,7 +133,7 @@ impl Page {
 }
 
 fn plan(view: &LiveView, filter: &Filter, order: &[Ordering]) -> Result<Plan, Problem> {
-    crate::view::query::plan(&view.definition, filter, order).map_err(|reason| {
+    quokka_views::query::plan(&view.definition, filter, order).map_err(|reason| {
         Problem::new(Code::InvalidQuery, reason).with_text("view", view.name.as_str())
     })
 }
@@ -264,7 +264,7 @@ pub(super) fn write_columns<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::view::query::GroupOrdering;
+    use quokka_views::query::GroupOrdering;
 
     #[test]
     fn a_group_shows_what_was_asked_for_and_nothing_else() {

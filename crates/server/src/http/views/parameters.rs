@@ -2,9 +2,9 @@
 
 use crate::http::problem::Problem;
 use crate::http::request;
-use crate::view::definition::{Definition, KEY};
-use crate::view::query::{self, Field, Figure, Filter, GroupField, GroupOrdering, Ordering, Test};
-use crate::view::value::{Kind, Value};
+use quokka_views::definition::{Definition, KEY};
+use quokka_views::query::{self, Field, Figure, Filter, GroupField, GroupOrdering, Ordering, Test};
+use quokka_views::value::{Kind, Value};
 use std::borrow::Cow;
 
 /// What the tokens of logs begin with.

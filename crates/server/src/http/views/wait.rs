@@ -1,11 +1,11 @@
 //! Finds views, and waits until they hold what a reader has seen elsewhere.
 
-use crate::access::{Access, Right};
 use crate::http::problem::{Code, Problem};
 use crate::http::{App, minimum};
-use crate::view::LiveView;
-use crate::view::sink::SinkError;
 use humantime_serde::re::humantime::parse_duration;
+use quokka_platform::access::{Access, Right};
+use quokka_views::LiveView;
+use quokka_views::sink::SinkError;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;

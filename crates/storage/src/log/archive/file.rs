@@ -12,12 +12,12 @@
 //! Members that a program does not know are passed over, so new ones may be added to lines. Not so
 //! in the index, whose form is fixed.
 
-use crate::core::event_json;
-use crate::core::{
+use jiff::Timestamp;
+use quokka_core::event_json;
+use quokka_core::{
     BundleId, BundlePart, CommandId, CommandName, EntityId, Event, EventOutcome, HandlerVersion,
     Json, Needs, Partition, StatePatch, StoredEvent, Version,
 };
-use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
@@ -470,8 +470,8 @@ pub fn read_line(line: &str) -> Option<StoredEvent> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::{EntityType, ShardId};
     use crate::store::conformance::event;
+    use quokka_core::{EntityType, ShardId};
 
     fn partition() -> Partition {
         Partition { entity_type: EntityType::trusted("account"), shard: ShardId(7) }

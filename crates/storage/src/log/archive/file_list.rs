@@ -1,8 +1,8 @@
 //! The list of archived files, as a node knows it.
 
 use super::list::File;
-use crate::core::{EntityType, Partition};
 use crate::store::rules::Rules;
+use quokka_core::{EntityType, Partition};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 

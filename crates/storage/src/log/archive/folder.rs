@@ -181,7 +181,8 @@ impl Folder {
 /// What keeps the proxy of the environment from an object store on this machine. The library has
 /// no switch for that, and leaves the environment alone once it is given a proxy for nothing.
 fn without_proxy(options: &[(String, String)]) -> Vec<(String, String)> {
-    let is_here = |url: &str| Url::parse(url).is_ok_and(|url| crate::proxy::is_loopback(&url));
+    let is_here =
+        |url: &str| Url::parse(url).is_ok_and(|url| quokka_platform::proxy::is_loopback(&url));
     let is_endpoint = |name: &str| matches!(name, "aws_endpoint" | "aws_endpoint_url");
     let endpoint = options.iter().find(|(name, url)| is_endpoint(name) && is_here(url));
     let Some((_, url)) = endpoint else { return Vec::new() };

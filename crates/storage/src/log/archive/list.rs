@@ -1,9 +1,9 @@
 //! The list of archived files, which all nodes share, and which of its editions is in force.
 
 use super::file::Filter;
-use crate::core::{EntityType, Partition, ShardId};
 use crate::store::table::{name, number, text};
 use crate::store::{Cells, Dialect, Sql, SqlStore, StoreError, Whereabouts, restore};
+use quokka_core::{EntityType, Partition, ShardId};
 use sea_query::{Expr, ExprTrait, OnConflict, Order, Query, SelectStatement, Value};
 use std::sync::{Arc, OnceLock};
 

@@ -1,6 +1,6 @@
 //! The archive: old events in files, outside of the database.
 //!
-//! [`crate::archive`] moves events there. The events of a partition are archived in their order and
+//! [`quokka_maintenance::archive`] moves events there. The events of a partition are archived in their order and
 //! without gaps, so up to some id all of them are in files ([`FileList::end`]), and above it all
 //! are in the table. Of those in files, the table keeps what new commands need: the newest event of
 //! each entity, and the ones that its state is put together from. [`Log`](super::Log) reads both as

@@ -5,12 +5,12 @@ use super::file::{Damage, Filter, Index, Key, Versions, read_line};
 use super::file_list::FileList;
 use super::folder::Folder;
 use super::list::{File, List};
-use crate::core::{CommandId, EntityId, Partition, Place, StoredEvent, Version};
-use crate::metrics::ArchiveMetrics;
 use crate::store::{Content, Store, StoreError, rules};
 use arc_swap::ArcSwap;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
+use quokka_core::{CommandId, EntityId, Partition, Place, StoredEvent, Version};
+use quokka_platform::metrics::ArchiveMetrics;
 use std::collections::HashMap;
 use std::sync::Arc;
 use tokio::sync::Mutex;
@@ -409,7 +409,7 @@ impl Archive {
 
     /// Whether archived events of an entity below a version are erased. A file is erased as a
     /// whole, so the first event in each file tells.
-    pub(crate) async fn has_erased_lines(
+    pub async fn has_erased_lines(
         &self,
         known: &FileList,
         partition: &Partition,

@@ -3,11 +3,11 @@
 //! Its [`Log`] has no archive, so what was archived looks like a hole there. Only methods that read
 //! once may be called on it: the others pass barriers, which write, and report damage.
 
-use crate::core::{Head, Partition};
 use crate::log::Log;
-use crate::metrics::ReplicaMetrics;
 use crate::store::{LogNow, StoreError};
 use parking_lot::Mutex;
+use quokka_core::{Head, Partition};
+use quokka_platform::metrics::ReplicaMetrics;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 

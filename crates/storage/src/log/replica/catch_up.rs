@@ -4,8 +4,8 @@
 //! the page's last event, it has all of them, and one look at that event vouches for the page.
 
 use super::admitted::Replica;
-use crate::core::{Head, StoredEvent};
 use crate::log::Sequence;
+use quokka_core::{Head, StoredEvent};
 
 /// Why a replica is not used that has gone another way than the primary.
 pub(super) const DIVERGED: &str = "it holds events that the primary does not have";

@@ -3,9 +3,9 @@
 //! They pass no barrier: a replica has only what the primary has committed.
 
 use super::admitted::Replica;
-use crate::core::{EntityId, EntityKey, EntityType, Partition, StoredEvent, Version};
 use crate::log::{Found, History, Log, Order, When};
 use crate::store::{Content, Listing, StoreError};
+use quokka_core::{EntityId, EntityKey, EntityType, Partition, StoredEvent, Version};
 use std::sync::Arc;
 
 /// Where the reads of one request go.

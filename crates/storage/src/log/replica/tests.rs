@@ -3,11 +3,11 @@
 use super::admitted::Admitted;
 use super::heartbeat::Beats;
 use super::{Replica, Source, refuse_vitess};
-use crate::core::{EntityKey, StoredEvent};
 use crate::log::{Found, Log, Order, Sequence, When};
 use crate::store::conformance::{event, id, partition};
 use crate::store::memory::MemoryStore;
 use crate::store::{Content, EventStore};
+use quokka_core::{EntityKey, StoredEvent};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, advance};

@@ -5,9 +5,9 @@
 use super::admitted::{Admitted, Replica};
 use super::catch_up::DIVERGED;
 use super::heartbeat::{self, Beats};
-use crate::core::{Head, LogIdentity};
 use crate::log::{Log, ReadStart};
 use crate::store::{self, OpenError, Options, Store, StoreError};
+use quokka_core::{Head, LogIdentity};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;

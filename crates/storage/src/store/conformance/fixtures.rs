@@ -1,10 +1,10 @@
 //! What the tests of the suite begin with.
 
-use crate::core::{
+use crate::store::{AppendError, Content, Options, Store, open};
+use quokka_core::{
     CommandId, CommandName, EntityId, EntityType, Event, EventOutcome, HandlerVersion, Json, Needs,
     Partition, ShardCount, ShardId,
 };
-use crate::store::{AppendError, Content, Options, Store, open};
 use std::sync::Arc;
 use std::time::Duration;
 

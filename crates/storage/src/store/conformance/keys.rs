@@ -2,9 +2,9 @@
 //! and dense-log.
 
 use super::{account, append_at_head, command, event, id, newest, partition, store, versions};
-use crate::core::{Event, Head, Needs};
 use crate::store::AppendError;
 use futures_util::future::join_all;
+use quokka_core::{Event, Head, Needs};
 
 fn name(outcome: &Result<(), AppendError>) -> &'static str {
     match outcome {

@@ -1,9 +1,9 @@
 //! The leader's lease: compare and set.
 
 use super::store;
-use crate::core::{Member, NodeId, Term};
 use crate::store::Lease;
 use futures_util::future::join_all;
+use quokka_core::{Member, NodeId, Term};
 
 fn lease(holder: &str, term: u64, beat: u64) -> Lease {
     let member = Member { id: NodeId::new("node-1").unwrap(), url: "http://ünï:1/'\\".into() };

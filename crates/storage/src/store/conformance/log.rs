@@ -1,8 +1,8 @@
 //! Reading partitions in order: heads, pages, and states as rows hold them.
 
 use super::{account, event, id, newest, partition, store, versions};
-use crate::core::{EntityType, Event, Head, Json, Partition, ShardId, StatePatch};
 use crate::store::{End, KeptState, LogNow, Store};
+use quokka_core::{EntityType, Event, Head, Json, Partition, ShardId, StatePatch};
 
 /// Reads all of a partition in pages.
 async fn all(

@@ -1,9 +1,9 @@
 //! Opening, again and by several processes at once.
 
 use super::{account, event, options, partition, store};
-use crate::core::ShardCount;
 use crate::store::{OpenError, Options, open};
 use futures_util::future::{join_all, try_join_all};
+use quokka_core::ShardCount;
 
 /// Four nodes start on an empty database: all succeed, on one log, and it is the same log later.
 pub async fn opening_twice_at_once_gives_one_log(url: &str) {

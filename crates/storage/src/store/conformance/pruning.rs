@@ -1,9 +1,9 @@
 //! What the archive and erasing do to the rows of events.
 
 use super::{account, event, id, partition, store, versions};
-use crate::core::{Event, Json};
 use crate::store::prune::{Versions, delete, erase, needed};
 use crate::store::restore;
+use quokka_core::{Event, Json};
 use sea_query::{Expr, ExprTrait};
 
 /// The first versions of an entity, with all that a row can hold beside them.

@@ -1,8 +1,8 @@
 //! What each way of reading finds, in which order, and where its bounds are.
 
 use super::{account, command, event, id, partition, store};
-use crate::core::{Event, EventOutcome, Json, Place, StoredEvent};
 use crate::store::{Content, Listing, Store, StoreError};
+use quokka_core::{Event, EventOutcome, Json, Place, StoredEvent};
 
 /// Entities `e0000`, `e0001` … with two versions each.
 async fn many(store: &dyn Store, count: u64) {

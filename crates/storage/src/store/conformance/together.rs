@@ -1,9 +1,9 @@
 //! Appends of several partitions and entity types: all or none.
 
 use super::{account, event, id, store};
-use crate::core::{EntityKey, EntityType, Event, Guards, Json, Partition, ShardId, Unchanged};
 use crate::store::{AppendError, Store};
 use futures_util::future::join_all;
+use quokka_core::{EntityKey, EntityType, Event, Guards, Json, Partition, ShardId, Unchanged};
 
 fn transfer() -> EntityType {
     EntityType::new("transfer").unwrap()

@@ -1,9 +1,9 @@
 //! What is written is read back, whole or not at all.
 
 use super::{account, append_at_head, event, id, newest, options, partition, store, versions};
-use crate::core::{BundleId, BundlePart, EntityType, EventOutcome, Json, Partition, ShardId};
 use crate::store::{AppendError, open};
 use futures_util::FutureExt;
+use quokka_core::{BundleId, BundlePart, EntityType, EventOutcome, Json, Partition, ShardId};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 fn now() -> i64 {
@@ -107,7 +107,7 @@ pub async fn more_than_one_statement_may_hold_is_refused(url: &str) {
     assert!(matches!(store.append(&partition(7), &over).await, Err(AppendError::TooLarge)));
     assert_eq!(store.head(&partition(7)).await.unwrap(), 0);
     let full = filled(max);
-    assert!(full.iter().map(crate::core::Event::weight).sum::<usize>() > max - 64);
+    assert!(full.iter().map(quokka_core::Event::weight).sum::<usize>() > max - 64);
     store.append(&partition(7), &full).await.unwrap();
     assert_eq!(store.head(&partition(7)).await.unwrap(), 8);
 }

@@ -1,10 +1,10 @@
 //! The rows of the store in memory.
 
-use crate::core::tasks::{Effects, PendingTasks};
-use crate::core::{
+use crate::store::{AppendError, Lease};
+use quokka_core::tasks::{Effects, PendingTasks};
+use quokka_core::{
     CommandId, EntityId, EntityType, Event, Head, Needs, Partition, StoredEvent, Version,
 };
-use crate::store::{AppendError, Lease};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::RangeInclusive;
 
@@ -161,7 +161,7 @@ impl Tables {
 
 /// Microseconds since 1970.
 pub(super) fn now() -> i64 {
-    crate::clock::now_micros()
+    quokka_platform::clock::now_micros()
 }
 
 /// The first events, up to the one that reaches `bytes_max`.

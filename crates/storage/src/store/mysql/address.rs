@@ -4,8 +4,8 @@
 //! password.
 
 use crate::store::error::OpenError;
-use crate::tls;
 use mysql_async::{ClientIdentity, Conn, DriverError, Error, Opts, OptsBuilder, SslOpts, UrlError};
+use quokka_platform::tls;
 use rustls::RootCertStore;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};

@@ -10,16 +10,16 @@ use super::failures::{append_error, append_error_by, read_error};
 use super::pool::{Failure, LockWait, Pool};
 use super::statement::{self, Edition, Rows, Statement};
 use super::{guards, tasks};
-use crate::core::tasks::Effects;
-use crate::core::{EntityType, Event, Guards, LogIdentity, Partition};
 use crate::store::error::{
     AppendError, mysql_call_error, mysql_is_denied, mysql_is_read_only, mysql_is_unknown_procedure,
     mysql_setup_text,
 };
+use quokka_core::tasks::Effects;
+use quokka_core::{EntityType, Event, Guards, LogIdentity, Partition};
 use std::collections::BTreeMap;
 use tokio::sync::OnceCell;
 
-const PROCEDURE: &str = include_str!("../../../schema/mysql/quokka_append_all.sql");
+const PROCEDURE: &str = include_str!("../../../assets/schema/mysql/quokka_append_all.sql");
 
 /// Finds a procedure that an earlier version, or somebody by hand, has made under a mode in which
 /// texts end elsewhere, or are changed: it would run what callers send as SQL.

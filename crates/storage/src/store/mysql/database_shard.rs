@@ -5,7 +5,7 @@
 //! right rows or, after a split, nobody: an old list of shards costs time and puts no row in a wrong
 //! place.
 
-use crate::core::ShardId;
+use quokka_core::ShardId;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct DatabaseShard {

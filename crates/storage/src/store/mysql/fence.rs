@@ -4,8 +4,8 @@ use super::failures::setup_error;
 use super::pool::{Failure, Patience, Pool};
 use super::rows::Cells;
 use super::statement;
-use crate::core::EntityType;
 use crate::store::error::{StoreError, mysql_is_denied};
+use quokka_core::EntityType;
 use std::time::Duration;
 
 /// How long the change waits for a dump that reads the table: commands queue behind it meanwhile.

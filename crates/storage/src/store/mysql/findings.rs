@@ -3,8 +3,8 @@
 use super::pool::Pool;
 use super::privileges;
 use super::rows::Cells;
-use crate::clock::now_micros;
 use crate::store::Findings;
+use quokka_platform::clock::now_micros;
 
 pub(super) async fn findings(pool: &Pool) -> Findings {
     let lacking = privileges::lacking(pool).await;

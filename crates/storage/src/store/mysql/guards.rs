@@ -5,11 +5,11 @@
 //! No reader ever sees the row.
 
 use super::statement::{self, Rows, Statement};
-use crate::core::{
+use crate::store::{Dialect, unique};
+use quokka_core::{
     CommandId, CommandName, EntityId, EntityType, Event, EventOutcome, Guards, HandlerVersion,
     Json, Needs, Partition, ShardId, Unchanged,
 };
-use crate::store::{Dialect, unique};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 

@@ -5,11 +5,11 @@ use super::pool::Failure;
 use super::rows::Cells;
 use super::statement;
 use super::store::MysqlStore;
-use crate::core::Term;
 use crate::store::error::{StoreError, mysql_is_duplicate_key};
 use crate::store::lease::{read_member, write_member};
 use crate::store::{Lease, LeaseStore};
 use async_trait::async_trait;
+use quokka_core::Term;
 
 #[async_trait]
 impl LeaseStore for MysqlStore {

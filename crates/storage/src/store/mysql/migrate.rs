@@ -7,8 +7,8 @@ use super::failures::{read_error, setup_error};
 use super::pool::{Failure, Patience, Pool};
 use super::rows::Cells;
 use super::statement;
-use crate::core::EntityType;
 use crate::store::error::{StoreError, mysql_is_interrupted};
+use quokka_core::EntityType;
 use std::time::Duration;
 
 /// How long a try holds others up.

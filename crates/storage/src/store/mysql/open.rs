@@ -10,19 +10,19 @@ use super::pool::{Failure, NotConnected, Pool};
 use super::rows::Cells;
 use super::statement::{self, Statement};
 use super::{findings, privileges};
-use crate::core::LogIdentity;
 use crate::store::Options;
 use crate::store::error::{
     OpenError, StoreError, mysql_is_denied, mysql_is_duplicate_key, mysql_setup_text,
 };
 use crate::store::format::{self, OLDEST_SCHEMA};
 use mysql_async::Row;
+use quokka_core::LogIdentity;
 
-const META: &str = include_str!("../../../schema/mysql/quokka_meta.sql");
-const BARRIER: &str = include_str!("../../../schema/mysql/quokka_barrier.sql");
-const LEASE: &str = include_str!("../../../schema/mysql/quokka_lease.sql");
-const LOG: &str = include_str!("../../../schema/mysql/quokka_log.sql");
-const ARCHIVE_FILES: &str = include_str!("../../../schema/mysql/quokka_archive_files.sql");
+const META: &str = include_str!("../../../assets/schema/mysql/quokka_meta.sql");
+const BARRIER: &str = include_str!("../../../assets/schema/mysql/quokka_barrier.sql");
+const LEASE: &str = include_str!("../../../assets/schema/mysql/quokka_lease.sql");
+const LOG: &str = include_str!("../../../assets/schema/mysql/quokka_log.sql");
+const ARCHIVE_FILES: &str = include_str!("../../../assets/schema/mysql/quokka_archive_files.sql");
 
 /// Whether opening may make and change tables.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -16,10 +16,10 @@ use super::failures::append_error_by;
 use super::pool::{Failure, LockWait, Pool};
 use super::statement::{self, Edition, Statement};
 use super::{guards, tasks};
-use crate::core::tasks::Effects;
-use crate::core::{Event, Guards, LogIdentity, Partition, ShardCount, Unchanged};
 use crate::store::error::AppendError;
 use crate::store::vitess_error::{commit_error, insert_error, transaction_error};
+use quokka_core::tasks::Effects;
+use quokka_core::{Event, Guards, LogIdentity, Partition, ShardCount, Unchanged};
 
 /// Appends an INSERT to the shard of the pool. Its guards are about no other entities than its own,
 /// and the statements for its tasks about none of another shard.

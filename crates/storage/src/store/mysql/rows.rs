@@ -1,13 +1,13 @@
 //! Rows as the text protocol brings them, read into events.
 
-use crate::core::{
-    BundlePart, CommandId, CommandName, EntityId, Event, EventOutcome, HandlerVersion, Head, Json,
-    Needs, Place, StoredEvent, Version,
-};
 use crate::store::KeptState;
 use crate::store::error::StoreError;
 use bytestring::ByteString;
 use mysql_async::{Row, Value};
+use quokka_core::{
+    BundlePart, CommandId, CommandName, EntityId, Event, EventOutcome, HandlerVersion, Head, Json,
+    Needs, Place, StoredEvent, Version,
+};
 use std::str::FromStr;
 
 /// The cells of a row, taken from left to right.

@@ -9,11 +9,11 @@ mod insert;
 mod text;
 
 use super::server::{INCARNATION, IS_READ_ONLY};
-use crate::core::{CommandId, EntityId, EntityType, Partition, Version};
 use crate::store::{Content, Lease};
 pub(super) use insert::{
     Edition, NOW, Rows, SET_TIME, call_append_all, insert, set_time, transaction,
 };
+use quokka_core::{CommandId, EntityId, EntityType, Partition, Version};
 use std::io::Write;
 use std::ops::RangeInclusive;
 pub(super) use text::{Statement, table, with_values};

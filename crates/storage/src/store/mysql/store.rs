@@ -13,11 +13,6 @@ use super::rows::Cells;
 use super::server::{self, INCARNATION, IS_READ_ONLY, Responder};
 use super::statement;
 use super::statement::{Sight, Statement};
-use crate::core::tasks::Firing;
-use crate::core::{
-    CommandId, EntityId, EntityType, Event, LogIdentity, Partition, Place, ShardCount, ShardId,
-    StoredEvent, Version,
-};
 use crate::store::error::{AppendError, OpenError, StoreError, mysql_is_killed};
 use crate::store::{
     Cells as TextCells, Content, Dialect, EVENT_COLUMNS, End, EventStore, FIRST_READ, Findings,
@@ -25,6 +20,11 @@ use crate::store::{
 };
 use async_trait::async_trait;
 use mysql_async::Row;
+use quokka_core::tasks::Firing;
+use quokka_core::{
+    CommandId, EntityId, EntityType, Event, LogIdentity, Partition, Place, ShardCount, ShardId,
+    StoredEvent, Version,
+};
 use rand::seq::IndexedRandom;
 use std::collections::{HashMap, HashSet};
 use std::ops::RangeInclusive;
@@ -54,7 +54,7 @@ pub fn check_url(url: &str) -> Result<(), OpenError> {
     Address::parse(url).map(|_| ())
 }
 
-const EVENTS: &str = include_str!("../../../schema/mysql/events.sql");
+const EVENTS: &str = include_str!("../../../assets/schema/mysql/events.sql");
 
 /// A store on a MySQL or MariaDB server, or the part of one that is on a database shard of Vitess.
 pub struct MysqlStore {

@@ -3,9 +3,9 @@
 //! about the same task.
 
 use super::statement::Statement;
-use crate::core::EntityId;
-use crate::core::tasks::{Effects, Firing, First, IfIdentical, NewTask, TaskKey};
 use crate::store::tasks::NOW;
+use quokka_core::EntityId;
+use quokka_core::tasks::{Effects, Firing, First, IfIdentical, NewTask, TaskKey};
 use std::collections::BTreeMap;
 
 /// How many tasks one DELETE names: the servers plan longer lists in other ways.

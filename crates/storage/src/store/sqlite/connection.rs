@@ -1,8 +1,8 @@
 //! Connections to the file, and what is in it besides events.
 
-use crate::core::{LogIdentity, ShardCount};
 use crate::store::error::{OpenError, StoreError, sqlite_is_busy, sqlite_read_error};
 use crate::store::format::{self, OLDEST_SCHEMA};
+use quokka_core::{LogIdentity, ShardCount};
 use rusqlite::{Connection, OpenFlags, TransactionBehavior, params};
 use std::fs::OpenOptions;
 use std::io;
@@ -20,14 +20,14 @@ const ADDED: [(&str, &str); 7] = [
     ("shape", "INTEGER"),
     ("tasks", "TEXT"),
 ];
-const META: &str = include_str!("../../../schema/sqlite/quokka_meta.sql");
-const LEASE: &str = include_str!("../../../schema/sqlite/quokka_lease.sql");
+const META: &str = include_str!("../../../assets/schema/sqlite/quokka_meta.sql");
+const LEASE: &str = include_str!("../../../assets/schema/sqlite/quokka_lease.sql");
 const LOG: [&str; 3] = [
-    include_str!("../../../schema/sqlite/quokka_log.sql"),
-    include_str!("../../../schema/sqlite/quokka_archive_files.sql"),
+    include_str!("../../../assets/schema/sqlite/quokka_log.sql"),
+    include_str!("../../../assets/schema/sqlite/quokka_archive_files.sql"),
     "INSERT INTO quokka_log (id, edition, erased, restored) VALUES (1, 0, 0, 0) ON CONFLICT DO NOTHING",
 ];
-const EVENTS: &str = include_str!("../../../schema/sqlite/events.sql");
+const EVENTS: &str = include_str!("../../../assets/schema/sqlite/events.sql");
 /// How long emptying the write-ahead log waits for readers at a time: nobody writes meanwhile.
 const READERS_WAIT: Duration = Duration::from_millis(100);
 

@@ -1,11 +1,11 @@
 //! Queries that several methods make.
 
 use super::rows::integer;
-use crate::core::EntityType;
 use crate::store::Dialect;
 use crate::store::LogNow;
 use crate::store::error::{StoreError, sqlite_read_error};
 use crate::store::table::of_events;
+use quokka_core::EntityType;
 use rusqlite::OptionalExtension;
 use rusqlite::{Connection, Row};
 

@@ -1,11 +1,11 @@
 //! Rows read into events, and the columns that this takes.
 
-use crate::core::{
+use crate::store::KeptState;
+use crate::store::error::{StoreError, sqlite_read_error};
+use quokka_core::{
     BundlePart, CommandId, CommandName, EntityId, Event, EventOutcome, HandlerVersion, Head, Json,
     Needs, Place, StoredEvent, Version,
 };
-use crate::store::KeptState;
-use crate::store::error::{StoreError, sqlite_read_error};
 use rusqlite::Row;
 use rusqlite::types::{FromSql, ValueRef};
 

@@ -9,11 +9,6 @@ use super::rows::{
 };
 use super::writer::{Part, Writer};
 use super::{connection, rows, writer};
-use crate::core::tasks::{Effects, Firing};
-use crate::core::{
-    CommandId, EntityId, EntityType, Event, LogIdentity, Partition, Place, ShardCount, ShardId,
-    StoredEvent, Term, Version,
-};
 use crate::store::error::{AppendError, OpenError, StoreError, sqlite_read_error};
 use crate::store::lease::{read_member, write_member};
 use crate::store::{
@@ -21,6 +16,11 @@ use crate::store::{
     LeaseStore, Listing, LogNow, Options, Sql, SqlStore, Store,
 };
 use async_trait::async_trait;
+use quokka_core::tasks::{Effects, Firing};
+use quokka_core::{
+    CommandId, EntityId, EntityType, Event, LogIdentity, Partition, Place, ShardCount, ShardId,
+    StoredEvent, Term, Version,
+};
 use rusqlite::{Connection, OptionalExtension, params};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};

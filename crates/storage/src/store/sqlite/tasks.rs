@@ -1,6 +1,6 @@
 //! Writes `quokka_tasks` in the transaction of an append.
 
-use crate::core::tasks::{Effects, Firing, IfIdentical, TaskKey};
+use quokka_core::tasks::{Effects, Firing, IfIdentical, TaskKey};
 use rusqlite::{Connection, ToSql};
 
 const IS_THERE: &str = "SELECT 1 FROM quokka_tasks \

@@ -10,14 +10,14 @@ use super::connection::OpenFile;
 use super::queries::table;
 use super::rows::{SELECT_HEAD, head};
 use super::tasks;
-use crate::clock::now_micros;
-use crate::core::tasks::Effects;
-use crate::core::unique::Claims;
-use crate::core::{Event, EventOutcome, Guards, Head, Json, ShardId, Unchanged};
 use crate::store::error::{
     AppendError, OpenError, StoreError, sqlite_append_error, sqlite_commit_error, sqlite_is_full,
 };
 use crate::store::sql::{Bound, Sql, bound};
+use quokka_core::tasks::Effects;
+use quokka_core::unique::Claims;
+use quokka_core::{Event, EventOutcome, Guards, Head, Json, ShardId, Unchanged};
+use quokka_platform::clock::now_micros;
 use rusqlite::types::Value;
 use rusqlite::{Connection, OptionalExtension, params};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -366,7 +366,7 @@ fn integer(number: u64) -> Result<i64, rusqlite::Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::{CommandId, CommandName, EntityId, HandlerVersion};
+    use quokka_core::{CommandId, CommandName, EntityId, HandlerVersion};
 
     fn connection() -> Connection {
         let connection = Connection::open_in_memory().unwrap();

@@ -3,9 +3,9 @@
 
 use super::due::{Due, by};
 use super::row::{IS_TASK, Row, exists, key_values, now, of_entity};
-use crate::core::{EntityKey, Json, ShardId};
 use crate::store::table::text;
 use crate::store::{Dialect, Sql, SqlStore, Store, StoreError, Whereabouts};
+use quokka_core::{EntityKey, Json, ShardId};
 use sea_query::Value;
 use std::collections::BTreeMap;
 

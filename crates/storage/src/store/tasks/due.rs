@@ -2,10 +2,10 @@
 //! with ten million tasks as with ten.
 
 use super::row::{Row, now};
-use crate::core::ShardId;
 use crate::store::scan::Reader;
 use crate::store::table::text;
 use crate::store::{Dialect, Sql, SqlStore, StoreError};
+use quokka_core::ShardId;
 
 /// The most bytes that one look reads from one server.
 const BYTES_MAX: usize = 32 << 20;

@@ -3,12 +3,12 @@
 
 use super::due::{addresses, by};
 use super::row::{IS_TASK, Row, TIMERS, key_values, now, read_key};
-use crate::core::ids::ENTITY_ID_LIMIT;
-use crate::core::tasks::{TaskKey, task_name};
-use crate::core::{EntityId, EntityKey, EntityType};
 use crate::store::scan::Reader;
 use crate::store::table::text;
 use crate::store::{Cells, Dialect, Sql, SqlStore, StoreError, Whereabouts};
+use quokka_core::ids::ENTITY_ID_LIMIT;
+use quokka_core::tasks::{TaskKey, task_name};
+use quokka_core::{EntityId, EntityKey, EntityType};
 use sea_query::Value;
 use serde::{Deserialize, Serialize};
 use std::fmt;

@@ -1,6 +1,6 @@
 //! Timers and calls that are still to be done: `quokka_tasks`.
 //!
-//! Appends write the table with their events ([`crate::core::tasks::Effects`]). What is here reads
+//! Appends write the table with their events ([`quokka_core::tasks::Effects`]). What is here reads
 //! it, and notes tries that were in vain. A row lives with the events of the entity that set it.
 //! Only the clock of the database says what is due.
 
@@ -12,11 +12,11 @@ mod released;
 mod row;
 
 pub use change::{Retry, erase, move_on, remove, retry, retry_stuck, retry_stuck_for, take};
-pub(crate) use change::{begin_attempt, retry_stuck_in};
+pub use change::{begin_attempt, retry_stuck_in};
 pub use due::{Due, addresses, due, first_due};
 pub use listing::{Filter, Page, Place, State, all_addresses, count_stuck, list};
-pub(crate) use moving::{clear, each, put};
+pub use moving::{clear, each, put};
 pub use released::{RAISED_BY_ITSELF, are_calls_held, hold, release};
 pub(super) use row::NOW;
-pub(crate) use row::widen_names;
+pub use row::widen_names;
 pub use row::{Row, TIMERS, are_pending, create, exists, of_entity};

@@ -2,9 +2,9 @@
 
 use super::change::servers;
 use super::row::Row;
-use crate::core::{EntityType, ShardId};
 use crate::store::table::{self, IfExists, number, text};
 use crate::store::{Dialect, Sql, SqlStore, Store, StoreError, Whereabouts};
+use quokka_core::{EntityType, ShardId};
 use sea_query::Value;
 use std::collections::BTreeMap;
 

@@ -6,8 +6,8 @@ use crate::store::table::{self, IfExists, number};
 use crate::store::{Sql, SqlStore, StoreError};
 
 const TABLE: &str = "quokka_tasks_released";
-const ON_SERVERS: &str = include_str!("../../../schema/mysql/quokka_tasks_released.sql");
-const ON_SQLITE: &str = include_str!("../../../schema/sqlite/quokka_tasks_released.sql");
+const ON_SERVERS: &str = include_str!("../../../assets/schema/mysql/quokka_tasks_released.sql");
+const ON_SQLITE: &str = include_str!("../../../assets/schema/sqlite/quokka_tasks_released.sql");
 
 /// quokka itself raises `quokka_log.restored` by multiples of this, and operators by 1. So the
 /// remainder counts the backups that were restored.

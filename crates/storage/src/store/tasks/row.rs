@@ -1,19 +1,19 @@
 //! The table, and its rows as they are read.
 
 use super::released;
-use crate::core::tasks::{Cause, Firing, NewTask, TASK_NAME_MAX, TaskKey, Wanted};
-use crate::core::{CommandName, EntityId, EntityKey, EntityType, Json, Version};
 use crate::store::scan::Reader;
 use crate::store::table::{self, text};
 use crate::store::{Cells, Dialect, Sql, SqlStore, StoreError, Whereabouts};
+use quokka_core::tasks::{Cause, Firing, NewTask, TASK_NAME_MAX, TaskKey, Wanted};
+use quokka_core::{CommandName, EntityId, EntityKey, EntityType, Json, Version};
 use sea_query::Value;
 use std::collections::HashSet;
 
 const TABLE: &str = "quokka_tasks";
-const ON_SERVERS: &str = include_str!("../../../schema/mysql/quokka_tasks.sql");
+const ON_SERVERS: &str = include_str!("../../../assets/schema/mysql/quokka_tasks.sql");
 const ON_SQLITE: [&str; 2] = [
-    include_str!("../../../schema/sqlite/quokka_tasks.sql"),
-    include_str!("../../../schema/sqlite/quokka_tasks_due.sql"),
+    include_str!("../../../assets/schema/sqlite/quokka_tasks.sql"),
+    include_str!("../../../assets/schema/sqlite/quokka_tasks_due.sql"),
 ];
 /// How many tasks one statement names.
 const NAMED_MAX: usize = 200;
@@ -135,7 +135,7 @@ pub(super) fn key_values(TaskKey { entity, name }: &TaskKey) -> Vec<Value> {
 /// The clock of the database, as a part of a statement. That of SQLite is the one of this process.
 pub(super) fn now(dialect: Dialect) -> String {
     match dialect {
-        Dialect::Sqlite => (crate::clock::now_micros() / 1000).to_string(),
+        Dialect::Sqlite => (quokka_platform::clock::now_micros() / 1000).to_string(),
         Dialect::MySql | Dialect::MariaDb => NOW.into(),
     }
 }
@@ -148,7 +148,7 @@ pub async fn create(store: &dyn SqlStore) -> Result<(), StoreError> {
 
 /// Widens the column `name`, which had 48 characters before 0.9.0. This rewrites no rows, and
 /// earlier versions work with the wider column.
-pub(crate) async fn widen_names(store: &dyn SqlStore) -> Result<(), StoreError> {
+pub async fn widen_names(store: &dyn SqlStore) -> Result<(), StoreError> {
     if store.dialect() == Dialect::Sqlite {
         return Ok(());
     }

@@ -1,10 +1,10 @@
 //! Values at the limits of what servers take: an answer is right or refused, and nothing stops.
 
 use super::{Make, applied, definition, filter, keys, question, read, set, text};
-use crate::view::definition::Definition;
-use crate::view::query::{Figure, GroupQuery, Query, Test, plan};
-use crate::view::sink::{Sink, SinkError, apply};
-use crate::view::value::Value;
+use crate::definition::Definition;
+use crate::query::{Figure, GroupQuery, Query, Test, plan};
+use crate::sink::{Sink, SinkError, apply};
+use crate::value::Value;
 use std::sync::Arc;
 
 fn json_of(bytes: usize) -> Value {

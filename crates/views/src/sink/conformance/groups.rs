@@ -1,12 +1,10 @@
 //! What sinks promise of groups of documents, and of their figures.
 
 use super::{Make, applied, definition, filter, keys, question, set, text, things};
-use crate::view::document::Sourced;
-use crate::view::query::{
-    Figure, Filter, Group, GroupField, GroupOrdering, GroupQuery, Index, Test,
-};
-use crate::view::sink::Groups;
-use crate::view::value::Value;
+use crate::document::Sourced;
+use crate::query::{Figure, Filter, Group, GroupField, GroupOrdering, GroupQuery, Index, Test};
+use crate::sink::Groups;
+use crate::value::Value;
 
 /// Sums of whole numbers have as many digits as they need; not every server can do that.
 pub async fn sums_do_not_overflow(make: Make) {

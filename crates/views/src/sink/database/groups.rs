@@ -2,11 +2,11 @@
 
 use super::place::{self, Passed, beyond};
 use super::{Database, read_cell};
-use crate::store::table::name;
-use crate::store::{Cells, Dialect};
-use crate::view::query::{Field, Figure, Group, GroupField, GroupOrdering, GroupQuery};
-use crate::view::sink::{Groups, SinkError};
-use crate::view::value::{Kind, Value};
+use crate::query::{Field, Figure, Group, GroupField, GroupOrdering, GroupQuery};
+use crate::sink::{Groups, SinkError};
+use crate::value::{Kind, Value};
+use quokka_storage::store::table::name;
+use quokka_storage::store::{Cells, Dialect};
 use sea_query::{Expr, ExprTrait, Func, Order, Query as Statement, SelectStatement};
 
 impl Database {

@@ -1,7 +1,7 @@
 //! Places in an order, after which a page begins.
 
 use super::sql;
-use crate::view::value::Value;
+use crate::value::Value;
 use sea_query::{Condition, Expr, ExprTrait};
 
 /// One of the things that rows are ordered by, with what the last row of the page before held there.

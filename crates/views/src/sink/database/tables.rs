@@ -1,11 +1,11 @@
 //! The tables of a generation.
 
 use super::{DELETED, Database, ORIGIN, REVISION, ROW, WORDS};
-use crate::store::table::name;
-use crate::store::{Dialect, Sql};
-use crate::view::change::{INDEXED_MAX, KEY_MAX};
-use crate::view::definition::KEY;
-use crate::view::value::Kind;
+use crate::change::{INDEXED_MAX, KEY_MAX};
+use crate::definition::KEY;
+use crate::value::Kind;
+use quokka_storage::store::table::name;
+use quokka_storage::store::{Dialect, Sql};
 use sea_query::{ColumnDef, DynIden, Table, TableCreateStatement};
 
 /// The type of a column for texts of up to so many characters, or of any length.

@@ -2,12 +2,12 @@
 
 use super::long_texts::{self, COMPARED_MAX};
 use super::{DELETED, EXACT, OFFSETS, ORIGIN, SearchSink, WORDS};
-use crate::core::json::write_string;
-use crate::view::definition::KEY;
-use crate::view::document::{Document, Origin};
-use crate::view::search;
-use crate::view::sink::SinkError;
-use crate::view::value::{Kind, Value};
+use crate::definition::KEY;
+use crate::document::{Document, Origin};
+use crate::search;
+use crate::sink::SinkError;
+use crate::value::{Kind, Value};
+use quokka_core::json::write_string;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value as Json, json};

@@ -4,8 +4,8 @@
 //! beginning, and a hash of all of it. Marks of one column are in the order of the beginnings, so
 //! each comparison with the column has its like among the marks.
 
-use crate::view::query::Test;
-use crate::view::value::Value;
+use crate::query::Test;
+use crate::value::Value;
 use sha2::{Digest, Sha256};
 
 /// The longest text that servers compare.

@@ -1,8 +1,8 @@
 //! Questions in the language of search servers.
 
 use super::{DELETED, EXACT, SearchSink, WORDS, long_texts};
-use crate::view::query::{Field, Filter, Ordering, Test};
-use crate::view::value::{Kind, Value};
+use crate::query::{Field, Filter, Ordering, Test};
+use crate::value::{Kind, Value};
 use serde_json::{Value as Json, json};
 
 /// A value as it is compared.

@@ -1,6 +1,6 @@
 //! Requests to a search server, and what its answers mean.
 
-use crate::view::sink::SinkError;
+use crate::sink::SinkError;
 use reqwest::{Client, Method, StatusCode};
 use serde::Deserialize;
 use serde_json::Value as Json;
@@ -41,7 +41,7 @@ impl Server {
         let mut url = Url::parse(url).map_err(|error| error.to_string())?;
         // Else what is joined to it takes the place of its last part.
         url.set_path(&format!("{}/", url.path().trim_end_matches('/')));
-        let client = crate::proxy::client_for(&url)
+        let client = quokka_platform::proxy::client_for(&url)
             .connect_timeout(CONNECT_MAX)
             .timeout(ANSWER_MAX)
             .build()

@@ -2,7 +2,7 @@
 
 use super::clean::{self, Kind};
 use super::rewrite::{Form, Origin, Parsed, parse};
-use crate::handler::js::language::sources::resolve;
+use crate::js::language::sources::resolve;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The functions of a module and all that it imports.

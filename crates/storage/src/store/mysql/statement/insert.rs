@@ -1,10 +1,10 @@
 //! The statements that append events.
 
 use super::text::{Statement, table};
-use crate::core::{
+use crate::store::mysql::database_shard::DatabaseShard;
+use quokka_core::{
     EntityId, EntityType, Event, EventOutcome, Head, Json, Partition, Version, erased_id,
 };
-use crate::store::mysql::database_shard::DatabaseShard;
 
 /// About what the look at an event before an append takes, besides names that callers choose.
 const LOOK_LEN: usize = 400;

@@ -1,8 +1,8 @@
 //! The text of a statement, and how values get into it.
 
-use crate::core::EntityType;
 use crate::store::sql::{Bound, bound};
 use crate::store::{Sql, StoreError};
+use quokka_core::EntityType;
 
 /// A statement being written.
 #[derive(Clone)]

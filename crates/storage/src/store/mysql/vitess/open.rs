@@ -10,7 +10,7 @@ use crate::store::mysql::open::{self, Changes};
 use crate::store::mysql::pool::Pool;
 use futures_util::future::try_join_all;
 
-const EDITIONS: &str = include_str!("../../../../schema/mysql/quokka_editions.sql");
+const EDITIONS: &str = include_str!("../../../../assets/schema/mysql/quokka_editions.sql");
 
 /// Connections to the database shard that has the tables beside the log.
 pub(in crate::store::mysql) async fn first_shard(gateway: &Pool) -> Result<Pool, OpenError> {

@@ -1,12 +1,12 @@
 //! Which database shards there are, as vtgate says. That changes while commands run.
 
-use crate::core::{EntityId, LogIdentity, ShardCount, ShardId};
 use crate::store::error::StoreError;
 use crate::store::mysql::database_shard::DatabaseShard;
 use crate::store::mysql::failures::setup_error;
 use crate::store::mysql::pool::Pool;
 use crate::store::mysql::rows::Cells;
 use crate::store::mysql::store::MysqlStore;
+use quokka_core::{EntityId, LogIdentity, ShardCount, ShardId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

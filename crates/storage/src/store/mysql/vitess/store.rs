@@ -3,11 +3,6 @@
 
 use super::shards::{Layout, Shards, grouped};
 use super::{editions, vindexes};
-use crate::core::tasks::Firing;
-use crate::core::{
-    CommandId, EntityId, EntityType, Event, LogIdentity, Partition, Place, ShardCount, ShardId,
-    StoredEvent, Version,
-};
 use crate::store::error::{AppendError, StoreError};
 use crate::store::mysql::append_all::archive_of;
 use crate::store::mysql::over_shards;
@@ -17,6 +12,11 @@ use async_trait::async_trait;
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
+use quokka_core::tasks::Firing;
+use quokka_core::{
+    CommandId, EntityId, EntityType, Event, LogIdentity, Partition, Place, ShardCount, ShardId,
+    StoredEvent, Version,
+};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use tokio_util::task::AbortOnDropHandle;

@@ -4,7 +4,6 @@
 use super::shards::Layout;
 use super::store::VitessStore;
 use super::{editions, vindexes};
-use crate::core::EntityType;
 use crate::store::error::{OpenError, StoreError};
 use crate::store::mysql::open;
 use crate::store::{
@@ -13,6 +12,7 @@ use crate::store::{
 };
 use async_trait::async_trait;
 use futures_util::future::try_join_all;
+use quokka_core::EntityType;
 use std::sync::Arc;
 
 /// A tablet refuses to change more than 10,000 rows by a statement that has no limit of its own.

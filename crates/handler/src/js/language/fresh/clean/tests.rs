@@ -1,13 +1,13 @@
 //! Small modules, each of which defines `hit`, and whether they may keep something.
 
 use super::{Kind, check};
-use crate::core::{CommandId, CommandName, EntityId, EntityType, LogIdentity};
-use crate::handler::RandomKey;
-use crate::handler::js::language::context::LoadContext;
-use crate::handler::js::language::module::Module;
-use crate::handler::js::language::sources::Sources;
-use crate::handler::js::process::protocol::Load;
-use crate::handler::js::process::watch::Shared;
+use crate::RandomKey;
+use crate::js::language::context::LoadContext;
+use crate::js::language::module::Module;
+use crate::js::language::sources::Sources;
+use crate::js::process::protocol::Load;
+use crate::js::process::watch::Shared;
+use quokka_core::{CommandId, CommandName, EntityId, EntityType, LogIdentity};
 use rquickjs::{Array, Ctx, Value};
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -420,7 +420,7 @@ fn what_surely_keeps_nothing_is_found() {
 #[test]
 fn most_examples_surely_keep_nothing() {
     for folder in ["bank", "chat", "red_packet", "shop", "tickets"] {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples").join(folder);
+        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples").join(folder);
         let sources = Sources::read(&folder.join("entities")).unwrap();
         for entity_type in &sources.modules {
             let (_, found) = load(entity_type.as_str(), sources.files.clone());

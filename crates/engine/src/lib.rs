@@ -1,0 +1,13 @@
+//! The write path, and the components that send commands to it or follow it.
+//!
+//! - [`partition`] queues, runs and commits commands. It is the only way to append events.
+//! - [`cluster`] routes each command to the node that owns its shard.
+//! - [`tasks`] fires timers and makes outgoing calls.
+//! - [`rules`] activates migrations and unique constraints.
+//! - [`feed`] pages and streams committed events.
+
+pub mod cluster;
+pub mod feed;
+pub mod partition;
+pub mod rules;
+pub mod tasks;

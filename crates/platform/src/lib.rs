@@ -1,0 +1,19 @@
+//! Services that the whole process shares, and that know nothing of the event log.
+//!
+//! - [`access`]: authentication and authorization.
+//! - [`tls`]: certificates, and connections that use them.
+//! - [`calls`]: one attempt of an outgoing HTTP call.
+//! - [`metrics`], [`logging`], [`traces`]: telemetry.
+//! - [`clock`], [`program`], [`proxy`], [`text_file`]: the time, the version of this build, proxy
+//!   settings, and decoding of text files.
+
+pub mod access;
+pub mod calls;
+pub mod clock;
+pub mod logging;
+pub mod metrics;
+pub mod program;
+pub mod proxy;
+pub mod text_file;
+pub mod tls;
+pub mod traces;

@@ -1,0 +1,74 @@
+//! Lets `log.level` name a component as `quokka::store`, whichever crate holds it.
+//!
+//! The target of a log line is the path of its module, such as `quokka_storage::store::mysql`.
+
+/// Each component, and the module that holds it.
+const COMPONENTS: &[(&str, &str)] = &[
+    ("access", "quokka_platform::access"),
+    ("api", "quokka_codegen"),
+    ("archive", "quokka_maintenance::archive"),
+    ("calls", "quokka_platform::calls"),
+    ("cluster", "quokka_engine::cluster"),
+    ("config", "quokka_server::config"),
+    ("erasure", "quokka_maintenance::erasure"),
+    ("feed", "quokka_engine::feed"),
+    ("handler", "quokka_handler"),
+    ("http", "quokka_server::http"),
+    ("log", "quokka_storage::log"),
+    ("logging", "quokka_platform::logging"),
+    ("metrics", "quokka_platform::metrics"),
+    ("partition", "quokka_engine::partition"),
+    ("rules", "quokka_engine::rules"),
+    ("server", "quokka_server::server"),
+    ("store", "quokka_storage::store"),
+    ("tasks", "quokka_engine::tasks"),
+    ("tls", "quokka_platform::tls"),
+    ("traces", "quokka_platform::traces"),
+    ("verify", "quokka_maintenance::verify"),
+    ("view", "quokka_views"),
+];
+
+/// Adds a directive for the module behind each directive that names a component. The original
+/// stays, because some lines have an explicit target such as `quokka::handler::console`.
+pub(super) fn expand(filter: &str) -> String {
+    let mut directives = Vec::new();
+    for directive in filter.split(',') {
+        directives.push(directive.to_owned());
+        let Some(path) = directive.trim_start().strip_prefix("quokka::") else { continue };
+        let (name, rest) = path.split_at(path.find([':', '=', '[']).unwrap_or(path.len()));
+        let module = COMPONENTS.iter().find(|(component, _)| *component == name);
+        directives.extend(module.map(|(_, module)| format!("{module}{rest}")));
+    }
+    directives.join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn directives_of_components_reach_their_modules() {
+        for (filter, added) in [
+            ("info", ""),
+            ("quokka=debug,hyper=off", ""),
+            ("warn,quokka::audit=info", ""),
+            ("info,quokka::store=debug", ",quokka_storage::store=debug"),
+            ("quokka::view::module=off", ",quokka_views::module=off"),
+            ("quokka::log", ",quokka_storage::log"),
+            ("quokka::http[request]=trace", ",quokka_server::http[request]=trace"),
+        ] {
+            assert_eq!(expand(filter), format!("{filter}{added}"));
+        }
+    }
+
+    #[test]
+    fn every_component_is_where_the_table_says() {
+        let crates = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        for (_, module) in COMPONENTS {
+            let path = module.strip_prefix("quokka_").unwrap();
+            let (name, module) = path.split_once("::").unwrap_or((path, "lib"));
+            let path = crates.join(name).join("src").join(module);
+            assert!(path.is_dir() || path.with_extension("rs").is_file(), "{}", path.display());
+        }
+    }
+}

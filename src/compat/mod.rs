@@ -1,0 +1,16 @@
+//! The paths that earlier releases exported, although they are not part of the stable API.
+//!
+//! If you rename or move such an item, restore its old path here, so that the other crates need
+//! no aliases. A module gets a file of its own once it needs more than a plain re-export.
+
+pub mod view;
+
+pub use quokka_codegen as api;
+pub use quokka_core as core;
+pub use quokka_engine::{cluster, feed, partition, rules, tasks};
+pub use quokka_handler as handler;
+pub use quokka_maintenance::{archive, erasure, verify};
+pub use quokka_platform::{access, calls, metrics, program, tls};
+pub use quokka_server::{examples, http};
+pub use quokka_storage::{log, log_conformance, store, store_conformance};
+pub use quokka_views::sink_conformance;

@@ -1,0 +1,3 @@
+//! Former paths of `quokka::view`.
+
+pub use quokka_views::*;
