@@ -13,7 +13,7 @@ async fn idle_memory(place: Place) {
     let client = client();
     assert_eq!(post(&client, &server.base, "account/a/open", "o", "").await.unwrap().status, 200);
     let memory = server.anonymous_memory();
-    assert!(memory < IDLE_MEMORY_MAX, "{memory} bytes");
+    assert!((1_000_000..IDLE_MEMORY_MAX).contains(&memory), "{memory} bytes");
 }
 
 on_each_engine!(bounded_an_idle_server_is_small, idle_memory);

@@ -237,16 +237,28 @@ impl Server {
     /// Bytes of memory that the server and its handler processes hold (the sum of their resident
     /// sets).
     pub fn memory(&self) -> u64 {
-        self.processes().iter().map(|status| field(status, "VmRSS:") * 1024).sum()
+        self.processes().iter().map(|(_, status)| field(status, "VmRSS:") * 1024).sum()
     }
 
-    /// The same without the pages of files.
+    /// The bytes that they have allocated. The mappings of files are left out, including their
+    /// relocated pages, whose size depends on how the binary was built.
     pub fn anonymous_memory(&self) -> u64 {
-        self.processes().iter().map(|status| field(status, "RssAnon:") * 1024).sum()
+        let (mut kib, mut is_file) = (0, false);
+        for (pid, _) in self.processes() {
+            let smaps = std::fs::read_to_string(format!("/proc/{pid}/smaps")).unwrap_or_default();
+            for line in smaps.lines() {
+                if !line.split(' ').next().unwrap().ends_with(':') {
+                    is_file = line.contains(" /");
+                } else if !is_file {
+                    kib += field(line, "Anonymous:");
+                }
+            }
+        }
+        kib * 1024
     }
 
-    /// What the system says of the server and its handler processes.
-    fn processes(&self) -> Vec<String> {
+    /// The pid and the `status` file of the server and of its handler processes.
+    fn processes(&self) -> Vec<(u32, String)> {
         let own = self.pid();
         let mut found = Vec::new();
         for entry in std::fs::read_dir("/proc").unwrap().flatten() {
@@ -258,7 +270,7 @@ impl Server {
                 continue;
             };
             if pid == own || field(&status, "PPid:") == u64::from(own) {
-                found.push(status);
+                found.push((pid, status));
             }
         }
         found

@@ -1,0 +1,112 @@
+# Sourced by tests/run: the stages that use the built binary from outside.
+
+binary=target/debug/quokka
+
+stage_monitoring() {
+  start_quokka "sqlite:$place/quokka.sqlite" --views examples/views
+  tests/deploy "$BASE"
+  tests/openapi "$BASE"
+}
+
+# run_example SCRIPT [ARGUMENT...]
+run_example() {
+  "$@" >"$place/output" 2>&1 || { cat "$place/output" "$place/log" >&2 && fail "$* failed"; }
+  echo "$* works"
+}
+
+# run_examples STORAGE: uses that database, and one whose name ends in _2.
+run_examples() {
+  local script example
+  start_quokka "$1" --views examples/views
+  for script in examples/*/try.sh; do
+    [ -d "${script%/*}/views" ] || run_example "$script"
+  done
+  $binary bench --url "$BASE" --duration 1s --entities 50 --connections 8
+  $binary bench --url "$BASE" --duration 1s --entities 50 --connections 8 --bulk \
+    --view account_by_owner
+  stop_quokka
+  $binary replay --storage "$1"
+  # An example with views of its own gets a server of its own.
+  for script in examples/*/views/../try.sh; do
+    example=${script%/views/*}
+    start_quokka "${1}_2" --entities "$example/entities" --views "$example/views"
+    run_example "$example/try.sh"
+    stop_quokka
+    $binary replay --storage "${1}_2" --entities "$example/entities"
+  done
+}
+
+# The server in Rust, with a view in JavaScript.
+run_rust_example() {
+  local token
+  mkdir "$place/views"
+  echo 'export default { from: ["counter"], columns: { total: "integer" },
+    map: ({ entity_id, state }) => ({ key: entity_id, set: state }) };' >"$place/views/total.js"
+  QUOKKA_STORAGE__URL=sqlite:$place/rust.sqlite QUOKKA_VIEWS__PATH=$place/views \
+    start_server target/debug/examples/rust_handlers
+  token=$(curl -sSf "$BASE/v1/entities/counter/c/add" -H 'Content-Type: application/json' \
+    -d '{"by":2}' | sed 's/.*"token":"\([^"]*\)".*/\1/')
+  curl -sSf "$BASE/v1/views/total/c?min=$token&wait=30s" | grep '"total":2'
+  stop_quokka
+}
+
+stage_examples() {
+  run_rust_example
+  run_examples "sqlite:$place/quokka.sqlite"
+  QUOKKA=$binary run_example examples/bank/try.sh --secure
+  start_database mariadb "${TEST_MARIADB_URL:-}"
+  run_examples "$url/quokka_examples"
+  start_database mysql9 "${TEST_MYSQL_URL:-}"
+  run_examples "$url/quokka_examples"
+}
+
+stage_tutorial() {
+  start_database mysql9 "${TEST_MYSQL_URL:-}"
+  tests/tutorial $binary "$url"
+}
+
+stage_clusters() {
+  export BINARY=$binary
+  [ ${#features[@]} = 0 ] || deploy/local-cluster --once
+  deploy/local-cluster --once --without-etcd
+  [ -z "$has_vitess" ] || deploy/vitess --once
+}
+
+stage_docs() {
+  local page
+  export TEST_BINARY=$binary
+  tests/readme
+  for page in docs/{http,views,archive,developing,testing,types,send,export,timers}.md \
+    examples/tickets/README.md; do
+    tests/readme "$page"
+  done
+  tests/types
+}
+
+stage_console() { tests/console/run $binary; }
+
+stage_clients() {
+  if python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))'; then
+    clients/suite/run --binary $binary
+  else
+    echo "skipped: the suite of the clients, which needs Python 3.11"
+  fi
+}
+
+stage_faults() {
+  if [ -n "${TEST_LONG:-}" ] && tests/tools/mysql8 can-install; then
+    # One scenario restores a backup with MySQL's own client programs.
+    tests/tools/mysql8 install 8.4.2
+    PATH=$PATH:${MYSQL8_HOME:-$HOME/.cache/mysql8}/8.4.2/bin
+  fi
+  tests/faults/run --binary $binary ${TEST_LONG:+--long}
+}
+
+stage_torture() {
+  local torture=(tests/torture/run --binary $binary --patience 20)
+  "${torture[@]}" --engines mariadb --seeds 1 --seed 8 --seconds 10
+  [ -n "${TEST_LONG:-}" ] || return 0
+  "${torture[@]}" --engines sqlite,mariadb,mysql9${has_vitess:+,vitess} --seeds 2 --seconds 30 \
+    --no-plants
+  "${torture[@]}" --engines mariadb,mysql9 --seeds 1 --failovers 3 --no-plants
+}

@@ -1,0 +1,98 @@
+# Sourced by tests/run: the stages that cargo runs.
+
+# Every call selects the whole workspace, so that dependencies are built with one set of features.
+cargo_test() { cargo test --workspace "${features[@]}" --no-fail-fast "$@"; }
+
+stage_format() { cargo fmt --all --check; }
+
+stage_lint() {
+  cargo clippy --workspace --all-targets "${features[@]}" -- -D warnings
+  [ -z "$quick" ] || return 0
+  # What users build: no etcd, and none of the features that only tests enable.
+  cargo check -p quokka
+  python3 -m pip --version >/dev/null 2>&1 || tests/tools/packages pip3:python3-pip
+  tests/lint-python
+  if has cargo-deny; then
+    cargo deny check bans licenses sources
+  else
+    echo "skipped: cargo-deny (cargo install --locked cargo-deny)"
+  fi
+}
+
+stage_build() {
+  local targets=()
+  [ "$(selected ${phases[*]})" != "unit " ] || targets=(--lib --bins --test tidy)
+  cargo_test --no-run "${targets[@]}"
+}
+
+stage_unit() {
+  cargo_test --lib --bins --test tidy
+  [ -n "$quick" ] || cargo_test --doc
+}
+
+# Prints a pattern for the names of tests that are named after an invariant of ARCHITECTURE.md.
+invariant_names() {
+  sed -n '/^## Invariants/,/^## /s/^- \*\*\([a-z-]*\)\*\*:.*/::\1/p' ARCHITECTURE.md |
+    tr - _ | paste -sd '|'
+}
+
+# Prints a pattern for the modules under tests/ that ARCHITECTURE.md lists as guards.
+invariant_modules() {
+  sed -n '/^## Invariants/,/^## /p' ARCHITECTURE.md | grep -o '`tests/[a-z0-9_/.]*`' |
+    sed 's/`//g; s/^tests\//^/; s/\.rs$//; s/\//::/g; s/$/::/' | paste -sd '|'
+}
+
+# Filters the names of the tests in tests/main.rs. A scenario that exists for several engines runs
+# on SQLite and MySQL. It also runs on MariaDB and Vitess with --long, or if it is named after an
+# invariant (except `bounded`, which does not depend on the engine).
+choose_scenarios() {
+  local invariants
+  invariants=$(invariant_names | sed 's/|::bounded//')
+  awk -v quick="$quick" -v long="${TEST_LONG:-}" -v vitess="$has_vitess" -v keep="$invariants" '
+    sub(/: test$/, "") { names[++count] = $0; exists[$0] }
+    END {
+      for (i = 1; i <= count; i++) {
+        name = twin = names[i]
+        repeats = sub(/::(mariadb|on_vitess)$/, "::mysql", twin) && twin in exists
+        if (quick) runs = name ~ /^(store|e2e|documents|view)::(.*::)?sqlite($|::)/ && name !~ /::bounded/
+        else runs = (vitess || name !~ /on_vitess/) && (long || !repeats || name ~ keep)
+        if (runs) print name
+      }
+    }'
+}
+
+stage_scenarios() {
+  local names
+  # These tests spend about half of their time waiting for servers.
+  export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) * 2))}
+  names=$(cargo_test --quiet --test main -- --list --format terse | choose_scenarios)
+  [ -n "$names" ] || fail "found no scenarios"
+  cargo_test --test main -- --color never --exact $names 2>&1 | tee "$place/output" || retry
+}
+
+# Runs up to two failed tests once more, alone. A test that passes then is flaky: the run reports
+# it at the end, and it must be fixed. A test that guards an invariant gets no second attempt,
+# because running alone removes the contention that exposes a race.
+retry() {
+  local failed name
+  failed=$(sed -n 's/^test \(.*\) \.\.\. FAILED$/\1/p' "$place/output")
+  grep -qE "^test result: FAILED.* [12] failed" "$place/output" && [ -n "$failed" ] || return 1
+  ! grep -qE "$(invariant_names)|$(invariant_modules)" <<<"$failed" || return 1
+  for name in $failed; do
+    cargo_test --test main -- --exact "$name" </dev/null || return 1
+    echo "flaky, passed only at the second attempt: $name" >>"$scratch/flaky"
+  done
+}
+
+stage_mysql8() {
+  local version
+  if ! tests/tools/mysql8 can-install; then
+    echo "skipped: MySQL 8.0 and 8.4, which need micromamba"
+    return
+  fi
+  for version in 8.0.33 8.4.2; do
+    tests/tools/mysql8 install "$version" || fail "MySQL $version cannot be installed"
+    tests/tools/mysql8 run "$version" cargo test --workspace "${features[@]}" --test main -- \
+      store::mysql store::servers::mysql:: view::mysql::
+  done
+}
