@@ -500,7 +500,7 @@ fn no_test_is_switched_off() {
 fn documents() -> Vec<PathBuf> {
     let mut documents = vec![PathBuf::from("README.md")];
     documents.extend(
-        ["ARCHITECTURE.md", "SECURITY.md"]
+        ["ARCHITECTURE.md", "CONTRIBUTING.md", "SECURITY.md"]
             .map(PathBuf::from)
             .into_iter()
             .filter(|path| root().join(path).exists()),

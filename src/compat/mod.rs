@@ -2,14 +2,17 @@
 //!
 //! If you rename or move such an item, restore its old path here, so that the other crates need
 //! no aliases. A module gets a file of its own once it needs more than a plain re-export.
+#![allow(missing_docs, reason = "hidden from the documentation")]
 
+pub mod archive;
+pub mod cluster;
 pub mod view;
 
 pub use quokka_codegen as api;
 pub use quokka_core as core;
-pub use quokka_engine::{cluster, feed, partition, rules, tasks};
+pub use quokka_engine::{feed, partition, rules, tasks};
 pub use quokka_handler as handler;
-pub use quokka_maintenance::{archive, erasure, verify};
+pub use quokka_maintenance::{erasure, verify};
 pub use quokka_platform::{access, calls, metrics, program, tls};
 pub use quokka_server::{examples, http};
 pub use quokka_storage::{log, log_conformance, store, store_conformance};

@@ -12,6 +12,7 @@ mod console;
 mod crash;
 mod described;
 mod developing;
+mod embedded;
 mod expansion;
 mod feed;
 mod feed_faults;
