@@ -7,6 +7,7 @@
 
 mod calls;
 mod commands;
+mod names;
 pub mod node;
 mod replica;
 mod requests;
@@ -20,41 +21,12 @@ pub use requests::RequestMetrics;
 pub(crate) use spans::SpanMetrics;
 pub use tasks::{TaskFigures, TaskOutcome, count_failed_task_command};
 
-use metrics::{
-    Counter, Gauge, Histogram, Unit, counter, describe_counter, describe_gauge, describe_histogram,
-    gauge, histogram,
-};
+use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 use metrics_exporter_prometheus::{BuildError, Matcher, PrometheusBuilder, PrometheusHandle};
+use names::*;
 use quokka_core::EntityType;
 use std::collections::BTreeMap;
 use std::time::Duration;
-
-const BATCH_ROWS: &str = "quokka_batch_rows";
-const COMMIT_SECONDS: &str = "quokka_commit_seconds";
-const CONFLICTS_TOTAL: &str = "quokka_conflicts_total";
-const QUEUE_DEPTH: &str = "quokka_queue_depth";
-const OLDEST_APPEND: &str = "quokka_oldest_append_seconds";
-const FEED_FOLLOWERS: &str = "quokka_feed_followers";
-const FEED_EVENTS: &str = "quokka_feed_events_total";
-const FEED_FAULTS: &str = "quokka_feed_faults_total";
-const FEED_MEMORY: &str = "quokka_feed_memory_bytes";
-const VIEW_LAG_EVENTS: &str = "quokka_view_lag_events";
-const VIEW_LAG_SECONDS: &str = "quokka_view_lag_seconds";
-const VIEW_DEAD_LETTERS: &str = "quokka_view_dead_letters";
-const ARCHIVE_EVENTS: &str = "quokka_archive_events_total";
-const ARCHIVE_BYTES: &str = "quokka_archive_bytes_total";
-const ARCHIVE_FAILURES: &str = "quokka_archive_failures_total";
-const ARCHIVE_HITS: &str = "quokka_archive_cache_hits_total";
-const ARCHIVE_MISSES: &str = "quokka_archive_cache_misses_total";
-const ARCHIVE_OLDEST: &str = "quokka_archive_oldest_seconds";
-const WENT_BACK: &str = "quokka_log_went_back_total";
-const CONNECTIONS: &str = "quokka_http_connections";
-const FORWARDED_TOTAL: &str = "quokka_forwarded_total";
-const FALLBACKS_TOTAL: &str = "quokka_forward_fallbacks_total";
-const SHARDS_OWNED: &str = "quokka_shards_owned";
-const IS_LEADER: &str = "quokka_is_leader";
-const MAP_EPOCH: &str = "quokka_map_epoch";
-const MAP_AGE: &str = "quokka_map_age_seconds";
 
 const SECONDS_BUCKETS: &[f64] =
     &[0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0];
@@ -78,88 +50,9 @@ fn builder() -> Result<PrometheusBuilder, BuildError> {
 }
 
 fn describe() {
-    commands::describe();
-    replica::describe();
-    requests::describe();
+    describe_all();
     node::describe();
-    tasks::describe();
-    describe_histogram!(BATCH_ROWS, "Events written by one statement.");
-    describe_histogram!(
-        COMMIT_SECONDS,
-        Unit::Seconds,
-        "Time that one statement took to become durable."
-    );
-    describe_counter!(
-        CONFLICTS_TOTAL,
-        "Statements that were refused because another writer was first, by reason."
-    );
-    describe_gauge!(QUEUE_DEPTH, "Commands waiting in all queues.");
-    describe_gauge!(
-        OLDEST_APPEND,
-        Unit::Seconds,
-        "Age of the oldest append that has not come back; grows while something else holds locks on its rows."
-    );
-    describe_gauge!(
-        FEED_FOLLOWERS,
-        "Requests for the feed that are being answered or wait for events."
-    );
-    describe_counter!(FEED_EVENTS, "Events that the feed gave out.");
-    describe_counter!(
-        FEED_FAULTS,
-        "Looks at the log that failed, or found what it cannot hold; they are made again."
-    );
-    describe_gauge!(
-        FEED_MEMORY,
-        Unit::Bytes,
-        "What newest events take that are kept for the feed."
-    );
-    describe_gauge!(
-        VIEW_LAG_EVENTS,
-        "Events that a view does not hold yet, by view; on the node that updates it, 0 on others."
-    );
-    describe_gauge!(
-        VIEW_LAG_SECONDS,
-        Unit::Seconds,
-        "About how far a view is behind the log, by view."
-    );
-    describe_gauge!(
-        VIEW_DEAD_LETTERS,
-        "Events that a view could not take, or that wait for one that it could not, by view."
-    );
-    describe_counter!(ARCHIVE_EVENTS, "Events that this node moved to the archive.");
-    describe_counter!(ARCHIVE_BYTES, Unit::Bytes, "What their files take.");
-    describe_counter!(
-        ARCHIVE_FAILURES,
-        "Reads and writes of archived files that failed, or found a damaged one."
-    );
-    describe_counter!(ARCHIVE_HITS, "Reads of parts of archived files that were in memory.");
-    describe_counter!(ARCHIVE_MISSES, "Reads of parts of archived files that were not.");
-    describe_gauge!(
-        ARCHIVE_OLDEST,
-        Unit::Seconds,
-        "Age of the oldest event that is not in the archive, as the last look of this node found it."
-    );
-    describe_counter!(
-        WENT_BACK,
-        "How often this node found that the database lacks events which it had seen: after a failover that lost commits, a power cut, a restore."
-    );
-    describe_gauge!(CONNECTIONS, "Open HTTP connections.");
-    describe_counter!(
-        FORWARDED_TOTAL,
-        "Commands and bundles that the owner of their shard answered for this node."
-    );
-    describe_counter!(
-        FALLBACKS_TOTAL,
-        "Commands and bundles for another node that were handled here, by reason."
-    );
-    describe_gauge!(SHARDS_OWNED, "Shards that this node owns.");
-    describe_gauge!(IS_LEADER, "1 where this node leads the cluster, else 0.");
-    describe_gauge!(MAP_EPOCH, "The number of the shard map that this node follows.");
-    describe_gauge!(
-        MAP_AGE,
-        Unit::Seconds,
-        "Time since a leader last confirmed the shard map, or since the start."
-    );
+    tasks::start_at_zero();
 }
 
 /// The metrics as text, sorted by their names and labels, so that two readings can be compared line

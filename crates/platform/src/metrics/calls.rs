@@ -1,8 +1,7 @@
 //! Tries of calls to the outside.
 
-use metrics::{Counter, counter, describe_counter};
-
-const CALLS_TOTAL: &str = "quokka_calls_total";
+use super::names::CALLS_TOTAL;
+use metrics::{Counter, counter};
 
 fn counter_of(to: &str, status: Option<u16>) -> Counter {
     let status = status.map_or("none".into(), |status| status.to_string());
@@ -16,7 +15,6 @@ pub fn count_call(to: &str, status: Option<u16>) {
 
 /// Has the commonest counters of an address stand at 0.
 pub fn expect_calls(to: &str) {
-    describe_counter!(CALLS_TOTAL, "Tries of calls by this node, by address and status.");
     for status in [Some(200), Some(500), None] {
         counter_of(to, status).increment(0);
     }

@@ -1,15 +1,12 @@
 //! Commands: how many there were, how long they took, and which one was the slowest.
 
-use metrics::{Counter, Histogram, Unit, counter, describe_counter, describe_histogram, histogram};
+use super::names::{COMMAND_DURATION, COMMAND_SECONDS, COMMANDS_TOTAL};
+use metrics::{Counter, Histogram, counter, histogram};
 use parking_lot::Mutex;
 use quokka_core::{CommandName, EntityId, EntityType};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
-
-const COMMANDS_TOTAL: &str = "quokka_commands_total";
-const COMMAND_SECONDS: &str = "quokka_command_seconds";
-const DURATION: &str = "quokka_command_duration_seconds";
 
 /// The label of commands that the handlers do not know.
 const UNKNOWN: &str = "(unknown)";
@@ -17,23 +14,6 @@ const UNKNOWN: &str = "(unknown)";
 const SLOW: Duration = Duration::from_secs(1);
 /// For how long slow commands of a type are gathered for one line of the log.
 const GATHERED_FOR: Duration = Duration::from_secs(5);
-
-pub(super) fn describe() {
-    describe_counter!(
-        COMMANDS_TOTAL,
-        "Commands that were answered, by entity type, command and outcome."
-    );
-    describe_histogram!(
-        COMMAND_SECONDS,
-        Unit::Seconds,
-        "Time from taking a command to its answer."
-    );
-    describe_histogram!(
-        DURATION,
-        Unit::Seconds,
-        "Time from taking a command to its answer, by entity type and command."
-    );
-}
 
 /// What became of a command, as it is counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -113,7 +93,7 @@ impl OfCommand {
             let [of_type, command] = labels.clone();
             counter!(COMMANDS_TOTAL, &[of_type, command, ("outcome", outcome.label().to_owned())])
         });
-        OfCommand { outcomes, seconds: histogram!(DURATION, &labels) }
+        OfCommand { outcomes, seconds: histogram!(COMMAND_DURATION, &labels) }
     }
 }
 

@@ -1,9 +1,8 @@
 //! The node as a whole: its build, its process, its database and its limits.
 
+use super::names::BUILD_INFO;
 use metrics::{describe_gauge, gauge};
 use metrics_process::Collector;
-
-const BUILD_INFO: &str = "quokka_build_info";
 
 /// A gauge that is set seldom, with its name and meaning.
 pub struct Figure(&'static str, &'static str);
@@ -57,7 +56,6 @@ pub(super) fn describe() {
         describe_gauge!(figure.0, figure.1);
         figure.set(0.0);
     }
-    describe_gauge!(BUILD_INFO, "Always 1; the labels say which program this is.");
     Collector::default().describe();
 }
 

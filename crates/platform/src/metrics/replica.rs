@@ -1,16 +1,7 @@
 //! The replica: how far it is behind, and where reads were answered that it could have answered.
 
-use metrics::{Counter, Gauge, Unit, counter, describe_counter, describe_gauge, gauge};
-
-const IN_USE: &str = "quokka_replica_in_use";
-const LAG: &str = "quokka_replica_lag_seconds";
-const READS: &str = "quokka_replica_reads_total";
-
-pub(super) fn describe() {
-    describe_gauge!(IN_USE, "1 while reads may go to the replica.");
-    describe_gauge!(LAG, Unit::Seconds, "Age of the newest heartbeat that the replica has shown.");
-    describe_counter!(READS, "Reads that may go to the replica, by where they were answered.");
-}
+use super::names::{REPLICA_IN_USE, REPLICA_LAG, REPLICA_READS};
+use metrics::{Counter, Gauge, counter, gauge};
 
 /// Of a node that has a replica.
 pub struct ReplicaMetrics {
@@ -32,7 +23,7 @@ pub struct Answered {
 
 impl Answered {
     fn new(kind: &'static str) -> Answered {
-        let by = |from: &'static str| counter!(READS, "kind" => kind, "from" => from);
+        let by = |from: &'static str| counter!(REPLICA_READS, "kind" => kind, "from" => from);
         Answered { by_replica: by("replica"), by_primary: by("primary") }
     }
 
@@ -46,7 +37,7 @@ impl ReplicaMetrics {
     /// Handles to these metrics.
     pub fn new() -> ReplicaMetrics {
         let (pages, reads) = (Answered::new("catch_up"), Answered::new("entities"));
-        ReplicaMetrics { in_use: gauge!(IN_USE), lag: gauge!(LAG), pages, reads }
+        ReplicaMetrics { in_use: gauge!(REPLICA_IN_USE), lag: gauge!(REPLICA_LAG), pages, reads }
     }
 }
 

@@ -1,22 +1,11 @@
 //! HTTP requests, by route and status.
 
-use metrics::{Counter, Histogram, Unit, counter, describe_counter, describe_histogram, histogram};
+use super::names::{REQUEST_SECONDS, REQUESTS_TOTAL};
+use metrics::{Counter, Histogram, counter, histogram};
 use std::time::Duration;
-
-const REQUESTS_TOTAL: &str = "quokka_http_requests_total";
-const REQUEST_SECONDS: &str = "quokka_http_request_seconds";
 
 /// Those that somebody may alert on. Others are shown from their first answer on.
 const STATUSES: [u16; 10] = [200, 400, 401, 403, 404, 422, 429, 500, 503, 504];
-
-pub(super) fn describe() {
-    describe_counter!(REQUESTS_TOTAL, "Requests that were answered, by route and status.");
-    describe_histogram!(
-        REQUEST_SECONDS,
-        Unit::Seconds,
-        "Time from the head of a request to the head of its answer, by route."
-    );
-}
 
 /// Counts requests; make it once.
 #[derive(Debug)]

@@ -1,9 +1,7 @@
 //! Spans of traces: how many reached the collector, and how many did not.
 
-use metrics::{Counter, counter, describe_counter};
-
-const SENT: &str = "quokka_spans_sent_total";
-const DROPPED: &str = "quokka_spans_dropped_total";
+use super::names::{SPANS_DROPPED, SPANS_SENT};
+use metrics::{Counter, counter};
 
 /// Counts what becomes of spans. Shown only where traces are on.
 #[derive(Debug)]
@@ -16,11 +14,9 @@ pub(crate) struct SpanMetrics {
 impl SpanMetrics {
     /// All of them, from 0.
     pub fn new() -> SpanMetrics {
-        describe_counter!(SENT, "Spans that the collector took.");
-        describe_counter!(DROPPED, "Spans that are lost, by reason.");
         let [queue_full, not_taken] =
-            ["queue_full", "not_taken"].map(|reason| counter!(DROPPED, "reason" => reason));
-        SpanMetrics { sent: counter!(SENT), queue_full, not_taken }
+            ["queue_full", "not_taken"].map(|reason| counter!(SPANS_DROPPED, "reason" => reason));
+        SpanMetrics { sent: counter!(SPANS_SENT), queue_full, not_taken }
     }
 
     /// The collector took so many.

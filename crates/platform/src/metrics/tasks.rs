@@ -1,13 +1,8 @@
 //! Timers and calls.
 
-use metrics::{counter, describe_counter, describe_gauge, gauge};
+use super::names::{CALLS_HELD, TASK_COMMANDS_FAILED, TASKS_OVERDUE, TASKS_STUCK, TASKS_TOTAL};
+use metrics::{counter, gauge};
 use std::time::Duration;
-
-const TASKS_TOTAL: &str = "quokka_tasks_total";
-const COMMANDS_FAILED: &str = "quokka_task_commands_failed_total";
-const OVERDUE: &str = "quokka_tasks_overdue_seconds";
-const STUCK: &str = "quokka_tasks_stuck";
-const CALLS_HELD: &str = "quokka_calls_held";
 
 /// How the tasks of the whole database stand.
 #[derive(Debug, Clone, Copy, Default)]
@@ -23,8 +18,8 @@ pub struct TaskFigures {
 impl TaskFigures {
     /// Shows them from now on.
     pub fn show(self) {
-        gauge!(OVERDUE).set(self.overdue.as_secs_f64());
-        gauge!(STUCK).set(self.stuck as f64);
+        gauge!(TASKS_OVERDUE).set(self.overdue.as_secs_f64());
+        gauge!(TASKS_STUCK).set(self.stuck as f64);
         gauge!(CALLS_HELD).set(f64::from(self.are_calls_held));
     }
 }
@@ -64,19 +59,14 @@ impl TaskOutcome {
 
 /// Counts a fired command that failed by a fault of its task or its handler.
 pub fn count_failed_task_command() {
-    counter!(COMMANDS_FAILED).increment(1);
+    counter!(TASK_COMMANDS_FAILED).increment(1);
 }
 
-pub(super) fn describe() {
+pub(super) fn start_at_zero() {
     use TaskOutcome::{Done, Dropped, Failed, Rejected, Stuck};
-    describe_counter!(TASKS_TOTAL, "Tries of timers and calls by this node, by what came of them.");
     for outcome in [Done, Rejected, Dropped, Failed, Stuck] {
         counter!(TASKS_TOTAL, "outcome" => outcome.label()).increment(0);
     }
-    describe_counter!(COMMANDS_FAILED, "Commands of tasks that failed by a fault of the modules.");
-    counter!(COMMANDS_FAILED).increment(0);
-    describe_gauge!(OVERDUE, "For how long the first timer or call of all nodes has been due.");
-    describe_gauge!(STUCK, "Timers and calls of all nodes that are not tried until somebody asks.");
-    describe_gauge!(CALLS_HELD, "1 while calls wait since a backup was restored, else 0.");
+    counter!(TASK_COMMANDS_FAILED).increment(0);
     TaskFigures::default().show();
 }
