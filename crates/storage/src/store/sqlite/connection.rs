@@ -31,6 +31,18 @@ const EVENTS: &str = include_str!("../../../assets/schema/sqlite/events.sql");
 /// How long emptying the write-ahead log waits for readers at a time: nobody writes meanwhile.
 const READERS_WAIT: Duration = Duration::from_millis(100);
 
+impl From<rusqlite::Error> for OpenError {
+    fn from(error: rusqlite::Error) -> OpenError {
+        OpenError::Unavailable(error.to_string())
+    }
+}
+
+impl From<rusqlite::Error> for StoreError {
+    fn from(error: rusqlite::Error) -> StoreError {
+        sqlite_read_error(&error)
+    }
+}
+
 /// The file that a URL names.
 pub(super) fn path_of(url: &str) -> Result<PathBuf, OpenError> {
     let path = url.strip_prefix("sqlite:").unwrap_or(url);
@@ -113,43 +125,35 @@ pub(super) fn prepare(
     shards: ShardCount,
     busy_timeout: Duration,
 ) -> Result<LogIdentity, OpenError> {
-    let unavailable = |error: rusqlite::Error| OpenError::Unavailable(error.to_string());
     make_folder(path).map_err(|error| {
         OpenError::Unavailable(format!("cannot make the folder of the database {path:?}: {error}"))
     })?;
     create(path).map_err(|error| {
         OpenError::Unavailable(format!("cannot make the file of the database {path:?}: {error}"))
     })?;
-    let mut connection = open(path, busy_timeout).map_err(unavailable)?;
-    let mode = write_ahead(&connection, busy_timeout).map_err(unavailable)?;
+    let mut connection = open(path, busy_timeout)?;
+    let mode = write_ahead(&connection, busy_timeout)?;
     if mode != "wal" {
         return Err(OpenError::Unsuitable(format!(
             "the file system allows no write-ahead log (journal mode {mode})"
         )));
     }
-    let transaction = connection
-        .transaction_with_behavior(TransactionBehavior::Immediate)
-        .map_err(unavailable)?;
-    transaction.execute(META, []).map_err(unavailable)?;
-    transaction.execute(LEASE, []).map_err(unavailable)?;
-    create_log(&transaction).map_err(unavailable)?;
+    let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
+    transaction.execute(META, [])?;
+    transaction.execute(LEASE, [])?;
+    create_log(&transaction)?;
     let enter = "INSERT INTO quokka_meta (id, schema_version, shards, log_secret) VALUES (1, ?1, ?2, ?3) ON CONFLICT DO NOTHING";
     let secret: [u8; 32] = rand::random();
-    transaction
-        .execute(enter, params![OLDEST_SCHEMA, shards.get(), secret])
-        .map_err(unavailable)?;
+    transaction.execute(enter, params![OLDEST_SCHEMA, shards.get(), secret])?;
     let (stored, secret) = compare(&transaction, shards)?;
     // Last of the checks: a node that is refused must not shut out those of the earlier version.
-    transaction
-        .execute(
-            "UPDATE quokka_meta SET schema_version = ?1 WHERE schema_version < ?1",
-            [OLDEST_SCHEMA],
-        )
-        .map_err(unavailable)?;
-    let restored: i64 = transaction
-        .query_row("SELECT restored FROM quokka_log WHERE id = 1", [], |row| row.get(0))
-        .map_err(unavailable)?;
-    transaction.commit().map_err(unavailable)?;
+    transaction.execute(
+        "UPDATE quokka_meta SET schema_version = ?1 WHERE schema_version < ?1",
+        [OLDEST_SCHEMA],
+    )?;
+    let read = "SELECT restored FROM quokka_log WHERE id = 1";
+    let restored: i64 = transaction.query_row(read, [], |row| row.get(0))?;
+    transaction.commit()?;
     if stored < OLDEST_SCHEMA {
         format::tell_raised(stored);
     }
@@ -168,23 +172,19 @@ pub(super) fn open_existing(
     shards: ShardCount,
     busy_timeout: Duration,
 ) -> Result<Option<Connection>, OpenError> {
-    let unavailable = |error: rusqlite::Error| OpenError::Unavailable(error.to_string());
     if !path.exists() {
         return Ok(None);
     }
     let connection = Connection::open_with_flags(
         path,
         OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX,
-    )
-    .map_err(unavailable)?;
-    connection.busy_timeout(busy_timeout).map_err(unavailable)?;
-    let has_meta: bool = connection
-        .query_row(
-            "SELECT EXISTS (SELECT 1 FROM sqlite_master WHERE name = 'quokka_meta')",
-            [],
-            |row| row.get(0),
-        )
-        .map_err(unavailable)?;
+    )?;
+    connection.busy_timeout(busy_timeout)?;
+    let has_meta: bool = connection.query_row(
+        "SELECT EXISTS (SELECT 1 FROM sqlite_master WHERE name = 'quokka_meta')",
+        [],
+        |row| row.get(0),
+    )?;
     if has_meta {
         compare(&connection, shards)?;
     }
@@ -206,9 +206,8 @@ pub(super) fn identify(
 /// of the schema, and the secret.
 fn compare(connection: &Connection, shards: ShardCount) -> Result<(u32, [u8; 32]), OpenError> {
     let read = "SELECT schema_version, shards, log_secret FROM quokka_meta WHERE id = 1";
-    let (stored, stored_shards, secret): (u32, u16, [u8; 32]) = connection
-        .query_row(read, [], |row| Ok((row.get(0)?, row.get(1)?, row.get(2)?)))
-        .map_err(|error| OpenError::Unavailable(error.to_string()))?;
+    let (stored, stored_shards, secret): (u32, u16, [u8; 32]) =
+        connection.query_row(read, [], |row| Ok((row.get(0)?, row.get(1)?, row.get(2)?)))?;
     format::admit(stored)?;
     if stored_shards != shards.get() {
         return Err(OpenError::Shards { configured: shards.get(), stored: stored_shards });
@@ -243,11 +242,10 @@ fn write_ahead(connection: &Connection, patience: Duration) -> Result<String, ru
 
 /// Moves the write-ahead log into the file, and cuts it to nothing.
 pub(super) fn empty_journal(connection: &Connection, patience: Duration) -> Result<(), StoreError> {
-    let failed = |error: rusqlite::Error| sqlite_read_error(&error);
-    connection.busy_timeout(READERS_WAIT).map_err(failed)?;
+    connection.busy_timeout(READERS_WAIT)?;
     let is_busy = || connection.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |row| row.get(0));
     let give_up = Instant::now() + patience;
-    while is_busy().map_err(failed)? {
+    while is_busy()? {
         if Instant::now() >= give_up {
             return Err(StoreError::Unavailable("others keep the -wal file in use".into()));
         }
@@ -258,18 +256,15 @@ pub(super) fn empty_journal(connection: &Connection, patience: Duration) -> Resu
 
 /// Makes the table of an entity type; `table` is its quoted name.
 pub(super) fn create_events(connection: &Connection, table: &str) -> Result<(), StoreError> {
-    let failed = |error: rusqlite::Error| sqlite_read_error(&error);
-    connection.execute(&EVENTS.replace("{table}", table), []).map_err(failed)?;
+    connection.execute(&EVENTS.replace("{table}", table), [])?;
     // A table of this name may have been made by another program. Without the three unique keys,
     // none of quokka's guarantees would hold.
     let keys = "SELECT (SELECT group_concat(name) FROM (SELECT name FROM pragma_index_info(list.name) ORDER BY seqno)) \
         FROM pragma_index_list(?1) AS list WHERE list.\"unique\" AND NOT list.partial";
-    let mut statement = connection.prepare(keys).map_err(failed)?;
-    let found: Vec<String> = statement
-        .query_map([table.trim_matches('"')], |row| row.get(0))
-        .map_err(failed)?
-        .collect::<Result<_, _>>()
-        .map_err(failed)?;
+    let name = table.trim_matches('"');
+    let mut statement = connection.prepare(keys)?;
+    let found: Vec<String> =
+        statement.query_map([name], |row| row.get(0))?.collect::<Result<_, _>>()?;
     for key in ["shard,event_id", "entity_id,version", "entity_id,command_id"] {
         if !found.iter().any(|columns| columns == key) {
             return Err(StoreError::Corrupt(format!("table {table} has no unique key ({key})")));
@@ -277,24 +272,18 @@ pub(super) fn create_events(connection: &Connection, table: &str) -> Result<(), 
     }
     for (column, kind) in ADDED {
         let sql = "SELECT COUNT(*) FROM pragma_table_info(?1) WHERE name = ?2";
-        let is_there = || {
-            connection
-                .query_row(sql, [table.trim_matches('"'), column], |row| {
-                    Ok(row.get::<_, i64>(0)? > 0)
-                })
-                .map_err(failed)
-        };
+        let is_there =
+            || connection.query_row(sql, [name, column], |row| Ok(row.get::<_, i64>(0)? > 0));
         if is_there()? {
             continue;
         }
-        let added = connection
-            .execute(&format!("ALTER TABLE {table} ADD COLUMN {column} {kind} NULL"), [])
-            .map_err(failed);
+        let added =
+            connection.execute(&format!("ALTER TABLE {table} ADD COLUMN {column} {kind} NULL"), []);
         // Another process may have been faster.
         if !is_there()? {
             added?;
         }
-        tracing::info!(table = table.trim_matches('"'), column, "the table was brought up to date");
+        tracing::info!(table = name, column, "the table was brought up to date");
     }
     Ok(())
 }

@@ -1,13 +1,11 @@
 //! Queries that several methods make.
 
 use super::rows::integer;
-use crate::store::Dialect;
-use crate::store::LogNow;
-use crate::store::error::{StoreError, sqlite_read_error};
+use crate::store::error::StoreError;
 use crate::store::table::of_events;
+use crate::store::{Dialect, LogNow};
 use quokka_core::EntityType;
-use rusqlite::OptionalExtension;
-use rusqlite::{Connection, Row};
+use rusqlite::{Connection, OptionalExtension, Row};
 
 /// The quoted name of an entity type's table. SQLite keeps names that start with `sqlite_` to
 /// itself; those get an underscore in front, with which no entity type starts.
@@ -40,10 +38,8 @@ pub(super) fn one<T>(
     parameters: impl rusqlite::Params,
     read: fn(&Row) -> Result<T, StoreError>,
 ) -> Result<Option<T>, StoreError> {
-    let mut statement =
-        connection.prepare_cached(sql).map_err(|error| sqlite_read_error(&error))?;
-    let found = statement.query_row(parameters, |row| Ok(read(row))).optional();
-    found.map_err(|error| sqlite_read_error(&error))?.transpose()
+    let mut statement = connection.prepare_cached(sql)?;
+    statement.query_row(parameters, |row| Ok(read(row))).optional()?.transpose()
 }
 
 /// Reads rows up to the one that reaches `bytes_max`.
@@ -55,12 +51,11 @@ pub(super) fn many<T>(
     read: fn(&Row) -> Result<T, StoreError>,
     weight: fn(&T) -> usize,
 ) -> Result<Vec<T>, StoreError> {
-    let mut statement =
-        connection.prepare_cached(sql).map_err(|error| sqlite_read_error(&error))?;
-    let mut rows = statement.query(parameters).map_err(|error| sqlite_read_error(&error))?;
+    let mut statement = connection.prepare_cached(sql)?;
+    let mut rows = statement.query(parameters)?;
     let (mut found, mut bytes) = (Vec::new(), 0);
     while bytes < bytes_max {
-        let Some(row) = rows.next().map_err(|error| sqlite_read_error(&error))? else { break };
+        let Some(row) = rows.next()? else { break };
         let one = read(row)?;
         bytes += weight(&one);
         found.push(one);
@@ -80,11 +75,9 @@ pub(super) fn check_within(
 /// What all nodes have to know of the log.
 pub(super) fn log_now(connection: &Connection) -> Result<LogNow, StoreError> {
     let mut statement = connection
-        .prepare_cached("SELECT erased, restored, edition FROM quokka_log WHERE id = 1")
-        .map_err(|error| sqlite_read_error(&error))?;
+        .prepare_cached("SELECT erased, restored, edition FROM quokka_log WHERE id = 1")?;
     let numbers = statement.query_row([], |row| Ok((row.get(0)?, row.get(1)?, row.get(2)?)));
-    let (erased, restored, edition): (i64, i64, i64) =
-        numbers.map_err(|error| sqlite_read_error(&error))?;
+    let (erased, restored, edition): (i64, i64, i64) = numbers?;
     Ok(LogNow {
         erased: integer(erased, "erased")?,
         restored: integer(restored, "restored")?,

@@ -1,7 +1,7 @@
 //! Connections that read, on threads where they may block.
 
 use super::connection::OpenFile;
-use crate::store::error::{StoreError, sqlite_read_error};
+use crate::store::error::StoreError;
 use parking_lot::Mutex;
 use rusqlite::{Connection, InterruptHandle};
 use std::path::PathBuf;
@@ -62,8 +62,7 @@ impl Readers {
                     if taken.is_some() {
                         files_changed.fetch_add(1, Ordering::Release);
                     }
-                    OpenFile::open(&path, busy_timeout)
-                        .map_err(|error| sqlite_read_error(&error))?
+                    OpenFile::open(&path, busy_timeout)?
                 }
             };
             *interrupted.lock() = Some(file.connection.get_interrupt_handle());

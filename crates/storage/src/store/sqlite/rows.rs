@@ -1,7 +1,7 @@
 //! Rows read into events, and the columns that this takes.
 
 use crate::store::KeptState;
-use crate::store::error::{StoreError, sqlite_read_error};
+use crate::store::error::StoreError;
 use quokka_core::{
     BundlePart, CommandId, CommandName, EntityId, Event, EventOutcome, HandlerVersion, Head, Json,
     Needs, Place, StoredEvent, Version,
@@ -30,7 +30,7 @@ pub(super) fn integer(value: i64, column: &str) -> Result<u64, StoreError> {
 fn get<T: FromSql>(row: &Row, at: usize) -> Result<T, StoreError> {
     row.get(at).map_err(|error| match error {
         rusqlite::Error::InvalidColumnType(_, column, _) => StoreError::unreadable(&column),
-        error => sqlite_read_error(&error),
+        error => error.into(),
     })
 }
 
@@ -108,7 +108,7 @@ pub(super) fn event(row: &Row) -> Result<StoredEvent, StoreError> {
 /// All cells of a row of a table beside the log, as texts.
 pub(super) fn texts(row: &Row) -> Result<Vec<Option<String>>, StoreError> {
     let text = |at| {
-        Ok(match row.get_ref(at).map_err(|error| sqlite_read_error(&error))? {
+        Ok(match row.get_ref(at)? {
             ValueRef::Null => None,
             ValueRef::Integer(number) => Some(number.to_string()),
             ValueRef::Real(number) => Some(ryu::Buffer::new().format(number).to_owned()),

@@ -9,7 +9,7 @@ use super::rows::{
 };
 use super::writer::{Part, Writer};
 use super::{connection, rows, writer};
-use crate::store::error::{AppendError, OpenError, StoreError, sqlite_read_error};
+use crate::store::error::{AppendError, OpenError, StoreError};
 use crate::store::lease::{read_member, write_member};
 use crate::store::{
     Cells, Content, Dialect, EVENT_COLUMNS, End, EventStore, Heads, Inspection, KeptState, Lease,
@@ -73,10 +73,7 @@ impl SqliteStore {
             // written, instead of that the outcome is unknown.
             let busy_timeout = statement_timeout / 2;
             let identity = identify(&path, shards, busy_timeout)?;
-            let unavailable = |error: rusqlite::Error| OpenError::Unavailable(error.to_string());
-            let writer = Writer::start(
-                connection::OpenFile::open(&path, busy_timeout).map_err(unavailable)?,
-            )?;
+            let writer = Writer::start(connection::OpenFile::open(&path, busy_timeout)?)?;
             let readers = Readers::new(path.clone(), readers, statement_timeout);
             Ok(SqliteStore { path, writer, readers, shards, identity, statement_timeout })
         });
@@ -89,10 +86,8 @@ impl SqliteStore {
         run: impl FnOnce(&mut Connection) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
         let (path, busy_timeout) = (self.path.clone(), self.statement_timeout / 2);
-        let running = tokio::task::spawn_blocking(move || {
-            let opened = connection::open(&path, busy_timeout);
-            run(&mut opened.map_err(|error| sqlite_read_error(&error))?)
-        });
+        let running =
+            tokio::task::spawn_blocking(move || run(&mut connection::open(&path, busy_timeout)?));
         running.await.unwrap_or_else(|error| Err(StoreError::Unavailable(error.to_string())))
     }
 }
@@ -141,11 +136,9 @@ pub(super) fn tables(connection: &Connection) -> Result<Vec<EntityType>, StoreEr
          (SELECT COUNT(*) FROM pragma_table_info(tables.name) AS columns WHERE columns.name IN ({columns})) = {}",
         EVENT_COLUMNS.len()
     );
-    let mut statement = connection.prepare(&sql).map_err(|error| sqlite_read_error(&error))?;
-    let names = statement
-        .query_map([], |row| row.get::<_, String>(0))
-        .map_err(|error| sqlite_read_error(&error))?;
-    let names = names.collect::<Result<Vec<_>, _>>().map_err(|error| sqlite_read_error(&error))?;
+    let mut statement = connection.prepare(&sql)?;
+    let names: Vec<String> =
+        statement.query_map([], |row| row.get(0))?.collect::<Result<_, _>>()?;
     let mut found: Vec<EntityType> = names.iter().filter_map(|name| entity_type_of(name)).collect();
     found.sort();
     Ok(found)
@@ -190,11 +183,8 @@ impl EventStore for SqliteStore {
         );
         let shard = partition.shard.0;
         let read = move |connection: &Connection| {
-            let mut statement =
-                connection.prepare_cached(&sql).map_err(|error| sqlite_read_error(&error))?;
-            let head: i64 = statement
-                .query_row([shard], |row| row.get(0))
-                .map_err(|error| sqlite_read_error(&error))?;
+            let mut statement = connection.prepare_cached(&sql)?;
+            let head: i64 = statement.query_row([shard], |row| row.get(0))?;
             integer(head, "event_id")
         };
         self.readers.read(read).await
@@ -406,23 +396,16 @@ impl EventStore for SqliteStore {
         );
         let mut after = after.map_or_else(String::new, |id| id.as_str().to_owned());
         let read = move |connection: &Connection| {
-            let mut next =
-                connection.prepare_cached(&next).map_err(|error| sqlite_read_error(&error))?;
-            let mut newest =
-                connection.prepare_cached(&newest).map_err(|error| sqlite_read_error(&error))?;
+            let mut next = connection.prepare_cached(&next)?;
+            let mut newest = connection.prepare_cached(&newest)?;
             let (mut entities, mut passed) = (Vec::new(), 0);
             while entities.len() < limit {
                 if passed >= PASS_MAX {
                     return Ok(Listing { entities, next: Some(EntityId::trusted(&after)) });
                 }
-                let Some((id, entries)) =
-                    first_there(&mut next, &after).map_err(|error| sqlite_read_error(&error))?
-                else {
-                    break;
-                };
-                let (version, exists): (i64, bool) = newest
-                    .query_row([&id], |row| Ok((row.get(0)?, row.get(1)?)))
-                    .map_err(|error| sqlite_read_error(&error))?;
+                let Some((id, entries)) = first_there(&mut next, &after)? else { break };
+                let (version, exists): (i64, bool) =
+                    newest.query_row([&id], |row| Ok((row.get(0)?, row.get(1)?)))?;
                 if exists {
                     entities.push((EntityId::trusted(&id), integer(version, "version")?));
                 }
@@ -443,12 +426,9 @@ impl EventStore for SqliteStore {
                     "SELECT COALESCE(MAX(event_id), 0) FROM {} WHERE shard = ?1",
                     table(&entity_type)
                 );
-                let mut statement =
-                    connection.prepare_cached(&sql).map_err(|error| sqlite_read_error(&error))?;
+                let mut statement = connection.prepare_cached(&sql)?;
                 for shard in 0..shards {
-                    let head: i64 = statement
-                        .query_row([shard], |row| row.get(0))
-                        .map_err(|error| sqlite_read_error(&error))?;
+                    let head: i64 = statement.query_row([shard], |row| row.get(0))?;
                     if head > 0 {
                         partitions.push((
                             Partition { entity_type: entity_type.clone(), shard: ShardId(shard) },
@@ -530,19 +510,15 @@ impl EventStore for SqliteStore {
 impl LeaseStore for SqliteStore {
     async fn lease(&self) -> Result<Option<Lease>, StoreError> {
         let read = |connection: &Connection| {
-            let mut statement = connection
-                .prepare_cached("SELECT holder, member, term, beat FROM quokka_lease WHERE id = 1")
-                .map_err(|error| sqlite_read_error(&error))?;
+            let mut statement = connection.prepare_cached(
+                "SELECT holder, member, term, beat FROM quokka_lease WHERE id = 1",
+            )?;
             let row = statement
                 .query_row([], |row| {
                     Ok((row.get(0)?, row.get::<_, String>(1)?, row.get(2)?, row.get(3)?))
                 })
-                .optional();
-            let Some((holder, member, term, beat)) =
-                row.map_err(|error| sqlite_read_error(&error))?
-            else {
-                return Ok(None);
-            };
+                .optional()?;
+            let Some((holder, member, term, beat)) = row else { return Ok(None) };
             Ok(Some(Lease {
                 holder,
                 member: read_member(&member)?,
@@ -574,7 +550,7 @@ impl LeaseStore for SqliteStore {
                     ],
                 ),
             };
-            changed.map_err(|error| sqlite_read_error(&error))
+            Ok(changed?)
         });
         Ok(swapping.await? == 1)
     }
@@ -614,10 +590,7 @@ impl SqlStore for SqliteStore {
 
     async fn fence_old_writers(&self, entity_type: &EntityType) -> Result<(), StoreError> {
         let table = table(entity_type);
-        self.on_own_connection(move |connection| {
-            fence(connection, &table).map_err(|error| sqlite_read_error(&error))
-        })
-        .await
+        self.on_own_connection(move |connection| Ok(fence(connection, &table)?)).await
     }
 
     async fn fence_shapeless_writers(&self, entity_type: &EntityType) -> Result<(), StoreError> {
