@@ -87,8 +87,7 @@ pub(super) async fn send(
 ) -> Result<(), AppendError> {
     let mut text = Statement::new("BEGIN; ");
     for step in steps {
-        text.0.extend_from_slice(step.as_bytes());
-        text.sql("; ");
+        text.append(step).sql("; ");
     }
     text.sql(&pool.shard().map(DatabaseShard::enter).unwrap_or_default()).sql("; COMMIT");
     if text.as_bytes().len() > statement_max {

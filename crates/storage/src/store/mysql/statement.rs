@@ -14,7 +14,6 @@ pub(super) use insert::{
     Edition, NOW, Rows, SET_TIME, call_append_all, insert, set_time, transaction,
 };
 use quokka_core::{CommandId, EntityId, EntityType, Partition, Version};
-use std::io::Write;
 use std::ops::RangeInclusive;
 pub(super) use text::{Statement, table, with_values};
 
@@ -42,13 +41,10 @@ impl Sight {
 
 /// The largest event id of a partition.
 pub(super) fn head(partition: &Partition, sight: Sight) -> Statement {
-    let mut statement = Statement::new("SELECT COALESCE(MAX(event_id), 0) FROM ");
-    statement
-        .sql(&table(&partition.entity_type))
-        .sql(" WHERE shard = ")
-        .number(partition.shard.0.into())
-        .sql(sight.lock());
-    statement
+    let (table, shard, lock) = (table(&partition.entity_type), partition.shard, sight.lock());
+    Statement::new(&format!(
+        "SELECT COALESCE(MAX(event_id), 0) FROM {table} WHERE shard = {shard}{lock}"
+    ))
 }
 
 /// The heads of partitions, each with its place in `partitions`, 0 where one has no events; behind
@@ -58,14 +54,10 @@ pub(super) fn head(partition: &Partition, sight: Sight) -> Statement {
 pub(super) fn heads(partitions: &[Partition]) -> Statement {
     let mut statement = Statement(Vec::new());
     for (place, partition) in partitions.iter().enumerate() {
-        statement
-            .sql(if place == 0 { "SELECT " } else { " UNION ALL SELECT " })
-            .number(place as u64);
-        statement
-            .sql(", COALESCE(MAX(event_id), 0) FROM ")
-            .sql(&table(&partition.entity_type))
-            .sql(" WHERE shard = ")
-            .number(partition.shard.0.into());
+        let (table, shard) = (table(&partition.entity_type), partition.shard);
+        statement.sql(if place == 0 { "" } else { " UNION ALL " }).sql(&format!(
+            "SELECT {place}, COALESCE(MAX(event_id), 0) FROM {table} WHERE shard = {shard}"
+        ));
     }
     with_log(statement, partitions.len())
 }
@@ -106,23 +98,12 @@ fn with_log(mut statement: Statement, heads: usize) -> Statement {
 pub(super) fn ends(wanted: &[(Partition, u64)]) -> Statement {
     let mut statement = Statement(Vec::new());
     for (place, (partition, known)) in wanted.iter().enumerate() {
-        let (table, shard) = (table(&partition.entity_type), partition.shard.0.into());
-        statement
-            .sql("SELECT ")
-            .number(place as u64)
-            .sql(", event_id, entity_id, version, handled_at, command_id FROM ")
-            .sql(&table);
-        statement
-            .sql(" FORCE INDEX (PRIMARY) WHERE shard = ")
-            .number(shard)
-            .sql(" AND event_id IN (")
-            .number(*known);
-        statement
-            .sql(", (SELECT MAX(event_id) FROM ")
-            .sql(&table)
-            .sql(" WHERE shard = ")
-            .number(shard)
-            .sql(")) UNION ALL ");
+        let (table, shard) = (table(&partition.entity_type), partition.shard);
+        statement.sql(&format!(
+            "SELECT {place}, event_id, entity_id, version, handled_at, command_id FROM {table} \
+             FORCE INDEX (PRIMARY) WHERE shard = {shard} AND event_id IN \
+             ({known}, (SELECT MAX(event_id) FROM {table} WHERE shard = {shard})) UNION ALL "
+        ));
     }
     statement.sql("SELECT NULL, erased, NULL, restored, CAST(edition AS SIGNED), NULL FROM quokka_log WHERE id = 1");
     statement.sql(" UNION ALL SELECT ").number(wanted.len() as u64);
@@ -132,36 +113,32 @@ pub(super) fn ends(wanted: &[(Partition, u64)]) -> Statement {
 
 /// Puts another number in the place of `restored`, where that is still as it was seen.
 pub(super) fn raise_restored(seen: u64, next: u64) -> Statement {
-    let mut statement = Statement::new("UPDATE quokka_log SET restored = ");
-    statement.number(next).sql(" WHERE id = 1 AND restored = ").number(seen);
-    statement
+    Statement::new(&format!(
+        "UPDATE quokka_log SET restored = {next} WHERE id = 1 AND restored = {seen}"
+    ))
 }
 
 /// Events of a partition above an id, in the order of their ids.
 pub(super) fn read(partition: &Partition, after: u64, limit: usize) -> Statement {
-    let mut statement = Statement::new("SELECT ");
-    statement.sql(COLUMNS).sql(", state, state_base FROM ").sql(&table(&partition.entity_type));
-    statement.sql(" FORCE INDEX (PRIMARY) WHERE shard = ").number(partition.shard.0.into());
-    statement
-        .sql(" AND event_id > ")
-        .number(after)
-        .sql(" ORDER BY event_id LIMIT ")
-        .number(limit as u64);
-    statement
+    let (table, shard) = (table(&partition.entity_type), partition.shard);
+    Statement::new(&format!(
+        "SELECT {COLUMNS}, state, state_base FROM {table} FORCE INDEX (PRIMARY) \
+         WHERE shard = {shard} AND event_id > {after} ORDER BY event_id LIMIT {limit}"
+    ))
+}
+
+/// Starts a query that finds rows by entity id and version. The caller appends the condition.
+fn by_version(columns: &str, entity_type: &EntityType) -> Statement {
+    let table = table(entity_type);
+    Statement::new(&format!("SELECT {columns} FROM {table} FORCE INDEX (unique_version) WHERE "))
 }
 
 fn select(entity_type: &EntityType, content: Content) -> Statement {
     let state = match content {
-        Content::Whole => ", state, state_base FROM ",
-        Content::WithoutState => ", NULL, NULL FROM ",
+        Content::Whole => "state, state_base",
+        Content::WithoutState => "NULL, NULL",
     };
-    let mut statement = Statement::new("SELECT ");
-    statement
-        .sql(COLUMNS)
-        .sql(state)
-        .sql(&table(entity_type))
-        .sql(" FORCE INDEX (unique_version) WHERE ");
-    statement
+    by_version(&format!("{COLUMNS}, {state}"), entity_type)
 }
 
 /// `(entity_id, version)` is the newest one of each id. Each MAX is one dive into the index, done
@@ -184,12 +161,12 @@ pub(super) fn newest(entity_type: &EntityType, ids: &[EntityId]) -> Statement {
 }
 
 /// Columns that say where an event stands.
-const PLACE: &str = "SELECT entity_id, version, event_id, TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', committed_at) FROM ";
+const PLACE: &str =
+    "entity_id, version, event_id, TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', committed_at)";
 
 /// Where the newest event of each id stands.
 pub(super) fn newest_places(entity_type: &EntityType, ids: &[EntityId], sight: Sight) -> Statement {
-    let mut statement = Statement::new(PLACE);
-    statement.sql(&table(entity_type)).sql(" FORCE INDEX (unique_version) WHERE ");
+    let mut statement = by_version(PLACE, entity_type);
     are_newest(&mut statement, entity_type, ids, sight);
     statement.sql(sight.lock());
     statement
@@ -198,20 +175,16 @@ pub(super) fn newest_places(entity_type: &EntityType, ids: &[EntityId], sight: S
 /// Those of the ids that have a first event. Rows of other transactions beside them cost nothing,
 /// while [`newest`] has to pass over those that it may not see yet.
 pub(super) fn have_begun(entity_type: &EntityType, ids: &[EntityId]) -> Statement {
-    let mut statement = Statement::new("SELECT entity_id FROM ");
-    statement.sql(&table(entity_type)).sql(" FORCE INDEX (unique_version) WHERE entity_id IN (");
+    let mut statement = by_version("entity_id", entity_type);
+    statement.sql("entity_id IN (");
     statement.list(ids, |statement, id| _ = statement.text(id.as_str())).sql(") AND version = 1");
     statement
 }
 
 /// Where some versions of an entity stand.
 pub(super) fn places(entity_type: &EntityType, id: &EntityId, versions: &[Version]) -> Statement {
-    let mut statement = Statement::new(PLACE);
-    statement
-        .sql(&table(entity_type))
-        .sql(" FORCE INDEX (unique_version) WHERE entity_id = ")
-        .text(id.as_str())
-        .sql(" AND version IN (");
+    let mut statement = by_version(PLACE, entity_type);
+    statement.sql("entity_id = ").text(id.as_str()).sql(" AND version IN (");
     statement
         .list(versions, |statement, version| _ = statement.number(*version))
         .sql(") ORDER BY version");
@@ -241,19 +214,16 @@ pub(super) fn states(
     entity_type: &EntityType,
     wanted: &[(EntityId, RangeInclusive<Version>)],
 ) -> Statement {
+    let select = by_version("entity_id, version, state, state_base", entity_type);
     let mut statement = Statement(Vec::new());
     for (at, (id, versions)) in wanted.iter().enumerate() {
-        statement
-            .sql(if at == 0 { "(SELECT" } else { " UNION ALL (SELECT" })
-            .sql(" entity_id, version, state, state_base FROM ")
-            .sql(&table(entity_type));
-        statement.sql(" FORCE INDEX (unique_version) WHERE entity_id = ").text(id.as_str());
-        statement
-            .sql(" AND version BETWEEN ")
-            .number(*versions.start())
-            .sql(" AND ")
-            .number(*versions.end())
-            .sql(")");
+        statement.sql(if at == 0 { "(" } else { " UNION ALL (" }).append(&select);
+        statement.sql("entity_id = ").text(id.as_str());
+        statement.sql(&format!(
+            " AND version BETWEEN {} AND {})",
+            versions.start(),
+            versions.end()
+        ));
     }
     statement
 }
@@ -318,13 +288,8 @@ pub(super) fn versions(
     content: Content,
 ) -> Statement {
     let mut statement = select(entity_type, content);
-    statement
-        .sql("entity_id = ")
-        .text(id.as_str())
-        .sql(" AND version > ")
-        .number(after)
-        .sql(" ORDER BY version LIMIT ")
-        .number(limit as u64);
+    statement.sql("entity_id = ").text(id.as_str());
+    statement.sql(&format!(" AND version > {after} ORDER BY version LIMIT {limit}"));
     statement
 }
 
@@ -340,11 +305,8 @@ pub(super) fn ids_after(
     entries: usize,
     limit: usize,
 ) -> Statement {
-    let mut statement = Statement::new("SELECT DISTINCT entity_id FROM (SELECT entity_id FROM ");
-    statement
-        .sql(&table(entity_type))
-        .sql(" FORCE INDEX (unique_version) WHERE entity_id > ")
-        .text(after);
+    let mut statement = Statement::new("SELECT DISTINCT entity_id FROM (");
+    statement.append(&by_version("entity_id", entity_type)).sql("entity_id > ").text(after);
     statement.sql(" ORDER BY entity_id LIMIT ").number(entries as u64);
     statement.sql(") AS entries ORDER BY entity_id LIMIT ").number(limit as u64);
     statement
@@ -358,20 +320,17 @@ pub(super) fn ids_after(
 /// next statement starts after it.
 pub(super) fn next_existing(entity_type: &EntityType, after: &str, entries: usize) -> Statement {
     let mut statement = Statement::new(
-        "SELECT COALESCE(MIN(IF(is_there, entity_id, NULL)), MAX(entity_id)) AS entity_id FROM (SELECT entity_id, state IS NOT NULL AS is_there FROM ",
+        "SELECT COALESCE(MIN(IF(is_there, entity_id, NULL)), MAX(entity_id)) AS entity_id FROM (",
     );
-    statement
-        .sql(&table(entity_type))
-        .sql(" FORCE INDEX (unique_version) WHERE entity_id > ")
-        .text(after);
+    statement.append(&by_version("entity_id, state IS NOT NULL AS is_there", entity_type));
+    statement.sql("entity_id > ").text(after);
     statement.sql(" ORDER BY entity_id LIMIT ").number(entries as u64).sql(") AS entries");
     statement
 }
 
 /// Those of the ids that exist, with their newest versions.
 pub(super) fn existing(entity_type: &EntityType, ids: &[EntityId]) -> Statement {
-    let mut statement = Statement::new("SELECT entity_id, version FROM ");
-    statement.sql(&table(entity_type)).sql(" FORCE INDEX (unique_version) WHERE ");
+    let mut statement = by_version("entity_id, version", entity_type);
     are_newest(&mut statement, entity_type, ids, Sight::AtOnce);
     statement.sql(" AND state IS NOT NULL ORDER BY entity_id");
     statement
@@ -379,24 +338,17 @@ pub(super) fn existing(entity_type: &EntityType, ids: &[EntityId]) -> Statement 
 
 /// A tiny write; what was committed before it is durable once it is.
 pub(super) fn barrier(slot: u16) -> Statement {
-    let slot = u64::from(slot);
-    let mut statement = Statement::new("INSERT INTO quokka_barrier (slot, writes) VALUES (");
-    statement.number(slot).sql(", 1) ON DUPLICATE KEY UPDATE writes = writes + 1");
-    statement
+    Statement::new(&format!(
+        "INSERT INTO quokka_barrier (slot, writes) VALUES ({slot}, 1) \
+         ON DUPLICATE KEY UPDATE writes = writes + 1"
+    ))
 }
 
 /// Puts a lease in the place of one that was seen; where none was, enters it.
 pub(super) fn swap_lease(seen: Option<&Lease>, next: &Lease, member: &str) -> Statement {
-    let mut statement = Statement::new(if seen.is_some() {
-        "UPDATE quokka_lease SET id = 1"
-    } else {
-        "INSERT INTO quokka_lease SET id = 1"
-    });
-    statement
-        .sql(", holder = ")
-        .text_or_null(next.holder.as_deref())
-        .sql(", member = ")
-        .text(member);
+    let mut statement = Statement::new(if seen.is_some() { "UPDATE" } else { "INSERT INTO" });
+    statement.sql(" quokka_lease SET id = 1, holder = ").text_or_null(next.holder.as_deref());
+    statement.sql(", member = ").text(member);
     statement.sql(", term = ").number(next.term.0).sql(", beat = ").number(next.beat);
     if let Some(seen) = seen {
         statement.sql(" WHERE id = 1 AND holder <=> ").text_or_null(seen.holder.as_deref());
@@ -413,16 +365,11 @@ pub(super) fn insert_log() -> Statement {
 
 /// Enters the database's one row; a duplicate key where it has one.
 pub(super) fn insert_meta(schema_version: u32, shards: u16, secret: &[u8; 32]) -> Statement {
-    let mut statement = Statement::new(
-        "INSERT INTO quokka_meta (id, schema_version, shards, log_secret) VALUES (1, ",
-    );
-    statement.number(schema_version.into()).sql(", ").number(shards.into()).sql(", x'");
-    for byte in secret {
-        // Writing into a vector cannot fail.
-        let _ = write!(statement.0, "{byte:02x}");
-    }
-    statement.sql("')");
-    statement
+    let secret = data_encoding::HEXLOWER.encode(secret);
+    Statement::new(&format!(
+        "INSERT INTO quokka_meta (id, schema_version, shards, log_secret) \
+         VALUES (1, {schema_version}, {shards}, x'{secret}')"
+    ))
 }
 
 /// Makes a table from its file; `{table}` in it is the table's name. The semicolon-free text is one

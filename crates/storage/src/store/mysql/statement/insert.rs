@@ -204,15 +204,8 @@ fn if_events_before_are_there<'s>(
     statement.sql(") AND command_id IN (").list(&before, |statement, (_, head)| {
         statement.text(head.command_id.as_str()).sql(",").text(erased_id(head.version).as_str());
     });
-    let count = before.len() as u64;
-    statement
-        .sql(") LIMIT ")
-        .number(count)
-        .sql(") AS events_before) = ")
-        .number(count)
-        .sql(",")
-        .number(first)
-        .sql(",NULL)")
+    let count = before.len();
+    statement.sql(&format!(") LIMIT {count}) AS events_before) = {count},{first},NULL)"))
 }
 
 /// Adds 0 to that id; NULL where a version that an event is built on is not there any more, or
@@ -247,8 +240,7 @@ pub(in crate::store::mysql) fn transaction(statements: &[Statement]) -> Statemen
         "BEGIN NOT ATOMIC DECLARE EXIT HANDLER FOR SQLEXCEPTION BEGIN ROLLBACK; RESIGNAL; END; START TRANSACTION; ",
     );
     for statement in statements {
-        block.0.extend_from_slice(statement.as_bytes());
-        block.sql("; ");
+        block.append(statement).sql("; ");
     }
     block.sql("COMMIT; END");
     block

@@ -28,6 +28,11 @@ impl Statement {
         self
     }
 
+    pub(in crate::store::mysql) fn append(&mut self, other: &Statement) -> &mut Statement {
+        self.0.extend_from_slice(other.as_bytes());
+        self
+    }
+
     pub(in crate::store::mysql) fn number(&mut self, number: u64) -> &mut Statement {
         self.sql(itoa::Buffer::new().format(number))
     }
