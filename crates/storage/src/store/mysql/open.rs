@@ -197,12 +197,8 @@ pub(super) async fn agree_on_settings(
     let entry = statement::insert_meta(OLDEST_SCHEMA, options.shards.get(), &rand::random());
     insert_once(pool, &entry).await?;
     let (stored, secret) = compare(pool, options).await?;
-    let rows = query(pool, b"SELECT restored FROM quokka_log WHERE id = 1").await?;
-    let restored = rows
-        .into_iter()
-        .next()
-        .and_then(|row| Cells::new(row).number("restored").ok())
-        .unwrap_or(0);
+    let row = query(pool, b"SELECT restored FROM quokka_log WHERE id = 1").await?.pop();
+    let restored = row.and_then(|row| Cells::new(row).number("restored").ok()).unwrap_or(0);
     // Last of the checks: a node that is refused must not shut out those of the earlier version.
     if stored < OLDEST_SCHEMA {
         let raise = format!(
@@ -217,14 +213,10 @@ pub(super) async fn agree_on_settings(
 /// Compares what the database says of itself with this program and its options: the version of the
 /// schema, and the secret.
 async fn compare(pool: &Pool, options: &Options) -> Result<(u32, [u8; 32]), OpenError> {
-    let rows =
-        query(pool, b"SELECT schema_version, shards, log_secret FROM quokka_meta WHERE id = 1")
-            .await?;
+    let select = b"SELECT schema_version, shards, log_secret FROM quokka_meta WHERE id = 1";
+    let row = query(pool, select).await?.pop();
     let unreadable = |error: StoreError| OpenError::Unsuitable(error.to_string());
-    let row = rows
-        .into_iter()
-        .next()
-        .ok_or_else(|| OpenError::Unsuitable("quokka_meta is empty".into()))?;
+    let row = row.ok_or_else(|| OpenError::Unsuitable("quokka_meta is empty".into()))?;
     let mut cells = Cells::new(row);
     let stored: u32 = cells.number("schema_version").map_err(unreadable)?;
     format::admit(stored)?;

@@ -171,7 +171,7 @@ impl MysqlStore {
     ) -> Result<(), StoreError> {
         for row in self.rows(statement::existing(entity_type, ids)).await? {
             let mut cells = Cells::new(row);
-            entities.push((EntityId::trusted(&cells.text("entity_id")?), cells.number("version")?));
+            entities.push((cells.entity_id()?, cells.number("version")?));
         }
         Ok(())
     }
@@ -264,19 +264,12 @@ impl EventStore for MysqlStore {
         bytes_max: usize,
     ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
         let wanted = each_once(ids);
-        let mut found = HashMap::with_capacity(wanted.len());
-        let mut bytes = 0;
+        let (mut found, mut bytes_left) = (HashMap::with_capacity(wanted.len()), bytes_max);
         for chunk in wanted.chunks(CHUNK) {
-            for row in self
-                .rows_within(
-                    statement::newest(entity_type, chunk),
-                    wanted.len(),
-                    bytes_max.saturating_sub(bytes),
-                )
-                .await?
-            {
+            let statement = statement::newest(entity_type, chunk);
+            for row in self.rows_within(statement, wanted.len(), bytes_left).await? {
                 let stored = Cells::new(row).event()?;
-                bytes += stored.event.weight();
+                bytes_left = bytes_left.saturating_sub(stored.event.weight());
                 found.insert(stored.event.entity_id.clone(), stored);
             }
         }
@@ -378,18 +371,12 @@ impl EventStore for MysqlStore {
         bytes_max: usize,
     ) -> Result<Vec<Vec<KeptState>>, StoreError> {
         let mut found: HashMap<EntityId, Vec<KeptState>> = HashMap::with_capacity(wanted.len());
-        let mut bytes = 0;
+        let mut bytes_left = bytes_max;
         for chunk in wanted.chunks(CHUNK) {
-            for row in self
-                .rows_within(
-                    statement::states(entity_type, chunk),
-                    wanted.len(),
-                    bytes_max.saturating_sub(bytes),
-                )
-                .await?
-            {
+            let statement = statement::states(entity_type, chunk);
+            for row in self.rows_within(statement, wanted.len(), bytes_left).await? {
                 let (id, kept) = Cells::new(row).state()?;
-                bytes += kept.bytes();
+                bytes_left = bytes_left.saturating_sub(kept.bytes());
                 found.entry(id).or_default().push(kept);
             }
         }
@@ -420,7 +407,7 @@ impl EventStore for MysqlStore {
                 .rows(statement::ids_after(entity_type, from, wanted * ENTRIES_PER_ID, wanted))
                 .await?
             {
-                ids.push(EntityId::trusted(&Cells::new(row).text("entity_id")?));
+                ids.push(Cells::new(row).entity_id()?);
             }
             let Some(last) = ids.last().cloned() else { break };
             let before = entities.len();
@@ -430,16 +417,9 @@ impl EventStore for MysqlStore {
             if entities.len() == before {
                 // Creations that were refused, and perhaps thousands of them: the server passes
                 // many by itself.
-                let row = self
-                    .rows(statement::next_existing(entity_type, last.as_str(), PASS_MAX))
-                    .await?
-                    .into_iter()
-                    .next();
-                let Some(candidate) =
-                    row.map(|row| Cells::new(row).text_or_null("entity_id")).transpose()?.flatten()
-                else {
-                    break;
-                };
+                let next = statement::next_existing(entity_type, last.as_str(), PASS_MAX);
+                let Some(row) = self.rows(next).await?.into_iter().next() else { break };
+                let Some(candidate) = Cells::new(row).text_or_null("entity_id")? else { break };
                 let candidate = EntityId::trusted(&candidate);
                 self.add_existing(entity_type, std::slice::from_ref(&candidate), &mut entities)
                     .await?;
