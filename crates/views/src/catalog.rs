@@ -97,20 +97,19 @@ impl GenerationStatus {
 }
 
 fn is_of(view: &EntityType, generation: u32) -> Expr {
-    Expr::col(name("view")).eq(view.as_str()).and(Expr::col(name("generation")).eq(generation))
+    Expr::col("view").eq(view.as_str()).and(Expr::col("generation").eq(generation))
 }
 
 /// The dead letters of a generation that were not skipped.
 fn is_waiting_in(view: &EntityType, generation: u32) -> Expr {
-    is_of(view, generation)
-        .and(Expr::col(name("reason")).is_null().or(Expr::col(name("reason")).ne(SKIPPED)))
+    is_of(view, generation).and(Expr::col("reason").is_null().or(Expr::col("reason").ne(SKIPPED)))
 }
 
 fn is_at(letter: &DeadLetter) -> Expr {
-    let entity = Expr::col(name("entity_type"))
+    let entity = Expr::col("entity_type")
         .eq(letter.entity.entity_type.as_str())
-        .and(Expr::col(name("entity_id")).eq(letter.entity.entity_id.as_str()));
-    entity.and(Expr::col(name("version")).eq(letter.version))
+        .and(Expr::col("entity_id").eq(letter.entity.entity_id.as_str()));
+    entity.and(Expr::col("version").eq(letter.version))
 }
 
 impl Catalog {
@@ -134,10 +133,15 @@ impl Catalog {
     /// The generations of all views that were not deleted, the newest first.
     pub async fn generations(&self) -> Result<BTreeMap<EntityType, Vec<Generation>>, StoreError> {
         let mut select = Query::select();
-        select
-            .from(name(VIEWS))
-            .columns(["view", "generation", "version", "status", "definition", "reason"].map(name));
-        select.order_by(name("view"), Order::Asc).order_by(name("generation"), Order::Desc);
+        select.from(VIEWS).columns([
+            "view",
+            "generation",
+            "version",
+            "status",
+            "definition",
+            "reason",
+        ]);
+        select.order_by("view", Order::Asc).order_by("generation", Order::Desc);
         let read = |cells: Cells| {
             let [view, number, version, status, definition, reason] =
                 <[Option<String>; 6]>::try_from(cells).ok()?;
@@ -198,7 +202,7 @@ impl Catalog {
         generation: u32,
     ) -> Result<Option<Code>, StoreError> {
         let mut select = Query::select();
-        select.from(name(VIEWS)).column(name("code")).and_where(is_of(view, generation));
+        select.from(VIEWS).column("code").and_where(is_of(view, generation));
         let code = self.select(&select).await?.into_iter().flatten().flatten().next();
         code.map(|code| serde_json::from_str(&code).map_err(|_| unreadable())).transpose()
     }
@@ -249,11 +253,10 @@ impl Catalog {
     /// Has readers see this generation from now on, in place of all before it.
     pub async fn make_current(&self, view: &EntityType, generation: u32) -> Result<(), StoreError> {
         let status = CaseStatement::new()
-            .case(Expr::col(name("generation")).eq(generation), GenerationStatus::Current.as_str())
-            .case(Expr::col(name("generation")).lt(generation), GenerationStatus::Old.as_str())
-            .finally(Expr::col(name("status")));
-        self.update(VIEWS, [("status", status.into())], Expr::col(name("view")).eq(view.as_str()))
-            .await
+            .case(Expr::col("generation").eq(generation), GenerationStatus::Current.as_str())
+            .case(Expr::col("generation").lt(generation), GenerationStatus::Old.as_str())
+            .finally(Expr::col("status"));
+        self.update(VIEWS, [("status", status.into())], Expr::col("view").eq(view.as_str())).await
     }
 
     async fn delete(&self, table: &str, condition: Expr) -> Result<(), StoreError> {
@@ -303,8 +306,8 @@ impl Catalog {
         let mut select = Query::select();
         select
             .distinct()
-            .from(name(DEAD_LETTERS))
-            .columns(["entity_type", "entity_id"].map(name))
+            .from(DEAD_LETTERS)
+            .columns(["entity_type", "entity_id"])
             .and_where(is_waiting_in(view, generation));
         let read = |cells: Cells| {
             let [entity_type, entity_id] = <[Option<String>; 2]>::try_from(cells).ok()?;
@@ -335,14 +338,14 @@ impl Catalog {
         view: &EntityType,
         generation: u32,
     ) -> Result<usize, StoreError> {
-        let is_crowded = Expr::col(name("reason")).eq(CROWDED);
+        let is_crowded = Expr::col("reason").eq(CROWDED);
         let count = self.count_where(is_waiting_in(view, generation).and(is_crowded)).await?;
         Ok(usize::try_from(count).unwrap_or(usize::MAX))
     }
 
     async fn count_where(&self, condition: Expr) -> Result<u64, StoreError> {
         let mut select = Query::select();
-        select.from(name(DEAD_LETTERS)).expr(Func::count(Expr::cust("*"))).and_where(condition);
+        select.from(DEAD_LETTERS).expr(Func::count(Expr::cust("*"))).and_where(condition);
         self.select(&select)
             .await?
             .into_iter()
@@ -364,16 +367,16 @@ impl Catalog {
         let place = ["entity_type", "entity_id", "version"];
         let mut select = Query::select();
         select
-            .from(name(DEAD_LETTERS))
-            .columns(place.map(name))
-            .column(name("reason"))
+            .from(DEAD_LETTERS)
+            .columns(place)
+            .column("reason")
             .and_where(is_waiting_in(view, generation))
             .limit(limit as u64);
         for column in place {
-            select.order_by(name(column), Order::Asc);
+            select.order_by(column, Order::Asc);
         }
         if let Some(DeadLetter { entity, version, .. }) = after {
-            let columns = Expr::tuple(place.map(|column| Expr::col(name(column))));
+            let columns = Expr::tuple(place.map(Expr::col));
             select.and_where(columns.gt(Expr::tuple([
                 Expr::val(entity.entity_type.as_str()),
                 Expr::val(entity.entity_id.as_str()),
@@ -405,12 +408,11 @@ impl Catalog {
         entity: Option<&EntityKey>,
         how: Settle,
     ) -> Result<(), StoreError> {
-        let mut condition =
-            is_waiting_in(view, generation).and(Expr::col(name("reason")).is_not_null());
+        let mut condition = is_waiting_in(view, generation).and(Expr::col("reason").is_not_null());
         if let Some(EntityKey { entity_type, entity_id }) = entity {
             condition = condition
-                .and(Expr::col(name("entity_type")).eq(entity_type.as_str()))
-                .and(Expr::col(name("entity_id")).eq(entity_id.as_str()));
+                .and(Expr::col("entity_type").eq(entity_type.as_str()))
+                .and(Expr::col("entity_id").eq(entity_id.as_str()));
         }
         let reason = match how {
             Settle::Retry => None,
@@ -427,13 +429,10 @@ impl Catalog {
         generation: u32,
     ) -> Result<HashSet<(EntityKey, Version)>, StoreError> {
         let mut select = Query::select();
+        select.distinct().from(DEAD_LETTERS).columns(["entity_type", "entity_id", "version"]);
         select
-            .distinct()
-            .from(name(DEAD_LETTERS))
-            .columns(["entity_type", "entity_id", "version"].map(name));
-        select
-            .and_where(Expr::col(name("view")).eq(view.as_str()))
-            .and_where(Expr::col(name("reason")).eq(SKIPPED));
+            .and_where(Expr::col("view").eq(view.as_str()))
+            .and_where(Expr::col("reason").eq(SKIPPED));
         let read = |cells: Cells| {
             let [entity_type, entity_id, version] = <[Option<String>; 3]>::try_from(cells).ok()?;
             let entity = EntityKey {
@@ -461,9 +460,9 @@ impl Catalog {
         &self,
         EntityKey { entity_type, entity_id }: &EntityKey,
     ) -> Result<(), StoreError> {
-        let condition = Expr::col(name("entity_type"))
+        let condition = Expr::col("entity_type")
             .eq(entity_type.as_str())
-            .and(Expr::col(name("entity_id")).eq(entity_id.as_str()));
+            .and(Expr::col("entity_id").eq(entity_id.as_str()));
         self.delete(DEAD_LETTERS, condition).await
     }
 

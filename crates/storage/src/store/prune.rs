@@ -42,16 +42,13 @@ pub async fn needed(
     while !wanted.is_empty() {
         let mut any = Condition::any();
         for (id, version) in wanted.drain(..) {
-            any = any.add(
-                Expr::col(name("entity_id"))
-                    .eq(id.as_str())
-                    .and(Expr::col(name("version")).eq(version)),
-            );
+            any = any
+                .add(Expr::col("entity_id").eq(id.as_str()).and(Expr::col("version").eq(version)));
         }
         let mut select = Query::select();
         select
             .from(name(&of_events(store.dialect(), entity_type)))
-            .columns(["entity_id", "version", "state_base", "command_name"].map(name))
+            .columns(["entity_id", "version", "state_base", "command_name"])
             .cond_where(any);
         let select = store.dialect().query(&select);
         for cells in store.select_at(Whereabouts::Entity(&ids[0]), select, BYTES_MAX).await? {
@@ -86,10 +83,10 @@ pub async fn has_content(
     let mut select = Query::select();
     select
         .from(name(&of_events(store.dialect(), entity_type)))
-        .column(name("version"))
-        .and_where(Expr::col(name("entity_id")).eq(id.as_str()))
-        .and_where(Expr::col(name("version")).eq(version))
-        .and_where(Expr::col(name("command_name")).ne(ERASED));
+        .column("version")
+        .and_where(Expr::col("entity_id").eq(id.as_str()))
+        .and_where(Expr::col("version").eq(version))
+        .and_where(Expr::col("command_name").ne(ERASED));
     let rows = store.select_at(Whereabouts::Entity(id), store.dialect().query(&select), 1).await?;
     Ok(!rows.is_empty())
 }
@@ -105,12 +102,9 @@ pub async fn delete(
     let Some(first) = versions.first() else { return Ok(()) };
     let mut any = Condition::any();
     for Versions { id, from, to } in versions {
-        let of_entity = Expr::col(name("entity_id")).eq(id.as_str());
-        any = any.add(
-            of_entity
-                .and(Expr::col(name("version")).gte(*from))
-                .and(Expr::col(name("version")).lt(*to)),
-        );
+        let of_entity = Expr::col("entity_id").eq(id.as_str());
+        any = any
+            .add(of_entity.and(Expr::col("version").gte(*from)).and(Expr::col("version").lt(*to)));
     }
     let mut delete = Query::delete();
     delete
@@ -132,17 +126,16 @@ pub async fn erase(
     let mut update = Query::update();
     update
         .table(name(&of_events(store.dialect(), entity_type)))
-        .and_where(Expr::col(name("entity_id")).eq(id.as_str()));
+        .and_where(Expr::col("entity_id").eq(id.as_str()))
+        .and_where(Expr::col("version").gte(*from))
+        .and_where(Expr::col("version").lt(*to));
     update
-        .and_where(Expr::col(name("version")).gte(*from))
-        .and_where(Expr::col(name("version")).lt(*to));
-    update
-        .value(name("command_id"), Expr::cust(command_id))
-        .value(name("command_name"), ERASED)
-        .value(name("outcome"), "rejected");
-    update.value(name("handler_version"), "").value(name("response"), "null");
+        .value("command_id", Expr::cust(command_id))
+        .value("command_name", ERASED)
+        .value("outcome", "rejected");
+    update.value("handler_version", "").value("response", "null");
     for column in ["request", "state", "state_base", "caller", "shape", "tasks"] {
-        update.value(name(column), Value::String(None));
+        update.value(column, Value::String(None));
     }
     store.execute_at(Whereabouts::Entity(id), vec![store.dialect().query(&update)]).await.map(drop)
 }

@@ -63,12 +63,12 @@ pub async fn make_whole(
     let mut update = Query::update();
     update
         .table(table::name(&table::of_events(store.dialect(), &partition.entity_type)))
-        .value(table::name("state"), state.as_str())
-        .value(table::name("state_base"), Value::BigUnsigned(None))
-        .and_where(Expr::col(table::name("shard")).eq(partition.shard.0))
-        .and_where(Expr::col(table::name("event_id")).eq(event_id))
+        .value("state", state.as_str())
+        .value("state_base", Value::BigUnsigned(None))
+        .and_where(Expr::col("shard").eq(partition.shard.0))
+        .and_where(Expr::col("event_id").eq(event_id))
         // It may have been erased since it was read.
-        .and_where(Expr::col(table::name("state_base")).is_not_null());
+        .and_where(Expr::col("state_base").is_not_null());
     let update = store.dialect().query(&update);
     store.execute_at(Whereabouts::Shard(partition.shard), vec![update]).await.map(drop)
 }
@@ -79,8 +79,8 @@ pub fn count(dialect: Dialect, partition: &Partition, first: u64, last: u64) -> 
     events
         .expr(Expr::cust("COUNT(*)"))
         .from(table::name(&table::of_events(dialect, &partition.entity_type)))
-        .and_where(Expr::col(table::name("shard")).eq(partition.shard.0))
-        .and_where(Expr::col(table::name("event_id")).between(first, last));
+        .and_where(Expr::col("shard").eq(partition.shard.0))
+        .and_where(Expr::col("event_id").between(first, last));
     events
 }
 

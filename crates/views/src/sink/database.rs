@@ -131,7 +131,7 @@ impl Database {
         };
         let all = self
             .passes(&filter.tests)
-            .add(Expr::col(name(DELETED)).eq(false))
+            .add(Expr::col(DELETED).eq(false))
             .add_option(self.restriction.as_ref().map(any));
         match (&filter.words, self.store.dialect()) {
             (None, _) => all,
@@ -178,7 +178,7 @@ impl Database {
         let mut select = Statement::select();
         select
             .from(name(&self.table))
-            .columns([KEY, REVISION, ORIGIN].map(name))
+            .columns([KEY, REVISION, ORIGIN])
             .columns(self.definition.columns.keys().map(|column| name(column)));
         self.force(&mut select, plan.index);
         select.cond_where(condition);
@@ -330,7 +330,7 @@ impl Database {
         let written = columns.iter().skip(1).copied();
         let conflict = if dialect == Dialect::Sqlite {
             let is_next = format!("{}.{REVISION} + 1 = excluded.{REVISION}", self.table);
-            OnConflict::column(name(KEY))
+            OnConflict::column(KEY)
                 .update_columns(written.map(name))
                 .action_and_where(Expr::cust(is_next))
                 .to_owned()
@@ -403,7 +403,7 @@ impl Sink for Database {
         };
         let (documents, is_cut) = self
             .documents(
-                Condition::all().add(Expr::col(name(KEY)).is_in(keys.iter().copied())),
+                Condition::all().add(Expr::col(KEY).is_in(keys.iter().copied())),
                 &plan,
                 None,
             )
@@ -441,10 +441,8 @@ impl Sink for Database {
 
     async fn forget(&self, document: &Document) -> Result<bool, SinkError> {
         let mut delete = Statement::delete();
-        delete
-            .from_table(name(&self.table))
-            .and_where(Expr::col(name(KEY)).eq(document.key.as_str()));
-        delete.and_where(Expr::col(name(REVISION)).eq(document.revision));
+        delete.from_table(name(&self.table)).and_where(Expr::col(KEY).eq(document.key.as_str()));
+        delete.and_where(Expr::col(REVISION).eq(document.revision));
         Ok(self.store.execute(vec![self.store.dialect().query(&delete)]).await? > 0)
     }
 
@@ -459,10 +457,10 @@ impl Sink for Database {
 
     async fn offsets(&self) -> Result<HashMap<Partition, Offset>, SinkError> {
         let mut select = Statement::select();
-        select.from(name(OFFSETS)).columns(["entity_type", "shard", "event_id", "mark"].map(name));
+        select.from(OFFSETS).columns(["entity_type", "shard", "event_id", "mark"]);
         select
-            .and_where(Expr::col(name("view")).eq(text(self.view.as_str())))
-            .and_where(Expr::col(name("generation")).eq(self.generation));
+            .and_where(Expr::col("view").eq(text(self.view.as_str())))
+            .and_where(Expr::col("generation").eq(self.generation));
         let read = |cells: Cells| {
             let [entity_type, shard, event_id, mark] =
                 <[Option<String>; 4]>::try_from(cells).ok()?;
@@ -483,20 +481,20 @@ impl Sink for Database {
 
     async fn save(&self, offsets: &[(Partition, Offset)]) -> Result<(), SinkError> {
         // Offsets never move back: a statement may arrive long after its sender gave up on it.
-        let mut if_later = OnConflict::columns(OFFSET_KEY.map(name));
+        let mut if_later = OnConflict::columns(OFFSET_KEY);
         match self.store.dialect() {
             Dialect::Sqlite => if_later
-                .update_columns(["event_id", "mark"].map(name))
+                .update_columns(["event_id", "mark"])
                 .action_and_where(Expr::cust("excluded.event_id >= event_id")),
             Dialect::MySql | Dialect::MariaDb => if_later.values([
-                (name("mark"), Expr::cust("IF(VALUES(event_id) >= event_id, VALUES(mark), mark)")),
-                (name("event_id"), Expr::cust("GREATEST(VALUES(event_id), event_id)")),
+                ("mark", Expr::cust("IF(VALUES(event_id) >= event_id, VALUES(mark), mark)")),
+                ("event_id", Expr::cust("GREATEST(VALUES(event_id), event_id)")),
             ]),
         };
         let statement = |offsets: &[(Partition, Offset)]| {
             let columns = OFFSET_KEY.into_iter().chain(["event_id", "mark"]);
             let mut insert = Statement::insert();
-            insert.into_table(name(OFFSETS)).columns(columns.map(name));
+            insert.into_table(OFFSETS).columns(columns);
             for (partition, offset) in offsets {
                 let row = [
                     text(self.view.as_str()),
