@@ -6,7 +6,7 @@ use super::document::CROWDED;
 use super::fence;
 use quokka_core::{EntityId, EntityKey, EntityType, Version};
 use quokka_storage::store::table::{IfExists, create, insert, name, number, text};
-use quokka_storage::store::{Cells, SqlStore, StoreError};
+use quokka_storage::store::{SqlStore, StoreError};
 use sea_query::{CaseStatement, Expr, ExprTrait, Func, Order, Query, SelectStatement, Value};
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -105,11 +105,21 @@ fn is_waiting_in(view: &EntityType, generation: u32) -> Expr {
     is_of(view, generation).and(Expr::col("reason").is_null().or(Expr::col("reason").ne(SKIPPED)))
 }
 
-fn is_at(letter: &DeadLetter) -> Expr {
-    let entity = Expr::col("entity_type")
-        .eq(letter.entity.entity_type.as_str())
-        .and(Expr::col("entity_id").eq(letter.entity.entity_id.as_str()));
-    entity.and(Expr::col("version").eq(letter.version))
+fn is_about(EntityKey { entity_type, entity_id }: &EntityKey) -> Expr {
+    let is_of_type = Expr::col("entity_type").eq(entity_type.as_str());
+    is_of_type.and(Expr::col("entity_id").eq(entity_id.as_str()))
+}
+
+fn read_entity(entity_type: Option<String>, entity_id: Option<String>) -> Option<EntityKey> {
+    Some(EntityKey {
+        entity_type: EntityType::trusted(&entity_type?),
+        entity_id: EntityId::trusted(&entity_id?),
+    })
+}
+
+fn read_letter([entity_type, id, version, reason]: [Option<String>; 4]) -> Option<DeadLetter> {
+    let entity = read_entity(entity_type, id)?;
+    Some(DeadLetter { entity, version: version?.parse().ok()?, reason })
 }
 
 impl Catalog {
@@ -126,44 +136,35 @@ impl Catalog {
         fence::create(&*self.0).await
     }
 
-    async fn select(&self, select: &SelectStatement) -> Result<Vec<Cells>, StoreError> {
-        self.0.select(self.0.dialect().query(select), BYTES_MAX).await
+    /// Runs a query of `N` columns. Fails if `read` returns `None` for a row.
+    async fn select<T, const N: usize>(
+        &self,
+        select: &SelectStatement,
+        read: impl Fn([Option<String>; N]) -> Option<T>,
+    ) -> Result<Vec<T>, StoreError> {
+        let rows = self.0.select(self.0.dialect().query(select), BYTES_MAX).await?;
+        let rows = rows.into_iter().map(|cells| read(cells.try_into().ok()?));
+        rows.collect::<Option<_>>().ok_or_else(unreadable)
     }
 
     /// The generations of all views that were not deleted, the newest first.
     pub async fn generations(&self) -> Result<BTreeMap<EntityType, Vec<Generation>>, StoreError> {
         let mut select = Query::select();
-        select.from(VIEWS).columns([
-            "view",
-            "generation",
-            "version",
-            "status",
-            "definition",
-            "reason",
-        ]);
+        let columns = ["view", "generation", "version", "status", "definition", "reason"];
+        select.from(VIEWS).columns(columns);
         select.order_by("view", Order::Asc).order_by("generation", Order::Desc);
-        let read = |cells: Cells| {
-            let [view, number, version, status, definition, reason] =
-                <[Option<String>; 6]>::try_from(cells).ok()?;
+        let read = |[view, number, version, status, definition, reason]: [Option<String>; 6]| {
             let status =
                 [GenerationStatus::Building, GenerationStatus::Current, GenerationStatus::Old]
                     .into_iter()
                     .find(|known| Some(known.as_str()) == status.as_deref())?;
             let definition = Arc::new(Definition::stored(&definition?).ok()?);
-            Some((
-                EntityType::trusted(&view?),
-                Generation {
-                    number: number?.parse().ok()?,
-                    version: version?,
-                    status,
-                    definition,
-                    reason,
-                },
-            ))
+            let (number, version) = (number?.parse().ok()?, version?);
+            let generation = Generation { number, version, status, definition, reason };
+            Some((EntityType::trusted(&view?), generation))
         };
         let mut found: BTreeMap<EntityType, Vec<Generation>> = BTreeMap::new();
-        for row in self.select(&select).await? {
-            let (view, generation) = read(row).ok_or_else(unreadable)?;
+        for (view, generation) in self.select(&select, read).await? {
             found.entry(view).or_default().push(generation);
         }
         Ok(found)
@@ -181,16 +182,14 @@ impl Catalog {
         };
         let definition = json(serde_json::to_string(&generation.definition))?;
         let code = code.map(|code| json(serde_json::to_string(code))).transpose()?;
-        let others = [
+        let row = vec![
+            text(view.as_str()),
+            number(generation.number.into()),
             text(&generation.version),
             text(generation.status.as_str()),
             text(&definition),
             Value::String(code),
         ];
-        let row = [text(view.as_str()), number(generation.number.into())]
-            .into_iter()
-            .chain(others)
-            .collect();
         let columns = ["version", "status", "definition", "code"];
         insert(&*self.0, VIEWS, &["view", "generation"], &columns, vec![row], IfExists::Keep).await
     }
@@ -203,7 +202,7 @@ impl Catalog {
     ) -> Result<Option<Code>, StoreError> {
         let mut select = Query::select();
         select.from(VIEWS).column("code").and_where(is_of(view, generation));
-        let code = self.select(&select).await?.into_iter().flatten().flatten().next();
+        let code = self.select(&select, |[code]| Some(code)).await?.pop().flatten();
         code.map(|code| serde_json::from_str(&code).map_err(|_| unreadable())).transpose()
     }
 
@@ -309,18 +308,8 @@ impl Catalog {
             .from(DEAD_LETTERS)
             .columns(["entity_type", "entity_id"])
             .and_where(is_waiting_in(view, generation));
-        let read = |cells: Cells| {
-            let [entity_type, entity_id] = <[Option<String>; 2]>::try_from(cells).ok()?;
-            Some(EntityKey {
-                entity_type: EntityType::trusted(&entity_type?),
-                entity_id: EntityId::trusted(&entity_id?),
-            })
-        };
-        self.select(&select)
-            .await?
-            .into_iter()
-            .map(|cells| read(cells).ok_or_else(unreadable))
-            .collect()
+        let read = |[entity_type, entity_id]: [_; 2]| read_entity(entity_type, entity_id);
+        Ok(self.select(&select, read).await?.into_iter().collect())
     }
 
     /// How many dead letters wait.
@@ -346,14 +335,7 @@ impl Catalog {
     async fn count_where(&self, condition: Expr) -> Result<u64, StoreError> {
         let mut select = Query::select();
         select.from(DEAD_LETTERS).expr(Func::count(Expr::cust("*"))).and_where(condition);
-        self.select(&select)
-            .await?
-            .into_iter()
-            .flatten()
-            .flatten()
-            .next()
-            .and_then(|count| count.parse().ok())
-            .ok_or_else(unreadable)
+        self.select(&select, |[count]| count?.parse().ok()).await?.pop().ok_or_else(unreadable)
     }
 
     /// Dead letters that wait, each entity's in their order: those right after one.
@@ -383,20 +365,7 @@ impl Catalog {
                 Expr::val(*version),
             ])));
         }
-        let read = |cells: Cells| {
-            let [entity_type, entity_id, version, reason] =
-                <[Option<String>; 4]>::try_from(cells).ok()?;
-            let entity = EntityKey {
-                entity_type: EntityType::trusted(&entity_type?),
-                entity_id: EntityId::trusted(&entity_id?),
-            };
-            Some(DeadLetter { entity, version: version?.parse().ok()?, reason })
-        };
-        self.select(&select)
-            .await?
-            .into_iter()
-            .map(|cells| read(cells).ok_or_else(unreadable))
-            .collect()
+        self.select(&select, read_letter).await
     }
 
     /// Has events tried again, of one entity or of all. Or skips those that failed, so that later
@@ -433,37 +402,17 @@ impl Catalog {
         select
             .and_where(Expr::col("view").eq(view.as_str()))
             .and_where(Expr::col("reason").eq(SKIPPED));
-        let read = |cells: Cells| {
-            let [entity_type, entity_id, version] = <[Option<String>; 3]>::try_from(cells).ok()?;
-            let entity = EntityKey {
-                entity_type: EntityType::trusted(&entity_type?),
-                entity_id: EntityId::trusted(&entity_id?),
-            };
-            Some(DeadLetter {
-                entity,
-                version: version?.parse().ok()?,
-                reason: Some(SKIPPED.into()),
-            })
+        let read = |[entity_type, entity_id, version]: [_; 3]| {
+            read_letter([entity_type, entity_id, version, Some(SKIPPED.into())])
         };
-        let letters: Vec<DeadLetter> = self
-            .select(&select)
-            .await?
-            .into_iter()
-            .map(|cells| read(cells).ok_or_else(unreadable))
-            .collect::<Result<_, _>>()?;
+        let letters = self.select(&select, read).await?;
         self.put_dead_letters(view, generation, &letters).await?;
         Ok(letters.into_iter().map(|letter| (letter.entity, letter.version)).collect())
     }
 
     /// Deletes all dead letters of an entity, in all views: their reasons may quote it.
-    pub async fn delete_entity(
-        &self,
-        EntityKey { entity_type, entity_id }: &EntityKey,
-    ) -> Result<(), StoreError> {
-        let condition = Expr::col("entity_type")
-            .eq(entity_type.as_str())
-            .and(Expr::col("entity_id").eq(entity_id.as_str()));
-        self.delete(DEAD_LETTERS, condition).await
+    pub async fn delete_entity(&self, entity: &EntityKey) -> Result<(), StoreError> {
+        self.delete(DEAD_LETTERS, is_about(entity)).await
     }
 
     /// Deletes a dead letter, since its event was taken.
@@ -473,7 +422,8 @@ impl Catalog {
         generation: u32,
         letter: &DeadLetter,
     ) -> Result<(), StoreError> {
-        self.delete(DEAD_LETTERS, is_of(view, generation).and(is_at(letter))).await
+        let is_at = is_about(&letter.entity).and(Expr::col("version").eq(letter.version));
+        self.delete(DEAD_LETTERS, is_of(view, generation).and(is_at)).await
     }
 }
 
