@@ -4,7 +4,7 @@ use crate::definition::Definition;
 use crate::document::Document;
 use crate::query::{Field, Group, GroupQuery, Query, Test};
 use async_trait::async_trait;
-use quokka_core::{EntityType, Partition};
+use quokka_core::{EntityType, Partition, ShardId};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
@@ -39,6 +39,13 @@ pub struct Offset {
     pub event_id: u64,
     /// A hash of that event: another log has another one there.
     pub fingerprint: String,
+}
+
+/// Parses `account/7`, the name under which external sinks store the offset of a partition.
+pub(super) fn parse_partition(name: &str) -> Option<Partition> {
+    let (entity_type, shard) = name.split_once('/')?;
+    let shard = ShardId(shard.parse().ok()?);
+    Some(Partition { entity_type: EntityType::trusted(entity_type), shard })
 }
 
 /// What became of documents that were to be written.

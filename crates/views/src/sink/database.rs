@@ -193,12 +193,8 @@ impl Database {
         }
         let unreadable = || SinkError::new(format!("a row of {} cannot be read", self.table));
         let (rows, is_cut) = self.select(&select).await?;
-        Ok((
-            rows.into_iter()
-                .map(|cells| self.read_row(cells).ok_or_else(unreadable))
-                .collect::<Result<_, _>>()?,
-            is_cut,
-        ))
+        let documents = rows.into_iter().map(|cells| self.read_row(cells).ok_or_else(unreadable));
+        Ok((documents.collect::<Result<_, _>>()?, is_cut))
     }
 
     fn read_row(&self, cells: Cells) -> Option<Document> {
@@ -265,11 +261,8 @@ impl Database {
             if document.revision > 1 { alone.push(row) } else { new.push((row, size)) }
         }
         for rows in self.for_statements(new) {
-            match self
-                .store
-                .execute(vec![self.store.dialect().query(&self.insert_new(rows.clone()))])
-                .await
-            {
+            let insert = self.store.dialect().query(&self.insert_new(rows.clone()));
+            match self.store.execute(vec![insert]).await {
                 Ok(count) => touched += count,
                 // Somebody else has written one of them, or the database is away: written one by
                 // one, they show which.
@@ -401,13 +394,8 @@ impl Sink for Database {
             order: vec![Ordering { field: Field::Key, is_descending: false }],
             index: Some(Index::Key),
         };
-        let (documents, is_cut) = self
-            .documents(
-                Condition::all().add(Expr::col(KEY).is_in(keys.iter().copied())),
-                &plan,
-                None,
-            )
-            .await?;
+        let condition = Condition::all().add(Expr::col(KEY).is_in(keys.iter().copied()));
+        let (documents, is_cut) = self.documents(condition, &plan, None).await?;
         let last = documents
             .last()
             .filter(|_| is_cut)
@@ -425,11 +413,8 @@ impl Sink for Database {
             let Some(row) = self.fitting_row(document, &mut written)? else { continue };
             rows.push(row);
             // MySQL and MariaDB count a changed row twice.
-            expected += if self.store.dialect() != Dialect::Sqlite && document.revision > 1 {
-                2
-            } else {
-                1
-            };
+            let counts_twice = self.store.dialect() != Dialect::Sqlite && document.revision > 1;
+            expected += if counts_twice { 2 } else { 1 };
         }
         let statements: Vec<Sql> =
             self.for_statements(rows).into_iter().map(|rows| self.insert(rows)).collect();
@@ -471,12 +456,8 @@ impl Sink for Database {
             Some((partition, Offset { event_id: event_id?.parse().ok()?, fingerprint: mark? }))
         };
         let (rows, _) = self.select(&select).await?;
-        rows.into_iter()
-            .map(|cells| {
-                read(cells)
-                    .ok_or_else(|| SinkError::new(format!("a row of {OFFSETS} cannot be read")))
-            })
-            .collect()
+        let unreadable = || SinkError::new(format!("a row of {OFFSETS} cannot be read"));
+        rows.into_iter().map(|cells| read(cells).ok_or_else(unreadable)).collect()
     }
 
     async fn save(&self, offsets: &[(Partition, Offset)]) -> Result<(), SinkError> {
@@ -558,14 +539,8 @@ impl Sink for Database {
         if self.has_words() && self.store.dialect() == Dialect::Sqlite {
             tables.insert(0, self.words_index());
         }
-        self.store
-            .execute(
-                tables
-                    .into_iter()
-                    .map(|table| Sql::plain(format!("DROP TABLE IF EXISTS {table}")))
-                    .collect(),
-            )
-            .await?;
+        let drops = tables.iter().map(|table| Sql::plain(format!("DROP TABLE IF EXISTS {table}")));
+        self.store.execute(drops.collect()).await?;
         Ok(())
     }
 }

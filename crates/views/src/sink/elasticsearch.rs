@@ -12,6 +12,7 @@ mod long_texts;
 mod queries;
 mod server;
 
+use super::contract::parse_partition;
 use super::{Documents, Groups, Offset, PREFIX, Read, Sink, SinkError, SinkFactory, Written};
 use crate::definition::Definition;
 use crate::document::Document;
@@ -19,7 +20,7 @@ use crate::query::{Field, GroupQuery, Ordering, Query, Test};
 use async_trait::async_trait;
 use documents::Hit;
 use parking_lot::Mutex;
-use quokka_core::{EntityType, Partition, ShardId};
+use quokka_core::{EntityType, Partition};
 use reqwest::{Method, StatusCode};
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
@@ -293,24 +294,15 @@ impl Sink for SearchSink {
         let kept: BTreeMap<String, (u64, String)> =
             serde_json::from_value(answer["_source"][OFFSETS].clone()).map_err(|_| unreadable())?;
         let read = |(place, (event_id, fingerprint)): (String, (u64, String))| {
-            let (entity_type, shard) = place.split_once('/')?;
-            Some((
-                Partition {
-                    entity_type: EntityType::trusted(entity_type),
-                    shard: ShardId(shard.parse().ok()?),
-                },
-                Offset { event_id, fingerprint },
-            ))
+            Some((parse_partition(&place)?, Offset { event_id, fingerprint }))
         };
         kept.into_iter().map(|kept| read(kept).ok_or_else(unreadable)).collect()
     }
 
     async fn save(&self, offsets: &[(Partition, Offset)]) -> Result<(), SinkError> {
-        let place =
-            |partition: &Partition| format!("{}/{}", partition.entity_type, partition.shard.0);
         let partitions: BTreeMap<String, (u64, &String)> = offsets
             .iter()
-            .map(|(partition, offset)| (place(partition), (offset.event_id, &offset.fingerprint)))
+            .map(|(of, offset)| (of.to_string(), (offset.event_id, &offset.fingerprint)))
             .collect();
         let body = json!({ "doc": { DELETED: true, OFFSETS: partitions }, "doc_as_upsert": true });
         let path =

@@ -11,13 +11,14 @@
 //! loses its newest writes in a crash loses the offsets that stand for them as well; the connection
 //! breaks then, and the updater goes on from the offsets that are there.
 
+use super::contract::parse_partition;
 use super::{Documents, Groups, Offset, PREFIX, Read, Sink, SinkError, SinkFactory, Written};
 use crate::definition::{Definition, KEY};
 use crate::document::Document;
 use crate::query::{GroupQuery, Query};
 use crate::value::{Kind, Value};
 use async_trait::async_trait;
-use quokka_core::{EntityType, Partition, ShardId};
+use quokka_core::{EntityType, Partition};
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Client, Cmd, FromRedisValue, RedisError, Script, cmd};
 use std::collections::HashMap;
@@ -163,10 +164,9 @@ impl RedisSink {
         let mut call = WRITE.prepare_invoke();
         for document in documents {
             call.key(self.document(&document.key)).key(self.origin(&document.key));
-            let json = |value: Result<String, serde_json::Error>| {
-                value.map_err(|error| SinkError::new(error.to_string()))
-            };
-            call.arg(document.revision).arg(json(serde_json::to_string(&document.origin))?);
+            let origin = serde_json::to_string(&document.origin)
+                .map_err(|error| SinkError::new(error.to_string()))?;
+            call.arg(document.revision).arg(origin);
             if document.exists() {
                 let set = self
                     .definition
@@ -281,24 +281,13 @@ impl Sink for RedisSink {
         let kept: HashMap<String, String> =
             self.ask(cmd("HGETALL").arg(format!("{}:offsets", self.prefix))).await?;
         let read = |(place, offset): (String, String)| {
-            let ((entity_type, shard), (event_id, fingerprint)) =
-                (place.split_once('/')?, offset.split_once(' ')?);
-            let partition = Partition {
-                entity_type: EntityType::trusted(entity_type),
-                shard: ShardId(shard.parse().ok()?),
-            };
-            Some((
-                partition,
-                Offset { event_id: event_id.parse().ok()?, fingerprint: fingerprint.to_owned() },
-            ))
+            let (event_id, fingerprint) = offset.split_once(' ')?;
+            let offset =
+                Offset { event_id: event_id.parse().ok()?, fingerprint: fingerprint.to_owned() };
+            Some((parse_partition(&place)?, offset))
         };
-        kept.into_iter()
-            .map(|kept| {
-                read(kept).ok_or_else(|| {
-                    SinkError::new(format!("{}:offsets cannot be read", self.prefix))
-                })
-            })
-            .collect()
+        let unreadable = || SinkError::new(format!("{}:offsets cannot be read", self.prefix));
+        kept.into_iter().map(|kept| read(kept).ok_or_else(unreadable)).collect()
     }
 
     async fn save(&self, offsets: &[(Partition, Offset)]) -> Result<(), SinkError> {
@@ -306,7 +295,7 @@ impl Sink for RedisSink {
         command.arg(format!("{}:offsets", self.prefix));
         for (partition, offset) in offsets {
             command
-                .arg(format!("{}/{}", partition.entity_type, partition.shard.0))
+                .arg(partition.to_string())
                 .arg(format!("{} {}", offset.event_id, offset.fingerprint));
         }
         self.ask(&command).await

@@ -119,7 +119,7 @@ impl SearchSink {
         let mut holds_something = json!({ "exists": { "field": field } });
         if self.may_be_long(name) {
             parts["too_long"] = json!({ "filter": { "bool": { "must_not": [holds_something] } } });
-            holds_something = any_of([holds_something, is_long(name)]);
+            holds_something = any_of(&[holds_something, is_long(name)]);
         }
         json!({ "filter": holds_something, "aggs": parts })
     }

@@ -20,7 +20,7 @@ fn is_missing(name: &str) -> Json {
     json!({ "bool": { "must_not": [{ "exists": { "field": name } }] } })
 }
 
-pub(super) fn any_of(conditions: [Json; 2]) -> Json {
+pub(super) fn any_of(conditions: &[Json]) -> Json {
     json!({ "bool": { "should": conditions, "minimum_should_match": 1 } })
 }
 
@@ -73,7 +73,7 @@ impl SearchSink {
             } else if *test == Test::Equal(Value::Null) {
                 json!({ "bool": { "filter": [in_column], "must_not": [is_long(&name)] } })
             } else {
-                any_of([in_column, passes(WORDS, &long_texts::marks_that_pass(&name, test))])
+                any_of(&[in_column, passes(WORDS, &long_texts::marks_that_pass(&name, test))])
             });
         }
         all
@@ -87,7 +87,7 @@ impl SearchSink {
             // An empty `should` would match everything.
             let none = json!({ "match_none": {} });
             let any: Vec<Json> = alternatives.iter().map(each).chain([none]).collect();
-            all.push(json!({ "bool": { "should": any, "minimum_should_match": 1 } }));
+            all.push(any_of(&any));
         }
         all.extend(filter.words.iter().flatten().map(|word| match word.strip_suffix('*') {
             // Words are digits up to f.
@@ -104,12 +104,7 @@ impl SearchSink {
         let mut any = Vec::new();
         for (at, (ordering, value)) in order.iter().zip(place).enumerate() {
             let same = order[..at].iter().zip(place).map(|(same, value)| {
-                let name = self.field(same.field);
-                if *value == Value::Null {
-                    is_missing(&name)
-                } else {
-                    json!({ "term": { name: compared(value) } })
-                }
+                passes(&self.field(same.field), &[Test::Equal(value.clone())])
             });
             let name = self.field(ordering.field);
             let next = match (ordering.is_descending, value) {
@@ -122,6 +117,6 @@ impl SearchSink {
             };
             any.push(json!({ "bool": { "filter": same.chain([next]).collect::<Vec<_>>() } }));
         }
-        json!({ "bool": { "should": any, "minimum_should_match": 1 } })
+        any_of(&any)
     }
 }
