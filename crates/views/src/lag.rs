@@ -30,17 +30,13 @@ impl Views {
         let mut found = Vec::new();
         for view in self.live().values() {
             let lag = self.lag(&view.name, view.generation, &view.definition, &*view.sink).await;
-            let building = match &view.building {
-                Some(next) => match self.sink(&view.name, next) {
-                    Ok(sink) => self
-                        .lag(&view.name, next.number, &next.definition, &*sink)
-                        .await
-                        .ok()
-                        .map(|lag| lag.0),
-                    Err(_) => None,
-                },
-                None => None,
-            };
+            let mut building = None;
+            if let Some(next) = &view.building
+                && let Ok(sink) = self.sink(&view.name, next)
+            {
+                let lag = self.lag(&view.name, next.number, &next.definition, &*sink).await;
+                building = lag.ok().map(|(events, _)| events);
+            }
             // A sink that cannot be reached is reported before why the updates have stopped.
             let unread = lag.as_ref().err().map(ToString::to_string);
             let status = if unread.is_some() || view.reason.is_some() {

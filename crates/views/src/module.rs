@@ -226,12 +226,8 @@ async fn define(
     let owned = |(words, message): (Vec<&str>, String)| {
         (words.into_iter().map(str::to_owned).collect(), message)
     };
-    let faults: Vec<Fault> = known
-        .map(|known| definition.faults(known))
-        .unwrap_or_default()
-        .into_iter()
-        .map(owned)
-        .collect();
+    let faults: Vec<Fault> =
+        known.iter().flat_map(|known| definition.faults(known)).map(owned).collect();
     Ok(if faults.is_empty() { Ok(definition) } else { Err(faults) })
 }
 

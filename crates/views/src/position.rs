@@ -34,6 +34,15 @@ pub struct Behind {
 }
 
 impl Views {
+    /// The offsets of a generation, if this node updates it and knows them.
+    fn reached_here(
+        &self,
+        view: &EntityType,
+        generation: u32,
+    ) -> Option<Arc<HashMap<Partition, u64>>> {
+        self.update_tasks().get(&(view.clone(), generation))?.progress().borrow().reached.clone()
+    }
+
     /// The last event of each partition that a generation holds: as its updater knows where that
     /// runs here, else as it was last written.
     pub(super) async fn reached(
@@ -42,19 +51,11 @@ impl Views {
         generation: u32,
         sink: &dyn Sink,
     ) -> Result<HashMap<Partition, u64>, SinkError> {
-        let here = self
-            .update_tasks()
-            .get(&(view.clone(), generation))
-            .and_then(|task| task.progress().borrow().reached.clone());
-        match here {
-            Some(reached) => Ok(HashMap::clone(&reached)),
-            None => Ok(sink
-                .offsets()
-                .await?
-                .into_iter()
-                .map(|(partition, offset)| (partition, offset.event_id))
-                .collect()),
+        if let Some(reached) = self.reached_here(view, generation) {
+            return Ok(HashMap::clone(&reached));
         }
+        let offsets = sink.offsets().await?.into_iter();
+        Ok(offsets.map(|(partition, offset)| (partition, offset.event_id)).collect())
     }
 
     /// Up to which events all views that read a type have consumed its partitions; none where there
@@ -245,11 +246,7 @@ impl Views {
             .collect();
         let until = Instant::now() + SYNC_MAX;
         let is_near = |view: &Arc<LiveView>| {
-            let Some(reached) = self
-                .update_tasks()
-                .get(&(view.name.clone(), view.generation))
-                .and_then(|task| task.progress().borrow().reached.clone())
-            else {
+            let Some(reached) = self.reached_here(&view.name, view.generation) else {
                 return true;
             };
             let mut of_view = wanted

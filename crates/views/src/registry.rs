@@ -332,20 +332,10 @@ impl Views {
     /// Rebuilds a view, beside the one that readers see; returns the number of the new generation.
     /// One that is being built already is used, unless it has stopped.
     pub async fn rebuild(&self, view: &LiveView) -> Result<u32, StoreError> {
-        let newest = view
-            .building
-            .as_ref()
-            .filter(|building| building.reason.is_none())
-            .map(|building| building.number);
-        match newest {
-            Some(building) => Ok(building),
-            None => {
-                self.replace_generation(
-                    &view.name,
-                    view.building.as_ref().map_or(view.generation, |building| building.number),
-                )
-                .await
-            }
+        match &view.building {
+            Some(building) if building.reason.is_none() => Ok(building.number),
+            Some(stopped) => self.replace_generation(&view.name, stopped.number).await,
+            None => self.replace_generation(&view.name, view.generation).await,
         }
     }
 
