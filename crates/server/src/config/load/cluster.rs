@@ -5,43 +5,35 @@ use quokka_platform::text_file;
 
 /// Checks rules that span several keys of `[cluster]`, and reads the password from its file.
 pub(super) fn finish_cluster(config: &mut Config, refuse: &mut impl FnMut(&str, &str, String)) {
-    const TOGETHER: &str = "all layers together";
+    let mut refuse = |key: &str, message: String| refuse(key, "all layers together", message);
     let cluster = &mut config.cluster;
     if let Some(path) = &cluster.etcd_password_file {
         match text_file::read(path) {
             Ok(_) if cluster.etcd_password.is_some() => refuse(
                 "cluster.etcd_password_file",
-                TOGETHER,
                 "cluster.etcd_password is set beside it; give one of the two".into(),
             ),
             Ok(text) => cluster.etcd_password = Some(Secret::new(text.trim())),
             Err(error) => refuse(
                 "cluster.etcd_password_file",
-                TOGETHER,
                 format!("{} cannot be read: {error}", path.display()),
             ),
         }
     }
     if cluster.etcd_user.is_some() != cluster.etcd_password.is_some() {
-        refuse(
-            "cluster.etcd_user",
-            TOGETHER,
-            "and the password go together: give both or none".into(),
-        );
+        refuse("cluster.etcd_user", "and the password go together: give both or none".into());
     }
-    check_nodes(cluster, &mut |key, message| refuse(key, TOGETHER, message));
+    check_nodes(cluster, &mut refuse);
     if cluster.topology == Topology::Elected && cluster.election == Election::Etcd {
         if cluster.etcd.is_empty() {
             refuse(
                 "cluster.etcd",
-                TOGETHER,
                 "is empty, and cluster.election is \"etcd\": name its endpoints".into(),
             );
         }
         if !cfg!(feature = "etcd") {
             refuse(
                 "cluster.election",
-                TOGETHER,
                 "is \"etcd\", and this program was built without it: build it with --features etcd, or let the \"database\" elect".into(),
             );
         }
@@ -57,7 +49,7 @@ pub(super) fn finish_cluster(config: &mut Config, refuse: &mut impl FnMut(&str, 
             "is not set, and others cannot reach this node at {}: name the URL that they can use",
             config.listen
         );
-        refuse("cluster.advertise", TOGETHER, message);
+        refuse("cluster.advertise", message);
     }
 }
 
