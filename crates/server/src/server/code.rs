@@ -74,15 +74,12 @@ pub async fn faultless_views(
 }
 
 fn built_in() -> Sources {
-    let files = examples::ENTITIES
-        .iter()
-        .map(|(name, text)| ((*name).to_owned(), (*text).to_owned()))
-        .collect();
-    let modules = examples::ENTITIES
-        .iter()
-        .map(|(name, _)| EntityType::trusted(name.trim_end_matches(".js")))
-        .collect();
-    Sources { files, modules }
+    let mut sources = Sources::default();
+    for (name, text) in examples::ENTITIES {
+        sources.files.insert(name.to_string(), text.to_string());
+        sources.modules.push(EntityType::trusted(name.trim_end_matches(".js")));
+    }
+    sources
 }
 
 /// Creates the tables of all types, and adds the retired ones: types that have a table and no code.
@@ -136,24 +133,11 @@ pub(super) async fn refuse_imports(
 
 /// Puts the folder in front of the files that problems name, so that they can be opened from where
 /// they are read.
-pub fn in_folder(folder: Option<&Path>, error: LoadError) -> LoadError {
-    let Some(folder) = folder else { return error };
-    match error {
-        LoadError::Sources(problems) => LoadError::Sources(
-            problems
-                .into_iter()
-                .map(|problem| {
-                    if problem.file.is_empty() {
-                        problem
-                    } else {
-                        js::Problem {
-                            file: folder.join(&problem.file).display().to_string(),
-                            ..problem
-                        }
-                    }
-                })
-                .collect(),
-        ),
-        LoadError::Process(_) => error,
+pub fn in_folder(folder: Option<&Path>, mut error: LoadError) -> LoadError {
+    if let (Some(folder), LoadError::Sources(problems)) = (folder, &mut error) {
+        for problem in problems.iter_mut().filter(|problem| !problem.file.is_empty()) {
+            problem.file = folder.join(&problem.file).display().to_string();
+        }
     }
+    error
 }

@@ -7,8 +7,8 @@ use quokka_core::{EntityType, HandlerVersion};
 use quokka_engine::cluster::Cluster;
 use quokka_engine::rules::{Keeper, Occasion, RulesError};
 use quokka_engine::tasks::{Tasks, check_pending};
+use quokka_handler::HandlerSet;
 use quokka_handler::js::{self, LoadError};
-use quokka_handler::{HandlerSet, Handlers};
 use quokka_platform::tls::Certificates;
 use quokka_storage::store::Store;
 use quokka_views::Views;
@@ -75,9 +75,7 @@ pub(super) fn versions(handlers: &HandlerSet) -> Vec<(EntityType, HandlerVersion
     handlers
         .values()
         .filter(|handlers| !handlers.is_retired())
-        .map(|handlers: &Arc<dyn Handlers>| {
-            (handlers.entity_type().clone(), handlers.version().clone())
-        })
+        .map(|handlers| (handlers.entity_type().clone(), handlers.version().clone()))
         .collect()
 }
 
