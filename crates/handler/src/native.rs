@@ -334,11 +334,8 @@ impl Entity {
         match CommandName::new(name) {
             Err(error) => self.errors.push(format!("{name:?}: {error}")),
             Ok(name) => {
-                if let Some(twice) = self
-                    .commands
-                    .insert(name.clone(), Command { creates, reads: false, run, request: None })
-                {
-                    drop(twice);
+                let command = Command { creates, reads: false, run, request: None };
+                if self.commands.insert(name.clone(), command).is_some() {
                     self.errors.push(format!("the command {name} is there twice"));
                 }
             }

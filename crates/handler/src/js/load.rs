@@ -6,7 +6,7 @@ use super::large::residents;
 use super::options::Options;
 use super::process::pool::{Pool, Start, Worker};
 use super::process::protocol::Problem;
-use super::process::protocol::{self, End, Load, Manifest, Message};
+use super::process::protocol::{self, End, Load, Message};
 use crate::{Description, HandlerSet, Handlers, HandlersUnavailable, Ran};
 use async_trait::async_trait;
 use quokka_core::{CommandName, EntityId, EntityType, HandlerVersion, Work};
@@ -117,19 +117,7 @@ pub async fn load_without_logging(
     let modules = sources.modules.iter().zip(manifests).enumerate().map(
         |(place, (entity_type, manifest))| {
             let version = HandlerVersion(sources.version(entity_type, &manifest.imports).into());
-            let Manifest {
-                commands,
-                entity_id_max,
-                reads,
-                shape,
-                reshape_names,
-                unique,
-                functions,
-                schemas,
-                mut mistakes,
-                mut imports,
-                ..
-            } = manifest;
+            let (mut imports, mut mistakes) = (manifest.imports, manifest.mistakes);
             imports.insert(module_file(&sources.files, entity_type.as_str()));
             mistakes.append(&mut passed_over);
             let files = imports.iter().filter_map(|file| sources.files.get_key_value(file));
@@ -140,15 +128,15 @@ pub async fn load_without_logging(
             let description = Description {
                 entity_type: entity_type.clone(),
                 version,
-                commands,
-                entity_id_max,
-                reads,
-                shape,
-                unique,
-                functions,
-                schemas,
+                commands: manifest.commands,
+                entity_id_max: manifest.entity_id_max,
+                reads: manifest.reads,
+                shape: manifest.shape,
+                unique: manifest.unique,
+                functions: manifest.functions,
+                schemas: manifest.schemas,
             };
-            let pool = pool.clone();
+            let (reshape_names, pool) = (manifest.reshape_names, pool.clone());
             let handlers = JsHandlers { description, files, reshape_names, warnings, place, pool };
             (entity_type.clone(), Arc::new(handlers) as Arc<dyn Handlers>)
         },

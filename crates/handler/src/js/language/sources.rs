@@ -177,15 +177,12 @@ impl Reading {
             std::fs::read_dir(folder).and_then(|entries| entries.collect::<Result<Vec<_>, _>>());
         let entries = match entries {
             Ok(entries) => entries,
-            Err(error) if below.is_empty() => {
-                return self
-                    .problems
-                    .push(problem("", format!("{} cannot be read: {error}", folder.display())));
-            }
             Err(error) => {
+                let what =
+                    if below.is_empty() { &folder.display().to_string() } else { "the folder" };
                 return self
                     .problems
-                    .push(problem(below, format!("the folder cannot be read: {error}")));
+                    .push(problem(below, format!("{what} cannot be read: {error}")));
             }
         };
         for entry in entries {

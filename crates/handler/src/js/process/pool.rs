@@ -150,32 +150,17 @@ impl Worker {
         items: &mut Vec<T>,
         items_max: usize,
     ) -> Result<End, String> {
-        let silent = |_| "it was silent for too long".to_owned();
         for part in message.chunks(1 << 20) {
-            timeout(self.stall_limit, self.input.write_all(part))
-                .await
-                .map_err(silent)?
-                .map_err(|error| error.to_string())?;
+            within(self.stall_limit, self.input.write_all(part)).await?;
         }
         let mut empty_beats = 0;
         loop {
             let mut header = [0; HEADER];
-            timeout(self.stall_limit, self.output.read_exact(&mut header))
-                .await
-                .map_err(silent)?
-                .map_err(|error| error.to_string())?;
+            within(self.stall_limit, self.output.read_exact(&mut header)).await?;
             let (end, count, length) = End::read(header).ok_or("it told nonsense")?;
-            self.buffer.resize(
-                length
-                    .checked_sub(HEADER - 4)
-                    .filter(|length| *length <= MESSAGE_MAX)
-                    .ok_or("it told nonsense")?,
-                0,
-            );
-            timeout(self.stall_limit, self.output.read_exact(&mut self.buffer))
-                .await
-                .map_err(silent)?
-                .map_err(|error| error.to_string())?;
+            let length = length.checked_sub(HEADER - 4).filter(|length| *length <= MESSAGE_MAX);
+            self.buffer.resize(length.ok_or("it told nonsense")?, 0);
+            within(self.stall_limit, self.output.read_exact(&mut self.buffer)).await?;
             let mut rest = self.buffer.as_slice();
             for _ in 0..count {
                 let (item, after) =
@@ -197,6 +182,15 @@ impl Worker {
             }
         }
     }
+}
+
+/// Awaits a read from a process or a write to it.
+async fn within<T>(
+    limit: Duration,
+    io: impl Future<Output = std::io::Result<T>>,
+) -> Result<T, String> {
+    let done = timeout(limit, io).await.map_err(|_| "it was silent for too long")?;
+    done.map_err(|error| error.to_string())
 }
 
 /// Passes what a process writes to its standard error on to the log: what handlers log, and
