@@ -72,6 +72,11 @@ pub(super) fn check_within(
     if bytes > bytes_max && entities > 1 { Err(StoreError::TooLarge) } else { Ok(()) }
 }
 
+/// Selects the largest event id of the shard `?1`, or 0 if it has no events.
+pub(super) fn select_last_id(entity_type: &EntityType) -> String {
+    format!("SELECT COALESCE(MAX(event_id), 0) FROM {} WHERE shard = ?1", table(entity_type))
+}
+
 /// What all nodes have to know of the log.
 pub(super) fn log_now(connection: &Connection) -> Result<LogNow, StoreError> {
     let mut statement = connection

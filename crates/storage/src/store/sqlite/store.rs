@@ -1,7 +1,9 @@
 //! The store in a file.
 
 use super::fence::fence;
-use super::queries::{check_within, first_there, log_now, many, one, signed, table};
+use super::queries::{
+    check_within, first_there, log_now, many, one, select_last_id, signed, table,
+};
 use super::readers::Readers;
 use super::rows::{
     SELECT_HEAD, SELECT_PLACE, SELECT_STATE, SELECT_WHOLE, SELECT_WITHOUT_STATE, event, head,
@@ -177,15 +179,12 @@ impl EventStore for SqliteStore {
     }
 
     async fn head(&self, partition: &Partition) -> Result<u64, StoreError> {
-        let sql = format!(
-            "SELECT COALESCE(MAX(event_id), 0) FROM {} WHERE shard = ?1",
-            table(&partition.entity_type)
-        );
-        let shard = partition.shard.0;
+        let (sql, shard) = (select_last_id(&partition.entity_type), partition.shard.0);
         let read = move |connection: &Connection| {
-            let mut statement = connection.prepare_cached(&sql)?;
-            let head: i64 = statement.query_row([shard], |row| row.get(0))?;
-            integer(head, "event_id")
+            integer(
+                connection.prepare_cached(&sql)?.query_row([shard], |row| row.get(0))?,
+                "event_id",
+            )
         };
         self.readers.read(read).await
     }
@@ -422,18 +421,12 @@ impl EventStore for SqliteStore {
         let read = move |connection: &Connection| {
             let mut partitions = Vec::new();
             for entity_type in entity_types {
-                let sql = format!(
-                    "SELECT COALESCE(MAX(event_id), 0) FROM {} WHERE shard = ?1",
-                    table(&entity_type)
-                );
-                let mut statement = connection.prepare_cached(&sql)?;
-                for shard in 0..shards {
-                    let head: i64 = statement.query_row([shard], |row| row.get(0))?;
+                let mut statement = connection.prepare_cached(&select_last_id(&entity_type))?;
+                for shard in (0..shards).map(ShardId) {
+                    let head: i64 = statement.query_row([shard.0], |row| row.get(0))?;
                     if head > 0 {
-                        partitions.push((
-                            Partition { entity_type: entity_type.clone(), shard: ShardId(shard) },
-                            integer(head, "event_id")?,
-                        ));
+                        let partition = Partition { entity_type: entity_type.clone(), shard };
+                        partitions.push((partition, integer(head, "event_id")?));
                     }
                 }
             }
@@ -451,14 +444,8 @@ impl EventStore for SqliteStore {
                 let sql = format!(
                     "{SELECT_HEAD} FROM {table} WHERE shard = ?1 AND event_id IN (?2, (SELECT MAX(event_id) FROM {table} WHERE shard = ?1)) ORDER BY event_id"
                 );
-                let heads = many(
-                    connection,
-                    &sql,
-                    params![partition.shard.0, signed(*known)],
-                    usize::MAX,
-                    head,
-                    |_| 0,
-                )?;
+                let ids = (partition.shard.0, signed(*known));
+                let heads = many(connection, &sql, ids, usize::MAX, head, |_| 0)?;
                 ends.push(End {
                     known: heads.iter().find(|head| head.event_id == *known).cloned(),
                     newest: heads.into_iter().next_back(),
@@ -573,19 +560,11 @@ impl SqlStore for SqliteStore {
 
     async fn select(&self, sql: Sql, bytes_max: usize) -> Result<Vec<Cells>, StoreError> {
         let weight = |cells: &Cells| cells.iter().flatten().map(String::len).sum::<usize>();
-        let values = writer::parameters(&sql)?;
-        self.readers
-            .read(move |connection| {
-                many(
-                    connection,
-                    &sql.text,
-                    rusqlite::params_from_iter(values),
-                    bytes_max,
-                    rows::texts,
-                    weight,
-                )
-            })
-            .await
+        let values = rusqlite::params_from_iter(writer::parameters(&sql)?);
+        let read = move |connection: &Connection| {
+            many(connection, &sql.text, values, bytes_max, rows::texts, weight)
+        };
+        self.readers.read(read).await
     }
 
     async fn fence_old_writers(&self, entity_type: &EntityType) -> Result<(), StoreError> {
