@@ -1,7 +1,7 @@
 //! Looks for tasks whose time has come. Each follows the index from a time on, so it takes as long
 //! with ten million tasks as with ten.
 
-use super::row::{Row, now};
+use super::row::{Row, now, select_all};
 use crate::store::scan::Reader;
 use crate::store::table::text;
 use crate::store::{Dialect, Sql, SqlStore, StoreError};
@@ -50,14 +50,11 @@ pub async fn first_due(
     wanted: Due<'_>,
 ) -> Result<Vec<(i64, Option<i64>)>, StoreError> {
     let (now, condition) = (now(store.dialect()), wanted.condition(store.dialect()));
-    let select = Sql {
-        text: format!(
-            "SELECT {now}, (SELECT due_at FROM quokka_tasks {condition} ORDER BY due_at LIMIT 1)"
-        ),
-        values: vec![text(wanted.address)],
-    };
+    let select = format!(
+        "SELECT {now}, (SELECT due_at FROM quokka_tasks {condition} ORDER BY due_at LIMIT 1)"
+    );
     let mut found = Vec::new();
-    for cells in store.select_everywhere(select, usize::MAX).await?.into_iter().flatten() {
+    for cells in select_all(store, select, vec![text(wanted.address)]).await? {
         let mut cells = Reader(cells.into_iter());
         found.push((cells.number("now")?, cells.optional("due_at")?));
     }
@@ -90,14 +87,11 @@ pub async fn due(
 pub async fn addresses(store: &dyn SqlStore) -> Result<Vec<String>, StoreError> {
     let (by, mut addresses) = (by(store.dialect()), Vec::<String>::new());
     loop {
-        let select = Sql {
-            text: format!(
-                "SELECT address FROM quokka_tasks {by} WHERE address > ? ORDER BY address LIMIT 1"
-            ),
-            values: vec![text(addresses.last().map_or("", String::as_str))],
-        };
-        let found = store.select_everywhere(select, usize::MAX).await?;
-        match found.into_iter().flatten().flatten().flatten().min() {
+        let select = format!(
+            "SELECT address FROM quokka_tasks {by} WHERE address > ? ORDER BY address LIMIT 1"
+        );
+        let values = vec![text(addresses.last().map_or("", String::as_str))];
+        match select_all(store, select, values).await?.into_iter().flatten().flatten().min() {
             Some(next) => addresses.push(next),
             None => return Ok(addresses),
         }

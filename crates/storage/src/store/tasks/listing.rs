@@ -2,7 +2,7 @@
 //! takes as long with ten million tasks as with ten.
 
 use super::due::{addresses, by};
-use super::row::{IS_TASK, Row, TIMERS, key_values, now, read_key};
+use super::row::{IS_TASK, Row, TIMERS, key_values, now, read_key, select_all};
 use crate::store::scan::Reader;
 use crate::store::table::text;
 use crate::store::{Cells, Dialect, Sql, SqlStore, StoreError, Whereabouts};
@@ -280,15 +280,13 @@ async fn by_time(
     let mut places = Vec::new();
     for address in all_addresses(store).await? {
         for piece in &pieces {
-            let select = Sql {
-                text: format!(
-                    "{PLACES} {} WHERE address = ? AND {} LIMIT {count}",
-                    by(dialect),
-                    piece.text
-                ),
-                values: [vec![text(&address)], piece.values.clone()].concat(),
-            };
-            for cells in store.select_everywhere(select, usize::MAX).await?.into_iter().flatten() {
+            let select = format!(
+                "{PLACES} {} WHERE address = ? AND {} LIMIT {count}",
+                by(dialect),
+                piece.text
+            );
+            let values = [vec![text(&address)], piece.values.clone()].concat();
+            for cells in select_all(store, select, values).await? {
                 places.push(Place::read(cells)?);
             }
         }
@@ -300,12 +298,9 @@ async fn by_time(
 
 async fn rows_at(store: &dyn SqlStore, places: &[Place]) -> Result<Vec<Row>, StoreError> {
     let named = vec![IS_TASK; places.len()].join(") OR (");
-    let select = Sql {
-        text: format!("{} WHERE ({named})", Row::select(store.dialect())),
-        values: places.iter().flat_map(|place| key_values(&place.task)).collect(),
-    };
-    let found = store.select_everywhere(select, usize::MAX).await?;
-    found.into_iter().flatten().map(Row::read).collect()
+    let select = format!("{} WHERE ({named})", Row::select(store.dialect()));
+    let values = places.iter().flat_map(|place| key_values(&place.task)).collect();
+    select_all(store, select, values).await?.into_iter().map(Row::read).collect()
 }
 
 /// That of timers, and those that calls wait for.
@@ -315,14 +310,11 @@ pub async fn all_addresses(store: &dyn SqlStore) -> Result<Vec<String>, StoreErr
 
 /// How many tasks of an address are stuck, as far as they are counted.
 pub async fn count_stuck(store: &dyn SqlStore, address: &str) -> Result<u64, StoreError> {
-    let select = Sql {
-        text: format!(
-            "SELECT COUNT(*) FROM (SELECT 1 AS one FROM quokka_tasks {} \
-             WHERE address = ? AND due_at IS NULL LIMIT {COUNTED_MAX}) AS stuck",
-            by(store.dialect())
-        ),
-        values: vec![text(address)],
-    };
-    let found = store.select_everywhere(select, usize::MAX).await?.into_iter().flatten();
-    found.map(|cells| Reader(cells.into_iter()).number::<u64>("count")).sum()
+    let select = format!(
+        "SELECT COUNT(*) FROM (SELECT 1 AS one FROM quokka_tasks {} \
+         WHERE address = ? AND due_at IS NULL LIMIT {COUNTED_MAX}) AS stuck",
+        by(store.dialect())
+    );
+    let found = select_all(store, select, vec![text(address)]).await?;
+    found.into_iter().map(|cells| Reader(cells.into_iter()).number::<u64>("count")).sum()
 }

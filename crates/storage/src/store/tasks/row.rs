@@ -140,6 +140,16 @@ pub(super) fn now(dialect: Dialect) -> String {
     }
 }
 
+/// The rows that a query finds on all servers of the database.
+pub(super) async fn select_all(
+    store: &dyn SqlStore,
+    text: String,
+    values: Vec<Value>,
+) -> Result<Vec<Cells>, StoreError> {
+    let pages = store.select_everywhere(Sql { text, values }, usize::MAX).await?;
+    Ok(pages.into_iter().flatten().collect())
+}
+
 /// Makes the tables of tasks where they are missing.
 pub async fn create(store: &dyn SqlStore) -> Result<(), StoreError> {
     released::create(store).await?;
@@ -197,14 +207,12 @@ pub async fn are_pending(
 ) -> Result<Vec<bool>, StoreError> {
     let mut found: HashSet<(TaskKey, Version, i64)> = HashSet::new();
     for firings in firings.chunks(NAMED_MAX) {
-        let select = Sql {
-            text: format!(
-                "SELECT entity_type, entity_id, name, version, planned_at FROM {TABLE} WHERE ({})",
-                vec![IS_TASK; firings.len()].join(") OR (")
-            ),
-            values: firings.iter().flat_map(|firing| key_values(&firing.task)).collect(),
-        };
-        for cells in store.select_everywhere(select, usize::MAX).await?.into_iter().flatten() {
+        let select = format!(
+            "SELECT entity_type, entity_id, name, version, planned_at FROM {TABLE} WHERE ({})",
+            vec![IS_TASK; firings.len()].join(") OR (")
+        );
+        let values = firings.iter().flat_map(|firing| key_values(&firing.task)).collect();
+        for cells in select_all(store, select, values).await? {
             let mut cells = Reader(cells.into_iter());
             let task = read_key(&mut cells)?;
             found.insert((task, cells.number("version")?, cells.number("planned_at")?));
