@@ -109,6 +109,10 @@ impl VitessStore {
     }
 }
 
+fn event_weight(found: &Option<StoredEvent>) -> usize {
+    found.as_ref().map_or(0, |stored| stored.event.weight())
+}
+
 /// For answers that are small.
 fn unweighed<A>() -> (fn(&A) -> usize, usize) {
     (|_| 0, 0)
@@ -203,15 +207,10 @@ impl EventStore for VitessStore {
         ids: &[EntityId],
         bytes_max: usize,
     ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
-        let weight =
-            |found: &Option<StoredEvent>| found.as_ref().map_or(0, |one| one.event.weight());
-        self.gather(
-            ids,
-            |id| id,
-            (weight, bytes_max),
-            |store, ids| async move { store.newest(entity_type, &ids, bytes_max).await },
-        )
-        .await
+        let read = |store: Arc<MysqlStore>, ids: Vec<_>| async move {
+            store.newest(entity_type, &ids, bytes_max).await
+        };
+        self.gather(ids, |id| id, (event_weight, bytes_max), read).await
     }
 
     async fn newest_places(
@@ -219,13 +218,10 @@ impl EventStore for VitessStore {
         entity_type: &EntityType,
         ids: &[EntityId],
     ) -> Result<Vec<Option<Place>>, StoreError> {
-        self.gather(
-            ids,
-            |id| id,
-            unweighed(),
-            |store, ids| async move { store.newest_places(entity_type, &ids).await },
-        )
-        .await
+        let read = |store: Arc<MysqlStore>, ids: Vec<_>| async move {
+            store.newest_places(entity_type, &ids).await
+        };
+        self.gather(ids, |id| id, unweighed(), read).await
     }
 
     async fn have_begun(
@@ -233,13 +229,10 @@ impl EventStore for VitessStore {
         entity_type: &EntityType,
         ids: &[EntityId],
     ) -> Result<Vec<bool>, StoreError> {
-        self.gather(
-            ids,
-            |id| id,
-            unweighed(),
-            |store, ids| async move { store.have_begun(entity_type, &ids).await },
-        )
-        .await
+        let read = |store: Arc<MysqlStore>, ids: Vec<_>| async move {
+            store.have_begun(entity_type, &ids).await
+        };
+        self.gather(ids, |id| id, unweighed(), read).await
     }
 
     async fn places(
@@ -268,13 +261,10 @@ impl EventStore for VitessStore {
         commands: &[(EntityId, CommandId)],
         bytes_max: usize,
     ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
-        self.gather(
-            commands,
-            |(id, _)| id,
-            (|found: &Option<StoredEvent>| found.as_ref().map_or(0, |it| it.event.weight()), bytes_max),
-            |store, commands| async move { store.find_within(entity_type, &commands, bytes_max).await },
-        )
-        .await
+        let read = |store: Arc<MysqlStore>, commands: Vec<_>| async move {
+            store.find_within(entity_type, &commands, bytes_max).await
+        };
+        self.gather(commands, |(id, _)| id, (event_weight, bytes_max), read).await
     }
 
     async fn versions(
@@ -299,13 +289,10 @@ impl EventStore for VitessStore {
         bytes_max: usize,
     ) -> Result<Vec<Vec<KeptState>>, StoreError> {
         let weight = |kept: &Vec<KeptState>| kept.iter().map(KeptState::bytes).sum();
-        self.gather(
-            wanted,
-            |(id, _)| id,
-            (weight, bytes_max),
-            |store, wanted| async move { store.states(entity_type, &wanted, bytes_max).await },
-        )
-        .await
+        let read = |store: Arc<MysqlStore>, wanted: Vec<_>| async move {
+            store.states(entity_type, &wanted, bytes_max).await
+        };
+        self.gather(wanted, |(id, _)| id, (weight, bytes_max), read).await
     }
 
     async fn list(
