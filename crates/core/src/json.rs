@@ -132,6 +132,18 @@ impl Json {
         Json(ByteString::from_static("{}"))
     }
 
+    /// An object of these fields, given in canonical order with canonical values.
+    pub fn object<'f>(fields: impl IntoIterator<Item = (&'f str, &'f str)>) -> Json {
+        let mut text = String::from("{");
+        for (name, value) in fields {
+            text.push_str(if text.len() > 1 { "," } else { "" });
+            write_string(&mut text, name);
+            text.push(':');
+            text.push_str(value);
+        }
+        Json::trusted(text + "}")
+    }
+
     /// A serde value as canonical text. Fails where the value nests too deep or holds a map with
     /// keys that are no strings.
     pub fn from_serialize<T: serde::Serialize + ?Sized>(value: &T) -> Result<Json, String> {

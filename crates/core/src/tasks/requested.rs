@@ -3,7 +3,6 @@
 use super::firing::Firing;
 use super::names::{ALL, check_length, generated_name};
 use super::options::{changes, check};
-use crate::json::write_string;
 use crate::{CommandId, CommandName, EntityId, EntityType, Json};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
@@ -64,12 +63,5 @@ fn with<'j>(
         serde_json::from_str(object.map_or("{}", Json::as_str))
             .map_err(|error| error.to_string())?;
     fields.extend(more);
-    let mut text = String::from("{");
-    for (name, value) in fields {
-        text.push_str(if text.len() > 1 { "," } else { "" });
-        write_string(&mut text, &name);
-        text.push(':');
-        text.push_str(value.get());
-    }
-    Ok(Json::trusted(text + "}"))
+    Ok(Json::object(fields.iter().map(|(name, value)| (name.as_str(), value.get()))))
 }

@@ -2,7 +2,6 @@
 //! JavaScript, and are checked by the same rules when the handler has returned.
 
 use quokka_core::Json;
-use quokka_core::json::write_string;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,15 +27,12 @@ impl Members {
     }
 
     pub fn object(&self) -> Result<Json, String> {
-        let mut text = String::from("{");
+        let mut fields = Vec::new();
         for (name, value) in &self.0 {
-            text.push_str(if text.len() > 1 { "," } else { "" });
-            write_string(&mut text, name);
-            text.push(':');
-            text.push_str(value.as_ref().map_err(|error| format!("{name}: {error}"))?.as_str());
+            let value = value.as_ref().map_err(|error| format!("{name}: {error}"))?;
+            fields.push((name.as_str(), value.as_str()));
         }
-        text.push('}');
-        Ok(Json::trusted(text))
+        Ok(Json::object(fields))
     }
 }
 
