@@ -36,21 +36,17 @@ impl Engine {
             let loaded = Module::load(entity_type, &engine.load);
             let is_overrun = shared.is_overrun();
             shared.idle();
-            let report: Report = match loaded {
+            let (module, report): (_, Report) = match loaded {
                 Ok((module, mut manifest)) => {
                     manifest.mistakes = mistakes::find(&module, &manifest, engine.load.files());
-                    engine.modules.push(Some(module));
-                    Ok(manifest)
+                    (Some(module), Ok(manifest))
                 }
                 Err(_) if is_overrun => {
-                    engine.modules.push(None);
-                    Err(vec![too_slow(module_file(&load.files, entity_type.as_str()))])
+                    (None, Err(vec![too_slow(module_file(&load.files, entity_type.as_str()))]))
                 }
-                Err(problems) => {
-                    engine.modules.push(None);
-                    Err(problems)
-                }
+                Err(problems) => (None, Err(problems)),
             };
+            engine.modules.push(module);
             shared.output().push(&report)?;
         }
         shared.limit(load.time_limit);

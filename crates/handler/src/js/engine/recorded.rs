@@ -17,7 +17,7 @@ use crate::js::large::record::{Changes, Recorder, Recording};
 use crate::js::large::residents::Resident;
 use crate::js::process::protocol::Keep;
 use crate::js::values::{Key, Writer, Written, to_js};
-use quokka_core::{Change, EntityId, Failure, HandlerFault, Json, Outcome, State, Work};
+use quokka_core::{Change, EntityId, Failure, Json, Outcome, State, Work};
 use rquickjs::{Error, Object, Persistent, Value};
 
 /// From how many reads of a handler on, in times of the bytes of its state's text, reading the
@@ -333,7 +333,7 @@ impl<'js> Session<'_, 'js> {
                 bytes_max: self.bytes_max,
                 is_overrun: &is_overrun,
             }
-            .member(value, key, depth)
+            .value(value, key, depth)
         }
     }
 
@@ -380,8 +380,7 @@ impl<'js> Session<'_, 'js> {
     /// The process can go no further, and nothing of the command counts.
     pub(super) fn retry(&mut self) -> Failure {
         self.stop = Stop::Retry;
-        let message = self.at_module("the command must run in another process");
-        Failure::HandlerFailed(HandlerFault::new(HandlerFaultKind::Crash, message))
+        self.failure(HandlerFaultKind::Crash, "the command must run in another process")
     }
 
     /// A state that stays is no longer what it should be.

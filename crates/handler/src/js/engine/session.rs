@@ -441,16 +441,12 @@ impl<'js> Session<'_, 'js> {
         let message = rquickjs::String::from_str(self.ctx.clone(), &text(message));
         let message = message.map_err(|error| self.engine_failure(error))?;
         let message = self.write(message.into_value(), Document::Response)?;
-        let mut rejection = String::from("{\"code\":");
-        write_string(&mut rejection, &code);
-        if let Some(details) = details {
-            rejection.push_str(",\"details\":");
-            rejection.push_str(details.as_str());
-        }
-        rejection.push_str(",\"message\":");
-        rejection.push_str(message.as_str());
-        rejection.push('}');
-        Ok(Decision::Reject { rejection: Json::trusted(rejection) })
+        let mut quoted = String::new();
+        write_string(&mut quoted, &code);
+        let details = details.as_ref().map(|details| ("details", details.as_str()));
+        let fields =
+            [Some(("code", quoted.as_str())), details, Some(("message", message.as_str()))];
+        Ok(Decision::Reject { rejection: Json::object(fields.into_iter().flatten()) })
     }
 
     /// Writes a document that the handler made.
@@ -481,29 +477,23 @@ impl<'js> Session<'_, 'js> {
             Document::Response => Failure::ResponseInvalid(vec![error]),
             Document::Tasks => self.exception(&format!("the options of a task: {error}")),
             Document::Details => {
-                let SchemaError { pointer, message } = error;
-                Failure::ResponseInvalid(vec![SchemaError {
-                    pointer: format!("/details{pointer}"),
-                    message,
-                }])
+                let pointer = format!("/details{}", error.pointer);
+                Failure::ResponseInvalid(vec![SchemaError { pointer, ..error }])
             }
         })
     }
 
     fn exception(&self, message: &str) -> Failure {
-        Failure::HandlerFailed(HandlerFault::new(
-            HandlerFaultKind::Exception,
-            self.at_module(message),
-        ))
+        self.failure(HandlerFaultKind::Exception, message)
     }
 
     fn overrun(&self) -> Failure {
-        let message = self.at_module("the handler used more CPU time than allowed");
-        Failure::HandlerFailed(HandlerFault::new(HandlerFaultKind::TimeLimit, message))
+        self.failure(HandlerFaultKind::TimeLimit, "the handler used more CPU time than allowed")
     }
 
-    pub(super) fn at_module(&self, message: &str) -> String {
-        format!("{}: {message}", self.module.file())
+    pub(super) fn failure(&self, kind: HandlerFaultKind, message: &str) -> Failure {
+        let message = format!("{}: {message}", self.module.file());
+        Failure::HandlerFailed(HandlerFault::new(kind, message))
     }
 
     /// What the engine's error means for the command.

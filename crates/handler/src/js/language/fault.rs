@@ -23,11 +23,8 @@ pub struct Explained {
 
 /// Explains what the engine threw while it ran code of these files.
 pub fn explain(error: Error, thrown: &Value<'_>, files: &BTreeMap<String, String>) -> Explained {
-    let stack = thrown
-        .as_exception()
-        .and_then(Exception::stack)
-        .map(|stack| bounded(stack, STACK_MAX))
-        .unwrap_or_default();
+    let stack = thrown.as_exception().and_then(Exception::stack);
+    let stack = bounded(stack.unwrap_or_default(), STACK_MAX);
     let (place, message) = describe(error, thrown, files);
     let kind = match message.as_str() {
         "RangeError: Maximum call stack size exceeded" => HandlerFaultKind::StackLimit,

@@ -273,12 +273,8 @@ impl Module {
         let was_refused = self.memory.was_refused();
         let Explained { kind, place, message, stack } = fault::explain(error, thrown, &self.files);
         if was_refused {
-            return self.fault(
-                HandlerFaultKind::MemoryLimit,
-                place,
-                "the handler used more memory than allowed",
-                stack,
-            );
+            let message = "the handler used more memory than allowed";
+            return self.fault(HandlerFaultKind::MemoryLimit, place, message, stack);
         }
         self.fault(kind, place, &message, stack)
     }

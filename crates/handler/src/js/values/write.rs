@@ -77,12 +77,7 @@ impl<'js> Writer<'_, 'js> {
 
     /// Writes a value that stands at `key` inside a document, `depth` levels below its top. False,
     /// and nothing, where JSON leaves it out.
-    pub fn member(&mut self, value: Value<'js>, key: Key<'_>, depth: usize) -> Written<bool> {
-        self.value(value, key, depth)
-    }
-
-    /// Writes a value, or nothing (false) where JSON leaves it out.
-    fn value(&mut self, value: Value<'js>, key: Key<'_>, depth: usize) -> Written<bool> {
+    pub fn value(&mut self, value: Value<'js>, key: Key<'_>, depth: usize) -> Written<bool> {
         if (self.is_overrun)() {
             return Err(WriteError::Overrun);
         }
