@@ -79,45 +79,28 @@ impl Views {
         definition: &Definition,
         sink: &dyn Sink,
     ) -> Result<(u64, f64), SinkError> {
-        let missing = self.missing(view, generation, definition, sink).await?;
-        Ok((
-            missing.iter().map(|(_, from, to)| to - from).sum(),
-            self.age_of_oldest(&missing).await?,
-        ))
-    }
-
-    /// For each partition that a generation does not hold wholly: the last event that it holds, and
-    /// the last that there is.
-    async fn missing(
-        &self,
-        view: &EntityType,
-        generation: u32,
-        definition: &Definition,
-        sink: &dyn Sink,
-    ) -> Result<Vec<(Partition, u64, u64)>, SinkError> {
         let reached = self.reached(view, generation, sink).await?;
         let types: Vec<EntityType> =
             definition.from.iter().map(|name| EntityType::trusted(name)).collect();
         let heads = self.0.parts.tail.log().heads_seen(&types).await?;
-        let missing = heads.into_iter().map(|(partition, head)| {
-            let from = reached.get(&partition).copied().unwrap_or(0).min(head);
-            (partition, from, head)
-        });
-        Ok(missing.filter(|(_, from, to)| from < to).collect())
+        let (mut events, mut behind) = (0, Vec::new());
+        for (partition, head) in heads {
+            let offset = reached.get(&partition).copied().unwrap_or(0);
+            if offset < head {
+                events += head - offset;
+                behind.push((partition, offset));
+            }
+        }
+        Ok((events, self.age_of_oldest(&behind).await?))
     }
 
-    /// In seconds.
-    async fn age_of_oldest(&self, missing: &[(Partition, u64, u64)]) -> Result<f64, SinkError> {
+    /// The age in seconds of the oldest event after these offsets.
+    async fn age_of_oldest(&self, offsets: &[(Partition, u64)]) -> Result<f64, SinkError> {
         let tail = &self.0.parts.tail;
-        let oldest = join_all(
-            missing
-                .iter()
-                .take(OLDEST_OF)
-                .map(|(partition, from, _)| tail.read(partition, (*from, from + 1), 1, 1)),
-        )
-        .await;
+        let offsets = offsets.iter().take(OLDEST_OF);
+        let reads = offsets.map(|(partition, from)| tail.read(partition, (*from, from + 1), 1, 1));
         let mut times = Vec::new();
-        for entries in oldest {
+        for entries in join_all(reads).await {
             times.extend(entries?.first().map(|entry| entry.stored.committed_at));
         }
         let now = now_micros();
