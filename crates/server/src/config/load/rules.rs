@@ -6,7 +6,9 @@ use figment::Figment;
 use figment::value::Dict;
 use humantime_serde::re::humantime::format_duration;
 use quokka_core::NodeId;
+use quokka_engine::cluster::peer::is_node_url;
 use quokka_platform::access::settings::{Certificate, Jwt, Role, Token};
+use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
@@ -36,20 +38,11 @@ pub(in crate::config) enum Rule {
     Sinks(&'static str),
     /// Where calls go, by names of their own, in words; [`CALL_RULES`] has the keys of each.
     Calls(&'static str),
-    /// Callers by names of their own, in words.
-    Tokens(&'static str),
-    /// The same of those who show certificates.
-    Certificates(&'static str),
-    /// Who signs the tokens of further callers, in words.
-    Issuer(&'static str),
-    /// What they may do, by names of their own, in words.
-    Roles(&'static str),
+    /// Sections that pass the check, and what is allowed in words.
+    Sections(fn(&Figment, &str) -> bool, &'static str),
 }
 
-use Rule::{
-    Bytes, Calls, Certificates, Count, Issuer, Nodes, Ratio, Roles, Sinks, Switch, Text, Texts,
-    Time, Tokens, Word,
-};
+use Rule::{Bytes, Calls, Count, Nodes, Ratio, Sections, Sinks, Switch, Text, Texts, Time, Word};
 
 pub(super) const fn ms(count: u64) -> Duration {
     Duration::from_millis(count)
@@ -81,25 +74,29 @@ pub(in crate::config) const RULES: &[(&str, Rule)] = &[
     ("auth.allow_open", Switch),
     (
         "auth.tokens",
-        Tokens(
+        Sections(
+            parses_as::<BTreeMap<String, Token>>,
             "sections such as [auth.tokens.shop], each with sha256 and roles, and claims where a role needs them",
         ),
     ),
     (
         "auth.certificates",
-        Certificates(
+        Sections(
+            parses_as::<BTreeMap<String, Certificate>>,
             "sections such as [auth.certificates.\"shop.internal\"], each with roles, and claims where a role needs them",
         ),
     ),
     (
         "auth.jwt",
-        Issuer(
+        Sections(
+            parses_as::<Jwt>,
             "issuer, audience and keys, and roles, roles_claim and claims where they are needed",
         ),
     ),
     (
         "auth.roles",
-        Roles(
+        Sections(
+            parses_as::<BTreeMap<String, Role>>,
             "sections such as [auth.roles.customer], each with rules = [\"command:account.*\", \"read:account\"], and entity = \"{sub}\" where they are for some entities only",
         ),
     ),
@@ -224,10 +221,7 @@ impl fmt::Display for Rule {
             | Nodes(words)
             | Sinks(words)
             | Calls(words)
-            | Tokens(words)
-            | Certificates(words)
-            | Issuer(words)
-            | Roles(words) => f.write_str(words),
+            | Sections(_, words) => f.write_str(words),
         }
     }
 }
@@ -261,15 +255,16 @@ impl Rule {
             Calls(_) => figment
                 .extract_inner::<BTreeMap<String, Dict>>(key)
                 .is_ok_and(|calls| calls.keys().all(|name| is_call_name(name))),
-            Tokens(_) => figment.extract_inner::<BTreeMap<String, Token>>(key).is_ok(),
-            Certificates(_) => figment.extract_inner::<BTreeMap<String, Certificate>>(key).is_ok(),
-            Issuer(_) => figment.extract_inner::<Jwt>(key).is_ok(),
-            Roles(_) => figment.extract_inner::<BTreeMap<String, Role>>(key).is_ok(),
+            Sections(check, _) => check(figment, key),
             Nodes(_) => figment.extract_inner::<Vec<Node>>(key).is_ok_and(|nodes| {
                 nodes.iter().all(|node| is_node_name(&node.id) && is_node_url(&node.url))
             }),
         }
     }
+}
+
+fn parses_as<T: DeserializeOwned>(figment: &Figment, key: &str) -> bool {
+    figment.extract_inner::<T>(key).is_ok()
 }
 
 pub(super) fn is_archive_url(url: &str) -> bool {
@@ -362,10 +357,6 @@ pub(super) fn is_origin(text: &str) -> bool {
 /// A name without a port, or all of them.
 pub(super) fn is_host(text: &str) -> bool {
     text == "*" || !text.is_empty() && !text.contains(['/', ':', '*', ' '])
-}
-
-pub(super) fn is_node_url(text: &str) -> bool {
-    quokka_engine::cluster::peer::is_node_url(text)
 }
 
 /// The client of etcd is built without TLS.
