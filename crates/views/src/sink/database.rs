@@ -131,7 +131,7 @@ impl Database {
         };
         let all = self
             .passes(&filter.tests)
-            .add(Expr::col(name(DELETED)).eq(false))
+            .add(Expr::col(DELETED).eq(false))
             .add_option(self.restriction.as_ref().map(any));
         match (&filter.words, self.store.dialect()) {
             (None, _) => all,
@@ -178,7 +178,7 @@ impl Database {
         let mut select = Statement::select();
         select
             .from(name(&self.table))
-            .columns([KEY, REVISION, ORIGIN].map(name))
+            .columns([KEY, REVISION, ORIGIN])
             .columns(self.definition.columns.keys().map(|column| name(column)));
         self.force(&mut select, plan.index);
         select.cond_where(condition);
@@ -193,12 +193,8 @@ impl Database {
         }
         let unreadable = || SinkError::new(format!("a row of {} cannot be read", self.table));
         let (rows, is_cut) = self.select(&select).await?;
-        Ok((
-            rows.into_iter()
-                .map(|cells| self.read_row(cells).ok_or_else(unreadable))
-                .collect::<Result<_, _>>()?,
-            is_cut,
-        ))
+        let documents = rows.into_iter().map(|cells| self.read_row(cells).ok_or_else(unreadable));
+        Ok((documents.collect::<Result<_, _>>()?, is_cut))
     }
 
     fn read_row(&self, cells: Cells) -> Option<Document> {
@@ -265,11 +261,8 @@ impl Database {
             if document.revision > 1 { alone.push(row) } else { new.push((row, size)) }
         }
         for rows in self.for_statements(new) {
-            match self
-                .store
-                .execute(vec![self.store.dialect().query(&self.insert_new(rows.clone()))])
-                .await
-            {
+            let insert = self.store.dialect().query(&self.insert_new(rows.clone()));
+            match self.store.execute(vec![insert]).await {
                 Ok(count) => touched += count,
                 // Somebody else has written one of them, or the database is away: written one by
                 // one, they show which.
@@ -330,7 +323,7 @@ impl Database {
         let written = columns.iter().skip(1).copied();
         let conflict = if dialect == Dialect::Sqlite {
             let is_next = format!("{}.{REVISION} + 1 = excluded.{REVISION}", self.table);
-            OnConflict::column(name(KEY))
+            OnConflict::column(KEY)
                 .update_columns(written.map(name))
                 .action_and_where(Expr::cust(is_next))
                 .to_owned()
@@ -401,13 +394,8 @@ impl Sink for Database {
             order: vec![Ordering { field: Field::Key, is_descending: false }],
             index: Some(Index::Key),
         };
-        let (documents, is_cut) = self
-            .documents(
-                Condition::all().add(Expr::col(name(KEY)).is_in(keys.iter().copied())),
-                &plan,
-                None,
-            )
-            .await?;
+        let condition = Condition::all().add(Expr::col(KEY).is_in(keys.iter().copied()));
+        let (documents, is_cut) = self.documents(condition, &plan, None).await?;
         let last = documents
             .last()
             .filter(|_| is_cut)
@@ -425,11 +413,8 @@ impl Sink for Database {
             let Some(row) = self.fitting_row(document, &mut written)? else { continue };
             rows.push(row);
             // MySQL and MariaDB count a changed row twice.
-            expected += if self.store.dialect() != Dialect::Sqlite && document.revision > 1 {
-                2
-            } else {
-                1
-            };
+            let counts_twice = self.store.dialect() != Dialect::Sqlite && document.revision > 1;
+            expected += if counts_twice { 2 } else { 1 };
         }
         let statements: Vec<Sql> =
             self.for_statements(rows).into_iter().map(|rows| self.insert(rows)).collect();
@@ -441,10 +426,8 @@ impl Sink for Database {
 
     async fn forget(&self, document: &Document) -> Result<bool, SinkError> {
         let mut delete = Statement::delete();
-        delete
-            .from_table(name(&self.table))
-            .and_where(Expr::col(name(KEY)).eq(document.key.as_str()));
-        delete.and_where(Expr::col(name(REVISION)).eq(document.revision));
+        delete.from_table(name(&self.table)).and_where(Expr::col(KEY).eq(document.key.as_str()));
+        delete.and_where(Expr::col(REVISION).eq(document.revision));
         Ok(self.store.execute(vec![self.store.dialect().query(&delete)]).await? > 0)
     }
 
@@ -459,10 +442,10 @@ impl Sink for Database {
 
     async fn offsets(&self) -> Result<HashMap<Partition, Offset>, SinkError> {
         let mut select = Statement::select();
-        select.from(name(OFFSETS)).columns(["entity_type", "shard", "event_id", "mark"].map(name));
+        select.from(OFFSETS).columns(["entity_type", "shard", "event_id", "mark"]);
         select
-            .and_where(Expr::col(name("view")).eq(text(self.view.as_str())))
-            .and_where(Expr::col(name("generation")).eq(self.generation));
+            .and_where(Expr::col("view").eq(text(self.view.as_str())))
+            .and_where(Expr::col("generation").eq(self.generation));
         let read = |cells: Cells| {
             let [entity_type, shard, event_id, mark] =
                 <[Option<String>; 4]>::try_from(cells).ok()?;
@@ -473,30 +456,26 @@ impl Sink for Database {
             Some((partition, Offset { event_id: event_id?.parse().ok()?, fingerprint: mark? }))
         };
         let (rows, _) = self.select(&select).await?;
-        rows.into_iter()
-            .map(|cells| {
-                read(cells)
-                    .ok_or_else(|| SinkError::new(format!("a row of {OFFSETS} cannot be read")))
-            })
-            .collect()
+        let unreadable = || SinkError::new(format!("a row of {OFFSETS} cannot be read"));
+        rows.into_iter().map(|cells| read(cells).ok_or_else(unreadable)).collect()
     }
 
     async fn save(&self, offsets: &[(Partition, Offset)]) -> Result<(), SinkError> {
         // Offsets never move back: a statement may arrive long after its sender gave up on it.
-        let mut if_later = OnConflict::columns(OFFSET_KEY.map(name));
+        let mut if_later = OnConflict::columns(OFFSET_KEY);
         match self.store.dialect() {
             Dialect::Sqlite => if_later
-                .update_columns(["event_id", "mark"].map(name))
+                .update_columns(["event_id", "mark"])
                 .action_and_where(Expr::cust("excluded.event_id >= event_id")),
             Dialect::MySql | Dialect::MariaDb => if_later.values([
-                (name("mark"), Expr::cust("IF(VALUES(event_id) >= event_id, VALUES(mark), mark)")),
-                (name("event_id"), Expr::cust("GREATEST(VALUES(event_id), event_id)")),
+                ("mark", Expr::cust("IF(VALUES(event_id) >= event_id, VALUES(mark), mark)")),
+                ("event_id", Expr::cust("GREATEST(VALUES(event_id), event_id)")),
             ]),
         };
         let statement = |offsets: &[(Partition, Offset)]| {
             let columns = OFFSET_KEY.into_iter().chain(["event_id", "mark"]);
             let mut insert = Statement::insert();
-            insert.into_table(name(OFFSETS)).columns(columns.map(name));
+            insert.into_table(OFFSETS).columns(columns);
             for (partition, offset) in offsets {
                 let row = [
                     text(self.view.as_str()),
@@ -560,14 +539,8 @@ impl Sink for Database {
         if self.has_words() && self.store.dialect() == Dialect::Sqlite {
             tables.insert(0, self.words_index());
         }
-        self.store
-            .execute(
-                tables
-                    .into_iter()
-                    .map(|table| Sql::plain(format!("DROP TABLE IF EXISTS {table}")))
-                    .collect(),
-            )
-            .await?;
+        let drops = tables.iter().map(|table| Sql::plain(format!("DROP TABLE IF EXISTS {table}")));
+        self.store.execute(drops.collect()).await?;
         Ok(())
     }
 }
