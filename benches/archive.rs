@@ -182,7 +182,7 @@ fn entity(number: u64) -> String {
 async fn fill(store: &Arc<dyn Store>, args: &Args, time: u64) {
     let entity_type = EntityType::new("account").unwrap();
     store.create_type(&entity_type).await.unwrap();
-    let edition = Archive::new(store.clone(), None).refresh().await.unwrap().edition;
+    let edition = Archive::new(store.clone(), None).refresh().await.unwrap().fence;
     let mut partitions: HashMap<Partition, (u64, Vec<Event>)> = HashMap::new();
     for number in 0..args.events {
         let (id, version) = (

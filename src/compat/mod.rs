@@ -6,6 +6,7 @@
 
 pub mod archive;
 pub mod cluster;
+pub mod log;
 pub mod view;
 
 pub use quokka_codegen as api;
@@ -15,5 +16,5 @@ pub use quokka_handler as handler;
 pub use quokka_maintenance::{erasure, verify};
 pub use quokka_platform::{access, calls, metrics, program, tls};
 pub use quokka_server::{examples, http};
-pub use quokka_storage::{log, log_conformance, store, store_conformance};
+pub use quokka_storage::{log_conformance, store, store_conformance};
 pub use quokka_views::sink_conformance;

@@ -162,7 +162,7 @@ impl Replay<'_> {
         for shard in (0..self.log.shards().get()).map(ShardId) {
             let partition = Partition { entity_type: self.handlers.entity_type().clone(), shard };
             let head =
-                self.log.head_seen(&partition).await?.max(self.log.archived().end(&partition));
+                self.log.head_seen(&partition).await?.max(self.log.catalog().end(&partition));
             parts.push((partition, self.args.last.map_or(0, |_| head)..head));
         }
         // One event at a time, each part grows downwards where the newest of the rest is.

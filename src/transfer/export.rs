@@ -56,7 +56,7 @@ pub async fn export(args: &ExportArgs) -> anyhow::Result<()> {
     );
     let log = recorded::log(&store, &config, &tables).await?;
     ensure!(
-        config.archive.url.is_some() || log.archived().all().next().is_none(),
+        config.archive.url.is_some() || log.catalog().all().next().is_none(),
         "this database has archived events: name a configuration with archive.url, by --config"
     );
     let source = Source { then: store.ends(&[]).await?.1, store, log };

@@ -159,8 +159,8 @@ pub struct Needs {
     /// Where given, the version before it of its entity has to be there, as it was committed at
     /// this time ([`StoredEvent::committed_at`]): it was only read.
     pub version_before: Option<i64>,
-    /// The list of archived files that has to be in force, for this event and all that are appended
-    /// with it: see `log::archive`. Only that of the first event is looked at.
+    /// The fence of the catalog that the writer knows, which must be the current one. The value in
+    /// the first event applies to the whole append.
     pub archive: u64,
     /// What else the append rests on. Only those of its first event are looked at.
     pub guards: Option<Arc<Guards>>,

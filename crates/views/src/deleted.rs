@@ -29,7 +29,7 @@ pub(super) async fn take_out(
     let failed = |error: &dyn std::fmt::Display| StoreError::Unavailable(error.to_string());
     if !deletions.is_empty() {
         // Another updater may have known a later shape.
-        mapper.partitions.log().look_at_archive().await?;
+        mapper.partitions.log().refresh_catalog().await?;
     }
     let mut by_key: BTreeMap<String, Vec<&Deletion>> = BTreeMap::new();
     for deletions in deletions.chunks(HISTORIES_MAX) {

@@ -103,7 +103,7 @@ impl Views {
     ) -> Result<bool, Stopped> {
         let (store, count) = (&*self.0.parts.store, done.len());
         // Updaters may have known a later shape.
-        self.0.parts.partitions.log().look_at_archive().await?;
+        self.0.parts.partitions.log().refresh_catalog().await?;
         for (view, generation) in self.generations_of(&entity.entity_type).await? {
             if done.contains_key(&(view.clone(), generation.number)) {
                 continue;

@@ -102,7 +102,7 @@ impl Mapper<'_> {
         shape_max: u32,
     ) -> Result<Vec<Result<Arc<Entry>, String>>, StoreError> {
         let mut shaped: Vec<_> = entries.iter().cloned().map(Ok).collect();
-        let known = self.partitions.log().archived();
+        let known = self.partitions.log().catalog();
         for (entity_type, rules) in &known.rules {
             let is_behind = |entry: &Entry| {
                 entry.partition.entity_type == *entity_type

@@ -159,7 +159,7 @@ impl Updater {
             parts.tail.log().look().await?;
         }
         // Its code may have come together with a new shape.
-        parts.tail.log().look_at_archive().await?;
+        parts.tail.log().refresh_catalog().await?;
         parts.tail.refresh().await?;
         let read_start = parts.tail.log().read_start();
         let mut shards = (0..parts.store.shards().get()).map(ShardId);

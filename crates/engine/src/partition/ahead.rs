@@ -5,8 +5,7 @@
 use super::cache::{CachedState, Caches};
 use arc_swap::ArcSwapOption;
 use quokka_core::{EntityId, LoadedEntity, Partition};
-use quokka_storage::log::ReadStart;
-use quokka_storage::log::archive::FileList;
+use quokka_storage::log::{Catalog, ReadStart};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -32,12 +31,12 @@ impl Ahead {
         partition: &Partition,
         id: &EntityId,
         read_start: ReadStart,
-        archive: &FileList,
+        catalog: &Catalog,
     ) -> Option<LoadedEntity> {
         self.states
             .get(&(partition.clone(), id.clone()))
             .cloned()?
-            .loaded(partition, id, read_start, archive)
+            .loaded(partition, id, read_start, catalog)
     }
 
     /// Notes the commit, for those who come next. Whoever has built on it sees that before it gets

@@ -4,8 +4,7 @@ use super::bundle::Bundle;
 use super::command::Bundled;
 use futures_util::future::try_join_all;
 use quokka_core::{EntityId, EntityType, LoadedEntity, Partition, Place};
-use quokka_storage::log::Log;
-use quokka_storage::log::archive::FileList;
+use quokka_storage::log::{Catalog, Log};
 use quokka_storage::store::StoreError;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
@@ -129,7 +128,7 @@ impl Plan {
     pub async fn read(
         &self,
         log: &Log,
-        archive: &FileList,
+        catalog: &Catalog,
         known: impl Fn(&Address) -> Option<LoadedEntity>,
     ) -> Result<Option<Vec<LoadedEntity>>, StoreError> {
         let mut loaded: Vec<Option<LoadedEntity>> = self.entities.iter().map(known).collect();
@@ -139,7 +138,7 @@ impl Plan {
                 for ((number, id), may_exist) in numbers
                     .into_iter()
                     .zip(&ids)
-                    .zip(log.may_exist(archive, entity_type, &ids).await?)
+                    .zip(log.may_exist(catalog, entity_type, &ids).await?)
                 {
                     loaded[number] = (!may_exist).then(|| LoadedEntity::read(id.clone(), None));
                 }

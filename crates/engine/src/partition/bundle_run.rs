@@ -24,7 +24,7 @@ use quokka_core::{
     LoadedEntity, Needs, Outcome, Partition, Replay, State, Task, Work,
 };
 use quokka_handler::Ran;
-use quokka_storage::log::archive::FileList;
+use quokka_storage::log::Catalog;
 use quokka_storage::store::StoreError;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -76,7 +76,7 @@ impl BundleRun {
         left_out: BTreeMap<usize, LeftOut>,
         shared: &Shared,
         handlers: HandlersByType,
-        known: &FileList,
+        catalog: &Catalog,
     ) -> Result<BundleRun, StoreError> {
         let entities = found
             .into_iter()
@@ -94,7 +94,7 @@ impl BundleRun {
         for _ in 0..RUNS_MAX {
             let count = run.left_out.len();
             run.run_once(plan, bundles, shared).await?;
-            run.claim(plan, shared, known).await?;
+            run.claim(plan, shared, catalog).await?;
             if run.left_out.len() == count {
                 run.answer_readers(plan, bundles);
                 run.drop_refused(plan)?;
@@ -176,10 +176,13 @@ impl BundleRun {
         &mut self,
         plan: &Plan,
         shared: &Shared,
-        known: &FileList,
+        catalog: &Catalog,
     ) -> Result<(), StoreError> {
-        let indexes: Vec<_> =
-            self.handlers.keys().filter_map(|name| known.rules.get(name)?.index.clone()).collect();
+        let indexes: Vec<_> = self
+            .handlers
+            .keys()
+            .filter_map(|name| catalog.rules.get(name)?.index.clone())
+            .collect();
         if indexes.is_empty() {
             return Ok(());
         }
@@ -340,13 +343,12 @@ impl BundleRun {
     }
 
     /// The events of the bundles that can happen: each partition's right after its head, the
-    /// partitions in their order. `archive` is the list of archived files that was known before
-    /// anything was read.
+    /// partitions in their order. `fence` is that of the catalog from before the first read.
     pub fn events(
         &mut self,
         plan: &Plan,
         bundles: &[Bundle],
-        (archive, heads): (u64, Vec<Option<Head>>),
+        (fence, heads): (u64, Vec<Option<Head>>),
     ) -> Vec<(Partition, Vec<Event>)> {
         let mut appends: BTreeMap<&Partition, (Option<Head>, Vec<Event>)> = plan
             .partitions
@@ -394,7 +396,7 @@ impl BundleRun {
             };
             let needs = Needs {
                 event_before: head.clone().filter(|_| events.is_empty()),
-                archive,
+                archive: fence,
                 ..event.needs
             };
             let bundle =

@@ -11,8 +11,7 @@ use quokka_core::{
     Answer, CommandId, EntityId, EntityType, Json, LoadedEntity, Partition, State, StateRows,
     Version,
 };
-use quokka_storage::log::ReadStart;
-use quokka_storage::log::archive::FileList;
+use quokka_storage::log::{Catalog, ReadStart};
 use std::sync::Arc;
 
 /// About how many bytes a cache entry takes besides its documents.
@@ -56,9 +55,9 @@ impl CachedState {
         partition: &Partition,
         id: &EntityId,
         read_start: ReadStart,
-        archive: &FileList,
+        catalog: &Catalog,
     ) -> Option<LoadedEntity> {
-        if self.archived != archive.end(partition) || self.beginning != read_start.beginning {
+        if self.archived != catalog.end(partition) || self.beginning != read_start.beginning {
             return None;
         }
         let CachedState { version, state, shape, seen, rows, .. } = self;

@@ -20,9 +20,9 @@ impl Partitions {
         let (log, store) = (self.log(), &self.0.shared.store);
         let partition = log.partition_of(entity);
         for _ in 0..TRIES_MAX {
-            log.look_at_archive().await?;
-            let known = log.archived();
-            let (archive, rules) = (known.edition, known.rules.get(&entity.entity_type));
+            log.refresh_catalog().await?;
+            let catalog = log.catalog();
+            let (fence, rules) = (catalog.fence, catalog.rules.get(&entity.entity_type));
             if rules.is_some_and(|rules| rules.held_by != 0) {
                 sleep(PAUSE).await;
                 continue;
@@ -47,7 +47,7 @@ impl Partitions {
             let needs = Needs {
                 event_before: head,
                 version_before: Some(newest.committed_at),
-                archive,
+                archive: fence,
                 guards,
             };
             let next =

@@ -40,12 +40,12 @@ impl PartitionContext {
         handlers: &Arc<HandlersInForce>,
     ) -> Result<Run, CommandError> {
         let mut run =
-            Run::new(handlers.clone(), self.shared.log.read_start(), self.shared.log.archived());
+            Run::new(handlers.clone(), self.shared.log.read_start(), self.shared.log.catalog());
         let chunk = PendingChunk::new(
             batch,
             batch.undecided(),
             self.shared.options.batch_bytes_max,
-            |id| self.shared.remembered(&self.partition, id, run.read_start, &run.archive),
+            |id| self.shared.remembered(&self.partition, id, run.read_start, &run.catalog),
         );
         run.take(chunk.execute(self.clone(), handlers.clone(), true).await?);
         Ok(run)
@@ -82,7 +82,7 @@ impl PartitionContext {
         for EntityChange { before, after, .. } in
             run.bases.iter().filter(|base| base.after.version > base.before.version)
         {
-            let archived = run.archive.end(&self.partition);
+            let archived = run.catalog.end(&self.partition);
             let cached = CachedState::committed(after, archived, run.read_start.beginning);
             self.shared.caches.keep_state(&self.partition, &before.id, cached);
         }
@@ -104,17 +104,17 @@ impl PartitionContext {
         run: &Run,
         own: &[Event],
     ) -> Result<Found, CommandError> {
-        self.look_at_archive().await?;
+        self.refresh_catalog().await?;
         // The next try does not look up ids that the server has made.
         let is_fresh = |index: &usize| batch.leaders[*index].command.is_fresh_id;
         let may_hold_fresh = self.may_have_landed(own) && run.indices.iter().any(is_fresh);
-        let is_outdated = self.shared.log.archived().edition != run.archive.edition;
+        let is_outdated = self.shared.log.catalog().fence != run.catalog.fence;
         if own.is_empty() && !may_hold_fresh && is_outdated {
             // The next try looks beside the batch for what is in files, and keys protect the rest.
             return Ok(Found { any_found: false, any_moved: true });
         }
         let (archived, beginning) = (
-            self.shared.log.archived().end(&self.partition),
+            self.shared.log.catalog().end(&self.partition),
             self.shared.log.read_start().beginning,
         );
         let are_taken = self.look_up_holders(batch, run).await?;
@@ -179,15 +179,15 @@ impl PartitionContext {
         batch: &mut Batch,
         run: &Run,
     ) -> Result<bool, CommandError> {
-        if run.archive.end(&self.partition) == 0 {
+        if run.catalog.end(&self.partition) == 0 {
             return Ok(false);
         }
         let is_new = |envelope: &Envelope| {
-            envelope.command.is_fresh_id || envelope.not_archived == Some(run.archive.edition)
+            envelope.command.is_fresh_id || envelope.not_archived == Some(run.catalog.fence)
         };
         let indices: Vec<usize> =
             run.indices.iter().copied().filter(|index| !is_new(&batch.leaders[*index])).collect();
-        let archived = self.maybe_archived(&run.archive, &batch.keys(&indices)).await?;
+        let archived = self.maybe_archived(&run.catalog, &batch.keys(&indices)).await?;
         archived.iter().for_each(|at| batch.decide(indices[*at], Verdict::Archived));
         Ok(!archived.is_empty())
     }
@@ -308,12 +308,12 @@ impl PartitionContext {
             .iter()
             .any(|outcome| matches!(outcome, Outcome::Failed(failure) if failure.is_of_code()))
         {
-            self.look_at_archive().await?;
+            self.refresh_catalog().await?;
         }
         let log = &self.shared.log;
         // A commit shows that its rules were in force, and no command may run again behind it.
         let is_in_force = run.outcomes.iter().any(|outcome| outcome.event_outcome().is_some())
-            || run.handlers.may_write(&log.archived());
+            || run.handlers.may_write(&log.catalog());
         if !log.has_gone_on_since(run.read_start) || !is_in_force {
             return Ok(());
         }

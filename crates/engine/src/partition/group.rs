@@ -24,8 +24,7 @@ use super::trace::{Phase, Step};
 use super::turns::Turns;
 use futures_util::future::try_join;
 use quokka_core::{Head, LoadedEntity, Partition};
-use quokka_storage::log::ReadStart;
-use quokka_storage::log::archive::FileList;
+use quokka_storage::log::{Catalog, ReadStart};
 use quokka_storage::store::StoreError;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -50,7 +49,7 @@ pub(super) struct Group {
     pub bundles: Vec<Bundle>,
     pub(super) plan: Plan,
     /// The archived files, as they were known before the last try read anything.
-    pub(super) archive: Arc<FileList>,
+    pub(super) catalog: Arc<Catalog>,
     /// The moment before that.
     pub(super) read_start: ReadStart,
     /// Whether it tries a partition that is held up, and leaves the turns to others meanwhile.
@@ -103,7 +102,7 @@ impl Group {
             inner,
             bundles,
             plan,
-            archive: Arc::default(),
+            catalog: Arc::default(),
             read_start,
             is_probe: false,
             next: None,
@@ -163,11 +162,11 @@ impl Group {
                 return if self.is_alone() { Err(error) } else { Ok(Tried::HeldUp) };
             }
         }
-        (self.read_start, self.archive) =
-            (self.inner.shared.log.read_start(), self.inner.shared.log.archived());
+        (self.read_start, self.catalog) =
+            (self.inner.shared.log.read_start(), self.inner.shared.log.catalog());
         self.bundles.iter_mut().for_each(|bundle| bundle.was_tried = true);
         let has_unique = |partition: &Partition| {
-            self.archive
+            self.catalog
                 .rules
                 .get(&partition.entity_type)
                 .is_some_and(|rules| rules.index.is_some())
@@ -191,7 +190,7 @@ impl Group {
     /// could commit.
     async fn prepare(&mut self) -> Result<Prepared, StoreError> {
         let (handlers, mut left_out) = self.handlers();
-        if !handlers.values().all(|handlers| handlers.may_write(&self.archive)) {
+        if !handlers.values().all(|handlers| handlers.may_write(&self.catalog)) {
             return Ok(Prepared::Ended(Tried::Lost));
         }
         // A database that does not answer is told as `storage-unavailable`, not as a time limit of
@@ -231,7 +230,7 @@ impl Group {
             Err(tried) => return Ok(Prepared::Ended(tried)),
         };
         let (heads, are_own) = match &turns {
-            Some(turns) => turns.heads(&self.inner.shared.log, self.archive.edition).await?,
+            Some(turns) => turns.heads(&self.inner.shared.log, self.catalog.fence).await?,
             None => (self.heads().await?, false),
         };
         // The group before it had the turn at the entities that both touch, so it is decided by
@@ -323,7 +322,7 @@ impl Group {
             left_out,
             &self.inner.shared,
             handlers,
-            &self.archive,
+            &self.catalog,
         )
         .await
     }
@@ -369,11 +368,11 @@ impl Group {
             let ahead = self
                 .ahead
                 .as_ref()
-                .and_then(|ahead| ahead.state(partition, id, self.read_start, &self.archive));
-            ahead.or_else(|| shared.remembered(partition, id, self.read_start, &self.archive))
+                .and_then(|ahead| ahead.state(partition, id, self.read_start, &self.catalog));
+            ahead.or_else(|| shared.remembered(partition, id, self.read_start, &self.catalog))
         };
         self.plan
-            .read(&shared.log, &self.archive, |place| {
+            .read(&shared.log, &self.catalog, |place| {
                 if may_remember && !place.is_condition { known(place) } else { None }
             })
             .await
@@ -425,8 +424,8 @@ impl Group {
             _ => false,
         };
         if run.unrecorded.values().any(is_of_code) {
-            self.inner.shared.log.look_at_archive().await?;
-            if self.inner.shared.log.archived().edition != self.archive.edition {
+            self.inner.shared.log.refresh_catalog().await?;
+            if self.inner.shared.log.catalog().fence != self.catalog.fence {
                 return Ok(false);
             }
         }

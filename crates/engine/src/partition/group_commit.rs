@@ -39,8 +39,8 @@ impl Group {
         mut turns: Option<Turns>,
     ) -> Result<Tried, StoreError> {
         let inner = self.inner.clone();
-        let archive = self.archive.edition;
-        let mut appends = run.events(&self.plan, &self.bundles, (archive, heads));
+        let fence = self.catalog.fence;
+        let mut appends = run.events(&self.plan, &self.bundles, (fence, heads));
         let weight: usize = appends.iter().flat_map(|(_, events)| events).map(Event::weight).sum();
         if weight > inner.shared.store.append_bytes_max() {
             return Ok(self.blame(BundleError::TooLarge));
@@ -71,7 +71,7 @@ impl Group {
                 self.publish(&appends);
                 if let Some(turns) = turns {
                     ahead.commit(&inner.shared.caches);
-                    turns.end(&appends, archive);
+                    turns.end(&appends, fence);
                 }
                 drop(shown);
                 return self.answer(run, &appends).await;
@@ -87,10 +87,10 @@ impl Group {
                         self.forget();
                         return Ok(Tried::Lost);
                     };
-                    appends = run.events(&self.plan, &self.bundles, (archive, heads));
+                    appends = run.events(&self.plan, &self.bundles, (fence, heads));
                 }
                 AppendError::Outdated => {
-                    inner.shared.log.look_at_archive().await?;
+                    inner.shared.log.refresh_catalog().await?;
                     return Ok(Tried::Lost);
                 }
                 AppendError::PositionTaken | AppendError::KeyTaken => {
@@ -230,7 +230,7 @@ impl Group {
         let written =
             self.plan.entities.iter().enumerate().filter(|(entity, _)| run.is_written(*entity));
         Ahead::new(written.map(|(entity, Address { partition, id, .. })| {
-            let archived = self.archive.end(partition);
+            let archived = self.catalog.end(partition);
             let after = &run.entities[entity].after;
             (
                 (partition.clone(), id.clone()),

@@ -3,7 +3,7 @@
 use quokka_core::{Chore, CommandName, Failure, Json, Outcome, Work};
 use quokka_handler::{Handlers, Ran, Targets};
 use quokka_platform::metrics::CommandCounters;
-use quokka_storage::log::archive::FileList;
+use quokka_storage::log::Catalog;
 use quokka_storage::store::StoreError;
 use quokka_storage::store::rules::Rules;
 use std::sync::Arc;
@@ -53,10 +53,10 @@ impl HandlersInForce {
         self.handlers.description().shape
     }
 
-    /// Whether what they make may be appended under this edition.
-    pub fn may_write(&self, known: &FileList) -> bool {
+    /// Whether the handlers follow the catalog's rules, and no change of the rules blocks writes.
+    pub fn may_write(&self, catalog: &Catalog) -> bool {
         let none = Rules::default();
-        let rules = known.rules.get(self.handlers.entity_type()).unwrap_or(&none);
+        let rules = catalog.rules.get(self.handlers.entity_type()).unwrap_or(&none);
         rules.held_by == 0 && keeps(&*self.handlers, rules)
     }
 

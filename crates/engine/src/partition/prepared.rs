@@ -8,7 +8,7 @@ use super::shared::{Options, PartitionContext};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use quokka_core::{EntityId, LoadedEntity};
-use quokka_storage::log::archive::FileList;
+use quokka_storage::log::Catalog;
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -48,12 +48,12 @@ impl Prepared {
     }
 
     /// Starts the handlers of the commands that have not been run yet. `ahead` holds the states
-    /// that the commit under way leaves, and `archive` the archived files that it builds on.
+    /// that the commit under way leaves, and `catalog` is the one that it builds on.
     pub fn start(
         &mut self,
         context: &Arc<PartitionContext>,
         ahead: &HashMap<&EntityId, &LoadedEntity>,
-        archive: &Arc<FileList>,
+        catalog: &Arc<Catalog>,
     ) {
         let from = self.run.as_ref().map_or(0, |run| run.indices.len());
         let Some(handlers) = self
@@ -69,11 +69,11 @@ impl Prepared {
             return;
         }
         let run = self.run.get_or_insert_with(|| {
-            Run::new(handlers.clone(), context.shared.log.read_start(), archive.clone())
+            Run::new(handlers.clone(), context.shared.log.read_start(), catalog.clone())
         });
         let known = |id: &EntityId| {
             run.after(id).or_else(|| ahead.get(id).copied()).cloned().or_else(|| {
-                context.shared.remembered(&context.partition, id, run.read_start, &run.archive)
+                context.shared.remembered(&context.partition, id, run.read_start, &run.catalog)
             })
         };
         let indices = (from..self.batch.leaders.len()).collect();

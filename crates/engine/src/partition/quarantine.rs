@@ -153,9 +153,9 @@ impl PartitionContext {
     async fn answer_from_archive(self: &Arc<Self>, mut envelope: Envelope) -> Option<Envelope> {
         let key = (envelope.command.entity_id.clone(), envelope.command.command_id.clone());
         let read_start = self.shared.log.read_start();
-        let edition = self.look_at_archive().await.map(|()| self.shared.log.archived().edition);
-        let verdict = match (self.find(std::slice::from_ref(&key)).await, edition) {
-            (Ok(found), Ok(edition)) => match found.into_iter().flatten().next() {
+        let fence = self.refresh_catalog().await.map(|()| self.shared.log.catalog().fence);
+        let verdict = match (self.find(std::slice::from_ref(&key)).await, fence) {
+            (Ok(found), Ok(fence)) => match found.into_iter().flatten().next() {
                 Some(StoredEvent { event, .. }) => {
                     let answer = Arc::new(Answer::of(&self.partition, &event));
                     let replay =
@@ -165,7 +165,7 @@ impl PartitionContext {
                 }
                 None => {
                     envelope.release();
-                    envelope.not_archived = Some(edition);
+                    envelope.not_archived = Some(fence);
                     return Some(envelope);
                 }
             },

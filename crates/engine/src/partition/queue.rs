@@ -70,8 +70,7 @@ pub(super) struct Envelope {
     /// Whether its handler came to an end when it was tried in quarantine, so that it goes into a
     /// batch.
     pub is_cleared: bool,
-    /// The edition of the list of archived files that surely does not have it, where that was
-    /// looked up.
+    /// The fence under which a lookup found the command in no archive file.
     pub not_archived: Option<u64>,
     /// None unless its request is sampled.
     pub trace: Option<Arc<Trace>>,

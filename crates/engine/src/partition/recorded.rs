@@ -56,13 +56,13 @@ impl Group {
                 .is_some()
             {
                 looks_first[*bundle] = true;
-            } else if self.archive.end(partition) > 0 {
+            } else if self.catalog.end(partition) > 0 {
                 in_files.entry(partition).or_default().push(number);
             }
         }
         for (partition, numbers) in in_files {
             let commands: Vec<_> = numbers.iter().map(|number| self.key(*number)).collect();
-            for found in shared.log.maybe_archived(&self.archive, partition, &commands).await? {
+            for found in shared.log.maybe_archived(&self.catalog, partition, &commands).await? {
                 looks_first[self.plan.commands[numbers[found]].bundle] = true;
             }
         }

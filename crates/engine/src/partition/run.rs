@@ -24,8 +24,7 @@ use quokka_core::{
     Task, Work,
 };
 use quokka_handler::Ran;
-use quokka_storage::log::ReadStart;
-use quokka_storage::log::archive::FileList;
+use quokka_storage::log::{Catalog, ReadStart};
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -46,7 +45,7 @@ pub(super) struct Run {
     /// Before anything was read for it.
     pub read_start: ReadStart,
     /// The archived files as they were known then.
-    pub archive: Arc<FileList>,
+    pub catalog: Arc<Catalog>,
     /// Whether the last chunk was cut: see [`FinishedChunk`].
     is_cut: bool,
     /// Held until the run's states are written.
@@ -214,7 +213,7 @@ impl Run {
     pub fn new(
         handlers: Arc<HandlersInForce>,
         read_start: ReadStart,
-        archive: Arc<FileList>,
+        catalog: Arc<Catalog>,
     ) -> Run {
         let (indices, entities, bases, outcomes, shares) = Default::default();
         Run {
@@ -225,7 +224,7 @@ impl Run {
             outcomes,
             guards: None,
             read_start,
-            archive,
+            catalog,
             is_cut: false,
             shares,
             numbers: HashMap::new(),
@@ -286,7 +285,7 @@ impl Run {
 
     /// Settles which unique values the outcomes take; false where the batch has to run again.
     pub fn claim(&mut self, batch: &mut Batch) -> bool {
-        let rules = self.archive.rules.get(self.handlers.handlers.entity_type());
+        let rules = self.catalog.rules.get(self.handlers.handlers.entity_type());
         let Some(index) = rules.and_then(|rules| rules.index.clone()) else { return true };
         let outcomes = self.outcomes.iter().enumerate().map(|(at, outcome)| {
             (self.indices[at], &self.bases[self.entities[at]].before.id, outcome)
@@ -332,7 +331,7 @@ impl Run {
             };
             let needs = Needs {
                 event_before: head.filter(|_| events.is_empty()).cloned(),
-                archive: self.archive.edition,
+                archive: self.catalog.fence,
                 guards: self.guards.as_ref().filter(|_| events.is_empty()).cloned(),
                 ..event.needs
             };

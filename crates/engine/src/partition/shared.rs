@@ -11,8 +11,7 @@ use futures_util::future::{BoxFuture, FutureExt};
 use quokka_core::unique::{Holders, UniqueIndex, ValueHash};
 use quokka_core::{CommandId, EntityId, Head, LoadedEntity, Partition, Place, StoredEvent};
 use quokka_platform::metrics::BatchMetrics;
-use quokka_storage::log::archive::FileList;
-use quokka_storage::log::{Log, Newest, ReadStart};
+use quokka_storage::log::{Catalog, Log, Newest, ReadStart};
 use quokka_storage::store::{EventStore, StoreError};
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -96,7 +95,7 @@ impl Shared {
     ) -> Result<Option<Arc<HandlersInForce>>, StoreError> {
         loop {
             let found = match in_force().filter(|found| !found.handlers.is_retired()) {
-                Some(found) if !found.may_write(&self.log.archived()) => found,
+                Some(found) if !found.may_write(&self.log.catalog()) => found,
                 found => return Ok(found),
             };
             self.waits_for_rules.notify_one();
@@ -119,9 +118,9 @@ impl Shared {
         partition: &Partition,
         id: &EntityId,
         read_start: ReadStart,
-        archive: &FileList,
+        catalog: &Catalog,
     ) -> Option<LoadedEntity> {
-        self.caches.state(partition, id)?.loaded(partition, id, read_start, archive)
+        self.caches.state(partition, id)?.loaded(partition, id, read_start, catalog)
     }
 }
 
@@ -182,18 +181,18 @@ impl PartitionContext {
         }
     }
 
-    /// Looks the archived files up again, as whoever has lost an append must.
-    pub async fn look_at_archive(&self) -> Result<(), CommandError> {
-        self.read(|| self.shared.log.look_at_archive().boxed()).await
+    /// Reads the catalog again.
+    pub async fn refresh_catalog(&self) -> Result<(), CommandError> {
+        self.read(|| self.shared.log.refresh_catalog().boxed()).await
     }
 
     /// Which of these commands may be recorded in archived files.
     pub async fn maybe_archived(
         &self,
-        archive: &FileList,
+        catalog: &Catalog,
         commands: &[(EntityId, CommandId)],
     ) -> Result<Vec<usize>, CommandError> {
-        self.read(|| self.shared.log.maybe_archived(archive, &self.partition, commands).boxed())
+        self.read(|| self.shared.log.maybe_archived(catalog, &self.partition, commands).boxed())
             .await
     }
 

@@ -21,8 +21,8 @@ pub(super) struct Turn {
     /// How often bundles have appended; a worker that sees another number than before runs anew
     /// what it ran ahead.
     pub bundle_appends: u64,
-    /// The newest event of the partition that was seen committed, and the edition of the list of
-    /// archived files that was known before; none where it has to be read.
+    /// The newest event of the partition that was seen committed, and the fence under which it was
+    /// noted. `None` if it must be read.
     pub head: Option<(Option<Head>, u64)>,
 }
 
@@ -85,17 +85,16 @@ impl Turns {
         Err(Missing(missing.collect()))
     }
 
-    /// The newest events of the partitions, in their order, and whether this node knew them all:
-    /// then nobody else has written there lately. What was known before this edition of the list of
-    /// archived files is read anew: events after it may have been archived since, and no key would
-    /// tell.
+    /// The heads of the partitions, in order, and whether this node knew them all, which suggests
+    /// that no other node writes there. A head that was noted under another fence is read again:
+    /// later events may have been archived since, and no key would conflict.
     pub async fn heads(
         &self,
         log: &Log,
-        archive: u64,
+        fence: u64,
     ) -> Result<(Vec<Option<Head>>, bool), StoreError> {
         let known = self.0.iter().map(|(_, turn)| {
-            turn.head.clone().filter(|(_, edition)| *edition == archive).map(|(head, _)| head)
+            turn.head.clone().filter(|(_, known)| *known == fence).map(|(head, _)| head)
         });
         if let Some(heads) = known.collect() {
             return Ok((heads, true));
@@ -111,7 +110,7 @@ impl Turns {
     }
 
     /// Gives the turns back after a commit.
-    pub fn end(self, appends: &[(Partition, Vec<Event>)], archive: u64) {
+    pub fn end(self, appends: &[(Partition, Vec<Event>)], fence: u64) {
         for (partition, mut turn) in self.0 {
             if let Some(last) = appends
                 .iter()
@@ -119,7 +118,7 @@ impl Turns {
                 .and_then(|(_, events)| events.last())
             {
                 turn.bundle_appends += 1;
-                turn.head = Some((Some(Head::from(last)), archive));
+                turn.head = Some((Some(Head::from(last)), fence));
             }
         }
     }

@@ -146,7 +146,7 @@ impl Worker {
             // without them.
             self.answer_callers();
             self.inbox.gather(&mut next, None);
-            next.start(&self.context, &HashMap::new(), &self.context.shared.log.archived());
+            next.start(&self.context, &HashMap::new(), &self.context.shared.log.catalog());
         }
         next
     }
@@ -178,9 +178,9 @@ impl Worker {
         // What was run ahead may build on versions whose successors are archived by now, or that
         // the log has lost.
         let run = run.filter(|run| {
-            run.archive.edition == log.archived().edition
+            run.catalog.fence == log.catalog().fence
                 && log.has_gone_on_since(run.read_start)
-                && run.handlers.may_write(&run.archive)
+                && run.handlers.may_write(&run.catalog)
         });
         if run.is_none() || self.head.is_none() {
             self.answer_callers();
@@ -193,11 +193,11 @@ impl Worker {
             Some(run) => run,
             None => context.run_all(batch, &handlers).await?,
         };
-        if !run.handlers.may_write(&run.archive) || !run.claim(batch) {
+        if !run.handlers.may_write(&run.catalog) || !run.claim(batch) {
             return Ok(());
         }
         let (indices, events) = loop {
-            let head = self.head(run.archive.edition).await?;
+            let head = self.head(run.catalog.fence).await?;
             // What is remembered of the log may have turned out to be lost, and the run may build
             // on that.
             if !log.has_gone_on_since(run.read_start)
@@ -242,7 +242,7 @@ impl Worker {
     /// Makes a commit known to this node's readers of the log.
     fn publish(&mut self, run: &Run, events: &[Event]) {
         if let Some(last) = events.last().map(Head::from) {
-            self.head = Some((Some(last.clone()), run.archive.edition));
+            self.head = Some((Some(last.clone()), run.catalog.fence));
             let published = self.context.shared.log.published();
             published.publish(run.read_start.beginning, &self.context.partition, last);
             self.context.shared.alarms.hear(&self.context.partition, events);
@@ -273,7 +273,7 @@ impl Worker {
         }
         Ok(!found.any_found
             && !found.any_moved
-            && self.context.shared.log.archived().edition == run.archive.edition)
+            && self.context.shared.log.catalog().fence == run.catalog.fence)
     }
 
     /// Commits the events of a batch. Meanwhile the callers of the batch before it get their
@@ -330,7 +330,7 @@ impl Worker {
                 && self.inbox.len() >= wanted
             {
                 self.inbox.gather(next, Some(batch));
-                next.start(&self.context, &ahead, &run.archive);
+                next.start(&self.context, &ahead, &run.catalog);
             }
             let is_running = next.is_running();
             tokio::select! {
@@ -348,15 +348,14 @@ impl Worker {
         self.inbox.put_first(requests);
     }
 
-    /// The newest event that was seen committed; none where there is none. It is read anew where it
-    /// was known before this edition of the list of archived files: events after it may have been
-    /// archived since, and no key would tell.
-    async fn head(&mut self, archive: u64) -> Result<Option<Head>, CommandError> {
+    /// The newest event that was seen committed, if any. It is read again if it was noted under
+    /// another fence: later events may have been archived since, and no key would conflict.
+    async fn head(&mut self, fence: u64) -> Result<Option<Head>, CommandError> {
         let head = match self.head.take() {
-            Some((head, known)) if known == archive => head,
+            Some((head, known)) if known == fence => head,
             _ => self.context.read_head().await?,
         };
-        self.head = Some((head.clone(), archive));
+        self.head = Some((head.clone(), fence));
         Ok(head)
     }
 

@@ -106,7 +106,7 @@ impl<'b> Building<'b> {
     async fn enter(&mut self, mut ids: &[EntityId]) -> Result<(), RulesError> {
         let Stored { store, log, entity_type } = self.stored;
         while !ids.is_empty() {
-            log.look_at_archive().await?;
+            log.refresh_catalog().await?;
             if log.rules(entity_type).revision != self.revision {
                 return Err(RulesError::Overtaken);
             }

@@ -100,7 +100,7 @@ impl Keeper {
         occasion: &Occasion,
     ) -> Result<Vec<String>, RulesError> {
         let (store, log) = (&*self.store, self.partitions.log());
-        log.look_at_archive().await?;
+        log.refresh_catalog().await?;
         let (mut all, mut served, mut switches) = (BTreeMap::new(), code.clone(), Vec::new());
         let mut warnings = Vec::new();
         for (entity_type, handlers) in code {
@@ -136,7 +136,7 @@ impl Keeper {
                 switch.commit().await?;
             }
             if !switches.is_empty() {
-                log.look_at_archive().await?;
+                log.refresh_catalog().await?;
             }
             self.partitions.replace_handlers(served);
             *own = all;
@@ -296,7 +296,7 @@ impl Keeper {
                 () = sleep(LOOK_EVERY) => true,
             };
             // Others tell of a database that is away.
-            if are_known || log.look_at_archive().await.is_ok() {
+            if are_known || log.refresh_catalog().await.is_ok() {
                 let followed = async {
                     self.keep_tables(&mut tables_checked).await?;
                     self.end_old_holds(&mut holds).await?;
@@ -327,9 +327,9 @@ impl Keeper {
     }
 
     async fn end_old_holds(&self, since: &mut HashMap<u64, Instant>) -> Result<(), StoreError> {
-        let known = self.partitions.log().archived();
-        since.retain(|held_by, _| known.rules.values().any(|rules| rules.held_by == *held_by));
-        for (entity_type, rules) in known.rules.iter().filter(|(_, rules)| rules.held_by != 0) {
+        let catalog = self.partitions.log().catalog();
+        since.retain(|held_by, _| catalog.rules.values().any(|rules| rules.held_by == *held_by));
+        for (entity_type, rules) in catalog.rules.iter().filter(|(_, rules)| rules.held_by != 0) {
             if since.entry(rules.held_by).or_insert_with(Instant::now).elapsed() > HOLD_MAX
                 && switch::release(&*self.store, entity_type, rules).await?
             {

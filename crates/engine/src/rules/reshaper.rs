@@ -195,7 +195,7 @@ impl Reshaper {
         let is_own = |name: &EntityType| {
             self.cluster.handles(log.shards().shard_of(&EntityId::trusted(name.as_str())))
         };
-        if !log.archived().rules.keys().any(is_own) {
+        if !log.catalog().rules.keys().any(is_own) {
             return Ok(false);
         }
         let mut has_worked = false;

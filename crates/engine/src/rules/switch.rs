@@ -74,7 +74,7 @@ impl<'s> Switch<'s> {
     async fn wait_for_others(&self) -> Result<(), StoreError> {
         let (Stored { store, log, entity_type }, since) = (self.stored, Instant::now());
         loop {
-            log.look_at_archive().await?;
+            log.refresh_catalog().await?;
             match log.rules(entity_type) {
                 Rules { held_by: 0, .. } => return Ok(()),
                 held if since.elapsed() > HOLD_MAX => {

@@ -1,7 +1,7 @@
 //! What operators see of the archive, as JSON and as tables.
 
 use quokka_core::EntityType;
-use quokka_storage::log::archive::FileList;
+use quokka_storage::log::Catalog;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -97,7 +97,7 @@ impl Job {
 
 impl ArchiveStatus {
     /// Of the files that a node knows.
-    pub fn new(known: &FileList, job: Job) -> ArchiveStatus {
+    pub fn new(known: &Catalog, job: Job) -> ArchiveStatus {
         let of_type = |(entity_type, (files, events, bytes)): (&EntityType, (usize, u64, u64))| {
             TypeStatus { entity_type: entity_type.to_string(), events, files, bytes }
         };
@@ -107,7 +107,7 @@ impl ArchiveStatus {
 
 impl Files {
     /// Those that a node knows.
-    pub fn new(known: &FileList) -> Files {
+    pub fn new(known: &Catalog) -> Files {
         let mut files: Vec<FileStatus> = known
             .all()
             .map(|file| FileStatus {
@@ -127,7 +127,7 @@ impl Files {
 }
 
 /// The sums of files, by entity type.
-fn sums(known: &FileList) -> BTreeMap<&EntityType, (usize, u64, u64)> {
+fn sums(known: &Catalog) -> BTreeMap<&EntityType, (usize, u64, u64)> {
     let mut sums: BTreeMap<&EntityType, (usize, u64, u64)> = BTreeMap::new();
     for file in known.all() {
         let (files, events, bytes) = sums.entry(&file.partition.entity_type).or_default();

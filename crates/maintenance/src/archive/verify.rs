@@ -3,7 +3,7 @@
 use super::archiver::{Archiver, Stopped};
 use super::status::{Job, Task};
 use quokka_core::{EntityId, StoredEvent};
-use quokka_storage::log::archive::FileList;
+use quokka_storage::log::Catalog;
 use quokka_storage::log::archive::list::File;
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ impl Archiver {
     }
 
     async fn verify_files(&self) -> Result<(), Stopped> {
-        let known: Arc<FileList> = self.archive.refresh().await?;
+        let known: Arc<Catalog> = self.archive.refresh().await?;
         let mut files: Vec<&Arc<File>> = known.all().collect();
         files.sort_by_key(|file| (&file.partition, file.first));
         for file in files {

@@ -5,7 +5,7 @@ use super::files::folder_of;
 use parking_lot::MutexGuard;
 use quokka_core::{EntityId, Partition, StoredEvent, Version};
 use quokka_platform::clock::micros;
-use quokka_storage::log::archive::FileList;
+use quokka_storage::log::Catalog;
 use quokka_storage::log::archive::list::{File, TableRows};
 use quokka_storage::store::StoreError;
 use std::collections::{HashMap, HashSet};
@@ -105,7 +105,7 @@ impl Archiver {
     async fn unpruned_files(
         &self,
         scope: Scope,
-        known: &FileList,
+        known: &Catalog,
     ) -> Result<Vec<Arc<File>>, Stopped> {
         let mut unpruned = Vec::new();
         for file in

@@ -5,8 +5,9 @@ use super::ledger::Ledger;
 use super::walk::{Found, Walk};
 use crate::archive::folder_of;
 use quokka_core::{EntityId, Partition};
+use quokka_storage::log::Catalog;
+use quokka_storage::log::archive::Archive;
 use quokka_storage::log::archive::list::File;
-use quokka_storage::log::archive::{Archive, FileList};
 use quokka_storage::store::scan::Table;
 use quokka_storage::store::{Store, StoreError};
 use std::collections::HashMap;
@@ -36,7 +37,7 @@ fn next_limit(limit: usize, came: usize) -> usize {
 }
 
 impl Source {
-    pub async fn files(&self) -> Result<Arc<FileList>, StoreError> {
+    pub async fn files(&self) -> Result<Arc<Catalog>, StoreError> {
         match &self.archive {
             Some(archive) => archive.refresh().await,
             None => Ok(Arc::default()),

@@ -19,8 +19,11 @@
 //! answer ([`Source`]), may be served by a [`Replica`].
 
 pub mod archive;
+mod catalog;
 pub mod conformance;
+mod deprecated;
 mod entry;
+mod filter;
 mod memory;
 mod published;
 mod reading;
@@ -33,6 +36,7 @@ mod tail;
 mod went_back;
 mod whole;
 
+pub use catalog::Catalog;
 pub use entry::{Entry, fitting};
 pub use published::Published;
 pub use reading::{Found, History, Newest, Order, When};

@@ -3,7 +3,7 @@
 //! Which version an entity had at a time, or at an event id, is found in steps that divide what is
 //! left by 64: four steps for a million versions.
 
-use super::archive::FileList;
+use super::catalog::Catalog;
 use super::sequence::Sequence;
 use super::states::{Keep, put_newest_together, put_together};
 use super::whole::{Log, ReadStart};
@@ -378,7 +378,7 @@ impl Log {
         entity_type: &EntityType,
         found: impl Iterator<Item = &StoredEvent>,
     ) -> Result<(), StoreError> {
-        let archived = self.archived();
+        let catalog = self.catalog();
         let mut newest: HashMap<Partition, &Event> = HashMap::new();
         for StoredEvent { event, .. } in found {
             let partition = Partition {
@@ -389,7 +389,7 @@ impl Log {
                 || Head::id_of(self.published().last(&partition).as_ref()),
                 |newest| newest.event_id,
             );
-            if event.event_id > known.max(archived.end(&partition)) {
+            if event.event_id > known.max(catalog.end(&partition)) {
                 newest.insert(partition, event);
             }
         }
@@ -456,12 +456,12 @@ impl Log {
     /// many of them are likely to be new.
     pub async fn may_exist(
         &self,
-        archive: &FileList,
+        catalog: &Catalog,
         entity_type: &EntityType,
         ids: &[EntityId],
     ) -> Result<Vec<bool>, StoreError> {
         let is_archived = |id: &EntityId| {
-            archive.end(&Partition {
+            catalog.end(&Partition {
                 entity_type: entity_type.clone(),
                 shard: self.shards().shard_of(id),
             }) > 0

@@ -5,7 +5,8 @@
 //! the end of its files. What is missing below that is looked for in the files. The list of files
 //! that this node knows may be old, so before a gap is reported, the list is read again.
 
-use super::archive::{Archive, FileList};
+use super::archive::Archive;
+use super::catalog::Catalog;
 use crate::store::{Content, EventStore, KeptState, StoreError};
 use quokka_core::{CommandId, EntityId, EntityType, Event, Partition, Place, StoredEvent, Version};
 use std::ops::RangeInclusive;
@@ -170,7 +171,7 @@ impl Rows {
         let mut found = self.store.states(entity_type, wanted, bytes_max).await?;
         let mut bytes: usize = found.iter().flatten().map(KeptState::bytes).sum();
         let Some(archive) = &self.archive else { return Ok(found) };
-        let mut known: Option<Arc<FileList>> = None;
+        let mut known: Option<Arc<Catalog>> = None;
         for ((id, versions), kept) in wanted.iter().zip(&mut found) {
             let end = kept.first().map_or(*versions.end(), |first| first.version - 1);
             let mut archived: Vec<KeptState> = Vec::new();

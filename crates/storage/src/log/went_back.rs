@@ -52,8 +52,8 @@ impl Log {
         self.0.memory.erased.subscribe()
     }
 
-    /// Returns once the database has named another edition than [`Log::archived`] has. For one
-    /// listener.
+    /// Returns once the database has reported a fence other than that of [`Log::catalog`]. Wakes
+    /// only one caller.
     pub async fn has_other_edition(&self) {
         self.0.memory.has_other_edition.notified().await;
     }
@@ -105,8 +105,8 @@ impl Log {
             self.hear(read_start, now).await?;
         }
         if !self.has_gone_on_since(read_start) {
-            // The list of archived files went back as well.
-            self.look_at_archive().await?;
+            // The catalog was rolled back as well.
+            self.refresh_catalog().await?;
         }
         for (partition, end) in partitions.iter().zip(&ends) {
             self.check_archived(partition, Head::id_of(end.newest.as_ref())).await?;
@@ -118,11 +118,11 @@ impl Log {
     /// were lost out of the order of their commits. What is archived is recorded, so nothing may be
     /// written in its place.
     async fn check_archived(&self, partition: &Partition, head: u64) -> Result<(), StoreError> {
-        if self.archived().end(partition) <= head {
+        if self.catalog().end(partition) <= head {
             return Ok(());
         }
-        self.look_at_archive().await?;
-        let archived = self.archived().end(partition);
+        self.refresh_catalog().await?;
+        let archived = self.catalog().end(partition);
         if archived <= head {
             return Ok(());
         }
@@ -152,7 +152,7 @@ impl Log {
     pub(super) async fn hear(&self, read_start: ReadStart, now: LogNow) -> Result<(), StoreError> {
         let memory = &self.0.memory;
         memory.heard.set();
-        if now.edition != self.archived().edition {
+        if now.edition != self.catalog().fence {
             memory.has_other_edition.notify_one();
         }
         memory

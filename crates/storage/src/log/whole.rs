@@ -1,6 +1,7 @@
 //! The log of a database, and moments of it.
 
-use super::archive::{Archive, FileList};
+use super::archive::Archive;
+use super::catalog::Catalog;
 use super::memory::Memory;
 use super::published::Published;
 use super::rows::Rows;
@@ -58,19 +59,18 @@ impl Log {
         &self.0.rows
     }
 
-    /// The archived files, as they were last looked up. Whoever appends builds on this: see
-    /// [`quokka_core::Needs`].
-    pub fn archived(&self) -> Arc<FileList> {
+    /// The catalog as it was last read.
+    pub fn catalog(&self) -> Arc<Catalog> {
         self.store().archive().map(|archive| archive.known()).unwrap_or_default()
     }
 
-    /// The rules of a type, as they were looked up with those.
+    /// The rules of a type in [`Log::catalog`].
     pub fn rules(&self, entity_type: &EntityType) -> Rules {
-        self.archived().rules.get(entity_type).cloned().unwrap_or_default()
+        self.catalog().rules.get(entity_type).cloned().unwrap_or_default()
     }
 
-    /// Looks the archived files and the rules up again.
-    pub async fn look_at_archive(&self) -> Result<(), StoreError> {
+    /// Reads the catalog again.
+    pub async fn refresh_catalog(&self) -> Result<(), StoreError> {
         match self.store().archive() {
             Some(archive) => archive.refresh().await.map(|_| ()),
             None => Ok(()),
@@ -81,7 +81,7 @@ impl Log {
     /// none of the others.
     pub async fn maybe_archived(
         &self,
-        known: &FileList,
+        known: &Catalog,
         partition: &Partition,
         commands: &[(EntityId, CommandId)],
     ) -> Result<Vec<usize>, StoreError> {

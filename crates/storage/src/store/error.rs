@@ -62,8 +62,8 @@ pub enum AppendError {
     /// and read the entities again.
     #[error("a version or a command id is taken")]
     KeyTaken,
-    /// Surely not there: the writer does not know the archived files that are in force
-    /// ([`quokka_core::Needs::archive`]). Look them up, and read the head again.
+    /// Surely not there: the writer's catalog is outdated ([`quokka_core::Needs::archive`]).
+    /// Refresh it, and read the head again.
     #[error("other files are archived than the writer knows")]
     Outdated,
     /// Surely not there: a deadlock, a lock wait timeout or a killed query. The same append may

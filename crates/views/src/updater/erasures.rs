@@ -22,7 +22,7 @@ impl Updater {
             return Ok(false);
         }
         // An erasure may have begun and ended since the last load, and this node may not know yet.
-        tail.log().look_at_archive().await?;
+        tail.log().refresh_catalog().await?;
         tail.recent().forget();
         let own = |partition| self.offsets.get(partition).map_or(0, |offset| offset.event_id);
         let stored = sink.offsets().await?;

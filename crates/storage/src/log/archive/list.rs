@@ -1,6 +1,7 @@
-//! The list of archived files, which all nodes share, and which of its editions is in force.
+//! The stored list of archive files, which all nodes share, and the stored fence of the catalog.
 
 use super::file::Filter;
+pub use crate::log::catalog::{File, TableRows};
 use crate::store::table::{name, number, text};
 use crate::store::{Cells, Dialect, Sql, SqlStore, StoreError, Whereabouts, restore};
 use quokka_core::{EntityType, Partition, ShardId};
@@ -14,68 +15,9 @@ const KEY: [&str; 3] = ["entity_type", "shard", "first_event"];
 const PAGE: usize = 10_000;
 const BYTES_MAX: usize = 64 << 20;
 
-/// Which events of a file are in their table as well.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum TableRows {
-    /// All, until they are deleted.
-    All = 0,
-    /// Those that new commands need.
-    NewestOnly = 1,
-    /// All, or soon all: the file is about to leave the list. None of them is deleted, and no file
-    /// is entered behind it.
-    Restoring = 2,
-}
-
 impl From<TableRows> for Expr {
     fn from(table_rows: TableRows) -> Expr {
         Expr::val(table_rows as u8 as u32)
-    }
-}
-
-/// A file of archived events.
-pub struct File {
-    /// Whose events.
-    pub partition: Partition,
-    /// The ids of its first and last event.
-    pub first: u64,
-    /// The last one.
-    pub last: u64,
-    /// Where it is, below `archive.url`.
-    pub name: String,
-    /// How long it is.
-    pub bytes: u64,
-    /// What is in the table beside it.
-    pub table_rows: TableRows,
-    /// Read when it is first needed.
-    filter: OnceLock<Filter>,
-}
-
-impl File {
-    /// One that is not in the list yet.
-    pub fn new(partition: &Partition, (first, last): (u64, u64), name: String, bytes: u64) -> File {
-        File {
-            partition: partition.clone(),
-            first,
-            last,
-            name,
-            bytes,
-            table_rows: TableRows::All,
-            filter: OnceLock::new(),
-        }
-    }
-
-    /// One that the list does not name, by its name; none where that is not one of a file of
-    /// events.
-    pub fn unlisted(partition: &Partition, name: &str) -> Option<File> {
-        let mut parts = name.rsplit('/').next()?.split('-');
-        let (first, last) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
-        Some(File::new(partition, (first, last), name.to_owned(), 0))
-            .filter(|_| name.contains(".jsonl.zst") && first <= last)
-    }
-
-    /// How many events it holds.
-    pub fn events(&self) -> u64 {
-        self.last + 1 - self.first
     }
 }
 

@@ -2,9 +2,9 @@
 
 use super::file;
 use super::file::{Damage, Filter, Index, Key, Versions, read_line};
-use super::file_list::FileList;
 use super::folder::Folder;
 use super::list::{File, List};
+use crate::log::catalog::Catalog;
 use crate::store::{Content, Store, StoreError, rules};
 use arc_swap::ArcSwap;
 use quick_cache::Weighter;
@@ -47,8 +47,8 @@ pub struct Archive {
     pub(in crate::log) store: Arc<dyn Store>,
     /// Where they are; none where the configuration names no place.
     pub folder: Option<Folder>,
-    known: ArcSwap<FileList>,
-    /// Held while the list is read.
+    known: ArcSwap<Catalog>,
+    /// Held while the catalog is read.
     reading: Mutex<()>,
     parts: Cache<(String, Option<usize>), Part, Weigh>,
     /// What is counted.
@@ -69,38 +69,38 @@ impl Archive {
         }
     }
 
-    /// The list as it was last read.
-    pub fn known(&self) -> Arc<FileList> {
+    /// The catalog as it was last read.
+    pub fn known(&self) -> Arc<Catalog> {
         self.known.load_full()
     }
 
-    /// The list that is in force. Costs one small read where nothing has changed.
-    pub async fn refresh(&self) -> Result<Arc<FileList>, StoreError> {
-        self.read_list(false).await
+    /// The current catalog. Costs one small read if nothing has changed.
+    pub async fn refresh(&self) -> Result<Arc<Catalog>, StoreError> {
+        self.read_catalog(false).await
     }
 
-    /// The same with files that were entered and are not in force yet.
-    pub async fn refresh_all(&self) -> Result<Arc<FileList>, StoreError> {
-        self.read_list(true).await
+    /// As [`Archive::refresh`], including files that were listed since the fence last changed.
+    pub async fn refresh_all(&self) -> Result<Arc<Catalog>, StoreError> {
+        self.read_catalog(true).await
     }
 
-    async fn read_list(&self, is_anew: bool) -> Result<Arc<FileList>, StoreError> {
-        let is_known = |known: &FileList, now: (u64, u64, u64)| {
-            !is_anew && (known.edition, known.erased, known.lost) == now
+    async fn read_catalog(&self, is_forced: bool) -> Result<Arc<Catalog>, StoreError> {
+        let is_known = |known: &Catalog, now: (u64, u64, u64)| {
+            !is_forced && (known.fence, known.erased, known.connections_lost) == now
         };
         let known = self.known();
         let lost = self.store.connections_lost();
-        let (edition, erased) = self.list.edition().await?;
+        let (fence, erased) = self.list.edition().await?;
         // Many may ask at once.
-        if is_known(&known, (edition, erased, lost)) {
+        if is_known(&known, (fence, erased, lost)) {
             return Ok(known);
         }
         let _reading = self.reading.lock().await;
         let known = self.known();
-        // Before the list: it may hold more than the edition says, and never less.
+        // Before the list: it may hold more than the fence says, and never less.
         let lost = self.store.connections_lost();
-        let (edition, erased) = self.list.edition().await?;
-        if is_known(&known, (edition, erased, lost)) {
+        let (fence, erased) = self.list.edition().await?;
+        if is_known(&known, (fence, erased, lost)) {
             return Ok(known);
         }
         if known.erased != erased {
@@ -124,9 +124,16 @@ impl Archive {
             }
             files.push(kept.unwrap_or_else(|| Arc::new(file)));
         }
-        let rules =
-            if edition == 0 { Default::default() } else { rules::read(&*self.store).await? };
-        let known = Arc::new(FileList { edition, erased, rules, lost, partitions });
+        let rules = if fence == 0 { Default::default() } else { rules::read(&*self.store).await? };
+        #[expect(deprecated, reason = "`edition` is the released name of `fence`")]
+        let known = Arc::new(Catalog {
+            fence,
+            files: partitions,
+            rules,
+            erased,
+            connections_lost: lost,
+            edition: fence,
+        });
         self.known.store(known.clone());
         Ok(known)
     }
@@ -309,7 +316,7 @@ impl Archive {
     /// [`Store::read`]. None where they are not in files.
     pub async fn read(
         &self,
-        known: &FileList,
+        known: &Catalog,
         partition: &Partition,
         after: u64,
         limit: usize,
@@ -327,7 +334,7 @@ impl Archive {
     /// The first file that holds a version of an entity above this one.
     async fn file_after<'k>(
         &self,
-        known: &'k FileList,
+        known: &'k Catalog,
         partition: &Partition,
         id: &EntityId,
         after: Version,
@@ -362,7 +369,7 @@ impl Archive {
     /// the limits of [`Store::versions`]. None where they are not in files.
     pub async fn versions(
         &self,
-        known: &FileList,
+        known: &Catalog,
         partition: &Partition,
         id: &EntityId,
         after: Version,
@@ -388,7 +395,7 @@ impl Archive {
     /// Where an archived version of an entity stands; none where it is not in a file.
     pub async fn place(
         &self,
-        known: &FileList,
+        known: &Catalog,
         partition: &Partition,
         id: &EntityId,
         version: Version,
@@ -411,7 +418,7 @@ impl Archive {
     /// whole, so the first event in each file tells.
     pub async fn has_erased_lines(
         &self,
-        known: &FileList,
+        known: &Catalog,
         partition: &Partition,
         id: &EntityId,
         below: Version,
@@ -442,7 +449,7 @@ impl Archive {
     /// Which of these commands may have events in files. Looks at no file.
     pub async fn may_hold(
         &self,
-        known: &FileList,
+        known: &Catalog,
         partition: &Partition,
         commands: &[(EntityId, CommandId)],
     ) -> Result<Vec<usize>, StoreError> {
@@ -469,7 +476,7 @@ impl Archive {
     /// by an erasure that the database has lost: the command must not pass for a new one.
     pub async fn find(
         &self,
-        known: &FileList,
+        known: &Catalog,
         partition: &Partition,
         id: &EntityId,
         command_id: &CommandId,

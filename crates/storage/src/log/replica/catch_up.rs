@@ -37,7 +37,7 @@ impl Replica {
         bytes_max: usize,
     ) -> Option<Vec<StoredEvent>> {
         let partition = match sequence {
-            Sequence::Partition(partition) if after < self.primary.archived().end(partition) => {
+            Sequence::Partition(partition) if after < self.primary.catalog().end(partition) => {
                 return None;
             }
             Sequence::Partition(partition) => (*partition).clone(),

@@ -1,0 +1,114 @@
+//! Membership filters of archive files, which tell without reading a file that it does not contain
+//! a command or an entity.
+
+use quokka_core::{CommandId, EntityId};
+use sha2::{Digest, Sha256};
+use xorf::{BinaryFuse8, BinaryFuse32, Descriptor, Filter as _};
+
+/// The first 64 bits of a hash. It stands in files, and must never change.
+fn hash_of(parts: [&str; 2]) -> u64 {
+    let mut hash = Sha256::new();
+    for part in parts {
+        hash.update(part);
+        hash.update([0]);
+    }
+    hash.finalize().iter().take(8).fold(0, |hash, byte| hash << 8 | u64::from(*byte))
+}
+
+/// What a [`Filter`] is asked for. It is made once, however many files there are.
+#[derive(Debug, Clone, Copy)]
+pub struct Key(pub(super) u64);
+
+impl Key {
+    /// Any event of an entity.
+    pub fn of_entity(id: &EntityId) -> Key {
+        // No command id is empty.
+        Key(hash_of([id.as_str(), ""]))
+    }
+
+    /// The event of a command.
+    pub fn of_command(id: &EntityId, command_id: &CommandId) -> Key {
+        Key(hash_of([id.as_str(), command_id.as_str()]))
+    }
+}
+
+/// Tells which commands and entities are surely not in a file: 36 bits for each. Of others, one in
+/// four billion is taken to be there.
+pub struct Filter {
+    whole: BinaryFuse32,
+    /// The lowest byte of each number in the other one. It tells nearly always, and more of them
+    /// fit into a processor's cache: commands are looked for in the filters of all files.
+    low: BinaryFuse8,
+}
+
+impl From<BinaryFuse32> for Filter {
+    fn from(whole: BinaryFuse32) -> Filter {
+        let Descriptor { seed, segment_length, segment_length_mask, segment_count_length } =
+            whole.descriptor;
+        let descriptor =
+            Descriptor { seed, segment_length, segment_length_mask, segment_count_length };
+        let low = BinaryFuse8 {
+            descriptor,
+            fingerprints: whole.fingerprints.iter().map(|fingerprint| *fingerprint as u8).collect(),
+        };
+        Filter { whole, low }
+    }
+}
+
+impl Filter {
+    pub(super) fn new(mut keys: Vec<u64>) -> Filter {
+        keys.sort_unstable();
+        keys.dedup();
+        // It tries a thousand seeds, each of which nearly always does.
+        let made = BinaryFuse32::try_from(&keys).unwrap_or_else(|_| {
+            let descriptor = Descriptor {
+                seed: 0,
+                segment_length: 0,
+                segment_length_mask: 0,
+                segment_count_length: 0,
+            };
+            BinaryFuse32 { descriptor, fingerprints: Box::default() }
+        });
+        made.into()
+    }
+
+    /// As a text, which [`Filter::decode`] reads.
+    pub fn encode(&self) -> String {
+        let BinaryFuse32 { descriptor, fingerprints } = &self.whole;
+        let Descriptor { seed, segment_length, segment_length_mask, segment_count_length } =
+            descriptor;
+        let mut bytes = seed.to_le_bytes().to_vec();
+        [segment_length, segment_length_mask, segment_count_length]
+            .into_iter()
+            .for_each(|number| bytes.extend(number.to_le_bytes()));
+        fingerprints.iter().for_each(|fingerprint| bytes.extend(fingerprint.to_le_bytes()));
+        data_encoding::BASE64.encode(&bytes)
+    }
+
+    /// From its text.
+    pub fn decode(text: &str) -> Option<Filter> {
+        let bytes = data_encoding::BASE64.decode(text.as_bytes()).ok()?;
+        let (seed, rest) = bytes.split_first_chunk::<8>()?;
+        let (numbers, fingerprints) = rest.split_at_checked(12)?;
+        let number =
+            |at: usize| Some(u32::from_le_bytes(numbers.get(at..at + 4)?.try_into().ok()?));
+        let descriptor = Descriptor {
+            seed: u64::from_le_bytes(*seed),
+            segment_length: number(0)?,
+            segment_length_mask: number(4)?,
+            segment_count_length: number(8)?,
+        };
+        let fingerprints = fingerprints
+            .chunks_exact(4)
+            .map(|four| u32::from_le_bytes([four[0], four[1], four[2], four[3]]))
+            .collect();
+        Some(BinaryFuse32 { descriptor, fingerprints }.into())
+    }
+
+    /// Whether the file may hold what is asked for.
+    pub fn may_hold(&self, key: Key) -> bool {
+        // One that could not be made rules nothing out.
+        self.low.fingerprints.is_empty()
+            || (self.low.contains(&key.0) && self.whole.contains(&key.0))
+    }
+}
