@@ -254,7 +254,7 @@ impl Updater {
         while stepped.is_err() && matches!(self.reload_fence().await, Ok(true)) {
             stepped = self.apply_next().await;
         }
-        if self.parts.tail.log().has_gone_on_since(self.read_start) {
+        if self.parts.tail.log().no_rollback_since(self.read_start) {
             stepped
         } else {
             Err(Stopped::Unavailable("the log went back".into()))
@@ -307,7 +307,7 @@ impl Updater {
             entries.iter().map(|entry| entry.partition.clone()).collect();
         let log = self.parts.tail.log();
         log.heads_of(&partitions.into_iter().collect::<Vec<_>>()).await?;
-        if log.has_gone_on_since(self.read_start) { Ok(()) } else { self.save().await }
+        if log.no_rollback_since(self.read_start) { Ok(()) } else { self.save().await }
     }
 
     /// Writes the offsets. Not into a sink that has lost earlier ones: they would stand for

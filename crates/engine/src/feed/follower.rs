@@ -107,7 +107,7 @@ impl Feed {
         if !is_known || fresh == Freshness::Now || *since == Since::Now {
             tail.refresh().await?;
         }
-        while !tail.log().has_gone_on_since(read_start) || !tail.log().is_itself() {
+        while !tail.log().no_rollback_since(read_start) || !tail.log().is_itself() {
             read_start = tail.log().read_start();
             // Once that has succeeded, the token is compared with the log as it is now.
             tail.refresh().await?;
@@ -190,7 +190,7 @@ impl Follower {
         };
         // What is remembered may have been lost meanwhile, and the database have others in its
         // place.
-        if !self.tail.log().has_gone_on_since(self.read_start) {
+        if !self.tail.log().no_rollback_since(self.read_start) {
             return Err(FeedError::Ahead);
         }
         self.counted.metrics.events.increment(page.events.len() as u64);
@@ -213,7 +213,7 @@ impl Follower {
 
     /// Whether it stands behind events that the log does not hold any more, or not yet.
     fn is_ahead(&self) -> bool {
-        !self.tail.log().has_gone_on_since(self.read_start)
+        !self.tail.log().no_rollback_since(self.read_start)
             || match &self.reader {
                 Reader::Types(reader) => reader.is_ahead(&self.tail),
                 Reader::Entity(reader) => reader.is_ahead(&self.tail),

@@ -27,10 +27,10 @@ pub(super) enum Verdict {
 #[derive(Default)]
 pub(super) struct Batch {
     /// One for each command id.
-    pub leaders: Vec<Envelope>,
+    pub first_attempts: Vec<Envelope>,
     verdicts: Vec<Option<Verdict>>,
-    /// Retries of a leader's command id, with the leader's index. They get the leader's answer.
-    followers: Vec<(usize, Envelope)>,
+    /// Retries of a command id, with the index of its first attempt, whose answer they get.
+    retries: Vec<(usize, Envelope)>,
     by_id: HashMap<(EntityId, CommandId), usize>,
     pub taken: Taken,
     /// Whether an append of unknown outcome has lost to a unique value: that may be given up, and
@@ -40,9 +40,9 @@ pub(super) struct Batch {
 
 /// A batch that is to be answered.
 pub(super) struct Decided {
-    pub leaders: Vec<(Envelope, Verdict)>,
-    /// Retries of a leader's command id, with the leader's index.
-    pub followers: Vec<(usize, Envelope)>,
+    pub first_attempts: Vec<(Envelope, Verdict)>,
+    /// Retries of a command id, with the index of its first attempt.
+    pub retries: Vec<(usize, Envelope)>,
 }
 
 impl Envelope {
@@ -56,18 +56,18 @@ impl Envelope {
 impl Batch {
     pub fn add(&mut self, envelope: Envelope) {
         let key = (envelope.command.entity_id.clone(), envelope.command.command_id.clone());
-        if let Some(leader) = self.by_id.get(&key) {
-            self.followers.push((*leader, envelope));
+        if let Some(first) = self.by_id.get(&key) {
+            self.retries.push((*first, envelope));
             return;
         }
-        self.by_id.insert(key, self.leaders.len());
-        self.leaders.push(envelope);
+        self.by_id.insert(key, self.first_attempts.len());
+        self.first_attempts.push(envelope);
         self.verdicts.push(None);
     }
 
     /// Whether a command is for that entity.
     pub fn holds(&self, entity_id: &EntityId) -> bool {
-        self.leaders.iter().any(|leader| leader.command.entity_id == *entity_id)
+        self.first_attempts.iter().any(|first| first.command.entity_id == *entity_id)
     }
 
     /// Adds a retry of a command id that is in the batch already; gives other commands back.
@@ -75,8 +75,8 @@ impl Batch {
         let key = (envelope.command.entity_id.clone(), envelope.command.command_id.clone());
         match self.by_id.get(&key) {
             Some(_) if !envelope.claim() => None,
-            Some(leader) => {
-                self.followers.push((*leader, envelope));
+            Some(first) => {
+                self.retries.push((*first, envelope));
                 None
             }
             None => Some(envelope),
@@ -86,17 +86,17 @@ impl Batch {
     /// Claims the commands, so that their callers cannot give them up any more. False where some
     /// were given up before, so that outcomes which were computed with them no longer count.
     pub fn claim(&mut self) -> bool {
-        self.followers.retain(|(_, envelope)| envelope.claim());
+        self.retries.retain(|(_, envelope)| envelope.claim());
         let mut are_all_there = true;
-        for (index, (leader, verdict)) in
-            self.leaders.iter_mut().zip(&mut self.verdicts).enumerate()
+        for (index, (first, verdict)) in
+            self.first_attempts.iter_mut().zip(&mut self.verdicts).enumerate()
         {
-            if verdict.is_some() || leader.claim() {
+            if verdict.is_some() || first.claim() {
                 continue;
             }
             are_all_there = false;
-            match self.followers.iter().position(|(of, _)| *of == index) {
-                Some(next) => *leader = self.followers.remove(next).1,
+            match self.retries.iter().position(|(of, _)| *of == index) {
+                Some(next) => *first = self.retries.remove(next).1,
                 None => *verdict = Some(Verdict::Abandoned),
             }
         }
@@ -105,7 +105,9 @@ impl Batch {
 
     /// The commands in their order, retries last, to be gathered again.
     pub fn into_envelopes(self) -> impl Iterator<Item = Envelope> {
-        self.leaders.into_iter().chain(self.followers.into_iter().map(|(_, envelope)| envelope))
+        self.first_attempts
+            .into_iter()
+            .chain(self.retries.into_iter().map(|(_, envelope)| envelope))
     }
 
     pub fn has_undecided(&self) -> bool {
@@ -120,14 +122,14 @@ impl Batch {
     pub fn keys(&self, indices: &[usize]) -> Vec<(EntityId, CommandId)> {
         indices
             .iter()
-            .map(|index| &self.leaders[*index].command)
+            .map(|index| &self.first_attempts[*index].command)
             .map(|command| (command.entity_id.clone(), command.command_id.clone()))
             .collect()
     }
 
     /// The traces of those of the given commands that have one.
     pub fn traces(&self, indices: &[usize]) -> impl Iterator<Item = &Arc<Trace>> {
-        indices.iter().filter_map(|index| self.leaders[*index].trace.as_ref())
+        indices.iter().filter_map(|index| self.first_attempts[*index].trace.as_ref())
     }
 
     pub fn is_decided(&self, index: usize) -> bool {
@@ -142,7 +144,7 @@ impl Batch {
     /// Whether there were any.
     pub fn expire(&mut self, now: Instant) -> bool {
         let mut any = false;
-        for (envelope, verdict) in self.leaders.iter().zip(&mut self.verdicts) {
+        for (envelope, verdict) in self.first_attempts.iter().zip(&mut self.verdicts) {
             if verdict.is_none() && envelope.deadline <= now {
                 *verdict = Some(Verdict::Failed(CommandError::Overloaded {
                     retry_after: queue::RETRY_AFTER,
@@ -157,8 +159,8 @@ impl Batch {
     /// one on and lost its link goes on with later commands of that client, which it must not follow.
     pub fn drop_unwanted(&mut self) {
         for index in self.undecided() {
-            if self.leaders[index].is_unwanted()
-                && !self.followers.iter().any(|(leader, _)| *leader == index)
+            if self.first_attempts[index].is_unwanted()
+                && !self.retries.iter().any(|(first, _)| *first == index)
             {
                 self.decide(index, Verdict::Abandoned);
             }
@@ -167,7 +169,11 @@ impl Batch {
 
     /// When the last caller stops waiting.
     pub fn deadline(&self) -> Instant {
-        self.leaders.iter().map(|envelope| envelope.deadline).max().unwrap_or_else(Instant::now)
+        self.first_attempts
+            .iter()
+            .map(|envelope| envelope.deadline)
+            .max()
+            .unwrap_or_else(Instant::now)
     }
 
     pub fn fail_rest(&mut self, error: CommandError) {
@@ -195,15 +201,15 @@ impl Batch {
     pub fn has_later(&self) -> bool {
         let is_later = |verdict: &Option<Verdict>| matches!(verdict, Some(Verdict::Later));
         self.verdicts.iter().any(is_later)
-            || self.followers.iter().any(|(leader, follower)| self.runs_itself(*leader, follower))
+            || self.retries.iter().any(|(first, retry)| self.runs_itself(*first, retry))
     }
 
-    /// Whether a retry has to be run itself, because its leader's verdict does not answer it.
-    fn runs_itself(&self, leader: usize, follower: &Envelope) -> bool {
-        match &self.verdicts[leader] {
+    /// Whether a retry has to be run itself, because the first verdict does not answer it.
+    fn runs_itself(&self, first: usize, retry: &Envelope) -> bool {
+        match &self.verdicts[first] {
             Some(Verdict::Answer(answer, _)) => !answer.is_recorded(),
             Some(Verdict::Archived) => false,
-            Some(Verdict::Failed(_)) => !self.leaders[leader].is_same_try(follower),
+            Some(Verdict::Failed(_)) => !self.first_attempts[first].is_same_try(retry),
             Some(Verdict::Later | Verdict::Abandoned) | None => true,
         }
     }
@@ -217,8 +223,8 @@ impl Batch {
             verdict => verdict.unwrap_or(Verdict::Later),
         });
         Decided {
-            leaders: self.leaders.into_iter().zip(verdicts).collect(),
-            followers: self.followers,
+            first_attempts: self.first_attempts.into_iter().zip(verdicts).collect(),
+            retries: self.retries,
         }
     }
 }

@@ -10,7 +10,7 @@
 
 use super::bundle_id;
 use super::command::{BundleError, BundleResult, Bundled, CommandError, Refusal, handler_time};
-use super::handlers::HandlersInForce;
+use super::handlers::ActiveHandlers;
 use super::metrics;
 use super::queue::RETRY_AFTER;
 use super::reference::{BUNDLE_BYTES_MAX, Filler};
@@ -113,7 +113,7 @@ impl Bundle {
     /// Answers the caller, and counts each command as what became of it.
     pub fn tell(
         &mut self,
-        handlers_of: impl Fn(&EntityType) -> Option<Arc<HandlersInForce>>,
+        handlers_of: impl Fn(&EntityType) -> Option<Arc<ActiveHandlers>>,
         result: BundleResult,
     ) {
         let Some(caller) = self.caller.take() else { return };

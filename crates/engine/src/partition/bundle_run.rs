@@ -13,7 +13,7 @@ use super::bundle::Bundle;
 use super::bundle_guards;
 use super::bundle_plan::{Part, Plan};
 use super::command::{BundleError, BundleResult, Bundled, Command, Refusal};
-use super::handlers::HandlersInForce;
+use super::handlers::ActiveHandlers;
 use super::reference::{FillError, Filler};
 use super::run::{task, weight};
 use super::shared::Shared;
@@ -36,8 +36,8 @@ const CALLS_MAX: usize = 32;
 /// How often the handlers run until no bundle has to be left out any more.
 const RUNS_MAX: usize = 3;
 
-/// The handlers in force for each type: one run sees one version of each.
-pub(super) type HandlersByType = BTreeMap<EntityType, Arc<HandlersInForce>>;
+/// The active handlers for each type: one run sees one version of each.
+pub(super) type HandlersByType = BTreeMap<EntityType, Arc<ActiveHandlers>>;
 
 /// What the handlers made of bundles.
 pub(super) struct BundleRun {
@@ -244,7 +244,7 @@ impl BundleRun {
         plan: &Plan,
         bundles: &[Bundle],
         call: &[usize],
-        handlers: &HandlersInForce,
+        handlers: &ActiveHandlers,
         shared: &Shared,
         bytes_left: usize,
     ) -> Result<usize, StoreError> {

@@ -7,7 +7,7 @@
 
 use super::bundle::Bundle;
 use super::command::{BundleError, BundleResult, Bundled, CommandError};
-use super::group::{Group, Tried};
+use super::group::{AttemptResult, Group};
 use super::held::Leave;
 use super::line::Taken;
 use super::partitions::{Inner, Partitions};
@@ -178,10 +178,10 @@ impl Inner {
         // Where nobody could be told anything, somebody takes all the room: smaller groups show
         // who.
         let is_done = match tried {
-            Ok(Tried::Done) => {
+            Ok(AttemptResult::Done) => {
                 group.bundles.iter().any(|bundle| bundle.is_told() || bundle.goes_alone)
             }
-            _ => matches!(tried, Ok(Tried::Blocked)),
+            _ => matches!(tried, Ok(AttemptResult::Blocked)),
         };
         let trouble = if let Err(StoreError::Unavailable(reason)) = &tried {
             Some(reason.clone())
@@ -193,8 +193,8 @@ impl Inner {
         }
         let failures = self.line.note(is_done, trouble);
         let go_alone = match tried {
-            Ok(Tried::Done | Tried::TooMany | Tried::Blocked) => false,
-            Ok(Tried::Lost) => {
+            Ok(AttemptResult::Done | AttemptResult::TooMany | AttemptResult::Blocked) => false,
+            Ok(AttemptResult::Lost) => {
                 // Before the next look, not after it: what was read before a pause is old by its
                 // end.
                 if failures > 1 {
@@ -206,7 +206,7 @@ impl Inner {
                 Backoff::after(failures).wait().await;
                 false
             }
-            Ok(Tried::HeldUp) | Err(StoreError::TooLarge | StoreError::Corrupt(_)) => true,
+            Ok(AttemptResult::HeldUp) | Err(StoreError::TooLarge | StoreError::Corrupt(_)) => true,
         };
         let left = group.bundles.into_iter().filter(|bundle| !bundle.is_told());
         let (alone, others): (Vec<Bundle>, Vec<Bundle>) =
@@ -276,10 +276,10 @@ impl Inner {
                 return;
             }
             let backoff = match tried {
-                Ok(Tried::Done | Tried::Lost | Tried::TooMany) | Err(StoreError::TooLarge) => {
-                    &mut short
-                }
-                Ok(Tried::HeldUp | Tried::Blocked) | Err(StoreError::Unavailable(_)) => &mut long,
+                Ok(AttemptResult::Done | AttemptResult::Lost | AttemptResult::TooMany)
+                | Err(StoreError::TooLarge) => &mut short,
+                Ok(AttemptResult::HeldUp | AttemptResult::Blocked)
+                | Err(StoreError::Unavailable(_)) => &mut long,
                 // An earlier try may be recorded where it cannot be read.
                 Err(StoreError::Corrupt(_))
                     if bundle.is_unknown || !bundle.is_first.load(Ordering::Relaxed) =>

@@ -66,7 +66,7 @@ impl PartitionContext {
         let started = Instant::now();
         let mut warned_at: Option<Instant> = None;
         let _under_way = self.shared.under_way.begin();
-        let mut patience = self.patience();
+        let mut budget = self.retry_budget();
         let mut backoff = Backoff::new();
         let mut interruptions = 0;
         let mut was_unknown = false;
@@ -125,7 +125,7 @@ impl PartitionContext {
                 }
                 AppendError::Unavailable(reason) => {
                     if let Err(error) =
-                        patience.wait(quokka_storage::store::StoreError::Unavailable(reason)).await
+                        budget.wait(quokka_storage::store::StoreError::Unavailable(reason)).await
                     {
                         return Commit::GaveUp(error);
                     }

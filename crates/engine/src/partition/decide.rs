@@ -12,7 +12,7 @@
 use super::batch::{Batch, Verdict};
 use super::cache::CachedState;
 use super::command::CommandError;
-use super::handlers::HandlersInForce;
+use super::handlers::ActiveHandlers;
 use super::metrics;
 use super::queue::Envelope;
 use super::run::{PendingChunk, Run};
@@ -37,7 +37,7 @@ impl PartitionContext {
     pub async fn run_all(
         self: &Arc<Self>,
         batch: &Batch,
-        handlers: &Arc<HandlersInForce>,
+        handlers: &Arc<ActiveHandlers>,
     ) -> Result<Run, CommandError> {
         let mut run =
             Run::new(handlers.clone(), self.shared.log.read_start(), self.shared.log.catalog());
@@ -106,7 +106,7 @@ impl PartitionContext {
     ) -> Result<Found, CommandError> {
         self.refresh_catalog().await?;
         // The next try does not look up ids that the server has made.
-        let is_fresh = |index: &usize| batch.leaders[*index].command.is_fresh_id;
+        let is_fresh = |index: &usize| batch.first_attempts[*index].command.is_fresh_id;
         let may_hold_fresh = self.may_have_landed(own) && run.indices.iter().any(is_fresh);
         let is_outdated = self.shared.log.catalog().fence != run.catalog.fence;
         if own.is_empty() && !may_hold_fresh && is_outdated {
@@ -185,8 +185,12 @@ impl PartitionContext {
         let is_new = |envelope: &Envelope| {
             envelope.command.is_fresh_id || envelope.not_archived == Some(run.catalog.fence)
         };
-        let indices: Vec<usize> =
-            run.indices.iter().copied().filter(|index| !is_new(&batch.leaders[*index])).collect();
+        let indices: Vec<usize> = run
+            .indices
+            .iter()
+            .copied()
+            .filter(|index| !is_new(&batch.first_attempts[*index]))
+            .collect();
         let archived = self.maybe_archived(&run.catalog, &batch.keys(&indices)).await?;
         archived.iter().for_each(|at| batch.decide(indices[*at], Verdict::Archived));
         Ok(!archived.is_empty())
@@ -231,7 +235,7 @@ impl PartitionContext {
         for (index, stored) in indices.iter().zip(found) {
             let Some(StoredEvent { event: stored, .. }) = stored else { continue };
             any_found = true;
-            let command = &batch.leaders[*index].command;
+            let command = &batch.first_attempts[*index].command;
             let answer = Arc::new(Answer::of(&self.partition, &stored));
             // It was read without its state.
             let as_read = |event: &Event| Event {
@@ -262,7 +266,7 @@ impl PartitionContext {
             let tried: Vec<usize> = batch
                 .undecided()
                 .into_iter()
-                .filter(|index| !batch.leaders[*index].command.is_fresh_id)
+                .filter(|index| !batch.first_attempts[*index].command.is_fresh_id)
                 .collect();
             let (read_start, keys) = (self.shared.log.read_start(), batch.keys(&tried));
             if !keys.is_empty() {
@@ -312,15 +316,15 @@ impl PartitionContext {
         }
         let log = &self.shared.log;
         // A commit shows that its rules were in force, and no command may run again behind it.
-        let is_in_force = run.outcomes.iter().any(|outcome| outcome.event_outcome().is_some())
+        let is_active = run.outcomes.iter().any(|outcome| outcome.event_outcome().is_some())
             || run.handlers.may_write(&log.catalog());
-        if !log.has_gone_on_since(run.read_start) || !is_in_force {
+        if !log.no_rollback_since(run.read_start) || !is_active {
             return Ok(());
         }
         let known: Vec<usize> = failed
             .iter()
             .map(|at| run.indices[*at])
-            .filter(|index| !batch.leaders[*index].command.is_fresh_id)
+            .filter(|index| !batch.first_attempts[*index].command.is_fresh_id)
             .collect();
         self.answer_recorded(batch, &known, &[]).await?;
         // A state is confirmed where an event of this batch was committed at the version after it.
@@ -350,11 +354,11 @@ impl PartitionContext {
         // What a handler saw is told with its failure, so it has to survive a crash of the
         // database.
         if failed.iter().any(|at| run.bases[run.entities[*at]].before.seen.is_some()) {
-            let mut patience = self.patience();
+            let mut budget = self.retry_budget();
             let is_durable = loop {
                 match self.shared.log.is_durable_since(run.read_start).await {
                     Ok(is_durable) => break is_durable,
-                    Err(error) => patience.wait(error).await?,
+                    Err(error) => budget.wait(error).await?,
                 }
             };
             if !is_durable {
@@ -372,7 +376,7 @@ impl PartitionContext {
             let verdict = match outcome {
                 Outcome::Failed(failure) => Verdict::Failed(CommandError::Failed(failure)),
                 Outcome::Read { outcome, response, version } => {
-                    let command = &batch.leaders[index].command;
+                    let command = &batch.first_attempts[index].command;
                     Verdict::Answer(
                         command.unrecorded(&self.partition, version, outcome, response),
                         Replay::First,

@@ -42,7 +42,7 @@ impl PartitionContext {
         batch: &Batch,
         run: &Run,
     ) -> Result<Vec<usize>, CommandError> {
-        let firing = |index: &usize| Firing::of(&batch.leaders[*index].command.command_id);
+        let firing = |index: &usize| Firing::of(&batch.first_attempts[*index].command.command_id);
         let (indices, firings): (Vec<usize>, Vec<Firing>) =
             run.indices.iter().filter_map(|index| Some((*index, firing(index)?))).unzip();
         if firings.is_empty() {

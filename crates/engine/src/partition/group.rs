@@ -63,7 +63,7 @@ pub(super) struct Group {
 
 /// How a try ended, for the bundles that have no answer yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Tried {
+pub(super) enum AttemptResult {
     /// Nothing was in its way. What has no answer has to be tried again.
     Done,
     /// Another writer changed an entity or took a position in the log first.
@@ -79,7 +79,7 @@ pub(super) enum Tried {
 
 /// The result of the first part of a try, before its append is sent.
 enum Prepared {
-    Ended(Tried),
+    Ended(AttemptResult),
     Ready { run: Box<BundleRun>, heads: Vec<Option<Head>>, turns: Option<Turns> },
 }
 
@@ -130,11 +130,11 @@ impl Group {
 
     /// Tells a bundle alone what is wrong with it. Of a group, it may be the fault of any; and one
     /// that may be recorded is looked up first, by the next try.
-    pub(super) fn blame(&mut self, error: BundleError) -> Tried {
+    pub(super) fn blame(&mut self, error: BundleError) -> AttemptResult {
         let is_first =
             self.bundles[0].is_first.load(Ordering::Relaxed) || self.bundles[0].is_unknown;
         if !self.is_alone() || !is_first {
-            return Tried::TooMany;
+            return AttemptResult::TooMany;
         }
         let error = if self.bundles[0].is_unknown {
             BundleError::Whole(CommandError::OutcomeUnknown)
@@ -142,7 +142,7 @@ impl Group {
             error
         };
         self.tell(0, Err(error));
-        Tried::Done
+        AttemptResult::Done
     }
 
     /// Until when a try may go on that has sent nothing.
@@ -154,12 +154,12 @@ impl Group {
 
     /// Tries to run and commit the bundles, and answers those that it can. A time limit ends a try
     /// only before its append is sent; after that, only a definite answer of the database does.
-    pub async fn attempt(&mut self) -> Result<Tried, StoreError> {
+    pub async fn attempt(&mut self) -> Result<AttemptResult, StoreError> {
         let types: BTreeSet<_> = self.plan.partitions.iter().map(|one| &one.entity_type).collect();
         for entity_type in types {
-            let in_force = || self.inner.handlers_of(entity_type);
-            if let Err(error) = self.inner.shared.wait_for_rules(in_force, self.limit()).await {
-                return if self.is_alone() { Err(error) } else { Ok(Tried::HeldUp) };
+            let active = || self.inner.handlers_of(entity_type);
+            if let Err(error) = self.inner.shared.wait_for_rules(active, self.limit()).await {
+                return if self.is_alone() { Err(error) } else { Ok(AttemptResult::HeldUp) };
             }
         }
         (self.read_start, self.catalog) =
@@ -178,7 +178,7 @@ impl Group {
                 && self.plan.entities.iter().any(|place| ahead.holds(&place.partition, &place.id))
         });
         let Ok(prepared) = timeout_at(self.limit(), self.prepare()).await else {
-            return Ok(Tried::HeldUp);
+            return Ok(AttemptResult::HeldUp);
         };
         match prepared? {
             Prepared::Ended(tried) => Ok(tried),
@@ -191,7 +191,7 @@ impl Group {
     async fn prepare(&mut self) -> Result<Prepared, StoreError> {
         let (handlers, mut left_out) = self.handlers();
         if !handlers.values().all(|handlers| handlers.may_write(&self.catalog)) {
-            return Ok(Prepared::Ended(Tried::Lost));
+            return Ok(Prepared::Ended(AttemptResult::Lost));
         }
         // A database that does not answer is told as `storage-unavailable`, not as a time limit of
         // the bundle. What it said before says more.
@@ -209,11 +209,11 @@ impl Group {
         self.bundles.iter_mut().for_each(|bundle| bundle.looks_first = true);
         for (bundle, recorded) in recorded {
             if !self.take_recorded(bundle, recorded, found.as_deref(), &mut left_out).await? {
-                return Ok(Prepared::Ended(Tried::Lost));
+                return Ok(Prepared::Ended(AttemptResult::Lost));
             }
         }
         if left_out.len() == self.bundles.len() {
-            return Ok(Prepared::Ended(Tried::Done));
+            return Ok(Prepared::Ended(AttemptResult::Done));
         }
         let Some(found) = found else {
             return Ok(Prepared::Ended(self.blame(BundleError::TooLarge)));
@@ -222,7 +222,7 @@ impl Group {
         let mut run = self.execute(found, left_out, handlers).await?;
         self.note_left_out(&run);
         if !run.has_events() && self.ahead.is_none() && self.tell_unrecorded(&mut run).await? {
-            return Ok(Prepared::Ended(Tried::Done));
+            return Ok(Prepared::Ended(AttemptResult::Done));
         }
         let is_quick = began.elapsed() < HELD_RUN_MAX;
         let turns = match self.take_turns().await {
@@ -241,10 +241,10 @@ impl Group {
             return Ok(Prepared::Ready { run: Box::new(run), heads, turns });
         }
         if !is_quick {
-            return Ok(Prepared::Ended(Tried::Lost));
+            return Ok(Prepared::Ended(AttemptResult::Lost));
         }
         let BundleRun { left_out, handlers, .. } = run;
-        let too_slow = if self.is_alone() { Tried::Lost } else { Tried::TooMany };
+        let too_slow = if self.is_alone() { AttemptResult::Lost } else { AttemptResult::TooMany };
         let mut run = {
             let mut again = std::pin::pin!(async {
                 // Where they have grown to more than can be read, the next try tells.
@@ -266,11 +266,11 @@ impl Group {
         // Still during the turns, so that no neighbour changes what the refusals rest on.
         let are_told = self.tell_unrecorded(&mut run).await?;
         drop(turns);
-        Ok(Prepared::Ended(if are_told { Tried::Done } else { Tried::Lost }))
+        Ok(Prepared::Ended(if are_told { AttemptResult::Done } else { AttemptResult::Lost }))
     }
 
     /// Waits for the turn at all partitions; without any for a probe.
-    async fn take_turns(&self) -> Result<Option<Turns>, Tried> {
+    async fn take_turns(&self) -> Result<Option<Turns>, AttemptResult> {
         if self.is_probe {
             return Ok(None);
         }
@@ -281,15 +281,16 @@ impl Group {
             .map(|partition| Some((partition.clone(), self.inner.turn_of(partition)?)))
             .collect();
         let wait_max = if self.is_alone() { ALONE_WAIT_MAX } else { GROUP_WAIT_MAX };
-        match Turns::take(turns.ok_or(Tried::HeldUp)?, &self.inner.bundles, wait_max).await {
+        match Turns::take(turns.ok_or(AttemptResult::HeldUp)?, &self.inner.bundles, wait_max).await
+        {
             Ok(turns) => Ok(Some(turns)),
             Err(missing) if self.is_alone() => {
                 missing.wait().await;
-                Err(Tried::HeldUp)
+                Err(AttemptResult::HeldUp)
             }
             Err(missing) => {
                 self.inner.held.hold(missing.partitions());
-                Err(Tried::Blocked)
+                Err(AttemptResult::Blocked)
             }
         }
     }
@@ -327,7 +328,7 @@ impl Group {
         .await
     }
 
-    /// The handlers in force for all types. Bundles with a type that is not there have their
+    /// The active handlers for all types. Bundles with a type that is not there have their
     /// answer.
     fn handlers(&mut self) -> (HandlersByType, BTreeMap<usize, LeftOut>) {
         let (mut handlers, mut left_out): (HandlersByType, BTreeMap<usize, LeftOut>) =

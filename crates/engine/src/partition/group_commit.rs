@@ -6,7 +6,7 @@ use super::bundle_plan::Address;
 use super::bundle_run::BundleRun;
 use super::cache::CachedState;
 use super::command::{BundleError, CommandError};
-use super::group::{Group, Tried};
+use super::group::{AttemptResult, Group};
 use super::shared::Backoff;
 use super::trace::{Appended, Phase};
 use super::turns::Turns;
@@ -37,7 +37,7 @@ impl Group {
         mut run: BundleRun,
         heads: Vec<Option<Head>>,
         mut turns: Option<Turns>,
-    ) -> Result<Tried, StoreError> {
+    ) -> Result<AttemptResult, StoreError> {
         let inner = self.inner.clone();
         let fence = self.catalog.fence;
         let mut appends = run.events(&self.plan, &self.bundles, (fence, heads));
@@ -59,8 +59,8 @@ impl Group {
         loop {
             // The states of the run may be of a log that has gone back since, and the heads of what
             // is there now.
-            if !was_unknown && !inner.shared.log.has_gone_on_since(self.read_start) {
-                return Ok(Tried::Lost);
+            if !was_unknown && !inner.shared.log.no_rollback_since(self.read_start) {
+                return Ok(AttemptResult::Lost);
             }
             turns.iter_mut().for_each(Turns::forget_heads);
             let sent = Instant::now();
@@ -85,13 +85,13 @@ impl Group {
                     tries_left -= 1;
                     let Some(heads) = self.moved_heads(&run).await? else {
                         self.forget();
-                        return Ok(Tried::Lost);
+                        return Ok(AttemptResult::Lost);
                     };
                     appends = run.events(&self.plan, &self.bundles, (fence, heads));
                 }
                 AppendError::Outdated => {
                     inner.shared.log.refresh_catalog().await?;
-                    return Ok(Tried::Lost);
+                    return Ok(AttemptResult::Lost);
                 }
                 AppendError::PositionTaken | AppendError::KeyTaken => {
                     if was_unknown && !run.claims.is_empty() {
@@ -101,7 +101,7 @@ impl Group {
                         inner.line.note_taken();
                     }
                     self.forget();
-                    return Ok(Tried::Lost);
+                    return Ok(AttemptResult::Lost);
                 }
                 AppendError::Unknown(reason) => {
                     if !was_unknown {
@@ -122,12 +122,12 @@ impl Group {
                 }
                 // Guards lock in no common order, so they may deadlock, which is over at once.
                 AppendError::Interrupted(_) if has_guards && sent.elapsed() < DEADLOCK_MAX => {
-                    return Ok(Tried::Lost);
+                    return Ok(AttemptResult::Lost);
                 }
                 AppendError::Interrupted(_) => {
                     drop(turns);
                     self.wait_for_lock(sent).await;
-                    return Ok(Tried::HeldUp);
+                    return Ok(AttemptResult::HeldUp);
                 }
                 AppendError::Unavailable(reason) => return Err(StoreError::Unavailable(reason)),
                 AppendError::TooLarge => return Ok(self.blame(BundleError::TooLarge)),
@@ -188,13 +188,17 @@ impl Group {
     }
 
     /// Answers the callers after a commit.
-    async fn answer(&mut self, mut run: BundleRun, appends: &Appends) -> Result<Tried, StoreError> {
+    async fn answer(
+        &mut self,
+        mut run: BundleRun,
+        appends: &Appends,
+    ) -> Result<AttemptResult, StoreError> {
         self.inner.held.release(&self.plan.partitions);
         self.tell_accepted(appends);
         if !self.tell_unrecorded(&mut run).await? {
             run.unrecorded.keys().for_each(|bundle| self.bundles[*bundle].goes_alone = true);
         }
-        Ok(Tried::Done)
+        Ok(AttemptResult::Done)
     }
 
     /// Answers the bundles that the events are of.

@@ -1,4 +1,4 @@
-//! The handlers in force for an entity type, and what their calls have shown of them.
+//! The active handlers of an entity type, and statistics of their calls.
 
 use quokka_core::{Chore, CommandName, Failure, Json, Outcome, Work};
 use quokka_handler::{Handlers, Ran, Targets};
@@ -21,7 +21,7 @@ const CALL_TIME: Duration = Duration::from_millis(50);
 const SINGLE_REFUSALS_MAX: usize = 4;
 
 /// The handlers of one entity type, and what counts their commands.
-pub(super) struct HandlersInForce {
+pub(super) struct ActiveHandlers {
     pub handlers: Arc<dyn Handlers>,
     pub counters: CommandCounters,
     targets: Arc<Targets>,
@@ -33,14 +33,14 @@ pub(super) struct HandlersInForce {
     commands_per_call: AtomicUsize,
 }
 
-impl HandlersInForce {
-    pub fn new(handlers: &Arc<dyn Handlers>, targets: &Arc<Targets>) -> HandlersInForce {
+impl ActiveHandlers {
+    pub fn new(handlers: &Arc<dyn Handlers>, targets: &Arc<Targets>) -> ActiveHandlers {
         let reshaped = (handlers.description().shape > 0).then(|| Chore::Reshape.name());
         let counters = CommandCounters::new(
             handlers.entity_type(),
             handlers.commands().keys().chain(&reshaped),
         );
-        HandlersInForce {
+        ActiveHandlers {
             handlers: handlers.clone(),
             counters,
             targets: targets.clone(),

@@ -70,7 +70,7 @@ impl Inbox {
         self.put_first(back);
         let options = &self.context.shared.options;
         let (rows_max, bytes_max) = (options.batch_rows_max, options.batch_bytes_max);
-        while prepared.batch.leaders.len() < rows_max && prepared.bytes < bytes_max {
+        while prepared.batch.first_attempts.len() < rows_max && prepared.bytes < bytes_max {
             let request = match self.carried.pop_front() {
                 Some(request) => request,
                 None => match self.requests.try_recv() {
@@ -165,25 +165,24 @@ impl Inbox {
     /// requests, which are younger.
     pub fn answer(&mut self, batch: Decided, look_ups: Vec<LookUp>) {
         let mut again = Vec::new();
-        for (leader, follower) in batch.followers {
-            let (first, verdict) = &batch.leaders[leader];
+        for (first, retry) in batch.retries {
+            let (first, verdict) = &batch.first_attempts[first];
             match verdict {
                 Verdict::Answer(answer, _) if answer.is_recorded() => {
-                    let replay =
-                        answer.replay_for(&follower.command.name, &follower.command.request);
-                    self.context.answer(follower, Verdict::Answer(answer.clone(), replay));
+                    let replay = answer.replay_for(&retry.command.name, &retry.command.request);
+                    self.context.answer(retry, Verdict::Answer(answer.clone(), replay));
                 }
-                Verdict::Failed(error) if first.is_same_try(&follower) => {
-                    self.context.answer(follower, Verdict::Failed(error.clone()))
+                Verdict::Failed(error) if first.is_same_try(&retry) => {
+                    self.context.answer(retry, Verdict::Failed(error.clone()))
                 }
-                Verdict::Archived => self.quarantine.look_up(&self.context, follower),
+                Verdict::Archived => self.quarantine.look_up(&self.context, retry),
                 Verdict::Answer(..) | Verdict::Failed(_) | Verdict::Later | Verdict::Abandoned => {
-                    again.push(follower)
+                    again.push(retry)
                 }
             }
         }
         let mut later = Vec::new();
-        for (envelope, verdict) in batch.leaders {
+        for (envelope, verdict) in batch.first_attempts {
             match verdict {
                 Verdict::Later => later.push(envelope),
                 Verdict::Archived => self.quarantine.look_up(&self.context, envelope),

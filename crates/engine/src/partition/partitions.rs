@@ -5,7 +5,7 @@ use super::ahead::Shown;
 use super::alarms::Alarms;
 use super::cache::Caches;
 use super::command::{Command, CommandError, WhenFull};
-use super::handlers::{HandlersInForce, keeps};
+use super::handlers::{ActiveHandlers, keeps};
 use super::held::Held;
 use super::line::Line;
 use super::queue::{self, HeldUntilAnswered, Pending, Request, WaitsForStorage};
@@ -36,10 +36,10 @@ const LOADING_MAX: Duration = Duration::from_secs(5);
 const GROUPS_MAX: usize = 8;
 const ALONE_MAX: usize = 32;
 
-/// One entity type's queues and the handlers in force for it.
+/// One entity type's queues and the active handlers for it.
 struct TypeQueues {
     entity_type: EntityType,
-    handlers: Arc<ArcSwapOption<HandlersInForce>>,
+    handlers: Arc<ArcSwapOption<ActiveHandlers>>,
     queues: Box<[OnceLock<Queue>]>,
 }
 
@@ -246,7 +246,7 @@ impl Partitions {
         tokio::time::timeout(timeout, ask).await.unwrap_or(Err(CommandError::OutcomeUnknown))
     }
 
-    /// The handlers in force.
+    /// The active handlers.
     pub fn handlers(&self) -> Arc<HandlerSet> {
         self.0.handlers.load_full()
     }
@@ -256,7 +256,7 @@ impl Partitions {
         let shards = usize::from(self.0.shared.log.shards().get());
         let mut types = BTreeMap::clone(&self.0.types.load());
         let targets = Arc::new(Targets::new(&handlers));
-        let active = |found| Arc::new(HandlersInForce::new(found, &targets));
+        let active = |found| Arc::new(ActiveHandlers::new(found, &targets));
         for (entity_type, queues) in &types {
             // A type that is gone keeps its queues, so that a later return of it meets the same
             // workers.
@@ -281,8 +281,8 @@ impl Partitions {
         &self,
         entity_type: &EntityType,
     ) -> Result<Option<Arc<dyn Handlers>>, StoreError> {
-        let in_force = || self.0.handlers_of(entity_type);
-        let found = self.0.shared.wait_for_rules(in_force, Instant::now() + self.timeout()).await?;
+        let active = || self.0.handlers_of(entity_type);
+        let found = self.0.shared.wait_for_rules(active, Instant::now() + self.timeout()).await?;
         Ok(found.map(|found| found.handlers.clone()))
     }
 
@@ -401,8 +401,8 @@ impl Inner {
         Some(self.queue_of(types.get(&partition.entity_type)?, partition.shard).turn.clone())
     }
 
-    /// The handlers in force for an entity type.
-    pub fn handlers_of(&self, entity_type: &EntityType) -> Option<Arc<HandlersInForce>> {
+    /// The active handlers for an entity type.
+    pub fn handlers_of(&self, entity_type: &EntityType) -> Option<Arc<ActiveHandlers>> {
         self.types
             .load()
             .get(entity_type)?

@@ -30,7 +30,7 @@ pub(super) struct Prepared {
 
 impl Prepared {
     pub fn is_empty(&self) -> bool {
-        self.batch.leaders.is_empty() && self.look_ups.is_empty()
+        self.batch.first_attempts.is_empty() && self.look_ups.is_empty()
     }
 
     pub fn is_running(&self) -> bool {
@@ -40,7 +40,7 @@ impl Prepared {
     /// Whether there is room for more commands.
     pub fn can_grow(&self, options: &Options) -> bool {
         !self.must_rerun
-            && self.batch.leaders.len() < options.batch_rows_max
+            && self.batch.first_attempts.len() < options.batch_rows_max
             && self
                 .run
                 .as_ref()
@@ -65,7 +65,7 @@ impl Prepared {
             self.must_rerun = true;
             return;
         };
-        if from == self.batch.leaders.len() {
+        if from == self.batch.first_attempts.len() {
             return;
         }
         let run = self.run.get_or_insert_with(|| {
@@ -76,7 +76,7 @@ impl Prepared {
                 context.shared.remembered(&context.partition, id, run.read_start, &run.catalog)
             })
         };
-        let indices = (from..self.batch.leaders.len()).collect();
+        let indices = (from..self.batch.first_attempts.len()).collect();
         let chunk = PendingChunk::new(
             &self.batch,
             indices,

@@ -15,7 +15,7 @@
 
 use super::batch::{Batch, Verdict};
 use super::command::CommandError;
-use super::handlers::HandlersInForce;
+use super::handlers::ActiveHandlers;
 use super::queue::{Envelope, Request};
 use super::shared::PartitionContext;
 use quokka_core::{Answer, EntityId, StoredEvent};
@@ -84,7 +84,7 @@ impl Quarantine {
     pub fn admit(
         &mut self,
         context: &Arc<PartitionContext>,
-        handlers: Arc<HandlersInForce>,
+        handlers: Arc<ActiveHandlers>,
         envelope: Envelope,
     ) {
         let entity_id = envelope.command.entity_id.clone();
@@ -179,7 +179,7 @@ impl PartitionContext {
     /// Runs one command for its failure alone. Gives it back where it has not failed for certain.
     async fn try_alone(
         self: &Arc<Self>,
-        handlers: &Arc<HandlersInForce>,
+        handlers: &Arc<ActiveHandlers>,
         envelope: Envelope,
     ) -> Option<Envelope> {
         if envelope.is_abandoned() {
@@ -195,7 +195,7 @@ impl PartitionContext {
             // What is not decided by this goes back to the worker.
             let _ = self.confirm_unrecorded(&mut batch, run).await;
         }
-        let (mut envelope, verdict) = batch.decided().leaders.pop()?;
+        let (mut envelope, verdict) = batch.decided().first_attempts.pop()?;
         match verdict {
             Verdict::Later => {
                 envelope.release();

@@ -13,7 +13,7 @@
 
 use super::batch::Batch;
 use super::command::{Command, CommandError};
-use super::handlers::HandlersInForce;
+use super::handlers::ActiveHandlers;
 use super::queue::Envelope;
 use super::shared::{LargeShare, PartitionContext, STATES_BYTES_MAX};
 use super::state_encoder::{EntityChange, StateEncoder};
@@ -33,7 +33,7 @@ const RUNS_MAX: u32 = 4;
 
 /// The outcomes of the handlers for commands of a batch. Nothing of them is committed yet.
 pub(super) struct Run {
-    pub handlers: Arc<HandlersInForce>,
+    pub handlers: Arc<ActiveHandlers>,
     /// The commands' indices in the batch.
     pub indices: Vec<usize>,
     /// For each of them, its entity's index in `bases`.
@@ -91,7 +91,7 @@ impl PendingChunk {
         let mut entities = Vec::with_capacity(indices.len());
         let mut tasks = Vec::with_capacity(indices.len());
         for index in &indices {
-            let Envelope { command, now, .. } = &batch.leaders[*index];
+            let Envelope { command, now, .. } = &batch.first_attempts[*index];
             let entity = *numbers.entry(&command.entity_id).or_insert_with(|| {
                 wanted.push((command.entity_id.clone(), known(&command.entity_id)));
                 wanted.len() - 1
@@ -111,7 +111,7 @@ impl PendingChunk {
     pub async fn execute(
         mut self,
         context: Arc<PartitionContext>,
-        handlers: Arc<HandlersInForce>,
+        handlers: Arc<ActiveHandlers>,
         waits: bool,
     ) -> Result<FinishedChunk, CommandError> {
         let known: usize = self
@@ -171,7 +171,7 @@ impl PendingChunk {
     async fn read(
         &mut self,
         context: &PartitionContext,
-        handlers: &HandlersInForce,
+        handlers: &ActiveHandlers,
     ) -> Result<(Vec<(LoadedEntity, bool)>, bool), CommandError> {
         let mut is_cut = false;
         let read = loop {
@@ -210,11 +210,7 @@ impl PendingChunk {
 }
 
 impl Run {
-    pub fn new(
-        handlers: Arc<HandlersInForce>,
-        read_start: ReadStart,
-        catalog: Arc<Catalog>,
-    ) -> Run {
+    pub fn new(handlers: Arc<ActiveHandlers>, read_start: ReadStart, catalog: Arc<Catalog>) -> Run {
         let (indices, entities, bases, outcomes, shares) = Default::default();
         Run {
             handlers,
@@ -318,7 +314,7 @@ impl Run {
         let mut indices = Vec::with_capacity(self.indices.len());
         let mut events = Vec::with_capacity(self.indices.len());
         for (at, (index, entity)) in self.indices.iter().zip(&self.entities).enumerate() {
-            let Envelope { command, now, .. } = &batch.leaders[*index];
+            let Envelope { command, now, .. } = &batch.first_attempts[*index];
             let Some(event) = rows[*entity].event(
                 &self.bases[*entity],
                 at == last[*entity],

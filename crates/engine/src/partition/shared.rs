@@ -3,7 +3,7 @@
 use super::alarms::Alarms;
 use super::cache::Caches;
 use super::command::CommandError;
-use super::handlers::{HandlersInForce, keeps};
+use super::handlers::{ActiveHandlers, keeps};
 use super::queue::WaitsForStorage;
 use super::under_way::UnderWay;
 use arc_swap::ArcSwapOption;
@@ -90,11 +90,11 @@ impl Shared {
     /// Waits until the handlers of a type may write; none where it has none.
     pub async fn wait_for_rules(
         &self,
-        in_force: impl Fn() -> Option<Arc<HandlersInForce>>,
+        active: impl Fn() -> Option<Arc<ActiveHandlers>>,
         deadline: Instant,
-    ) -> Result<Option<Arc<HandlersInForce>>, StoreError> {
+    ) -> Result<Option<Arc<ActiveHandlers>>, StoreError> {
         loop {
-            let found = match in_force().filter(|found| !found.handlers.is_retired()) {
+            let found = match active().filter(|found| !found.handlers.is_retired()) {
                 Some(found) if !found.may_write(&self.log.catalog()) => found,
                 found => return Ok(found),
             };
@@ -135,8 +135,8 @@ pub(super) struct Busy;
 pub(super) struct PartitionContext {
     pub shared: Arc<Shared>,
     pub partition: Partition,
-    /// The handlers in force for the partition's entity type; none while the type is gone.
-    pub handlers: Arc<ArcSwapOption<HandlersInForce>>,
+    /// The active handlers for the partition's entity type; none while the type is gone.
+    pub handlers: Arc<ArcSwapOption<ActiveHandlers>>,
     pub waits_for_storage: Arc<WaitsForStorage>,
 }
 
@@ -257,17 +257,17 @@ impl PartitionContext {
         &self,
         read: impl Fn() -> BoxFuture<'r, Result<T, StoreError>>,
     ) -> Result<T, CommandError> {
-        let mut patience = self.patience();
+        let mut budget = self.retry_budget();
         loop {
             match read().await {
                 Ok(found) => return Ok(found),
-                Err(error) => patience.wait(error).await?,
+                Err(error) => budget.wait(error).await?,
             }
         }
     }
 
-    pub fn patience(&self) -> Patience {
-        Patience {
+    pub fn retry_budget(&self) -> RetryBudget {
+        RetryBudget {
             ends: Instant::now() + self.shared.options.retry_for,
             backoff: Backoff::new(),
             waits_for_storage: self.waits_for_storage.clone(),
@@ -275,15 +275,15 @@ impl PartitionContext {
     }
 }
 
-/// Waits between tries of something that changed nothing, until the time for that is used up.
-pub(super) struct Patience {
+/// Limits the time spent on retrying an operation that had no effect.
+pub(super) struct RetryBudget {
     ends: Instant,
     backoff: Backoff,
     waits_for_storage: Arc<WaitsForStorage>,
 }
 
-impl Patience {
-    /// Waits before the next try, or says what callers are told.
+impl RetryBudget {
+    /// Waits before the next attempt, or returns the error if it is permanent or the time is up.
     pub async fn wait(&mut self, error: StoreError) -> Result<(), CommandError> {
         if !matches!(error, StoreError::Unavailable(_)) || Instant::now() >= self.ends {
             return Err(error.into());

@@ -1,7 +1,7 @@
 //! The states in the rows of an entity: whole, or as the change from the version before.
 
 use super::command::Command;
-use super::handlers::HandlersInForce;
+use super::handlers::ActiveHandlers;
 use quokka_core::difference::difference;
 use quokka_core::tasks::Firing;
 use quokka_core::{
@@ -60,7 +60,7 @@ impl StateEncoder {
         is_last: bool,
         command: &Command,
         outcome: &Outcome,
-        handlers: &HandlersInForce,
+        handlers: &ActiveHandlers,
         now: i64,
     ) -> Option<Event> {
         let (kind, response) = match outcome {

@@ -7,7 +7,7 @@
 use super::command::{
     BundleError, BundleResult, Bundled, Command, CommandError, CommandResult, Refusal,
 };
-use super::handlers::HandlersInForce;
+use super::handlers::ActiveHandlers;
 use super::metrics;
 use opentelemetry::{Array, StringValue, Value};
 use parking_lot::Mutex;
@@ -103,7 +103,7 @@ impl Appended {
 }
 
 /// The name of a command where its type has it. Any other is a caller's text, perhaps an id.
-fn known<'a>(name: &'a CommandName, handlers: Option<&HandlersInForce>) -> &'a str {
+fn known<'a>(name: &'a CommandName, handlers: Option<&ActiveHandlers>) -> &'a str {
     let is_known = handlers.is_some_and(|found| found.handlers.commands().contains_key(name));
     if is_known { name.as_str() } else { "(unknown)" }
 }
@@ -123,7 +123,7 @@ impl Trace {
         Sampled(tracer, parent): Sampled,
         entity_type: &EntityType,
         command: &Command,
-        handlers: Option<&HandlersInForce>,
+        handlers: Option<&ActiveHandlers>,
         waited: Duration,
     ) -> Arc<Trace> {
         let name = known(&command.name, handlers);
@@ -141,7 +141,7 @@ impl Trace {
     pub fn of_bundle(
         Sampled(tracer, parent): Sampled,
         commands: &[Bundled],
-        handlers_of: impl Fn(&EntityType) -> Option<Arc<HandlersInForce>>,
+        handlers_of: impl Fn(&EntityType) -> Option<Arc<ActiveHandlers>>,
     ) -> Arc<Trace> {
         let mut span = Span::new("bundle", parent, SystemTime::now());
         let name = |Bundled { entity_type, command, .. }: &Bundled| {

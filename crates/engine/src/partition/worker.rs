@@ -140,7 +140,7 @@ impl Worker {
             self.answer_callers();
             next.finish_running().await;
         }
-        let are_most_waiting = next.batch.leaders.len() < self.inbox.len();
+        let are_most_waiting = next.batch.first_attempts.len() < self.inbox.len();
         if are_most_waiting && !next.is_empty() && next.can_grow(&self.context.shared.options) {
             // They came too late to be run with the next batch, whose commit would be a small one
             // without them.
@@ -179,14 +179,14 @@ impl Worker {
         // the log has lost.
         let run = run.filter(|run| {
             run.catalog.fence == log.catalog().fence
-                && log.has_gone_on_since(run.read_start)
+                && log.no_rollback_since(run.read_start)
                 && run.handlers.may_write(&run.catalog)
         });
         if run.is_none() || self.head.is_none() {
             self.answer_callers();
         }
-        let in_force = || context.handlers.load_full();
-        let handlers = context.shared.wait_for_rules(in_force, batch.deadline()).await?;
+        let active = || context.handlers.load_full();
+        let handlers = context.shared.wait_for_rules(active, batch.deadline()).await?;
         // A type that was retired since its commands were taken runs them no more.
         let handlers = handlers.ok_or(CommandError::UnknownEntityType)?;
         let mut run = match run {
@@ -200,7 +200,7 @@ impl Worker {
             let head = self.head(run.catalog.fence).await?;
             // What is remembered of the log may have turned out to be lost, and the run may build
             // on that.
-            if !log.has_gone_on_since(run.read_start)
+            if !log.no_rollback_since(run.read_start)
                 || context.put_archived_aside(batch, &run).await?
             {
                 return Ok(());
@@ -323,7 +323,7 @@ impl Worker {
         let ahead: HashMap<&EntityId, &LoadedEntity> =
             run.bases.iter().map(|base| (&base.before.id, &base.after)).collect();
         let check_every = (self.last_commit / CHECKS_PER_COMMIT).max(CHECK_MIN);
-        let wanted = (batch.leaders.len() / CHUNKS_PER_BATCH).max(1);
+        let wanted = (batch.first_attempts.len() / CHUNKS_PER_BATCH).max(1);
         loop {
             if !next.is_running()
                 && next.can_grow(&self.context.shared.options)

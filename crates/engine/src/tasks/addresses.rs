@@ -1,7 +1,7 @@
-//! Keeps a lane for each address of the configuration, and has calls to all others be stuck.
+//! Keeps a poller for each address of the configuration, and has calls to all others be stuck.
 
 use super::calls::{Calls, unknown};
-use super::lane::Lane;
+use super::poller::TaskPoller;
 use super::runner::Tasks;
 use quokka_core::ShardId;
 use quokka_platform::calls::{self, Destination};
@@ -50,14 +50,14 @@ impl Tasks {
     /// Runs for ever.
     pub(super) async fn follow_addresses(&self) {
         let mut destinations = self.0.destinations.subscribe();
-        let (mut lanes, mut with_lane) = (JoinSet::new(), BTreeSet::new());
+        let (mut pollers, mut with_poller) = (JoinSet::new(), BTreeSet::new());
         // The shards of the last search for calls to resume, and when the next one is due.
         let mut revived: Option<(Vec<ShardId>, Instant)> = None;
         loop {
             let known: Vec<String> = destinations.borrow_and_update().keys().cloned().collect();
-            for address in known.iter().filter(|name| with_lane.insert(String::clone(name))) {
+            for address in known.iter().filter(|name| with_poller.insert(String::clone(name))) {
                 let work = Calls::new(self.clone(), address.clone());
-                lanes.spawn(Lane::new(self.clone(), address).run(work));
+                pollers.spawn(TaskPoller::new(self.clone(), address).run(work));
             }
             let own = self.own_shards();
             let looked = async {
@@ -67,7 +67,7 @@ impl Tasks {
                     // The search reads all stuck calls, of which there may be very many.
                     revived = Some((own.clone(), began + LOOK_EVERY.max(began.elapsed() * 50)));
                 }
-                self.stick_unknown(&with_lane, &own).await
+                self.stick_unknown(&with_poller, &own).await
             };
             let wait = looked.await.unwrap_or_else(|error| {
                 tracing::debug!(%error, "the addresses of calls cannot be looked at now");

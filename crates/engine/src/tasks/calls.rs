@@ -1,11 +1,11 @@
-//! The lane of one address: takes a call, tries it, and notes what came of it.
+//! The poller of one address: takes a call, tries it, and notes what came of it.
 //!
 //! A call is taken by moving `due_at` behind its time-out, so one whose node dies is due again by
 //! itself. The answer is recorded by the event of `then`, which takes the row away. Until that is
 //! committed the call may be made again, under the same id.
 
 use super::hosts::{Barred, Hosts, Turn};
-use super::lane::Work;
+use super::poller::Work;
 use super::replies::{self, is_answer, is_outcome, is_success, millis};
 use super::runner::Tasks;
 use async_trait::async_trait;

@@ -1,8 +1,8 @@
-//! Things that happen by themselves: fires timers, and makes calls to the outside.
+//! Tasks: fires timers and makes outgoing calls.
 //!
-//! The owner of a shard looks after the tasks that its entities have set, in one `lane` for timers
-//! and one for each address. It sends their commands the way of all commands. Nothing here decides
-//! whether a task runs: see [`quokka_core::tasks`]. So two owners, or a frozen one, cost speed.
+//! The owner of a shard runs the tasks that its entities have set, with one `poller` for timers and
+//! one for each address. Their commands take the normal write path, whose append decides whether a
+//! task runs (see [`quokka_core::tasks`]). So two owners, or a frozen one, only cost speed.
 
 mod addresses;
 mod calls;
@@ -10,9 +10,9 @@ mod check;
 mod clock;
 mod fire;
 mod hosts;
-mod lane;
 mod measure;
 mod operate;
+mod poller;
 pub mod replies;
 mod runner;
 mod start;

@@ -1,4 +1,4 @@
-//! What the lanes of a node share.
+//! What the pollers of a node share.
 
 use crate::cluster::Cluster;
 use crate::partition::{Alarms, Partitions};

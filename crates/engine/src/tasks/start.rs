@@ -1,6 +1,6 @@
-//! Makes the tables of tasks, and starts the lanes.
+//! Makes the tables of tasks, and starts the pollers.
 
-use super::lane::Lane;
+use super::poller::TaskPoller;
 use super::runner::Tasks;
 use super::timers::Timers;
 use quokka_storage::store::tasks::{self, TIMERS};
@@ -47,7 +47,7 @@ impl Tasks {
             sleep(TABLES_EVERY).await;
         }
         self.retry_stuck().await;
-        let timers = Lane::new(self.clone(), TIMERS).run(Timers(self.clone()));
+        let timers = TaskPoller::new(self.clone(), TIMERS).run(Timers(self.clone()));
         tokio::join!(timers, self.follow_addresses(), self.keep_tables(is_widened));
     }
 

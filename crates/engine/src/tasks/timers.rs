@@ -1,7 +1,7 @@
-//! The lane of timers, and of answers to calls whose commands have failed before.
+//! The poller of timers, and of answers to calls whose commands have failed before.
 
 use super::fire::target;
-use super::lane::Work;
+use super::poller::Work;
 use super::runner::Tasks;
 use async_trait::async_trait;
 use futures_util::FutureExt;

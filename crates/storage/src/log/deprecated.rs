@@ -1,7 +1,7 @@
 //! Former names of released methods. The facade cannot restore these, because only this crate can
 //! add methods to [`Log`].
 
-use super::{Catalog, Log};
+use super::{Catalog, Log, ReadStart};
 use crate::store::StoreError;
 use std::sync::Arc;
 
@@ -15,5 +15,10 @@ impl Log {
     #[deprecated = "use `refresh_catalog`"]
     pub async fn look_at_archive(&self) -> Result<(), StoreError> {
         self.refresh_catalog().await
+    }
+
+    #[deprecated = "use `no_rollback_since`"]
+    pub fn has_gone_on_since(&self, read_start: ReadStart) -> bool {
+        self.no_rollback_since(read_start)
     }
 }

@@ -342,7 +342,7 @@ impl Tail {
         let changes = self.changes(heads);
         let read = self.read_all(&changes).await;
         let is_durable = found.is_empty() || self.log.is_durable_since(read_start).await?;
-        if !self.log.has_gone_on_since(read_start) {
+        if !self.log.no_rollback_since(read_start) {
             return Ok(false);
         }
         if !is_durable {
@@ -357,7 +357,7 @@ impl Tail {
         }
         self.settle(read_start, changes, read);
         let mut recent = self.recent();
-        if self.log.has_gone_on_since(read_start) {
+        if self.log.no_rollback_since(read_start) {
             recent.set_known(&entity_types);
         }
         Ok(true)
@@ -447,7 +447,7 @@ impl Tail {
         let mut types = BTreeSet::new();
         for (change, entries) in changes.into_iter().zip(read) {
             let mut recent = self.recent();
-            if !self.log.has_gone_on_since(read_start) {
+            if !self.log.no_rollback_since(read_start) {
                 return;
             }
             match entries {

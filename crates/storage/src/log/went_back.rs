@@ -58,8 +58,8 @@ impl Log {
         self.0.memory.has_other_edition.notified().await;
     }
 
-    /// Whether it has not gone back since the start of a read, as far as this node knows.
-    pub fn has_gone_on_since(&self, read_start: ReadStart) -> bool {
+    /// Whether this node has noticed no rollback of the log since the start of a read.
+    pub fn no_rollback_since(&self, read_start: ReadStart) -> bool {
         self.published().beginning() == read_start.beginning
     }
 
@@ -92,7 +92,7 @@ impl Log {
         let (ends, now) = self.store().table().ends(&wanted).await?;
         self.hear(read_start, now).await?;
         for ((partition, known), end) in partitions.iter().zip(&known).zip(&ends) {
-            let Some(known) = known.as_ref().filter(|_| self.has_gone_on_since(read_start)) else {
+            let Some(known) = known.as_ref().filter(|_| self.no_rollback_since(read_start)) else {
                 continue;
             };
             if self.is_there(partition, known, end).await? || !self.begin_anew(read_start.beginning)
@@ -104,7 +104,7 @@ impl Log {
             self.0.memory.went_back.increment(1);
             self.hear(read_start, now).await?;
         }
-        if !self.has_gone_on_since(read_start) {
+        if !self.no_rollback_since(read_start) {
             // The catalog was rolled back as well.
             self.refresh_catalog().await?;
         }
@@ -169,7 +169,7 @@ impl Log {
         let known = memory.restored.load(Ordering::Acquire);
         if is_settled()
             || (now.restored < known
-                && !self.has_gone_on_since(read_start)
+                && !self.no_rollback_since(read_start)
                 && !memory.is_untold.load(Ordering::Acquire))
         {
             // Somebody else was faster; this was read before that.

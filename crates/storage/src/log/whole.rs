@@ -26,7 +26,7 @@ pub(super) struct Inner {
 }
 
 /// A moment from which on something is read: see [`Log::is_durable_since`] and
-/// [`Log::has_gone_on_since`].
+/// [`Log::no_rollback_since`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReadStart {
     /// How often a connection had been lost.

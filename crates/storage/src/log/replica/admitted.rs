@@ -123,7 +123,7 @@ impl Replica {
             Ok(Ok(found)) => {
                 // A replica that crashed between the look and the read may have gone back.
                 let is_unbroken =
-                    log.read_start() == read_start && self.primary.has_gone_on_since(of_primary);
+                    log.read_start() == read_start && self.primary.no_rollback_since(of_primary);
                 return found.filter(|(_, now)| is_unbroken && self.has_followed(*now));
             }
             // The rows may be archived, or in the middle of being erased.

@@ -1,7 +1,7 @@
-//! Finds the due tasks of one address, and has each tried while there is a place for it.
+//! Polls for the due tasks of one address, and starts an attempt for each while there is capacity.
 //!
-//! The clock of the database says what is due; between two looks the lane waits by the monotonic
-//! clock. No task is remembered for longer than a second, but for those under way.
+//! The database's clock decides what is due; between polls, the poller waits by the monotonic
+//! clock. It caches no task for longer than a second, except those that are running.
 //!
 //! Timers for one entity are sent in the order of their times, but they may belong to different
 //! nodes. So while there is a backlog, no node gets more than a minute ahead of its oldest timer.
@@ -30,7 +30,7 @@ const SWEEP_EVERY: Duration = Duration::from_secs(15);
 /// After how many milliseconds any node takes a task.
 const ABANDONED_AFTER: i64 = 60_000;
 
-/// What a lane does with its tasks.
+/// What a poller does with its tasks.
 #[async_trait]
 pub(super) trait Work: Send + Sync {
     /// How many may be under way now; none while they have to wait.
@@ -49,7 +49,7 @@ pub(super) trait Work: Send + Sync {
     async fn begin(&self, row: Row) -> BoxFuture<'static, Result<(), StoreError>>;
 }
 
-pub(super) struct Lane {
+pub(super) struct TaskPoller {
     tasks: Tasks,
     address: String,
     /// The shards of this node at the last look.
@@ -78,9 +78,9 @@ impl Drop for Counted {
     }
 }
 
-impl Lane {
-    pub fn new(tasks: Tasks, address: &str) -> Lane {
-        Lane {
+impl TaskPoller {
+    pub fn new(tasks: Tasks, address: &str) -> TaskPoller {
+        TaskPoller {
             tasks,
             address: address.to_owned(),
             own: Vec::new(),
