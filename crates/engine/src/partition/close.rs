@@ -17,7 +17,7 @@ impl Partitions {
     /// Appends the last event of an entity, unless it is there; where it stands. None where the
     /// entity has no event.
     pub async fn close(&self, entity: &EntityKey) -> Result<Option<Place>, StoreError> {
-        let (log, store) = (self.log(), &self.0.shared.store);
+        let (log, store) = (self.log(), self.store());
         let partition = log.partition_of(entity);
         for _ in 0..TRIES_MAX {
             log.refresh_catalog().await?;

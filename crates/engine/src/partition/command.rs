@@ -1,6 +1,5 @@
 //! Commands and bundles as callers hand them in, and what callers are told.
 
-use super::reference::Reference;
 use quokka_core::{
     Answer, CommandId, CommandName, EntityId, EntityType, EventOutcome, Failure, Json, Partition,
     Position, Precondition, Replay, Version,
@@ -122,6 +121,17 @@ pub struct Bundled {
     pub command: Command,
     /// What its request takes from earlier commands of the bundle.
     pub from: Vec<Reference>,
+}
+
+/// One member of a request, and where it comes from.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct Reference {
+    /// Its place in the request: a JSON pointer.
+    pub to: String,
+    /// The command that answers it, by its place in the bundle.
+    pub command: usize,
+    /// Its place in that answer: a JSON pointer.
+    pub at: String,
 }
 
 /// Why a bundle did not happen.

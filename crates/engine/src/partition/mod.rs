@@ -10,22 +10,13 @@
 //! What a caller is told: an answer that is durable, a failure that surely left nothing behind, or
 //! [`CommandError::OutcomeUnknown`]. A caller who goes away changes nothing for anybody else.
 //!
-//! To read along: a command goes through `partitions` and `queue` to the `worker`, whose batch is
-//! run (`run`), appended (`commit`) and answered (`decide`). A bundle waits in the `line`;
-//! `bundles` takes it from there, and has it run (`bundle_run`) and appended with others as a
-//! `group`.
+//! Reading order: a command goes through `partitions` and `queue` to the `worker`, whose batch is
+//! run (`run`), appended (`commit`) and answered (`decide`). Bundles have their own scheduler, in
+//! `bundle`.
 
-mod ahead;
 mod alarms;
 mod batch;
 mod bundle;
-mod bundle_guards;
-mod bundle_id;
-mod bundle_plan;
-mod bundle_run;
-#[cfg(test)]
-mod bundle_tests;
-mod bundles;
 mod cache;
 mod close;
 mod command;
@@ -34,21 +25,14 @@ mod decide;
 mod fired;
 #[cfg(test)]
 mod fired_tests;
-mod group;
-mod group_commit;
-#[cfg(test)]
-mod group_tests;
 mod handlers;
-mod held;
 mod inbox;
-mod line;
 mod metrics;
 mod partitions;
 mod prepared;
 mod quarantine;
 mod queue;
-mod recorded;
-mod reference;
+mod registry;
 mod run;
 mod shared;
 #[cfg(test)]
@@ -61,14 +45,14 @@ mod unique;
 mod worker;
 
 pub use alarms::Alarms;
-pub use bundles::BUNDLE_LATE_MAX;
+pub use bundle::{BUNDLE_LATE_MAX, fill};
 pub use command::{
-    BundleError, BundleResult, Bundled, Command, CommandError, CommandResult, Refusal, WhenFull,
+    BundleError, BundleResult, Bundled, Command, CommandError, CommandResult, Reference, Refusal,
+    WhenFull,
 };
 pub use fired::TASK_IS_GONE;
 pub use handlers::keeps;
 pub use partitions::Partitions;
 pub use queue::{HeldUntilAnswered, Pending};
-pub use reference::{Reference, fill};
 pub use shared::Options;
 pub(crate) use trace::Sampled;

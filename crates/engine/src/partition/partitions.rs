@@ -1,75 +1,45 @@
-//! The queues of all partitions of this node: hands commands to the workers, and starts those when
-//! they are first needed.
+//! The entry point of the write path: passes commands to the workers of their partitions, and
+//! bundles to their scheduler.
 
-use super::ahead::Shown;
 use super::alarms::Alarms;
+use super::bundle::BundleContext;
 use super::cache::Caches;
-use super::command::{Command, CommandError, WhenFull};
-use super::handlers::{ActiveHandlers, keeps};
-use super::held::Held;
-use super::line::Line;
-use super::queue::{self, HeldUntilAnswered, Pending, Request, WaitsForStorage};
-use super::shared::{Options, PartitionContext, STATES_BYTES_MAX, Shared};
+use super::command::{BundleResult, Bundled, Command, CommandError, WhenFull};
+use super::handlers::keeps;
+use super::queue::{self, HeldUntilAnswered, Pending, Request};
+use super::registry::{Queue, Registry};
+use super::shared::{Options, STATES_BYTES_MAX, Shared};
 use super::trace::{Sampled, Trace};
-use super::turns::Turn;
 use super::under_way::UnderWay;
-use super::worker::Worker;
-use arc_swap::{ArcSwap, ArcSwapOption};
-use quokka_core::{Answer, CommandId, EntityId, EntityKey, EntityType, Partition, ShardId};
-use quokka_handler::{HandlerSet, Handlers, Targets};
+use arc_swap::ArcSwap;
+use quokka_core::{Answer, CommandId, EntityId, EntityKey, EntityType, ShardId};
+use quokka_handler::{HandlerSet, Handlers};
 use quokka_platform::metrics::BatchMetrics;
 use quokka_storage::log::Log;
 use quokka_storage::store::{EventStore, StoreError};
-use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::sync::{Mutex, Semaphore, mpsc};
+use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 /// How long a node may take to load the code of new rules and still count as ready.
 const LOADING_MAX: Duration = Duration::from_secs(5);
-/// How many groups of bundles are under way at most, where some are held up, and how many bundles
-/// that run by themselves.
-const GROUPS_MAX: usize = 8;
-const ALONE_MAX: usize = 32;
 
-/// One entity type's queues and the active handlers for it.
-struct TypeQueues {
-    entity_type: EntityType,
-    handlers: Arc<ArcSwapOption<ActiveHandlers>>,
-    queues: Box<[OnceLock<Queue>]>,
-}
-
-/// The callers' end of a queue.
-#[derive(Clone)]
-struct Queue {
-    requests: mpsc::Sender<Request>,
-    waits_for_storage: Arc<WaitsForStorage>,
-    turn: Arc<Mutex<Turn>>,
-}
-
-pub(super) struct Inner {
-    pub shared: Arc<Shared>,
-    pub line: Line,
-    pub shown: Shown,
-    pub held: Held,
-    /// Places for groups that are under way, and for bundles that run by themselves.
-    pub groups: Arc<Semaphore>,
-    pub alone: Arc<Semaphore>,
-    /// Held while bundles take their places in the queues for the turns of their partitions.
-    pub bundles: parking_lot::Mutex<()>,
+struct Inner {
+    shared: Arc<Shared>,
+    registry: Arc<Registry>,
+    bundles: Arc<BundleContext>,
     handlers: ArcSwap<HandlerSet>,
     /// See [`Partitions::check_code`].
     lacks_code_since: parking_lot::Mutex<Option<Instant>>,
-    types: ArcSwap<BTreeMap<EntityType, Arc<TypeQueues>>>,
 }
 
 /// Hands commands to the workers; a clone shares them.
 #[derive(Clone)]
-pub struct Partitions(pub(super) Arc<Inner>);
+pub struct Partitions(Arc<Inner>);
 
 impl Partitions {
     /// On a database without an archive.
@@ -103,20 +73,14 @@ impl Partitions {
         // What is answered from memory rests on this.
         let (log, closing) = (shared.log.clone(), shared.closing.clone());
         shared.workers.spawn(async move { closing.run_until_cancelled_owned(log.watch()).await });
-        let (groups, alone) =
-            (Arc::new(Semaphore::new(GROUPS_MAX)), Arc::new(Semaphore::new(ALONE_MAX)));
-        let (line, shown, held, bundles, types) = Default::default();
+        let shared = Arc::new(shared);
+        let registry = Arc::new(Registry::new(shared.clone()));
         let partitions = Partitions(Arc::new(Inner {
-            shared: Arc::new(shared),
-            line,
-            shown,
-            held,
-            groups,
-            alone,
-            bundles,
+            bundles: Arc::new(BundleContext::new(shared.clone(), registry.clone())),
+            shared,
+            registry,
             handlers: ArcSwap::default(),
             lacks_code_since: Default::default(),
-            types,
         }));
         partitions.replace_handlers(handlers);
         partitions
@@ -209,7 +173,7 @@ impl Partitions {
     fn trace(&self, request: &mut Request, entity_type: &EntityType, sampled: Option<Sampled>) {
         if let (Some(sampled), Request::Command(envelope)) = (sampled, request) {
             let (handlers, waited) =
-                (self.0.handlers_of(entity_type), envelope.queued_at.elapsed());
+                (self.0.registry.handlers_of(entity_type), envelope.queued_at.elapsed());
             let (command, handlers) = (&envelope.command, handlers.as_deref());
             envelope.trace =
                 Some(Trace::of_command(sampled, entity_type, command, handlers, waited));
@@ -227,6 +191,31 @@ impl Partitions {
         self.0.shared.queued.fetch_add(1, Ordering::Relaxed);
         place.send(request);
         Ok(())
+    }
+
+    /// Runs a bundle, here, whoever owns its entities. No command id may be given twice for one
+    /// entity. Once it is tried, it goes on where the caller stops waiting.
+    pub async fn run_bundle(&self, commands: Vec<Bundled>) -> BundleResult {
+        self.run_bundle_within(commands, self.bundle_timeout()).await
+    }
+
+    /// As [`Partitions::run_bundle`], for a caller who waits no longer than `timeout`.
+    pub async fn run_bundle_within(
+        &self,
+        commands: Vec<Bundled>,
+        timeout: Duration,
+    ) -> BundleResult {
+        self.run_bundle_traced(commands, timeout, None).await
+    }
+
+    /// As [`Partitions::run_bundle_within`], with spans where the bundle is `sampled`.
+    pub(crate) async fn run_bundle_traced(
+        &self,
+        commands: Vec<Bundled>,
+        timeout: Duration,
+        sampled: Option<Sampled>,
+    ) -> BundleResult {
+        self.0.bundles.submit(commands, timeout, sampled).await
     }
 
     /// What a command was answered, after all that was queued before on this node; none where it
@@ -251,27 +240,9 @@ impl Partitions {
         self.0.handlers.load_full()
     }
 
-    /// Puts other handlers in force, from the next batch on. Makes no tables: create them first.
+    /// Activates other handlers from the next batch on. Their tables must exist already.
     pub fn replace_handlers(&self, handlers: HandlerSet) {
-        let shards = usize::from(self.0.shared.log.shards().get());
-        let mut types = BTreeMap::clone(&self.0.types.load());
-        let targets = Arc::new(Targets::new(&handlers));
-        let active = |found| Arc::new(ActiveHandlers::new(found, &targets));
-        for (entity_type, queues) in &types {
-            // A type that is gone keeps its queues, so that a later return of it meets the same
-            // workers.
-            queues.handlers.store(handlers.get(entity_type).map(active));
-        }
-        for (entity_type, found) in &handlers {
-            types.entry(entity_type.clone()).or_insert_with(|| {
-                Arc::new(TypeQueues {
-                    entity_type: entity_type.clone(),
-                    handlers: Arc::new(ArcSwapOption::new(Some(active(found)))),
-                    queues: (0..shards).map(|_| OnceLock::new()).collect(),
-                })
-            });
-        }
-        self.0.types.store(Arc::new(types));
+        self.0.registry.replace_handlers(&handlers);
         self.0.handlers.store(Arc::new(handlers));
     }
 
@@ -281,7 +252,7 @@ impl Partitions {
         &self,
         entity_type: &EntityType,
     ) -> Result<Option<Arc<dyn Handlers>>, StoreError> {
-        let active = || self.0.handlers_of(entity_type);
+        let active = || self.0.registry.handlers_of(entity_type);
         let found = self.0.shared.wait_for_rules(active, Instant::now() + self.timeout()).await?;
         Ok(found.map(|found| found.handlers.clone()))
     }
@@ -305,6 +276,10 @@ impl Partitions {
     /// Tells of tasks that this node has committed, and that are due soon.
     pub fn alarms(&self) -> &Alarms {
         &self.0.shared.alarms
+    }
+
+    pub(super) fn store(&self) -> &dyn EventStore {
+        &*self.0.shared.store
     }
 
     /// The log that the workers write.
@@ -336,7 +311,7 @@ impl Partitions {
 
     /// Commands waiting in all queues.
     pub fn queue_depth(&self) -> usize {
-        self.0.shared.queued.load(Ordering::Relaxed) + self.0.line.commands()
+        self.0.shared.queued.load(Ordering::Relaxed) + self.0.bundles.queue_depth()
     }
 
     /// How many commands work in the background may have under way, so that it fills no queue.
@@ -346,10 +321,7 @@ impl Partitions {
 
     /// How many wait in the fullest queue.
     pub fn longest_queue(&self) -> usize {
-        let types = self.0.types.load();
-        let queues = types.values().flat_map(|queues| &queues.queues).filter_map(OnceLock::get);
-        let length = |queue: &Queue| queue.requests.max_capacity() - queue.requests.capacity();
-        queues.map(length).max().unwrap_or(0)
+        self.0.registry.longest_queue()
     }
 
     /// Takes no more commands, finishes those taken, returns when all are answered.
@@ -362,7 +334,7 @@ impl Partitions {
     /// The queue of an entity's partition; starts its worker where there is none.
     fn queue(&self, entity_type: &EntityType, entity_id: &EntityId) -> Result<Queue, CommandError> {
         let shard = self.0.shared.log.shards().shard_of(entity_id);
-        self.0.queue(entity_type, shard)
+        self.0.registry.queue(entity_type, shard)
     }
 
     /// The same for commands, which retired types do not take.
@@ -375,56 +347,5 @@ impl Partitions {
             return Err(CommandError::UnknownEntityType);
         }
         self.queue(entity_type, entity_id)
-    }
-}
-
-impl Inner {
-    fn queue(&self, entity_type: &EntityType, shard: ShardId) -> Result<Queue, CommandError> {
-        if self.shared.closing.is_cancelled() {
-            return Err(CommandError::ShuttingDown);
-        }
-        let types = self.types.load();
-        let queues = types
-            .get(entity_type)
-            .filter(|queues| queues.handlers.load().is_some())
-            .ok_or(CommandError::UnknownEntityType)?;
-        Ok(self.queue_of(queues, shard).clone())
-    }
-
-    fn queue_of<'q>(&self, queues: &'q TypeQueues, shard: ShardId) -> &'q Queue {
-        queues.queues[usize::from(shard.0)].get_or_init(|| self.start(queues, shard))
-    }
-
-    /// What whoever appends to the partition holds; none where the entity type was never there.
-    pub fn turn_of(&self, partition: &Partition) -> Option<Arc<Mutex<Turn>>> {
-        let types = self.types.load();
-        Some(self.queue_of(types.get(&partition.entity_type)?, partition.shard).turn.clone())
-    }
-
-    /// The active handlers for an entity type.
-    pub fn handlers_of(&self, entity_type: &EntityType) -> Option<Arc<ActiveHandlers>> {
-        self.types
-            .load()
-            .get(entity_type)?
-            .handlers
-            .load_full()
-            .filter(|found| !found.handlers.is_retired())
-    }
-
-    fn start(&self, queues: &TypeQueues, shard: ShardId) -> Queue {
-        let shared = self.shared.clone();
-        let (sender, requests) = mpsc::channel(shared.options.queue_max);
-        let (waits_for_storage, turn) =
-            (Arc::new(WaitsForStorage::default()), Arc::new(Mutex::default()));
-        let partition = Partition { entity_type: queues.entity_type.clone(), shard };
-        let context = PartitionContext {
-            shared: shared.clone(),
-            partition,
-            handlers: queues.handlers.clone(),
-            waits_for_storage: waits_for_storage.clone(),
-        };
-        let worker = Worker::new(Arc::new(context), requests, turn.clone());
-        shared.workers.spawn(worker.run());
-        Queue { requests: sender, waits_for_storage, turn }
     }
 }

@@ -1,7 +1,7 @@
-//! Partitions that are held up, by a row lock of another program or by a batch that takes long.
+//! Partitions that are blocked by a row lock of another program or by a slow batch.
 //!
-//! A bundle that needs one of them would keep the others of its group waiting, so it runs by
-//! itself. Only one bundle at a time tries whether the partition is free again.
+//! A bundle that needs one would delay the rest of its group, so it runs alone. Only one bundle at
+//! a time probes whether the partition is free again.
 
 use parking_lot::Mutex;
 use quokka_core::Partition;
@@ -14,7 +14,7 @@ const HELD_FOR: Duration = Duration::from_secs(2);
 
 /// The partitions, and when the next one may try.
 #[derive(Default)]
-pub(super) struct Held(Mutex<HashMap<Partition, Instant>>);
+pub(super) struct BlockedPartitions(Mutex<HashMap<Partition, Instant>>);
 
 /// Whether a bundle may be tried.
 #[derive(Debug, PartialEq, Eq)]
@@ -27,7 +27,7 @@ pub(super) enum Leave {
     Wait(Instant),
 }
 
-impl Held {
+impl BlockedPartitions {
     /// Notes that partitions are held up.
     pub fn hold(&self, partitions: impl IntoIterator<Item = Partition>) {
         let until = Instant::now() + HELD_FOR;
@@ -75,7 +75,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn one_tries_for_all() {
-        let held = Held::default();
+        let held = BlockedPartitions::default();
         let (one, other) = ([partition(1), partition(2)], [partition(3)]);
         held.hold([partition(1)]);
         assert!(matches!(held.leave(&one), Leave::Wait(_)));

@@ -1,15 +1,15 @@
 //! The commit of a group of bundles: one append, sent until it is known whether it happened.
 
-use super::ahead::Ahead;
-use super::bundle::Recorded;
-use super::bundle_plan::Address;
-use super::bundle_run::BundleRun;
-use super::cache::CachedState;
-use super::command::{BundleError, CommandError};
 use super::group::{AttemptResult, Group};
-use super::shared::Backoff;
-use super::trace::{Appended, Phase};
-use super::turns::Turns;
+use super::plan::Address;
+use super::request::Recorded;
+use super::run::BundleRun;
+use super::run_ahead::Ahead;
+use crate::partition::cache::CachedState;
+use crate::partition::command::{BundleError, CommandError};
+use crate::partition::shared::Backoff;
+use crate::partition::trace::{Appended, Phase};
+use crate::partition::turns::Turns;
 use futures_util::future::try_join3;
 use quokka_core::{Answer, Event, Guards, Head, Partition, Replay};
 use quokka_storage::store::{AppendError, StoreError};
@@ -38,39 +38,39 @@ impl Group {
         heads: Vec<Option<Head>>,
         mut turns: Option<Turns>,
     ) -> Result<AttemptResult, StoreError> {
-        let inner = self.inner.clone();
+        let context = self.context.clone();
         let fence = self.catalog.fence;
         let mut appends = run.events(&self.plan, &self.bundles, (fence, heads));
         let weight: usize = appends.iter().flat_map(|(_, events)| events).map(Event::weight).sum();
-        if weight > inner.shared.store.append_bytes_max() {
+        if weight > context.shared.store.append_bytes_max() {
             return Ok(self.blame(BundleError::TooLarge));
         }
         let has_guards = appends.iter().any(|(_, events)| Guards::of(events).is_some());
         let mut backoff = Backoff::new();
         let mut was_unknown = false;
         let mut tries_left = APPENDS_MAX;
-        let _under_way = inner.shared.under_way.begin();
+        let _under_way = context.shared.under_way.begin();
         let ahead = Arc::new(self.ahead_of(&run));
         let mut shown = self.next.take().map(|next| {
-            let shown = inner.shown.show(&ahead);
+            let shown = context.latest_ahead.show(&ahead);
             let _ = next.send(());
             shown
         });
         loop {
             // The states of the run may be of a log that has gone back since, and the heads of what
             // is there now.
-            if !was_unknown && !inner.shared.log.no_rollback_since(self.read_start) {
+            if !was_unknown && !context.shared.log.no_rollback_since(self.read_start) {
                 return Ok(AttemptResult::Lost);
             }
             turns.iter_mut().for_each(Turns::forget_heads);
             let sent = Instant::now();
             let step = self.step(Phase::Commit);
-            let appended = inner.shared.store.append_all(&appends).await;
+            let appended = context.shared.store.append_all(&appends).await;
             step.end(Appended::of(&appended));
             let Err(error) = appended else {
                 self.publish(&appends);
                 if let Some(turns) = turns {
-                    ahead.commit(&inner.shared.caches);
+                    ahead.commit(&context.shared.caches);
                     turns.end(&appends, fence);
                 }
                 drop(shown);
@@ -90,7 +90,7 @@ impl Group {
                     appends = run.events(&self.plan, &self.bundles, (fence, heads));
                 }
                 AppendError::Outdated => {
-                    inner.shared.log.refresh_catalog().await?;
+                    context.shared.log.refresh_catalog().await?;
                     return Ok(AttemptResult::Lost);
                 }
                 AppendError::PositionTaken | AppendError::KeyTaken => {
@@ -98,7 +98,7 @@ impl Group {
                         self.bundles.iter_mut().for_each(|bundle| bundle.may_still_land = true);
                     }
                     if matches!(error, AppendError::KeyTaken) {
-                        inner.line.note_taken();
+                        context.queue.note_taken();
                     }
                     self.forget();
                     return Ok(AttemptResult::Lost);
@@ -142,9 +142,9 @@ impl Group {
     /// twice.
     fn note_conflict(&mut self, appends: &Appends) {
         for (partition, events) in appends {
-            self.inner.shared.alarms.expect_tasks(partition, events);
+            self.context.shared.alarms.expect_tasks(partition, events);
         }
-        if self.inner.shared.store.may_repeat_appends() {
+        if self.context.shared.store.may_repeat_appends() {
             for bundle in &mut self.bundles {
                 bundle.may_have_landed = true;
                 bundle.is_first.store(false, Ordering::Relaxed);
@@ -169,20 +169,20 @@ impl Group {
         if !self.is_alone() {
             return;
         }
-        let published = self.inner.shared.log.published();
+        let published = self.context.shared.log.published();
         let is_quiet =
             |partition: &&Partition| !published.has_grown_within(partition, sent.elapsed() + QUIET);
-        self.inner.held.hold(self.plan.partitions.iter().filter(is_quiet).cloned());
+        self.context.blocked.hold(self.plan.partitions.iter().filter(is_quiet).cloned());
         sleep_until(self.bundles[0].deadline.min(Instant::now() + sent.elapsed())).await;
     }
 
     /// Makes a commit known to this node's readers of the log.
     fn publish(&self, appends: &Appends) {
-        let published = self.inner.shared.log.published();
+        let published = self.context.shared.log.published();
         for (partition, events) in appends {
             if let Some(last) = events.last() {
                 published.publish(self.read_start.beginning, partition, Head::from(last));
-                self.inner.shared.alarms.hear(partition, events);
+                self.context.shared.alarms.hear(partition, events);
             }
         }
     }
@@ -193,7 +193,7 @@ impl Group {
         mut run: BundleRun,
         appends: &Appends,
     ) -> Result<AttemptResult, StoreError> {
-        self.inner.held.release(&self.plan.partitions);
+        self.context.blocked.release(&self.plan.partitions);
         self.tell_accepted(appends);
         if !self.tell_unrecorded(&mut run).await? {
             run.unrecorded.keys().for_each(|bundle| self.bundles[*bundle].goes_alone = true);
@@ -220,7 +220,7 @@ impl Group {
                 continue;
             };
             let answer = Arc::new(Answer::of(partition, event));
-            self.inner.shared.caches.keep_answer(self.read_start.beginning, &answer);
+            self.context.shared.caches.keep_answer(self.read_start.beginning, &answer);
             answers.entry(*bundle).or_default().insert(part.index, answer);
         }
         for (bundle, answers) in answers {

@@ -1,27 +1,24 @@
-//! One try to run and commit the bundles of a group. A bundle that runs alone is a group of one.
+//! One attempt to run and commit a group of bundles. A bundle that runs alone is a group of one.
 //!
-//! The handlers run on what this node remembers or has just read, while everybody else goes on (see
-//! `bundle_run`). What they made is appended in one transaction, under the same three keys as
-//! everything else: where an entity has moved on meanwhile, a key is taken, and the bundles are run
-//! again on what is there now. So they need no lock, and other writers notice them as they notice
-//! each other.
+//! The handlers run on cached or freshly read states, without locks. The events are appended in one
+//! transaction, under the same three unique keys as all others. If an entity has changed meanwhile,
+//! a key conflicts, and the bundles run again on the current states.
 //!
-//! Only for the append, a group takes its turn at its partitions with this node's workers, at all
-//! of them at once, so that neither costs the other a conflict. Where a worker was faster than the
-//! handlers, they run again during the turns, for [`HELD_RUN_MAX`] at most, so that bundles do not
-//! starve beside an entity that is always in use.
+//! Only for the append does a group take the turns of all its partitions, so that it causes no
+//! conflicts with this node's workers. If a worker was faster, the handlers run again during the
+//! turns, for at most [`HELD_RUN_MAX`], so that bundles for a hot entity do not starve.
 //!
-//! A refusal rests on one moment: that of the commit, in the order of the group. What refused
-//! bundles saw and the group has not written has to be as it was before and after it.
+//! A refusal is serialized at the commit, in the order of the group. Entities that a refused bundle
+//! read and the group did not write must be unchanged before and after the commit.
 
-use super::ahead::Ahead;
-use super::bundle::{Bundle, Recorded};
-use super::bundle_plan::{Address, Plan};
-use super::bundle_run::{BundleRun, HandlersByType, LeftOut};
-use super::command::{BundleError, BundleResult, Bundled, CommandError, Refusal};
-use super::partitions::Inner;
-use super::trace::{Phase, Step};
-use super::turns::Turns;
+use super::context::BundleContext;
+use super::plan::{Address, Plan};
+use super::request::{Bundle, Recorded};
+use super::run::{BundleRun, HandlersByType, LeftOut};
+use super::run_ahead::Ahead;
+use crate::partition::command::{BundleError, BundleResult, Bundled, CommandError, Refusal};
+use crate::partition::trace::{Phase, Step};
+use crate::partition::turns::Turns;
 use futures_util::future::try_join;
 use quokka_core::{Head, LoadedEntity, Partition};
 use quokka_storage::log::{Catalog, ReadStart};
@@ -45,7 +42,7 @@ const TRY_MIN: Duration = Duration::from_millis(500);
 
 /// Bundles that are tried together.
 pub(super) struct Group {
-    pub(super) inner: Arc<Inner>,
+    pub(super) context: Arc<BundleContext>,
     pub bundles: Vec<Bundle>,
     pub(super) plan: Plan,
     /// The archived files, as they were known before the last try read anything.
@@ -83,23 +80,16 @@ enum Prepared {
     Ready { run: Box<BundleRun>, heads: Vec<Option<Head>>, turns: Option<Turns> },
 }
 
-impl Inner {
-    /// Answers the caller of a bundle.
-    pub fn tell(&self, bundle: &mut Bundle, result: BundleResult) {
-        bundle.tell(|entity_type| self.handlers_of(entity_type), result);
-    }
-}
-
 impl Group {
-    pub fn new(inner: Arc<Inner>, bundles: Vec<Bundle>) -> Group {
-        let shards = inner.shared.log.shards();
+    pub fn new(context: Arc<BundleContext>, bundles: Vec<Bundle>) -> Group {
+        let shards = context.shared.log.shards();
         let plan = Plan::new(&bundles, |entity_type, id| Partition {
             entity_type: entity_type.clone(),
             shard: shards.shard_of(id),
         });
-        let read_start = inner.shared.log.read_start();
+        let read_start = context.shared.log.read_start();
         Group {
-            inner,
+            context,
             bundles,
             plan,
             catalog: Arc::default(),
@@ -125,7 +115,7 @@ impl Group {
     }
 
     pub(super) fn tell(&mut self, bundle: usize, result: BundleResult) {
-        self.inner.tell(&mut self.bundles[bundle], result);
+        self.context.tell(&mut self.bundles[bundle], result);
     }
 
     /// Tells a bundle alone what is wrong with it. Of a group, it may be the fault of any; and one
@@ -157,13 +147,13 @@ impl Group {
     pub async fn attempt(&mut self) -> Result<AttemptResult, StoreError> {
         let types: BTreeSet<_> = self.plan.partitions.iter().map(|one| &one.entity_type).collect();
         for entity_type in types {
-            let active = || self.inner.handlers_of(entity_type);
-            if let Err(error) = self.inner.shared.wait_for_rules(active, self.limit()).await {
+            let active = || self.context.registry.handlers_of(entity_type);
+            if let Err(error) = self.context.shared.wait_for_rules(active, self.limit()).await {
                 return if self.is_alone() { Err(error) } else { Ok(AttemptResult::HeldUp) };
             }
         }
         (self.read_start, self.catalog) =
-            (self.inner.shared.log.read_start(), self.inner.shared.log.catalog());
+            (self.context.shared.log.read_start(), self.context.shared.log.catalog());
         self.bundles.iter_mut().for_each(|bundle| bundle.was_tried = true);
         let has_unique = |partition: &Partition| {
             self.catalog
@@ -171,7 +161,7 @@ impl Group {
                 .get(&partition.entity_type)
                 .is_some_and(|rules| rules.index.is_some())
         };
-        self.ahead = self.inner.shown.get().filter(|ahead| {
+        self.ahead = self.context.latest_ahead.get().filter(|ahead| {
             // Holders of unique values are read from the database, which lacks what is ahead.
             self.next.is_some()
                 && !self.plan.partitions.iter().any(has_unique)
@@ -230,7 +220,7 @@ impl Group {
             Err(tried) => return Ok(Prepared::Ended(tried)),
         };
         let (heads, are_own) = match &turns {
-            Some(turns) => turns.heads(&self.inner.shared.log, self.catalog.fence).await?,
+            Some(turns) => turns.heads(&self.context.shared.log, self.catalog.fence).await?,
             None => (self.heads().await?, false),
         };
         // The group before it had the turn at the entities that both touch, so it is decided by
@@ -278,10 +268,11 @@ impl Group {
             .plan
             .partitions
             .iter()
-            .map(|partition| Some((partition.clone(), self.inner.turn_of(partition)?)))
+            .map(|partition| Some((partition.clone(), self.context.registry.turn_of(partition)?)))
             .collect();
         let wait_max = if self.is_alone() { ALONE_WAIT_MAX } else { GROUP_WAIT_MAX };
-        match Turns::take(turns.ok_or(AttemptResult::HeldUp)?, &self.inner.bundles, wait_max).await
+        match Turns::take(turns.ok_or(AttemptResult::HeldUp)?, &self.context.turns_gate, wait_max)
+            .await
         {
             Ok(turns) => Ok(Some(turns)),
             Err(missing) if self.is_alone() => {
@@ -289,7 +280,7 @@ impl Group {
                 Err(AttemptResult::HeldUp)
             }
             Err(missing) => {
-                self.inner.held.hold(missing.partitions());
+                self.context.blocked.hold(missing.partitions());
                 Err(AttemptResult::Blocked)
             }
         }
@@ -297,7 +288,7 @@ impl Group {
 
     pub(super) async fn heads(&self) -> Result<Vec<Option<Head>>, StoreError> {
         let partitions: Vec<Partition> = self.plan.partitions.iter().cloned().collect();
-        self.inner.shared.log.heads_of(&partitions).await
+        self.context.shared.log.heads_of(&partitions).await
     }
 
     /// Has the bundles run alone that the others cannot wait for.
@@ -321,7 +312,7 @@ impl Group {
             &self.bundles,
             found,
             left_out,
-            &self.inner.shared,
+            &self.context.shared,
             handlers,
             &self.catalog,
         )
@@ -339,7 +330,7 @@ impl Group {
                 self.bundles[bundle].commands.iter().enumerate()
             {
                 if !handlers.contains_key(entity_type) {
-                    match self.inner.handlers_of(entity_type) {
+                    match self.context.registry.handlers_of(entity_type) {
                         Some(found) => drop(handlers.insert(entity_type.clone(), found)),
                         None => unknown = unknown.or(Some(index)),
                     }
@@ -364,7 +355,7 @@ impl Group {
     /// The entities, as this node remembers them where it may, else as the database has them now.
     async fn read(&self, may_remember: bool) -> Result<Option<Vec<LoadedEntity>>, StoreError> {
         let _step = self.step(Phase::Load);
-        let shared = &self.inner.shared;
+        let shared = &self.context.shared;
         let known = |Address { partition, id, .. }: &Address| {
             let ahead = self
                 .ahead
@@ -386,13 +377,13 @@ impl Group {
         run: &BundleRun,
         wanted: impl Fn(usize) -> bool,
     ) -> Result<bool, StoreError> {
-        let places = self.plan.places(&self.inner.shared.log, wanted).await?;
+        let places = self.plan.places(&self.context.shared.log, wanted).await?;
         Ok(places.into_iter().all(|(entity, place)| run.entities[entity].before.is_still(place)))
     }
 
     /// Whether this node has committed a newer version of an entity since the run found it.
     fn has_moved(&self, run: &BundleRun) -> bool {
-        let caches = &self.inner.shared.caches;
+        let caches = &self.context.shared.caches;
         run.entities.iter().zip(&self.plan.entities).any(|(touched, place)| {
             let cached = caches
                 .state(&place.partition, &place.id)
@@ -406,7 +397,7 @@ impl Group {
         self.plan
             .entities
             .iter()
-            .for_each(|place| self.inner.shared.caches.forget_state(&place.partition, &place.id));
+            .for_each(|place| self.context.shared.caches.forget_state(&place.partition, &place.id));
     }
 
     /// Tells the refusals of a run, and what was only read, where they rest on one moment; whether
@@ -425,8 +416,8 @@ impl Group {
             _ => false,
         };
         if run.unrecorded.values().any(is_of_code) {
-            self.inner.shared.log.refresh_catalog().await?;
-            if self.inner.shared.log.catalog().fence != self.catalog.fence {
+            self.context.shared.log.refresh_catalog().await?;
+            if self.context.shared.log.catalog().fence != self.catalog.fence {
                 return Ok(false);
             }
         }
@@ -438,7 +429,7 @@ impl Group {
             let entity = self.plan.commands[number].entity;
             is_seen[entity] = !run.is_written(entity);
         }
-        let places = self.plan.places(&self.inner.shared.log, |entity| is_seen[entity]).await?;
+        let places = self.plan.places(&self.context.shared.log, |entity| is_seen[entity]).await?;
         let moved: Vec<usize> = places
             .into_iter()
             .filter(|(entity, place)| !run.entities[*entity].before.is_still(*place))
@@ -447,7 +438,7 @@ impl Group {
         // An earlier try may have come in between; and what was read is told, so it has to be
         // durable.
         let recorded = self.look_up(|bundle| run.unrecorded.contains_key(&bundle)).await?;
-        if !self.inner.shared.log.is_durable_since(self.read_start).await? {
+        if !self.context.shared.log.is_durable_since(self.read_start).await? {
             return Ok(false);
         }
         let confirmed = recorded.into_iter().filter(|(bundle, recorded)| {
@@ -457,7 +448,7 @@ impl Group {
         let confirmed: Vec<usize> = confirmed.map(|(bundle, _)| bundle).collect();
         for entity in moved {
             let place = &self.plan.entities[entity];
-            self.inner.shared.caches.forget_state(&place.partition, &place.id);
+            self.context.shared.caches.forget_state(&place.partition, &place.id);
         }
         for bundle in confirmed {
             if let Some(mut result) = run.unrecorded.remove(&bundle) {

@@ -1,9 +1,11 @@
 //! Bundles that wait at one moment, on a simulated database: they go together, and each is told
 //! what it would be told alone.
 
-use super::bundle_tests::{Slow, bundled, told};
-use super::simulation::node_with;
-use super::{BundleError, BundleResult, Bundled, CommandError, Partitions, Reference, Refusal};
+use super::tests::{Slow, bundled, told};
+use crate::partition::simulation::node_with;
+use crate::partition::{
+    BundleError, BundleResult, Bundled, CommandError, Partitions, Reference, Refusal,
+};
 use futures_util::future::join_all;
 use quokka_core::{EntityId, StoredEvent};
 use quokka_storage::store::memory::{Faults, MANY_FAULTS, MemoryStore, NO_FAULTS};

@@ -1,8 +1,8 @@
-//! What bundles that go together rest on besides their events: unique values, and entities that
-//! they only read. Holders are looked up before the append, which is one look for a whole group.
+//! The conditions of a group's append besides the keys of its events: unique values, and entities
+//! that are only read. One lookup before the append finds the holders of all unique values.
 
-use super::bundle_plan::Plan;
-use super::state_encoder::EntityChange;
+use super::plan::Plan;
+use crate::partition::state_encoder::EntityChange;
 use quokka_core::unique::{Claims, Ledger, UniqueIndex};
 use quokka_core::{EntityKey, Json, Outcome, Unchanged};
 use quokka_storage::log::Log;

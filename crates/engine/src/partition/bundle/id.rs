@@ -6,7 +6,7 @@
 //! this one, which means that the database has lost events. Ids of versions up to 0.7.0 have no
 //! hash, and always count as another bundle's.
 
-use super::command::{Bundled, handler_time};
+use crate::partition::command::{Bundled, handler_time};
 use quokka_core::BundleId;
 use sha2::{Digest, Sha256};
 use std::sync::LazyLock;

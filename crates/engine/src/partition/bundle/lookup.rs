@@ -1,17 +1,16 @@
-//! What is recorded of the command ids of a group, and the answers for those that are recorded
-//! already.
+//! Looks up the command ids of a group, and answers the bundles that are recorded already.
 //!
-//! Command ids are looked up before a run only where they are likely to be recorded, or may be in
-//! archived files. Else the keys tell when the group is appended, which costs new bundles nothing.
+//! Ids are looked up before a run only if they are likely to be recorded or may be archived.
+//! Otherwise the unique keys detect them during the append, which costs new bundles nothing.
 
-use super::bundle::Recorded;
-use super::bundle_id;
-use super::bundle_plan::Part;
-use super::bundle_run::LeftOut;
-use super::command::{BundleError, Bundled, CommandError, Refusal};
 use super::group::Group;
-use super::reference::BUNDLE_BYTES_MAX;
-use super::shared::RECORDED_BYTES_MAX;
+use super::id;
+use super::plan::Part;
+use super::references::BUNDLE_BYTES_MAX;
+use super::request::Recorded;
+use super::run::LeftOut;
+use crate::partition::command::{BundleError, Bundled, CommandError, Refusal};
+use crate::partition::shared::RECORDED_BYTES_MAX;
 use quokka_core::{
     Answer, CommandId, EntityId, EntityType, EventOutcome, Failure, Json, LoadedEntity, Partition,
     StoredEvent,
@@ -35,7 +34,7 @@ impl Group {
     /// Which bundles are looked up before they run: those that are likely to be recorded, and those
     /// that may be in archived files, where no key tells.
     pub(super) async fn looks_first(&self) -> Result<Vec<bool>, StoreError> {
-        let (shared, all) = (&self.inner.shared, self.inner.line.looks_first());
+        let (shared, all) = (&self.context.shared, self.context.queue.looks_first());
         let mut looks_first: Vec<bool> =
             self.bundles.iter().map(|bundle| all || bundle.looks_first).collect();
         let mut in_files: BTreeMap<&Partition, Vec<usize>> = BTreeMap::new();
@@ -148,7 +147,7 @@ impl Group {
             let keys: Vec<_> = numbers.iter().map(|number| self.key(*number)).collect();
             for (number, event) in numbers
                 .into_iter()
-                .zip(self.inner.shared.log.find_within(entity_type, &keys, bytes_max).await?)
+                .zip(self.context.shared.log.find_within(entity_type, &keys, bytes_max).await?)
             {
                 bytes[bundle_of(number)] += event.as_ref().map_or(0, |one| one.event.weight());
                 found[number] = event;
@@ -189,7 +188,7 @@ impl Group {
         let Some(part) = &stored.event.bundle else { return Ok(false) };
         let is_fresh =
             |number: usize| of.commands[self.plan.commands[number].index].command.is_fresh_id;
-        let is_retry = bundle_id::is_of(&part.id, &of.commands)
+        let is_retry = id::is_of(&part.id, &of.commands)
             && !self.plan.writing(bundle).any(is_fresh)
             && self.plan.writing(bundle).count() == part.size as usize;
         if part.id != of.id && !is_retry {
@@ -198,7 +197,7 @@ impl Group {
         // An erasure removes command ids too, and the cached states may not show it yet.
         for Bundled { entity_type, command, .. } in &of.commands {
             let id = std::slice::from_ref(&command.entity_id);
-            let newest = self.inner.shared.store.newest(entity_type, id, usize::MAX).await?;
+            let newest = self.context.shared.store.newest(entity_type, id, usize::MAX).await?;
             if newest.iter().flatten().any(|stored| stored.event.is_erased()) {
                 return Ok(false);
             }
@@ -226,7 +225,7 @@ impl Group {
                 });
                 let answers = self.with_conditions(bundle, recorded);
                 self.bundles[bundle].replay(
-                    &self.inner.shared,
+                    &self.context.shared,
                     self.read_start.beginning,
                     &events,
                     answers,
@@ -239,7 +238,9 @@ impl Group {
                     found.is_some_and(|found| found[self.plan.commands[number].entity].is_erased)
                 };
                 match commands.clone().position(is_erased) {
-                    Some(_) if !self.inner.shared.log.is_durable_since(self.read_start).await? => {
+                    Some(_)
+                        if !self.context.shared.log.is_durable_since(self.read_start).await? =>
+                    {
                         return Ok(false);
                     }
                     Some(index) => Err(BundleError::Refused {

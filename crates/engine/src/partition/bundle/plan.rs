@@ -1,7 +1,7 @@
-//! What bundles that go together touch: entities, partitions, and the order of their commands.
+//! What the bundles of a group touch: entities, partitions, and the order of their commands.
 
-use super::bundle::Bundle;
-use super::command::Bundled;
+use super::request::Bundle;
+use crate::partition::command::Bundled;
 use futures_util::future::try_join_all;
 use quokka_core::{EntityId, EntityType, LoadedEntity, Partition, Place};
 use quokka_storage::log::{Catalog, Log};

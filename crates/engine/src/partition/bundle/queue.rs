@@ -1,10 +1,9 @@
-//! The line: bundles of a node wait here, and go in groups. What waits at one moment goes together,
-//! so that a thousand callers of one entity cost little more than one. After each failure in a row,
-//! the next group is half as large.
+//! The queue of a node's bundles. All that are waiting leave as one group, so a thousand callers of
+//! one entity cost little more than one. Each consecutive failure halves the next group.
 
-use super::bundle::Bundle;
-use super::command::Bundled;
-use super::shared::{LARGE_MIN, STATES_BYTES_MAX};
+use super::request::Bundle;
+use crate::partition::command::Bundled;
+use crate::partition::shared::{LARGE_MIN, STATES_BYTES_MAX};
 use parking_lot::Mutex;
 use std::collections::{HashSet, VecDeque};
 use tokio::time::Instant;
@@ -18,7 +17,7 @@ const LOOKS: u32 = 32;
 
 /// The bundles that wait to be tried.
 #[derive(Default)]
-pub(super) struct Line(Mutex<Waiting>);
+pub(super) struct BundleQueue(Mutex<Waiting>);
 
 #[derive(Default)]
 struct Waiting {
@@ -35,7 +34,7 @@ struct Waiting {
     looks: u32,
 }
 
-/// What is taken from the line at one moment.
+/// What is taken from the queue at one moment.
 #[derive(Default)]
 pub(super) struct Taken {
     pub group: Vec<Bundle>,
@@ -44,7 +43,7 @@ pub(super) struct Taken {
     pub alone: Vec<Bundle>,
 }
 
-impl Line {
+impl BundleQueue {
     /// Puts bundles in front of all that came later, to whichever node: those that are new here,
     /// and those that were tried. Whether somebody has to take them from here.
     pub fn put(&self, bundles: Vec<Bundle>) -> bool {

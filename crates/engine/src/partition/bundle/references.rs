@@ -1,8 +1,9 @@
-//! References: members of a request that come from what earlier commands of the same bundle have
-//! answered. The event holds the request as the handler saw it.
+//! References: fields of a request that are copied from the responses of earlier commands in the
+//! same bundle. The event holds the request as the handler saw it.
 //!
 //! A short reference can name a large value, so each value is counted before it is copied.
 
+use crate::partition::command::Reference;
 use quokka_core::Json;
 use quokka_core::batch::SchemaError;
 use quokka_core::json::write_string;
@@ -14,17 +15,6 @@ use std::collections::HashMap;
 pub(super) const BUNDLE_BYTES_MAX: usize = 16 << 20;
 /// How many elements or members the insertions of all references may shift.
 const SHIFTS_MAX: usize = 50_000_000;
-
-/// One member of a request, and where it comes from.
-#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub struct Reference {
-    /// Its place in the request: a JSON pointer.
-    pub to: String,
-    /// The command that answers it, by its place in the bundle.
-    pub command: usize,
-    /// Its place in that answer: a JSON pointer.
-    pub at: String,
-}
 
 /// Why a request cannot be filled.
 #[derive(Debug)]

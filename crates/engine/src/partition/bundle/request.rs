@@ -1,21 +1,19 @@
-//! Bundles: commands of several entities, entity types and shards that happen together or not at
-//! all.
+//! A bundle that a caller waits for: its commands, what is known about earlier attempts, and its
+//! response.
 //!
-//! A bundle waits in the line of its node (`line`), and is run and committed in a group with what
-//! else waits there (`group`). Here is what it asks for, who waits for it, and what that caller is
-//! told.
-//!
-//! What is there of a bundle's command ids tells whether it happened: all or none. Where only some
-//! are recorded, they were used outside of it, or the database has lost the others (`bundle_id`).
+//! A bundle has happened if all its command ids are recorded. If only some are, they were used
+//! outside of it, or the database has lost the others (see `id`).
 
-use super::bundle_id;
-use super::command::{BundleError, BundleResult, Bundled, CommandError, Refusal, handler_time};
-use super::handlers::ActiveHandlers;
-use super::metrics;
-use super::queue::RETRY_AFTER;
-use super::reference::{BUNDLE_BYTES_MAX, Filler};
-use super::shared::Shared;
-use super::trace::Trace;
+use super::id;
+use super::references::{BUNDLE_BYTES_MAX, Filler};
+use crate::partition::command::{
+    BundleError, BundleResult, Bundled, CommandError, Refusal, handler_time,
+};
+use crate::partition::handlers::ActiveHandlers;
+use crate::partition::metrics;
+use crate::partition::queue::RETRY_AFTER;
+use crate::partition::shared::Shared;
+use crate::partition::trace::Trace;
 use quokka_core::{Answer, BundleId, EntityType, EventOutcome, Replay, StoredEvent};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -41,7 +39,7 @@ pub(super) struct Bundle {
     pub is_unknown: bool,
     /// Whether an append met a key that a repetition of it may have taken.
     pub may_have_landed: bool,
-    /// As [`super::batch::Batch::may_still_land`].
+    /// As [`crate::partition::batch::Batch::may_still_land`].
     pub may_still_land: bool,
     /// Whether it is known that no earlier try of the same command ids is recorded.
     pub is_first: AtomicBool,
@@ -82,7 +80,7 @@ impl Bundle {
     ) -> Bundle {
         let began = Instant::now();
         Bundle {
-            id: bundle_id::new(&commands),
+            id: id::new(&commands),
             now: handler_time(),
             deadline: began + limit,
             began,

@@ -1,23 +1,21 @@
-//! One run of the handlers for bundles that go together: the states that it found, what the
-//! handlers made of them, and the events that this gives.
+//! One run of the handlers for a group: the states that it read, the outcomes, and their events.
+//! A run has no effect until its events are appended.
 //!
-//! A command sees one entity, so only the order on each entity counts. Of several bundles, what one
-//! bundle alone touches runs first; then come the entities that they share, bundle after bundle.
-//! What a refused bundle has changed of its own is dropped. Where it had changed a shared entity as
-//! well, those after it have seen that: it is left out, and the others run again. A bundle alone
-//! runs in its order, and nothing after its first refusal.
-//!
-//! Nothing of a run has happened before its events are appended.
+//! A command sees one entity, so only the order on each entity matters. Commands for entities that
+//! only one bundle touches run first; then those for shared entities, bundle after bundle. The
+//! changes of a refused bundle are dropped. If it had changed a shared entity, later bundles have
+//! seen that, so it is left out and the others run again. A bundle that is alone runs in its own
+//! order and stops at its first refusal.
 
-use super::bundle::Bundle;
-use super::bundle_guards;
-use super::bundle_plan::{Part, Plan};
-use super::command::{BundleError, BundleResult, Bundled, Command, Refusal};
-use super::handlers::ActiveHandlers;
-use super::reference::{FillError, Filler};
-use super::run::{task, weight};
-use super::shared::Shared;
-use super::state_encoder::{EntityChange, StateEncoder};
+use super::guards;
+use super::plan::{Part, Plan};
+use super::references::{FillError, Filler};
+use super::request::Bundle;
+use crate::partition::command::{BundleError, BundleResult, Bundled, Command, Refusal};
+use crate::partition::handlers::ActiveHandlers;
+use crate::partition::run::{task, weight};
+use crate::partition::shared::Shared;
+use crate::partition::state_encoder::{EntityChange, StateEncoder};
 use quokka_core::unique::Claims;
 use quokka_core::{
     AfterRefusal, BundlePart, EntityType, Event, EventOutcome, Failure, Guards, Head, Json,
@@ -189,7 +187,7 @@ impl BundleRun {
         let bundles: Vec<usize> =
             (0..plan.firsts.len() - 1).filter(|bundle| !self.is_out(*bundle)).collect();
         let (claims, rejected) =
-            bundle_guards::claim(&shared.log, plan, &self.outcomes, &bundles, indexes).await?;
+            guards::claim(&shared.log, plan, &self.outcomes, &bundles, indexes).await?;
         self.claims = claims;
         for (number, rejection) in rejected {
             self.refuse(plan, number, Some(Refusal::Rejected(rejection)));
@@ -412,7 +410,7 @@ impl BundleRun {
             touched.after.rows = rows.kept;
         }
         if let Some(first) = appends.values_mut().find_map(|(_, events)| events.first_mut()) {
-            let unchanged = bundle_guards::unchanged(plan, &self.outcomes, &self.entities);
+            let unchanged = guards::unchanged(plan, &self.outcomes, &self.entities);
             first.needs.guards = Guards { claims: self.claims.clone(), unchanged }.into_needed();
         }
         appends

@@ -1,8 +1,7 @@
-//! The states that a group of bundles leaves, kept while its append is under way. The next group
-//! runs on them already, but is sent only after that append; where the append fails, the next group
-//! runs again.
+//! The states that a group writes, kept while its append is in flight. The next group runs on them
+//! already, but is sent only after that append. If the append fails, the next group runs again.
 
-use super::cache::{CachedState, Caches};
+use crate::partition::cache::{CachedState, Caches};
 use arc_swap::ArcSwapOption;
 use quokka_core::{EntityId, LoadedEntity, Partition};
 use quokka_storage::log::{Catalog, ReadStart};
@@ -25,7 +24,7 @@ impl Ahead {
         self.states.contains_key(&(partition.clone(), id.clone()))
     }
 
-    /// As [`super::shared::Shared::remembered`].
+    /// As [`crate::partition::shared::Shared::remembered`].
     pub fn state(
         &self,
         partition: &Partition,
@@ -55,12 +54,12 @@ impl Ahead {
 
 /// Where the group that was sent last shows what it leaves.
 #[derive(Default)]
-pub(super) struct Shown(ArcSwapOption<Ahead>);
+pub(super) struct LatestAhead(ArcSwapOption<Ahead>);
 
 /// Takes back what was shown when it is dropped.
-pub(super) struct UntilDropped<'s>(&'s Shown, Arc<Ahead>);
+pub(super) struct UntilDropped<'s>(&'s LatestAhead, Arc<Ahead>);
 
-impl Shown {
+impl LatestAhead {
     pub fn get(&self) -> Option<Arc<Ahead>> {
         self.0.load_full()
     }
@@ -73,7 +72,7 @@ impl Shown {
 
 impl Drop for UntilDropped<'_> {
     fn drop(&mut self) {
-        let UntilDropped(Shown(shown), ahead) = self;
+        let UntilDropped(LatestAhead(shown), ahead) = self;
         // Another group may have shown its own since.
         shown.rcu(|now| now.clone().filter(|now| !Arc::ptr_eq(now, ahead)));
     }

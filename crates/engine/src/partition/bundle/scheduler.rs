@@ -1,19 +1,18 @@
-//! Serves the line of bundles: tries one group after another, and each bundle until it is answered
-//! or its time limit is over.
+//! Serves the queue of bundles: attempts one group after another, and each bundle until it has a
+//! result or reaches its deadline.
 //!
-//! Bundles that would hold up others run beside the line, each by itself: long ones, those with a
-//! command that is likely to hang or with large states, and those that need a partition which is
-//! held up.
+//! Bundles that would delay others run alone, concurrently with the groups: long ones, those with
+//! large states or a command that is likely to hang, and those that need a blocked partition.
 
-use super::bundle::Bundle;
-use super::command::{BundleError, BundleResult, Bundled, CommandError};
+use super::blocked::Leave;
+use super::context::BundleContext;
 use super::group::{AttemptResult, Group};
-use super::held::Leave;
-use super::line::Taken;
-use super::partitions::{Inner, Partitions};
-use super::queue::RETRY_AFTER;
-use super::shared::Backoff;
-use super::trace::{Sampled, Trace};
+use super::queue::Taken;
+use super::request::Bundle;
+use crate::partition::command::{BundleError, BundleResult, Bundled, CommandError};
+use crate::partition::queue::RETRY_AFTER;
+use crate::partition::shared::Backoff;
+use crate::partition::trace::{Sampled, Trace};
 use quokka_core::Partition;
 use quokka_storage::store::StoreError;
 use std::future::pending;
@@ -27,7 +26,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 /// How long the caller waits beyond the time limit for the outcome of an append that was sent
 /// before it.
 pub const BUNDLE_LATE_MAX: Duration = Duration::from_secs(1);
-/// How long the line waits for a group before the next one goes: two at once may want the same
+/// How long the queue waits for a group before the next one goes: two at once may want the same
 /// entities, and then one of them has run in vain.
 const GO_ON_AFTER: Duration = Duration::from_millis(500);
 /// While a group commits, the next one runs once this part of its commands waits, and how often
@@ -37,45 +36,30 @@ const LOOK_AHEAD_EVERY: Duration = Duration::from_millis(1);
 /// How often it is looked whose time is up.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-impl Partitions {
-    /// Runs a bundle, here, whoever owns its entities. No command id may be given twice for one
-    /// entity. Once it is tried, it goes on where the caller stops waiting.
-    pub async fn run_bundle(&self, commands: Vec<Bundled>) -> BundleResult {
-        self.run_bundle_within(commands, self.bundle_timeout()).await
-    }
-
-    /// As [`Partitions::run_bundle`], for a caller who waits no longer than `timeout`.
-    pub async fn run_bundle_within(
-        &self,
-        commands: Vec<Bundled>,
-        timeout: Duration,
-    ) -> BundleResult {
-        self.run_bundle_traced(commands, timeout, None).await
-    }
-
-    /// As [`Partitions::run_bundle_within`], with spans where the bundle is `sampled`.
-    pub(crate) async fn run_bundle_traced(
-        &self,
+impl BundleContext {
+    /// Queues a bundle and waits for its result.
+    pub async fn submit(
+        self: &Arc<Self>,
         commands: Vec<Bundled>,
         timeout: Duration,
         sampled: Option<Sampled>,
     ) -> BundleResult {
-        if self.0.shared.closing.is_cancelled() {
+        if self.shared.closing.is_cancelled() {
             return Err(BundleError::Whole(CommandError::ShuttingDown));
         }
         let (caller, answer) = oneshot::channel();
         let mut bundle = Bundle::new(commands, timeout, caller);
         bundle.trace = sampled.map(|sampled| {
-            Trace::of_bundle(sampled, &bundle.commands, |name| self.0.handlers_of(name))
+            Trace::of_bundle(sampled, &bundle.commands, |name| self.registry.handlers_of(name))
         });
         let deadline = bundle.deadline;
-        if self.0.line.commands() >= self.0.shared.options.queue_max {
-            self.0.tell(
+        if self.queue.commands() >= self.shared.options.queue_max {
+            self.tell(
                 &mut bundle,
                 Err(BundleError::Whole(CommandError::Overloaded { retry_after: RETRY_AFTER })),
             );
         } else {
-            self.0.serve(self.0.line.put(vec![bundle]));
+            self.serve(self.queue.put(vec![bundle]));
         }
         match timeout_at(deadline + BUNDLE_LATE_MAX, answer).await {
             Ok(Ok(result)) => result,
@@ -83,19 +67,17 @@ impl Partitions {
             Ok(Err(_)) | Err(_) => Err(BundleError::Whole(CommandError::OutcomeUnknown)),
         }
     }
-}
 
-impl Inner {
     fn serve(self: &Arc<Self>, must_serve: bool) {
         if must_serve {
-            self.shared.workers.spawn(self.clone().serve_line());
+            self.shared.workers.spawn(self.clone().serve_queue());
         }
     }
 
     /// Tries one group after another, until nobody waits.
-    async fn serve_line(self: Arc<Self>) {
+    async fn serve_queue(self: Arc<Self>) {
         loop {
-            for mut bundle in self.line.take_late() {
+            for mut bundle in self.queue.take_late() {
                 self.give_up(&mut bundle);
             }
             // Whoever's time is up is told also where all groups are held up.
@@ -103,7 +85,7 @@ impl Inner {
             else {
                 continue;
             };
-            let Some(Taken { group, alone }) = self.line.take(|bundle| self.weigh(bundle)) else {
+            let Some(Taken { group, alone }) = self.queue.take(|bundle| self.weigh(bundle)) else {
                 return;
             };
             alone.into_iter().for_each(|bundle| self.run_alone(bundle));
@@ -112,9 +94,9 @@ impl Inner {
                     / AHEAD_PART)
                     .max(1);
                 let (next, is_sent) = oneshot::channel();
-                let inner = self.clone();
+                let context = self.clone();
                 let trying = self.shared.workers.spawn(async move {
-                    inner.try_group(group, next).await;
+                    context.try_group(group, next).await;
                     drop(place);
                 });
                 let _ = timeout(GO_ON_AFTER, self.wait_for_next(trying, is_sent, enough)).await;
@@ -130,7 +112,7 @@ impl Inner {
         enough: usize,
     ) {
         let may_run = is_sent.await.is_ok();
-        while !may_run || self.line.commands() < enough {
+        while !may_run || self.queue.commands() < enough {
             let look =
                 async { if may_run { sleep(LOOK_AHEAD_EVERY).await } else { pending().await } };
             tokio::select! {
@@ -138,6 +120,11 @@ impl Inner {
                 () = look => {}
             }
         }
+    }
+
+    /// How many commands of bundles are waiting.
+    pub fn queue_depth(&self) -> usize {
+        self.queue.commands()
     }
 
     fn give_up(&self, bundle: &mut Bundle) {
@@ -154,14 +141,14 @@ impl Inner {
 
     /// About how many bytes the states of a bundle take; none where it would hold up a group.
     fn weigh(&self, bundle: &Bundle) -> Option<usize> {
-        if !self.held.is_empty()
-            && bundle.commands.iter().any(|command| self.held.holds(&self.partition_of(command)))
+        if !self.blocked.is_empty()
+            && bundle.commands.iter().any(|command| self.blocked.holds(&self.partition_of(command)))
         {
             return None;
         }
         let mut bytes = 0;
         for Bundled { entity_type, command, .. } in &bundle.commands {
-            let Some(handlers) = self.handlers_of(entity_type) else { continue };
+            let Some(handlers) = self.registry.handlers_of(entity_type) else { continue };
             if handlers.handlers.is_suspect(&command.entity_id, &command.name) {
                 return None;
             }
@@ -191,7 +178,7 @@ impl Inner {
         for bundle in &mut group.bundles {
             self.note_trouble(bundle, trouble.as_ref());
         }
-        let failures = self.line.note(is_done, trouble);
+        let failures = self.queue.note(is_done, trouble);
         let go_alone = match tried {
             Ok(AttemptResult::Done | AttemptResult::TooMany | AttemptResult::Blocked) => false,
             Ok(AttemptResult::Lost) => {
@@ -212,7 +199,7 @@ impl Inner {
         let (alone, others): (Vec<Bundle>, Vec<Bundle>) =
             left.partition(|bundle| go_alone || bundle.goes_alone);
         alone.into_iter().for_each(|bundle| self.run_alone(bundle));
-        self.serve(self.line.put(others));
+        self.serve(self.queue.put(others));
     }
 
     /// Notes why a bundle could not be tried, and answers it where its time is up. A try that the
@@ -239,7 +226,7 @@ impl Inner {
         loop {
             let place =
                 timeout_at(bundle.deadline, self.alone.clone().acquire_owned()).await.ok()?.ok()?;
-            match self.held.leave(&partitions) {
+            match self.blocked.leave(&partitions) {
                 Leave::Free => return Some((place, false)),
                 Leave::Probe => return Some((place, true)),
                 Leave::Wait(until) => {

@@ -1,8 +1,8 @@
 //! Bundles on a simulated database, in simulated time: whole or not at all, once, and in nobody's
 //! way.
 
-use super::simulation::{Told, account, check_log, command, node, node_with, tell};
-use super::{
+use crate::partition::simulation::{Told, account, check_log, command, node, node_with, tell};
+use crate::partition::{
     BundleError, BundleResult, Bundled, Command, CommandError, Partitions, Refusal, WhenFull,
 };
 use async_trait::async_trait;
@@ -477,7 +477,9 @@ async fn simulate(seed: u64) {
     let clients: Vec<_> =
         (0..6).map(|number| tokio::spawn(client(number, seed, nodes.clone()))).collect();
     let singles: Vec<_> = (0..2)
-        .map(|number| tokio::spawn(super::simulation::client(number, seed, nodes.clone())))
+        .map(|number| {
+            tokio::spawn(crate::partition::simulation::client(number, seed, nodes.clone()))
+        })
         .collect();
     let mut all = Told::default();
     let mut open = Vec::new();

@@ -1,0 +1,42 @@
+//! The state that all bundles of a node share.
+
+use super::blocked::BlockedPartitions;
+use super::queue::BundleQueue;
+use super::request::Bundle;
+use super::run_ahead::LatestAhead;
+use crate::partition::command::BundleResult;
+use crate::partition::registry::Registry;
+use crate::partition::shared::Shared;
+use std::sync::Arc;
+use tokio::sync::Semaphore;
+
+/// The most groups that run at once, which only happens if some are slow.
+const GROUPS_MAX: usize = 8;
+/// The most bundles that run alone at once.
+const ALONE_MAX: usize = 32;
+
+pub(in crate::partition) struct BundleContext {
+    pub(super) shared: Arc<Shared>,
+    pub(super) registry: Arc<Registry>,
+    pub(super) queue: BundleQueue,
+    pub(super) latest_ahead: LatestAhead,
+    pub(super) blocked: BlockedPartitions,
+    /// Permits for groups, and for bundles that run alone.
+    pub(super) groups: Arc<Semaphore>,
+    pub(super) alone: Arc<Semaphore>,
+    /// Locked while a group queues for the turns of its partitions.
+    pub(super) turns_gate: parking_lot::Mutex<()>,
+}
+
+impl BundleContext {
+    pub fn new(shared: Arc<Shared>, registry: Arc<Registry>) -> BundleContext {
+        let [groups, alone] = [GROUPS_MAX, ALONE_MAX].map(|most| Arc::new(Semaphore::new(most)));
+        let (queue, latest_ahead, blocked, turns_gate) = Default::default();
+        BundleContext { shared, registry, queue, latest_ahead, blocked, groups, alone, turns_gate }
+    }
+
+    /// Sends the caller of a bundle its result.
+    pub(super) fn tell(&self, bundle: &mut Bundle, result: BundleResult) {
+        bundle.tell(|entity_type| self.registry.handlers_of(entity_type), result);
+    }
+}

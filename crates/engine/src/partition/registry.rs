@@ -1,0 +1,119 @@
+//! The active handlers of each entity type and the queues of its partitions. The worker of a
+//! partition starts when its queue is first needed.
+
+use super::command::CommandError;
+use super::handlers::ActiveHandlers;
+use super::queue::{Request, WaitsForStorage};
+use super::shared::{PartitionContext, Shared};
+use super::turns::Turn;
+use super::worker::Worker;
+use arc_swap::{ArcSwap, ArcSwapOption};
+use quokka_core::{EntityType, Partition, ShardId};
+use quokka_handler::{HandlerSet, Targets};
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+use tokio::sync::{Mutex, mpsc};
+
+pub(super) struct Registry {
+    shared: Arc<Shared>,
+    types: ArcSwap<BTreeMap<EntityType, Arc<TypeQueues>>>,
+}
+
+/// One entity type's queues and the active handlers for it.
+struct TypeQueues {
+    entity_type: EntityType,
+    handlers: Arc<ArcSwapOption<ActiveHandlers>>,
+    queues: Box<[OnceLock<Queue>]>,
+}
+
+/// The callers' end of a queue.
+#[derive(Clone)]
+pub(super) struct Queue {
+    pub requests: mpsc::Sender<Request>,
+    pub waits_for_storage: Arc<WaitsForStorage>,
+    turn: Arc<Mutex<Turn>>,
+}
+
+impl Registry {
+    pub fn new(shared: Arc<Shared>) -> Registry {
+        Registry { shared, types: ArcSwap::default() }
+    }
+
+    pub fn replace_handlers(&self, handlers: &HandlerSet) {
+        let shards = usize::from(self.shared.log.shards().get());
+        let mut types = BTreeMap::clone(&self.types.load());
+        let targets = Arc::new(Targets::new(handlers));
+        let active = |found| Arc::new(ActiveHandlers::new(found, &targets));
+        for (entity_type, queues) in &types {
+            // A type that is gone keeps its queues, so that a later return of it meets the same
+            // workers.
+            queues.handlers.store(handlers.get(entity_type).map(active));
+        }
+        for (entity_type, found) in handlers {
+            types.entry(entity_type.clone()).or_insert_with(|| {
+                Arc::new(TypeQueues {
+                    entity_type: entity_type.clone(),
+                    handlers: Arc::new(ArcSwapOption::new(Some(active(found)))),
+                    queues: (0..shards).map(|_| OnceLock::new()).collect(),
+                })
+            });
+        }
+        self.types.store(Arc::new(types));
+    }
+
+    pub fn longest_queue(&self) -> usize {
+        let types = self.types.load();
+        let queues = types.values().flat_map(|queues| &queues.queues).filter_map(OnceLock::get);
+        let length = |queue: &Queue| queue.requests.max_capacity() - queue.requests.capacity();
+        queues.map(length).max().unwrap_or(0)
+    }
+
+    pub fn queue(&self, entity_type: &EntityType, shard: ShardId) -> Result<Queue, CommandError> {
+        if self.shared.closing.is_cancelled() {
+            return Err(CommandError::ShuttingDown);
+        }
+        let types = self.types.load();
+        let queues = types
+            .get(entity_type)
+            .filter(|queues| queues.handlers.load().is_some())
+            .ok_or(CommandError::UnknownEntityType)?;
+        Ok(self.queue_of(queues, shard).clone())
+    }
+
+    fn queue_of<'q>(&self, queues: &'q TypeQueues, shard: ShardId) -> &'q Queue {
+        queues.queues[usize::from(shard.0)].get_or_init(|| self.start(queues, shard))
+    }
+
+    /// What whoever appends to the partition holds; none where the entity type was never there.
+    pub fn turn_of(&self, partition: &Partition) -> Option<Arc<Mutex<Turn>>> {
+        let types = self.types.load();
+        Some(self.queue_of(types.get(&partition.entity_type)?, partition.shard).turn.clone())
+    }
+
+    /// The active handlers for an entity type.
+    pub fn handlers_of(&self, entity_type: &EntityType) -> Option<Arc<ActiveHandlers>> {
+        self.types
+            .load()
+            .get(entity_type)?
+            .handlers
+            .load_full()
+            .filter(|found| !found.handlers.is_retired())
+    }
+
+    fn start(&self, queues: &TypeQueues, shard: ShardId) -> Queue {
+        let shared = self.shared.clone();
+        let (sender, requests) = mpsc::channel(shared.options.queue_max);
+        let (waits_for_storage, turn) =
+            (Arc::new(WaitsForStorage::default()), Arc::new(Mutex::default()));
+        let partition = Partition { entity_type: queues.entity_type.clone(), shard };
+        let context = PartitionContext {
+            shared: shared.clone(),
+            partition,
+            handlers: queues.handlers.clone(),
+            waits_for_storage: waits_for_storage.clone(),
+        };
+        let worker = Worker::new(Arc::new(context), requests, turn.clone());
+        shared.workers.spawn(worker.run());
+        Queue { requests: sender, waits_for_storage, turn }
+    }
+}
