@@ -5,13 +5,13 @@
 //! What is kept carries the beginning of the log ([`quokka_storage::log::Published::beginning`]) at which it
 //! was noted: where the log went back since, it counts no more.
 
+use super::snapshot::Snapshot;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 use quokka_core::{
     Answer, CommandId, EntityId, EntityType, Json, LoadedEntity, Partition, State, StateRows,
     Version,
 };
-use quokka_storage::log::{Catalog, ReadStart};
 use std::sync::Arc;
 
 /// About how many bytes a cache entry takes besides its documents.
@@ -41,21 +41,25 @@ pub(super) struct CachedState {
 }
 
 impl CachedState {
-    /// An entity as a commit left it.
-    pub fn committed(after: &LoadedEntity, archived: u64, beginning: u64) -> CachedState {
+    /// An entity as the commit of a run left it.
+    pub fn committed<H>(
+        partition: &Partition,
+        after: &LoadedEntity,
+        snapshot: &Snapshot<H>,
+    ) -> CachedState {
+        let (archived, beginning) =
+            (snapshot.catalog.end(partition), snapshot.read_start.beginning);
         let state = after.state.as_ref().and_then(State::text).cloned();
         let LoadedEntity { version, shape, rows, .. } = *after;
         CachedState { version, state, shape, seen: None, rows, archived, beginning }
     }
 
-    /// The entity, where a run that began with this start, with these archived files, can build on
-    /// what is remembered of it.
-    pub fn loaded(
+    /// The entity, if a run with this snapshot can build on the cached state.
+    pub fn loaded<H>(
         self,
         partition: &Partition,
         id: &EntityId,
-        read_start: ReadStart,
-        catalog: &Catalog,
+        Snapshot { read_start, catalog, .. }: &Snapshot<H>,
     ) -> Option<LoadedEntity> {
         if self.archived != catalog.end(partition) || self.beginning != read_start.beginning {
             return None;

@@ -17,6 +17,7 @@ use super::metrics;
 use super::queue::Envelope;
 use super::run::{PendingChunk, Run};
 use super::shared::{PartitionContext, RECORDED_BYTES_MAX};
+use super::snapshot::{Accept, Snapshot, Stale};
 use super::state_encoder::EntityChange;
 use quokka_core::{Answer, EntityId, Event, LoadedEntity, Outcome, Replay, State, StoredEvent};
 use quokka_storage::log::ReadStart;
@@ -39,13 +40,12 @@ impl PartitionContext {
         batch: &Batch,
         handlers: &Arc<ActiveHandlers>,
     ) -> Result<Run, CommandError> {
-        let mut run =
-            Run::new(handlers.clone(), self.shared.log.read_start(), self.shared.log.catalog());
+        let mut run = Run::new(Snapshot::take(&self.shared.log, handlers.clone()));
         let chunk = PendingChunk::new(
             batch,
             batch.undecided(),
             self.shared.options.batch_bytes_max,
-            |id| self.shared.remembered(&self.partition, id, run.read_start, &run.catalog),
+            |id| self.shared.cached(&self.partition, id, &run.snapshot),
         );
         run.take(chunk.execute(self.clone(), handlers.clone(), true).await?);
         Ok(run)
@@ -76,14 +76,13 @@ impl PartitionContext {
     pub fn accept(&self, batch: &mut Batch, run: &Run, indices: &[usize], events: &[Event]) {
         for (index, event) in indices.iter().zip(events) {
             let answer = Arc::new(Answer::of(&self.partition, event));
-            self.shared.caches.keep_answer(run.read_start.beginning, &answer);
+            self.shared.caches.keep_answer(run.snapshot.read_start.beginning, &answer);
             batch.decide(*index, Verdict::Answer(answer, Replay::First));
         }
         for EntityChange { before, after, .. } in
             run.bases.iter().filter(|base| base.after.version > base.before.version)
         {
-            let archived = run.catalog.end(&self.partition);
-            let cached = CachedState::committed(after, archived, run.read_start.beginning);
+            let cached = CachedState::committed(&self.partition, after, &run.snapshot);
             self.shared.caches.keep_state(&self.partition, &before.id, cached);
         }
         // Commands that run again come after these events.
@@ -108,7 +107,8 @@ impl PartitionContext {
         // The next try does not look up ids that the server has made.
         let is_fresh = |index: &usize| batch.first_attempts[*index].command.is_fresh_id;
         let may_hold_fresh = self.may_have_landed(own) && run.indices.iter().any(is_fresh);
-        let is_outdated = self.shared.log.catalog().fence != run.catalog.fence;
+        let is_outdated =
+            run.snapshot.check(&self.shared.log, Accept::SameFence) == Err(Stale::Fence);
         if own.is_empty() && !may_hold_fresh && is_outdated {
             // The next try looks beside the batch for what is in files, and keys protect the rest.
             return Ok(Found { any_found: false, any_moved: true });
@@ -179,11 +179,12 @@ impl PartitionContext {
         batch: &mut Batch,
         run: &Run,
     ) -> Result<bool, CommandError> {
-        if run.catalog.end(&self.partition) == 0 {
+        if run.snapshot.catalog.end(&self.partition) == 0 {
             return Ok(false);
         }
         let is_new = |envelope: &Envelope| {
-            envelope.command.is_fresh_id || envelope.not_archived == Some(run.catalog.fence)
+            envelope.command.is_fresh_id
+                || envelope.not_archived == Some(run.snapshot.catalog.fence)
         };
         let indices: Vec<usize> = run
             .indices
@@ -191,7 +192,7 @@ impl PartitionContext {
             .copied()
             .filter(|index| !is_new(&batch.first_attempts[*index]))
             .collect();
-        let archived = self.maybe_archived(&run.catalog, &batch.keys(&indices)).await?;
+        let archived = self.maybe_archived(&run.snapshot.catalog, &batch.keys(&indices)).await?;
         archived.iter().for_each(|at| batch.decide(indices[*at], Verdict::Archived));
         Ok(!archived.is_empty())
     }
@@ -314,11 +315,11 @@ impl PartitionContext {
         {
             self.refresh_catalog().await?;
         }
-        let log = &self.shared.log;
-        // A commit shows that its rules were in force, and no command may run again behind it.
-        let is_active = run.outcomes.iter().any(|outcome| outcome.event_outcome().is_some())
-            || run.handlers.may_write(&log.catalog());
-        if !log.no_rollback_since(run.read_start) || !is_active {
+        // A commit proves that its rules were current, and a failed command must not run again after
+        // later commands that were committed.
+        let is_committed = run.outcomes.iter().any(|outcome| outcome.event_outcome().is_some());
+        let accept = if is_committed { Accept::AnyCatalog } else { Accept::CompatibleRules };
+        if run.snapshot.check(&self.shared.log, accept).is_err() {
             return Ok(());
         }
         let known: Vec<usize> = failed
@@ -356,7 +357,7 @@ impl PartitionContext {
         if failed.iter().any(|at| run.bases[run.entities[*at]].before.seen.is_some()) {
             let mut budget = self.retry_budget();
             let is_durable = loop {
-                match self.shared.log.is_durable_since(run.read_start).await {
+                match self.shared.log.is_durable_since(run.snapshot.read_start).await {
                     Ok(is_durable) => break is_durable,
                     Err(error) => budget.wait(error).await?,
                 }

@@ -37,6 +37,7 @@ mod run;
 mod shared;
 #[cfg(test)]
 mod simulation;
+mod snapshot;
 mod state_encoder;
 mod trace;
 mod turns;

@@ -5,6 +5,7 @@ use super::command::CommandError;
 use super::queue::{LookUp, Request};
 use super::run::{FinishedChunk, PendingChunk, Run};
 use super::shared::{Options, PartitionContext};
+use super::snapshot::Snapshot;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use quokka_core::{EntityId, LoadedEntity};
@@ -59,7 +60,7 @@ impl Prepared {
         let Some(handlers) = self
             .run
             .as_ref()
-            .map(|run| run.handlers.clone())
+            .map(|run| run.snapshot.handlers.clone())
             .or_else(|| context.handlers.load_full())
         else {
             self.must_rerun = true;
@@ -69,12 +70,14 @@ impl Prepared {
             return;
         }
         let run = self.run.get_or_insert_with(|| {
-            Run::new(handlers.clone(), context.shared.log.read_start(), catalog.clone())
+            let read_start = context.shared.log.read_start();
+            Run::new(Snapshot { read_start, catalog: catalog.clone(), handlers: handlers.clone() })
         });
         let known = |id: &EntityId| {
-            run.after(id).or_else(|| ahead.get(id).copied()).cloned().or_else(|| {
-                context.shared.remembered(&context.partition, id, run.read_start, &run.catalog)
-            })
+            run.after(id)
+                .or_else(|| ahead.get(id).copied())
+                .cloned()
+                .or_else(|| context.shared.cached(&context.partition, id, &run.snapshot))
         };
         let indices = (from..self.batch.first_attempts.len()).collect();
         let chunk = PendingChunk::new(

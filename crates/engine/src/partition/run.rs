@@ -16,6 +16,7 @@ use super::command::{Command, CommandError};
 use super::handlers::ActiveHandlers;
 use super::queue::Envelope;
 use super::shared::{LargeShare, PartitionContext, STATES_BYTES_MAX};
+use super::snapshot::Snapshot;
 use super::state_encoder::{EntityChange, StateEncoder};
 use super::trace::{Phase, Step, Trace};
 use quokka_core::event::ROW_OVERHEAD;
@@ -24,7 +25,6 @@ use quokka_core::{
     Task, Work,
 };
 use quokka_handler::Ran;
-use quokka_storage::log::{Catalog, ReadStart};
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ const RUNS_MAX: u32 = 4;
 
 /// The outcomes of the handlers for commands of a batch. Nothing of them is committed yet.
 pub(super) struct Run {
-    pub handlers: Arc<ActiveHandlers>,
+    pub snapshot: Snapshot,
     /// The commands' indices in the batch.
     pub indices: Vec<usize>,
     /// For each of them, its entity's index in `bases`.
@@ -42,10 +42,6 @@ pub(super) struct Run {
     pub outcomes: Vec<Outcome>,
     /// The unique values that they take and give up, once that is settled.
     pub guards: Option<Arc<Guards>>,
-    /// Before anything was read for it.
-    pub read_start: ReadStart,
-    /// The archived files as they were known then.
-    pub catalog: Arc<Catalog>,
     /// Whether the last chunk was cut: see [`FinishedChunk`].
     is_cut: bool,
     /// Held until the run's states are written.
@@ -210,17 +206,15 @@ impl PendingChunk {
 }
 
 impl Run {
-    pub fn new(handlers: Arc<ActiveHandlers>, read_start: ReadStart, catalog: Arc<Catalog>) -> Run {
+    pub fn new(snapshot: Snapshot) -> Run {
         let (indices, entities, bases, outcomes, shares) = Default::default();
         Run {
-            handlers,
+            snapshot,
             indices,
             entities,
             bases,
             outcomes,
             guards: None,
-            read_start,
-            catalog,
             is_cut: false,
             shares,
             numbers: HashMap::new(),
@@ -281,7 +275,8 @@ impl Run {
 
     /// Settles which unique values the outcomes take; false where the batch has to run again.
     pub fn claim(&mut self, batch: &mut Batch) -> bool {
-        let rules = self.catalog.rules.get(self.handlers.handlers.entity_type());
+        let Snapshot { catalog, handlers, .. } = &self.snapshot;
+        let rules = catalog.rules.get(handlers.handlers.entity_type());
         let Some(index) = rules.and_then(|rules| rules.index.clone()) else { return true };
         let outcomes = self.outcomes.iter().enumerate().map(|(at, outcome)| {
             (self.indices[at], &self.bases[self.entities[at]].before.id, outcome)
@@ -320,14 +315,14 @@ impl Run {
                 at == last[*entity],
                 command,
                 &self.outcomes[at],
-                &self.handlers,
+                &self.snapshot.handlers,
                 *now,
             ) else {
                 continue;
             };
             let needs = Needs {
                 event_before: head.filter(|_| events.is_empty()).cloned(),
-                archive: self.catalog.fence,
+                archive: self.snapshot.catalog.fence,
                 guards: self.guards.as_ref().filter(|_| events.is_empty()).cloned(),
                 ..event.needs
             };

@@ -5,13 +5,14 @@ use super::cache::Caches;
 use super::command::CommandError;
 use super::handlers::{ActiveHandlers, keeps};
 use super::queue::WaitsForStorage;
+use super::snapshot::Snapshot;
 use super::under_way::UnderWay;
 use arc_swap::ArcSwapOption;
 use futures_util::future::{BoxFuture, FutureExt};
 use quokka_core::unique::{Holders, UniqueIndex, ValueHash};
 use quokka_core::{CommandId, EntityId, Head, LoadedEntity, Partition, Place, StoredEvent};
 use quokka_platform::metrics::BatchMetrics;
-use quokka_storage::log::{Catalog, Log, Newest, ReadStart};
+use quokka_storage::log::{Catalog, Log, Newest};
 use quokka_storage::store::{EventStore, StoreError};
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -112,15 +113,14 @@ impl Shared {
         }
     }
 
-    /// The entity as it is remembered, where a run that began with this start can build on that.
-    pub fn remembered(
+    /// The cached entity, if a run with this snapshot can build on it.
+    pub fn cached<H>(
         &self,
         partition: &Partition,
         id: &EntityId,
-        read_start: ReadStart,
-        catalog: &Catalog,
+        snapshot: &Snapshot<H>,
     ) -> Option<LoadedEntity> {
-        self.caches.state(partition, id)?.loaded(partition, id, read_start, catalog)
+        self.caches.state(partition, id)?.loaded(partition, id, snapshot)
     }
 }
 

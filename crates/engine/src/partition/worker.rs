@@ -18,6 +18,7 @@ use super::prepared::Prepared;
 use super::queue::{LookUp, Request};
 use super::run::Run;
 use super::shared::PartitionContext;
+use super::snapshot::Accept;
 use super::trace::{Phase, Step};
 use super::turns::Turn;
 use futures_util::FutureExt;
@@ -177,11 +178,7 @@ impl Worker {
         let log = &context.shared.log;
         // What was run ahead may build on versions whose successors are archived by now, or that
         // the log has lost.
-        let run = run.filter(|run| {
-            run.catalog.fence == log.catalog().fence
-                && log.no_rollback_since(run.read_start)
-                && run.handlers.may_write(&run.catalog)
-        });
+        let run = run.filter(|run| run.snapshot.check(log, Accept::SameFence).is_ok());
         if run.is_none() || self.head.is_none() {
             self.answer_callers();
         }
@@ -193,14 +190,13 @@ impl Worker {
             Some(run) => run,
             None => context.run_all(batch, &handlers).await?,
         };
-        if !run.handlers.may_write(&run.catalog) || !run.claim(batch) {
+        if run.snapshot.check(log, Accept::AnyCatalog).is_err() || !run.claim(batch) {
             return Ok(());
         }
         let (indices, events) = loop {
-            let head = self.head(run.catalog.fence).await?;
-            // What is remembered of the log may have turned out to be lost, and the run may build
-            // on that.
-            if !log.no_rollback_since(run.read_start)
+            let head = self.head(run.snapshot.catalog.fence).await?;
+            // Reading the head may have revealed a rollback.
+            if run.snapshot.check(log, Accept::AnyCatalog).is_err()
                 || context.put_archived_aside(batch, &run).await?
             {
                 return Ok(());
@@ -242,9 +238,9 @@ impl Worker {
     /// Makes a commit known to this node's readers of the log.
     fn publish(&mut self, run: &Run, events: &[Event]) {
         if let Some(last) = events.last().map(Head::from) {
-            self.head = Some((Some(last.clone()), run.catalog.fence));
+            self.head = Some((Some(last.clone()), run.snapshot.catalog.fence));
             let published = self.context.shared.log.published();
-            published.publish(run.read_start.beginning, &self.context.partition, last);
+            published.publish(run.snapshot.read_start.beginning, &self.context.partition, last);
             self.context.shared.alarms.hear(&self.context.partition, events);
         }
     }
@@ -273,7 +269,7 @@ impl Worker {
         }
         Ok(!found.any_found
             && !found.any_moved
-            && self.context.shared.log.catalog().fence == run.catalog.fence)
+            && run.snapshot.check(&self.context.shared.log, Accept::SameFence).is_ok())
     }
 
     /// Commits the events of a batch. Meanwhile the callers of the batch before it get their
@@ -330,7 +326,7 @@ impl Worker {
                 && self.inbox.len() >= wanted
             {
                 self.inbox.gather(next, Some(batch));
-                next.start(&self.context, &ahead, &run.catalog);
+                next.start(&self.context, &ahead, &run.snapshot.catalog);
             }
             let is_running = next.is_running();
             tokio::select! {

@@ -8,6 +8,7 @@ use super::run_ahead::Ahead;
 use crate::partition::cache::CachedState;
 use crate::partition::command::{BundleError, CommandError};
 use crate::partition::shared::Backoff;
+use crate::partition::snapshot::Accept;
 use crate::partition::trace::{Appended, Phase};
 use crate::partition::turns::Turns;
 use futures_util::future::try_join3;
@@ -39,8 +40,7 @@ impl Group {
         mut turns: Option<Turns>,
     ) -> Result<AttemptResult, StoreError> {
         let context = self.context.clone();
-        let fence = self.catalog.fence;
-        let mut appends = run.events(&self.plan, &self.bundles, (fence, heads));
+        let mut appends = run.events(&self.plan, &self.bundles, &self.snapshot, heads);
         let weight: usize = appends.iter().flat_map(|(_, events)| events).map(Event::weight).sum();
         if weight > context.shared.store.append_bytes_max() {
             return Ok(self.blame(BundleError::TooLarge));
@@ -59,7 +59,8 @@ impl Group {
         loop {
             // The states of the run may be of a log that has gone back since, and the heads of what
             // is there now.
-            if !was_unknown && !context.shared.log.no_rollback_since(self.read_start) {
+            if !was_unknown && self.snapshot.check(&context.shared.log, Accept::AnyCatalog).is_err()
+            {
                 return Ok(AttemptResult::Lost);
             }
             turns.iter_mut().for_each(Turns::forget_heads);
@@ -71,7 +72,7 @@ impl Group {
                 self.publish(&appends);
                 if let Some(turns) = turns {
                     ahead.commit(&context.shared.caches);
-                    turns.end(&appends, fence);
+                    turns.end(&appends, self.snapshot.catalog.fence);
                 }
                 drop(shown);
                 return self.answer(run, &appends).await;
@@ -87,7 +88,7 @@ impl Group {
                         self.forget();
                         return Ok(AttemptResult::Lost);
                     };
-                    appends = run.events(&self.plan, &self.bundles, (fence, heads));
+                    appends = run.events(&self.plan, &self.bundles, &self.snapshot, heads);
                 }
                 AppendError::Outdated => {
                     context.shared.log.refresh_catalog().await?;
@@ -181,7 +182,7 @@ impl Group {
         let published = self.context.shared.log.published();
         for (partition, events) in appends {
             if let Some(last) = events.last() {
-                published.publish(self.read_start.beginning, partition, Head::from(last));
+                published.publish(self.snapshot.read_start.beginning, partition, Head::from(last));
                 self.context.shared.alarms.hear(partition, events);
             }
         }
@@ -220,7 +221,7 @@ impl Group {
                 continue;
             };
             let answer = Arc::new(Answer::of(partition, event));
-            self.context.shared.caches.keep_answer(self.read_start.beginning, &answer);
+            self.context.shared.caches.keep_answer(self.snapshot.read_start.beginning, &answer);
             answers.entry(*bundle).or_default().insert(part.index, answer);
         }
         for (bundle, answers) in answers {
@@ -234,12 +235,9 @@ impl Group {
         let written =
             self.plan.entities.iter().enumerate().filter(|(entity, _)| run.is_written(*entity));
         Ahead::new(written.map(|(entity, Address { partition, id, .. })| {
-            let archived = self.catalog.end(partition);
-            let after = &run.entities[entity].after;
-            (
-                (partition.clone(), id.clone()),
-                CachedState::committed(after, archived, self.read_start.beginning),
-            )
+            let state =
+                CachedState::committed(partition, &run.entities[entity].after, &self.snapshot);
+            ((partition.clone(), id.clone()), state)
         }))
     }
 }

@@ -14,14 +14,14 @@
 use super::context::BundleContext;
 use super::plan::{Address, Plan};
 use super::request::{Bundle, Recorded};
-use super::run::{BundleRun, HandlersByType, LeftOut};
+use super::run::{BundleRun, LeftOut};
 use super::run_ahead::Ahead;
 use crate::partition::command::{BundleError, BundleResult, Bundled, CommandError, Refusal};
+use crate::partition::snapshot::{Accept, HandlersByType, Snapshot};
 use crate::partition::trace::{Phase, Step};
 use crate::partition::turns::Turns;
 use futures_util::future::try_join;
 use quokka_core::{Head, LoadedEntity, Partition};
-use quokka_storage::log::{Catalog, ReadStart};
 use quokka_storage::store::StoreError;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -45,10 +45,8 @@ pub(super) struct Group {
     pub(super) context: Arc<BundleContext>,
     pub bundles: Vec<Bundle>,
     pub(super) plan: Plan,
-    /// The archived files, as they were known before the last try read anything.
-    pub(super) catalog: Arc<Catalog>,
-    /// The moment before that.
-    pub(super) read_start: ReadStart,
+    /// That of the current attempt.
+    pub(super) snapshot: Snapshot<HandlersByType>,
     /// Whether it tries a partition that is held up, and leaves the turns to others meanwhile.
     pub is_probe: bool,
     /// Told as soon as its append is sent, so that the next group can run on what this one leaves.
@@ -87,17 +85,8 @@ impl Group {
             entity_type: entity_type.clone(),
             shard: shards.shard_of(id),
         });
-        let read_start = context.shared.log.read_start();
-        Group {
-            context,
-            bundles,
-            plan,
-            catalog: Arc::default(),
-            read_start,
-            is_probe: false,
-            next: None,
-            ahead: None,
-        }
+        let snapshot = Snapshot::take(&context.shared.log, HandlersByType::new());
+        Group { context, bundles, plan, snapshot, is_probe: false, next: None, ahead: None }
     }
 
     pub(super) fn is_alone(&self) -> bool {
@@ -152,14 +141,12 @@ impl Group {
                 return if self.is_alone() { Err(error) } else { Ok(AttemptResult::HeldUp) };
             }
         }
-        (self.read_start, self.catalog) =
-            (self.context.shared.log.read_start(), self.context.shared.log.catalog());
+        let (handlers, left_out) = self.handlers();
+        self.snapshot = Snapshot::take(&self.context.shared.log, handlers);
         self.bundles.iter_mut().for_each(|bundle| bundle.was_tried = true);
         let has_unique = |partition: &Partition| {
-            self.catalog
-                .rules
-                .get(&partition.entity_type)
-                .is_some_and(|rules| rules.index.is_some())
+            let rules = self.snapshot.catalog.rules.get(&partition.entity_type);
+            rules.is_some_and(|rules| rules.index.is_some())
         };
         self.ahead = self.context.latest_ahead.get().filter(|ahead| {
             // Holders of unique values are read from the database, which lacks what is ahead.
@@ -167,7 +154,7 @@ impl Group {
                 && !self.plan.partitions.iter().any(has_unique)
                 && self.plan.entities.iter().any(|place| ahead.holds(&place.partition, &place.id))
         });
-        let Ok(prepared) = timeout_at(self.limit(), self.prepare()).await else {
+        let Ok(prepared) = timeout_at(self.limit(), self.prepare(left_out)).await else {
             return Ok(AttemptResult::HeldUp);
         };
         match prepared? {
@@ -178,9 +165,11 @@ impl Group {
 
     /// The first part of a try: everything up to its append. Nothing is sent to the database that
     /// could commit.
-    async fn prepare(&mut self) -> Result<Prepared, StoreError> {
-        let (handlers, mut left_out) = self.handlers();
-        if !handlers.values().all(|handlers| handlers.may_write(&self.catalog)) {
+    async fn prepare(
+        &mut self,
+        mut left_out: BTreeMap<usize, LeftOut>,
+    ) -> Result<Prepared, StoreError> {
+        if self.snapshot.check(&self.context.shared.log, Accept::AnyCatalog).is_err() {
             return Ok(Prepared::Ended(AttemptResult::Lost));
         }
         // A database that does not answer is told as `storage-unavailable`, not as a time limit of
@@ -209,7 +198,7 @@ impl Group {
             return Ok(Prepared::Ended(self.blame(BundleError::TooLarge)));
         };
         let began = Instant::now();
-        let mut run = self.execute(found, left_out, handlers).await?;
+        let mut run = self.execute(found, left_out).await?;
         self.note_left_out(&run);
         if !run.has_events() && self.ahead.is_none() && self.tell_unrecorded(&mut run).await? {
             return Ok(Prepared::Ended(AttemptResult::Done));
@@ -220,7 +209,9 @@ impl Group {
             Err(tried) => return Ok(Prepared::Ended(tried)),
         };
         let (heads, are_own) = match &turns {
-            Some(turns) => turns.heads(&self.context.shared.log, self.catalog.fence).await?,
+            Some(turns) => {
+                turns.heads(&self.context.shared.log, self.snapshot.catalog.fence).await?
+            }
             None => (self.heads().await?, false),
         };
         // The group before it had the turn at the entities that both touch, so it is decided by
@@ -233,13 +224,13 @@ impl Group {
         if !is_quick {
             return Ok(Prepared::Ended(AttemptResult::Lost));
         }
-        let BundleRun { left_out, handlers, .. } = run;
+        let BundleRun { left_out, .. } = run;
         let too_slow = if self.is_alone() { AttemptResult::Lost } else { AttemptResult::TooMany };
         let mut run = {
             let mut again = std::pin::pin!(async {
                 // Where they have grown to more than can be read, the next try tells.
                 let found = self.read(is_still).await?.ok_or(StoreError::TooLarge)?;
-                self.execute(found, left_out, handlers).await
+                self.execute(found, left_out).await
             });
             let Ok(run) = timeout(HELD_RUN_MAX, &mut again).await else {
                 // Handlers that run are left to end: their process would have to be replaced.
@@ -304,19 +295,10 @@ impl Group {
         &self,
         found: Vec<LoadedEntity>,
         left_out: BTreeMap<usize, LeftOut>,
-        handlers: HandlersByType,
     ) -> Result<BundleRun, StoreError> {
         let _step = self.step(Phase::Handlers);
-        BundleRun::new(
-            &self.plan,
-            &self.bundles,
-            found,
-            left_out,
-            &self.context.shared,
-            handlers,
-            &self.catalog,
-        )
-        .await
+        let Group { plan, bundles, context, snapshot, .. } = self;
+        BundleRun::new(plan, bundles, found, left_out, &context.shared, snapshot).await
     }
 
     /// The active handlers for all types. Bundles with a type that is not there have their
@@ -357,14 +339,12 @@ impl Group {
         let _step = self.step(Phase::Load);
         let shared = &self.context.shared;
         let known = |Address { partition, id, .. }: &Address| {
-            let ahead = self
-                .ahead
-                .as_ref()
-                .and_then(|ahead| ahead.state(partition, id, self.read_start, &self.catalog));
-            ahead.or_else(|| shared.remembered(partition, id, self.read_start, &self.catalog))
+            let ahead =
+                self.ahead.as_ref().and_then(|ahead| ahead.state(partition, id, &self.snapshot));
+            ahead.or_else(|| shared.cached(partition, id, &self.snapshot))
         };
         self.plan
-            .read(&shared.log, &self.catalog, |place| {
+            .read(&shared.log, &self.snapshot.catalog, |place| {
                 if may_remember && !place.is_condition { known(place) } else { None }
             })
             .await
@@ -387,7 +367,7 @@ impl Group {
         run.entities.iter().zip(&self.plan.entities).any(|(touched, place)| {
             let cached = caches
                 .state(&place.partition, &place.id)
-                .filter(|cached| cached.beginning == self.read_start.beginning);
+                .filter(|cached| cached.beginning == self.snapshot.read_start.beginning);
             cached.is_some_and(|cached| cached.version > touched.before.version)
         })
     }
@@ -417,7 +397,7 @@ impl Group {
         };
         if run.unrecorded.values().any(is_of_code) {
             self.context.shared.log.refresh_catalog().await?;
-            if self.context.shared.log.catalog().fence != self.catalog.fence {
+            if self.snapshot.check(&self.context.shared.log, Accept::SameFence).is_err() {
                 return Ok(false);
             }
         }
@@ -438,7 +418,7 @@ impl Group {
         // An earlier try may have come in between; and what was read is told, so it has to be
         // durable.
         let recorded = self.look_up(|bundle| run.unrecorded.contains_key(&bundle)).await?;
-        if !self.context.shared.log.is_durable_since(self.read_start).await? {
+        if !self.context.shared.log.is_durable_since(self.snapshot.read_start).await? {
             return Ok(false);
         }
         let confirmed = recorded.into_iter().filter(|(bundle, recorded)| {

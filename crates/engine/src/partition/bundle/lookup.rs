@@ -47,7 +47,7 @@ impl Group {
             if shared
                 .caches
                 .answer(
-                    self.read_start.beginning,
+                    self.snapshot.read_start.beginning,
                     partition,
                     &command.entity_id,
                     &command.command_id,
@@ -55,13 +55,15 @@ impl Group {
                 .is_some()
             {
                 looks_first[*bundle] = true;
-            } else if self.catalog.end(partition) > 0 {
+            } else if self.snapshot.catalog.end(partition) > 0 {
                 in_files.entry(partition).or_default().push(number);
             }
         }
         for (partition, numbers) in in_files {
             let commands: Vec<_> = numbers.iter().map(|number| self.key(*number)).collect();
-            for found in shared.log.maybe_archived(&self.catalog, partition, &commands).await? {
+            for found in
+                shared.log.maybe_archived(&self.snapshot.catalog, partition, &commands).await?
+            {
                 looks_first[self.plan.commands[numbers[found]].bundle] = true;
             }
         }
@@ -226,7 +228,7 @@ impl Group {
                 let answers = self.with_conditions(bundle, recorded);
                 self.bundles[bundle].replay(
                     &self.context.shared,
-                    self.read_start.beginning,
+                    self.snapshot.read_start.beginning,
                     &events,
                     answers,
                 )
@@ -239,7 +241,12 @@ impl Group {
                 };
                 match commands.clone().position(is_erased) {
                     Some(_)
-                        if !self.context.shared.log.is_durable_since(self.read_start).await? =>
+                        if !self
+                            .context
+                            .shared
+                            .log
+                            .is_durable_since(self.snapshot.read_start)
+                            .await? =>
                     {
                         return Ok(false);
                     }

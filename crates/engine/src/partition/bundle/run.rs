@@ -15,17 +15,16 @@ use crate::partition::command::{BundleError, BundleResult, Bundled, Command, Ref
 use crate::partition::handlers::ActiveHandlers;
 use crate::partition::run::{task, weight};
 use crate::partition::shared::Shared;
+use crate::partition::snapshot::{HandlersByType, Snapshot};
 use crate::partition::state_encoder::{EntityChange, StateEncoder};
 use quokka_core::unique::Claims;
 use quokka_core::{
-    AfterRefusal, BundlePart, EntityType, Event, EventOutcome, Failure, Guards, Head, Json,
-    LoadedEntity, Needs, Outcome, Partition, Replay, State, Task, Work,
+    AfterRefusal, BundlePart, Event, EventOutcome, Failure, Guards, Head, Json, LoadedEntity,
+    Needs, Outcome, Partition, Replay, State, Task, Work,
 };
 use quokka_handler::Ran;
-use quokka_storage::log::Catalog;
 use quokka_storage::store::StoreError;
 use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
 use tokio::time::Instant;
 
 /// About how many calls a long bundle makes at most: each of them may have to wait for a free
@@ -33,9 +32,6 @@ use tokio::time::Instant;
 const CALLS_MAX: usize = 32;
 /// How often the handlers run until no bundle has to be left out any more.
 const RUNS_MAX: usize = 3;
-
-/// The active handlers for each type: one run sees one version of each.
-pub(super) type HandlersByType = BTreeMap<EntityType, Arc<ActiveHandlers>>;
 
 /// What the handlers made of bundles.
 pub(super) struct BundleRun {
@@ -51,7 +47,6 @@ pub(super) struct BundleRun {
     pub unrecorded: BTreeMap<usize, BundleResult>,
     /// Bundles that are no part of it. Those that have to run alone are told apart.
     pub left_out: BTreeMap<usize, LeftOut>,
-    pub handlers: HandlersByType,
 }
 
 /// What becomes of a bundle that is left out.
@@ -73,8 +68,7 @@ impl BundleRun {
         found: Vec<LoadedEntity>,
         left_out: BTreeMap<usize, LeftOut>,
         shared: &Shared,
-        handlers: HandlersByType,
-        catalog: &Catalog,
+        snapshot: &Snapshot<HandlersByType>,
     ) -> Result<BundleRun, StoreError> {
         let entities = found
             .into_iter()
@@ -87,12 +81,11 @@ impl BundleRun {
             claims: Vec::new(),
             unrecorded: BTreeMap::new(),
             left_out,
-            handlers,
         };
         for _ in 0..RUNS_MAX {
             let count = run.left_out.len();
-            run.run_once(plan, bundles, shared).await?;
-            run.claim(plan, shared, catalog).await?;
+            run.run_once(plan, bundles, shared, &snapshot.handlers).await?;
+            run.claim(plan, shared, snapshot).await?;
             if run.left_out.len() == count {
                 run.answer_readers(plan, bundles);
                 run.drop_refused(plan)?;
@@ -134,6 +127,7 @@ impl BundleRun {
         plan: &Plan,
         bundles: &[Bundle],
         shared: &Shared,
+        handlers: &HandlersByType,
     ) -> Result<(), StoreError> {
         self.begin(plan);
         let mut bytes_left = shared.store.append_bytes_max();
@@ -141,7 +135,7 @@ impl BundleRun {
         let fewest = plan.commands.len() / CALLS_MAX;
         for step in &plan.steps {
             let entity_type = &plan.entities[plan.commands[step[0]].entity].partition.entity_type;
-            let Some(handlers) = self.handlers.get(entity_type).cloned() else {
+            let Some(handlers) = handlers.get(entity_type) else {
                 step.iter().for_each(|number| {
                     self.refuse(plan, *number, Some(Refusal::UnknownEntityType))
                 });
@@ -161,7 +155,7 @@ impl BundleRun {
                 if !call.is_empty() {
                     let began = Instant::now();
                     bytes_left =
-                        self.call(plan, bundles, &call, &handlers, shared, bytes_left).await?;
+                        self.call(plan, bundles, &call, handlers, shared, bytes_left).await?;
                     handlers.note_call(call.len(), began.elapsed());
                 }
             }
@@ -174,13 +168,10 @@ impl BundleRun {
         &mut self,
         plan: &Plan,
         shared: &Shared,
-        catalog: &Catalog,
+        Snapshot { catalog, handlers, .. }: &Snapshot<HandlersByType>,
     ) -> Result<(), StoreError> {
-        let indexes: Vec<_> = self
-            .handlers
-            .keys()
-            .filter_map(|name| catalog.rules.get(name)?.index.clone())
-            .collect();
+        let indexes: Vec<_> =
+            handlers.keys().filter_map(|name| catalog.rules.get(name)?.index.clone()).collect();
         if indexes.is_empty() {
             return Ok(());
         }
@@ -341,12 +332,13 @@ impl BundleRun {
     }
 
     /// The events of the bundles that can happen: each partition's right after its head, the
-    /// partitions in their order. `fence` is that of the catalog from before the first read.
+    /// partitions in their order.
     pub fn events(
         &mut self,
         plan: &Plan,
         bundles: &[Bundle],
-        (fence, heads): (u64, Vec<Option<Head>>),
+        snapshot: &Snapshot<HandlersByType>,
+        heads: Vec<Option<Head>>,
     ) -> Vec<(Partition, Vec<Event>)> {
         let mut appends: BTreeMap<&Partition, (Option<Head>, Vec<Event>)> = plan
             .partitions
@@ -373,7 +365,7 @@ impl BundleRun {
             let (Bundled { entity_type, command, .. }, partition) =
                 (&commands[*index], &plan.entities[*entity].partition);
             let (Some((head, events)), Some(handlers)) =
-                (appends.get_mut(partition), self.handlers.get(entity_type))
+                (appends.get_mut(partition), snapshot.handlers.get(entity_type))
             else {
                 continue;
             };
@@ -394,7 +386,7 @@ impl BundleRun {
             };
             let needs = Needs {
                 event_before: head.clone().filter(|_| events.is_empty()),
-                archive: fence,
+                archive: snapshot.catalog.fence,
                 ..event.needs
             };
             let bundle =

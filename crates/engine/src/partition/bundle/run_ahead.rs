@@ -2,9 +2,9 @@
 //! already, but is sent only after that append. If the append fails, the next group runs again.
 
 use crate::partition::cache::{CachedState, Caches};
+use crate::partition::snapshot::Snapshot;
 use arc_swap::ArcSwapOption;
 use quokka_core::{EntityId, LoadedEntity, Partition};
-use quokka_storage::log::{Catalog, ReadStart};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,18 +24,14 @@ impl Ahead {
         self.states.contains_key(&(partition.clone(), id.clone()))
     }
 
-    /// As [`crate::partition::shared::Shared::remembered`].
-    pub fn state(
+    /// The entity, if the group writes it and a run with this snapshot can build on it.
+    pub fn state<H>(
         &self,
         partition: &Partition,
         id: &EntityId,
-        read_start: ReadStart,
-        catalog: &Catalog,
+        snapshot: &Snapshot<H>,
     ) -> Option<LoadedEntity> {
-        self.states
-            .get(&(partition.clone(), id.clone()))
-            .cloned()?
-            .loaded(partition, id, read_start, catalog)
+        self.states.get(&(partition.clone(), id.clone())).cloned()?.loaded(partition, id, snapshot)
     }
 
     /// Notes the commit, for those who come next. Whoever has built on it sees that before it gets
