@@ -1,17 +1,12 @@
-//! Committing a batch: one append, tried until it is known whether it happened.
-//!
-//! Where the connection is lost or no answer comes in time, nobody knows whether the rows are
-//! there. Then the same rows are appended again until that succeeds or a key is taken, which
-//! decides it. They name the rows that they build on, so they are as right after a crash of the
-//! database as before it. Where the database refuses them by then, the outcome stays unknown, and
-//! the callers are told so.
+//! Commits a batch: appends its events (see `append`), and retries for a limited time if the
+//! database is unavailable or aborts the statement.
 
+use super::append::Append;
 use super::command::CommandError;
-use super::shared::{Backoff, PartitionContext};
+use super::shared::PartitionContext;
 use super::trace::Appended;
 use quokka_core::Event;
-use quokka_platform::metrics::Conflict;
-use quokka_storage::store::AppendError;
+use quokka_storage::store::{AppendError, StoreError};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -55,93 +50,66 @@ impl PartitionContext {
     /// that certainly did not happen is given up where another try would end after `deadline`, so
     /// that callers are told while they still wait.
     pub(super) async fn commit(&self, events: &[Event], deadline: Instant) -> Commit {
-        let outcome = self.append_until_decided(events, deadline).await;
+        let outcome = self.append_with_retries(events, deadline).await;
         if matches!(outcome, Commit::Taken { .. } | Commit::GaveUp(CommandError::OutcomeUnknown)) {
             self.shared.alarms.expect_tasks(&self.partition, events);
         }
         outcome
     }
 
-    async fn append_until_decided(&self, events: &[Event], deadline: Instant) -> Commit {
-        let started = Instant::now();
-        let mut warned_at: Option<Instant> = None;
-        let _under_way = self.shared.under_way.begin();
+    async fn append_with_retries(&self, events: &[Event], deadline: Instant) -> Commit {
+        let mut append = Append::begin(&self.shared);
         let mut budget = self.retry_budget();
-        let mut backoff = Backoff::new();
-        let mut interruptions = 0;
-        let mut was_unknown = false;
-        loop {
-            let sent = Instant::now();
-            let error = match self.shared.store.append(&self.partition, events).await {
-                Ok(()) => {
+        let (mut interruptions, mut warned_at) = (0, None::<Instant>);
+        let send = || self.shared.store.append(&self.partition, events);
+        let mut on_unknown = |reason: &str| {
+            if warned_at.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
+                warned_at = Some(Instant::now());
+                tracing::warn!(
+                    partition = %self.partition,
+                    events = events.len(),
+                    reason,
+                    "outcome of an append unknown; appending again until it is decided"
+                );
+            }
+            self.waits_for_storage.set(true);
+        };
+        let error = loop {
+            let error = match append.append_until_known(send, &mut on_unknown).await {
+                Ok(took) => {
                     self.shared.metrics.rows.record(events.len() as f64);
-                    let took = started.elapsed();
-                    self.shared.metrics.commit_seconds.record(took);
                     return Commit::Done(took);
                 }
                 Err(error) => error,
             };
+            let is_late = Instant::now() + append.sent.elapsed() >= deadline;
             match error {
-                AppendError::PositionTaken | AppendError::Outdated => {
-                    self.shared.metrics.conflict(Conflict::Position);
-                    return Commit::Taken { was_unknown };
+                AppendError::PositionTaken | AppendError::KeyTaken | AppendError::Outdated => {
+                    return Commit::Taken { was_unknown: append.was_unknown };
                 }
-                AppendError::KeyTaken => {
-                    self.shared.metrics.conflict(Conflict::Key);
-                    return Commit::Taken { was_unknown };
-                }
-                AppendError::Unknown(reason) => {
-                    if warned_at.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
-                        warned_at = Some(Instant::now());
-                        tracing::warn!(partition = %self.partition, events = events.len(), reason, "outcome of an append unknown; appending again until it is decided");
-                    }
-                    was_unknown = true;
-                    self.waits_for_storage.set(true);
-                    self.shared.metrics.conflict(Conflict::Unknown);
-                    backoff.wait().await;
-                }
-                // Once a try may have been committed, only a definite answer to the same append
-                // settles whether it was.
-                AppendError::Interrupted(_) | AppendError::Unavailable(_) if was_unknown => {
-                    backoff.wait().await
-                }
-                // That answer cannot be had where the same append is now refused, so the outcome
-                // stays unknown.
-                AppendError::TooLarge | AppendError::Refused(_) if was_unknown => {
-                    return Commit::GaveUp(CommandError::OutcomeUnknown);
-                }
-                AppendError::Interrupted(reason) => {
-                    self.shared.metrics.conflict(Conflict::Interrupted);
+                AppendError::Unknown(_) => break CommandError::OutcomeUnknown,
+                AppendError::Interrupted(_) if !is_late && interruptions < INTERRUPTIONS_MAX => {
                     interruptions += 1;
-                    if interruptions > INTERRUPTIONS_MAX
-                        || Instant::now() + sent.elapsed() >= deadline
-                    {
-                        return Commit::GaveUp(CommandError::Unavailable(reason));
-                    }
-                    backoff.wait().await;
+                    append.backoff.wait().await;
                 }
-                AppendError::Unavailable(reason) if Instant::now() + sent.elapsed() >= deadline => {
-                    return Commit::GaveUp(CommandError::Unavailable(reason));
-                }
-                AppendError::Unavailable(reason) => {
-                    if let Err(error) =
-                        budget.wait(quokka_storage::store::StoreError::Unavailable(reason)).await
-                    {
-                        return Commit::GaveUp(error);
+                AppendError::Unavailable(reason) if !is_late => {
+                    if let Err(error) = budget.wait(StoreError::Unavailable(reason)).await {
+                        break error;
                     }
+                }
+                AppendError::Interrupted(reason) | AppendError::Unavailable(reason) => {
+                    break CommandError::Unavailable(reason);
                 }
                 AppendError::TooLarge | AppendError::Refused(_) if events.len() > 1 => {
                     return Commit::TooMany;
                 }
                 AppendError::TooLarge => {
-                    return Commit::GaveUp(CommandError::Internal(
-                        "the event is larger than a statement may be".into(),
-                    ));
+                    let reason = "the event is larger than a statement may be";
+                    break CommandError::Internal(reason.into());
                 }
-                AppendError::Refused(reason) => {
-                    return Commit::GaveUp(CommandError::Internal(reason));
-                }
+                AppendError::Refused(reason) => break CommandError::Internal(reason),
             }
-        }
+        };
+        Commit::GaveUp(error)
     }
 }

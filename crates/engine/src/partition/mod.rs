@@ -15,6 +15,7 @@
 //! `bundle`.
 
 mod alarms;
+mod append;
 mod batch;
 mod bundle;
 mod cache;

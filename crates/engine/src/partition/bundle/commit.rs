@@ -1,13 +1,13 @@
-//! The commit of a group of bundles: one append, sent until it is known whether it happened.
+//! Commits a group of bundles: appends its events in one transaction, and answers its callers.
 
 use super::group::{AttemptResult, Group};
 use super::plan::Address;
 use super::request::Recorded;
 use super::run::BundleRun;
 use super::run_ahead::Ahead;
+use crate::partition::append::Append;
 use crate::partition::cache::CachedState;
 use crate::partition::command::{BundleError, CommandError};
-use crate::partition::shared::Backoff;
 use crate::partition::snapshot::Accept;
 use crate::partition::trace::{Appended, Phase};
 use crate::partition::turns::Turns;
@@ -32,7 +32,8 @@ const DEADLOCK_MAX: Duration = Duration::from_millis(500);
 type Appends = Vec<(Partition, Vec<Event>)>;
 
 impl Group {
-    /// Sends the events until it is known what became of them.
+    /// Appends the events of a run. If only the heads of the partitions have moved, it appends them
+    /// again at new event ids.
     pub(super) async fn append(
         &mut self,
         mut run: BundleRun,
@@ -46,10 +47,8 @@ impl Group {
             return Ok(self.blame(BundleError::TooLarge));
         }
         let has_guards = appends.iter().any(|(_, events)| Guards::of(events).is_some());
-        let mut backoff = Backoff::new();
-        let mut was_unknown = false;
-        let mut tries_left = APPENDS_MAX;
-        let _under_way = context.shared.under_way.begin();
+        let (mut tries_left, mut is_logged) = (APPENDS_MAX, false);
+        let mut append = Append::begin(&context.shared);
         let ahead = Arc::new(self.ahead_of(&run));
         let mut shown = self.next.take().map(|next| {
             let shown = context.latest_ahead.show(&ahead);
@@ -57,17 +56,23 @@ impl Group {
             shown
         });
         loop {
-            // The states of the run may be of a log that has gone back since, and the heads of what
-            // is there now.
-            if !was_unknown && self.snapshot.check(&context.shared.log, Accept::AnyCatalog).is_err()
-            {
+            // The heads may be from after a rollback, and the states of the run from before it.
+            if self.snapshot.check(&context.shared.log, Accept::AnyCatalog).is_err() {
                 return Ok(AttemptResult::Lost);
             }
             turns.iter_mut().for_each(Turns::forget_heads);
-            let sent = Instant::now();
-            let step = self.step(Phase::Commit);
-            let appended = context.shared.store.append_all(&appends).await;
-            step.end(Appended::of(&appended));
+            let on_unknown = |reason: &str| {
+                if !std::mem::replace(&mut is_logged, true) {
+                    tracing::warn!(
+                        reason,
+                        "outcome of bundles unknown; sending them again until it is decided"
+                    );
+                }
+                // Finding the outcome may take long, and correctness does not need the turns.
+                (turns, shown) = (None, None);
+            };
+            let appended = append.append_until_known(|| self.send(&appends), on_unknown).await;
+            self.bundles.iter_mut().for_each(|bundle| bundle.is_unknown |= append.was_unknown);
             let Err(error) = appended else {
                 self.publish(&appends);
                 if let Some(turns) = turns {
@@ -78,70 +83,71 @@ impl Group {
                 return self.answer(run, &appends).await;
             };
             if matches!(error, AppendError::PositionTaken | AppendError::KeyTaken) {
-                self.note_conflict(&appends);
+                self.note_conflict(&appends, append.was_unknown && !run.claims.is_empty());
             }
-            match error {
-                // Whether it was another writer or these very bundles, the next look tells.
-                AppendError::PositionTaken if !was_unknown && tries_left > 0 => {
-                    tries_left -= 1;
-                    let Some(heads) = self.moved_heads(&run).await? else {
-                        self.forget();
-                        return Ok(AttemptResult::Lost);
-                    };
-                    appends = run.events(&self.plan, &self.bundles, &self.snapshot, heads);
-                }
-                AppendError::Outdated => {
-                    context.shared.log.refresh_catalog().await?;
-                    return Ok(AttemptResult::Lost);
-                }
-                AppendError::PositionTaken | AppendError::KeyTaken => {
-                    if was_unknown && !run.claims.is_empty() {
-                        self.bundles.iter_mut().for_each(|bundle| bundle.may_still_land = true);
-                    }
-                    if matches!(error, AppendError::KeyTaken) {
-                        context.queue.note_taken();
-                    }
-                    self.forget();
-                    return Ok(AttemptResult::Lost);
-                }
-                AppendError::Unknown(reason) => {
-                    if !was_unknown {
-                        tracing::warn!(
-                            reason,
-                            "outcome of bundles unknown; sending them again until it is decided"
-                        );
-                    }
-                    was_unknown = true;
-                    self.bundles.iter_mut().for_each(|bundle| bundle.is_unknown = true);
-                    // The outcome may take long to find out, and correctness does not need the
-                    // turns.
-                    (turns, shown) = (None, None);
-                    backoff.wait().await;
-                }
-                AppendError::Interrupted(_) | AppendError::Unavailable(_) if was_unknown => {
-                    backoff.wait().await
-                }
-                // Guards lock in no common order, so they may deadlock, which is over at once.
-                AppendError::Interrupted(_) if has_guards && sent.elapsed() < DEADLOCK_MAX => {
-                    return Ok(AttemptResult::Lost);
-                }
-                AppendError::Interrupted(_) => {
-                    drop(turns);
-                    self.wait_for_lock(sent).await;
-                    return Ok(AttemptResult::HeldUp);
-                }
-                AppendError::Unavailable(reason) => return Err(StoreError::Unavailable(reason)),
-                AppendError::TooLarge => return Ok(self.blame(BundleError::TooLarge)),
-                AppendError::Refused(reason) => {
-                    return Ok(self.blame(BundleError::Whole(CommandError::Internal(reason))));
-                }
+            if matches!(error, AppendError::PositionTaken)
+                && !append.was_unknown
+                && tries_left > 0
+                && let Some(heads) = self.moved_heads(&run).await?
+            {
+                tries_left -= 1;
+                appends = run.events(&self.plan, &self.bundles, &self.snapshot, heads);
+                continue;
             }
+            return self.after_failure(error, append.sent, has_guards, turns).await;
         }
     }
 
+    async fn send(&self, appends: &Appends) -> Result<(), AppendError> {
+        let step = self.step(Phase::Commit);
+        let appended = self.context.shared.store.append_all(appends).await;
+        step.end(Appended::of(&appended));
+        appended
+    }
+
+    /// Ends an attempt whose append, last sent at `sent`, is not known to have committed.
+    async fn after_failure(
+        &mut self,
+        error: AppendError,
+        sent: Instant,
+        has_guards: bool,
+        turns: Option<Turns>,
+    ) -> Result<AttemptResult, StoreError> {
+        Ok(match error {
+            // The next attempt finds out whether the conflict was with these very bundles.
+            AppendError::PositionTaken | AppendError::KeyTaken => {
+                if matches!(error, AppendError::KeyTaken) {
+                    self.context.queue.note_taken();
+                }
+                self.forget();
+                AttemptResult::Lost
+            }
+            AppendError::Outdated => {
+                self.context.shared.log.refresh_catalog().await?;
+                AttemptResult::Lost
+            }
+            // Guards lock in no common order, so they may deadlock, which is over at once.
+            AppendError::Interrupted(_) if has_guards && sent.elapsed() < DEADLOCK_MAX => {
+                AttemptResult::Lost
+            }
+            AppendError::Interrupted(_) => {
+                drop(turns);
+                self.wait_for_lock(sent).await;
+                AttemptResult::HeldUp
+            }
+            AppendError::Unavailable(reason) => return Err(StoreError::Unavailable(reason)),
+            AppendError::Unknown(_) => self.blame(BundleError::Whole(CommandError::OutcomeUnknown)),
+            AppendError::TooLarge => self.blame(BundleError::TooLarge),
+            AppendError::Refused(reason) => {
+                self.blame(BundleError::Whole(CommandError::Internal(reason)))
+            }
+        })
+    }
+
     /// The key may have been taken by an earlier attempt of this append, or by a proxy that sent it
-    /// twice.
-    fn note_conflict(&mut self, appends: &Appends) {
+    /// twice. If a unique value took it, which can be released, that attempt `may_still_land`.
+    fn note_conflict(&mut self, appends: &Appends, may_still_land: bool) {
+        self.bundles.iter_mut().for_each(|bundle| bundle.may_still_land |= may_still_land);
         for (partition, events) in appends {
             self.context.shared.alarms.expect_tasks(partition, events);
         }

@@ -6,6 +6,7 @@ use crate::partition::{
     BundleError, BundleResult, Bundled, Command, CommandError, Partitions, Refusal, WhenFull,
 };
 use async_trait::async_trait;
+use metrics_exporter_prometheus::PrometheusBuilder;
 use quokka_core::batch::{Call, Decision, Execute};
 use quokka_core::{
     BundleId, BundlePart, CommandId, CommandName, Creates, EntityId, Failure, HandlerVersion, Json,
@@ -399,6 +400,34 @@ async fn a_bundle_that_only_met_other_entities_is_not_run_again() {
             (expected, rivals + 2),
             "{rivals} rivals"
         );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn bundles_record_their_commits_and_conflicts() {
+    let metrics_after_bundle = async |store: Arc<MemoryStore>| {
+        let recorder = PrometheusBuilder::new().build_recorder();
+        let node = metrics::with_local_recorder(&recorder, || node(&store));
+        let _ = run(&node, &[("a", "1", "add 1"), ("b", "1", "add 2")]).await;
+        recorder.handle().render()
+    };
+    let value = |metrics: &str, name: &str| -> u32 {
+        metrics.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok()).unwrap()
+    };
+
+    let store = MemoryStore::simulated(12, 1, NO_FAULTS);
+    store.rivals.store(2, Ordering::Relaxed);
+    let metrics = metrics_after_bundle(store).await;
+    assert_eq!(value(&metrics, "quokka_commit_seconds_count"), 1);
+    assert_eq!(value(&metrics, r#"quokka_conflicts_total{reason="position"}"#), 2);
+
+    for (faults, reason) in [
+        (Faults { lost_before: 1000, ..NO_FAULTS }, "unknown"),
+        (Faults { interrupted: 1000, ..NO_FAULTS }, "interrupted"),
+    ] {
+        let metrics = metrics_after_bundle(MemoryStore::simulated(12, 1, faults)).await;
+        assert_eq!(value(&metrics, "quokka_commit_seconds_count"), 0);
+        assert!(value(&metrics, &format!("quokka_conflicts_total{{reason={reason:?}}}")) > 0);
     }
 }
 

@@ -1,0 +1,88 @@
+//! Sends an append until its outcome is known. Batches and groups of bundles both commit this way.
+//!
+//! If the connection is lost or the database does not respond in time, the rows may or may not be
+//! there, and may still arrive. A lookup cannot settle that. So the same rows are sent again until
+//! that succeeds or a key conflicts. They name the rows that they build on, so sending them again
+//! is safe even after a crash of the database.
+
+use super::shared::{Backoff, Shared};
+use super::under_way;
+use quokka_platform::metrics::{BatchMetrics, Conflict};
+use quokka_storage::store::AppendError;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The attempts of one commit. It counts as in flight until this is dropped.
+pub(super) struct Append<'s> {
+    metrics: &'s BatchMetrics,
+    started: Instant,
+    /// When the latest attempt was sent.
+    pub sent: Instant,
+    /// Whether an attempt had an unknown outcome. If so, a conflict may be with that attempt.
+    pub was_unknown: bool,
+    pub backoff: Backoff,
+    _under_way: under_way::Append<'s>,
+}
+
+impl Append<'_> {
+    pub fn begin(shared: &Shared) -> Append<'_> {
+        let started = Instant::now();
+        Append {
+            metrics: &shared.metrics,
+            started,
+            sent: started,
+            was_unknown: false,
+            backoff: Backoff::new(),
+            _under_way: shared.under_way.begin(),
+        }
+    }
+
+    /// Calls `send`, which must send the same rows each time, until the outcome is known, however
+    /// long that takes. Calls `on_unknown` with the reason after each unknown outcome. Returns the
+    /// time since [`Append::begin`] once the rows are durable.
+    ///
+    /// After an unknown outcome, the error is either a conflict or [`AppendError::Unknown`]. The
+    /// latter means that the database now refuses the rows, so the outcome cannot be determined.
+    pub async fn append_until_known<F: Future<Output = Result<(), AppendError>>>(
+        &mut self,
+        send: impl Fn() -> F,
+        mut on_unknown: impl FnMut(&str),
+    ) -> Result<Duration, AppendError> {
+        loop {
+            self.sent = Instant::now();
+            let Err(error) = send().await else {
+                let took = self.started.elapsed();
+                self.metrics.commit_seconds.record(took);
+                return Ok(took);
+            };
+            match &error {
+                AppendError::Unknown(reason) => {
+                    self.was_unknown = true;
+                    self.metrics.conflict(Conflict::Unknown);
+                    on_unknown(reason);
+                }
+                // These say nothing about the earlier attempt.
+                AppendError::Interrupted(_) | AppendError::Unavailable(_) if self.was_unknown => {}
+                AppendError::TooLarge | AppendError::Refused(_) if self.was_unknown => {
+                    return Err(AppendError::Unknown(error.to_string()));
+                }
+                AppendError::PositionTaken | AppendError::Outdated => {
+                    self.metrics.conflict(Conflict::Position);
+                    return Err(error);
+                }
+                AppendError::KeyTaken => {
+                    self.metrics.conflict(Conflict::Key);
+                    return Err(error);
+                }
+                AppendError::Interrupted(_) => {
+                    self.metrics.conflict(Conflict::Interrupted);
+                    return Err(error);
+                }
+                AppendError::Unavailable(_) | AppendError::TooLarge | AppendError::Refused(_) => {
+                    return Err(error);
+                }
+            }
+            self.backoff.wait().await;
+        }
+    }
+}
