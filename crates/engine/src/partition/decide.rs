@@ -1,13 +1,9 @@
-//! Verdicts for the commands of a batch: after its commit, after a conflict, and where handlers
-//! failed.
+//! Gives the commands of a batch their verdicts: after its commit, after a conflict, and if they
+//! failed or only read.
 //!
 //! After a conflict, all command ids of the batch are looked up. Those that are recorded get the
-//! recorded answer. The others run again on the states as they are now; where these are still the
-//! same, their events are appended again at the new end of the partition.
-//!
-//! A failure leaves no event, nor does a command that only reads. Before a caller is told of one,
-//! the command id is looked up, since an earlier try may be recorded, and a state that came from
-//! memory is checked.
+//! recorded response. The others run again on the current states; if these have not changed, the
+//! same events are appended at the new end of the partition.
 
 use super::batch::{Batch, Verdict};
 use super::cache::CachedState;
@@ -15,10 +11,12 @@ use super::command::CommandError;
 use super::handlers::ActiveHandlers;
 use super::metrics;
 use super::queue::Envelope;
+use super::refusal::{Basis, ReadEntity};
 use super::run::{PendingChunk, Run};
 use super::shared::{PartitionContext, RECORDED_BYTES_MAX};
 use super::snapshot::{Accept, Snapshot, Stale};
 use super::state_encoder::EntityChange;
+use futures_util::FutureExt;
 use quokka_core::{Answer, EntityId, Event, LoadedEntity, Outcome, Replay, State, StoredEvent};
 use quokka_storage::log::ReadStart;
 use std::sync::Arc;
@@ -293,9 +291,8 @@ impl PartitionContext {
         batch.fail_rest(error);
     }
 
-    /// Before callers are told of failures, or of what was only read: an earlier try of the same
-    /// command id may have been recorded, and a cached state may be out of date. Both are checked
-    /// here, so that no failure is told that rests on them.
+    /// Gives verdicts to the commands that failed or only read, as far as these results can be
+    /// confirmed (see `refusal`). The others stay undecided.
     pub async fn confirm_unrecorded(
         &self,
         batch: &mut Batch,
@@ -308,70 +305,23 @@ impl PartitionContext {
             return Ok(());
         }
         self.make_sure().await?;
-        if run
-            .outcomes
-            .iter()
-            .any(|outcome| matches!(outcome, Outcome::Failed(failure) if failure.is_of_code()))
-        {
-            self.refresh_catalog().await?;
-        }
-        // A commit proves that its rules were current, and a failed command must not run again after
-        // later commands that were committed.
-        let is_committed = run.outcomes.iter().any(|outcome| outcome.event_outcome().is_some());
-        let accept = if is_committed { Accept::AnyCatalog } else { Accept::CompatibleRules };
-        if run.snapshot.check(&self.shared.log, accept).is_err() {
-            return Ok(());
-        }
         let known: Vec<usize> = failed
             .iter()
             .map(|at| run.indices[*at])
             .filter(|index| !batch.first_attempts[*index].command.is_fresh_id)
             .collect();
         self.answer_recorded(batch, &known, &[]).await?;
-        // A state is confirmed where an event of this batch was committed at the version after it.
-        let mut is_confirmed: Vec<bool> = run.bases.iter().map(|base| base.is_read).collect();
-        for (entity, outcome) in run.entities.iter().zip(&run.outcomes) {
-            is_confirmed[*entity] |= outcome.event_outcome().is_some();
-        }
-        let mut doubtful: Vec<usize> = failed
-            .iter()
-            .filter(|at| !batch.is_decided(run.indices[**at]))
-            .map(|at| run.entities[*at])
-            .collect();
-        doubtful.sort_unstable();
-        doubtful.dedup();
-        doubtful.retain(|entity| !is_confirmed[*entity]);
-        if !doubtful.is_empty() {
-            let ids: Vec<EntityId> =
-                doubtful.iter().map(|entity| run.bases[*entity].before.id.clone()).collect();
-            for (entity, place) in doubtful.into_iter().zip(self.read_places(&ids).await?) {
-                let base = &run.bases[entity].before;
-                is_confirmed[entity] = base.is_still(place);
-                if !is_confirmed[entity] {
-                    self.shared.caches.forget_state(&self.partition, &base.id);
-                }
+        let basis = self.basis(batch, &run, &failed);
+        let Some(changed) = self.read(|| self.shared.confirm_refusals(&basis).boxed()).await?
+        else {
+            for base in &run.bases {
+                self.shared.caches.forget_state(&self.partition, &base.before.id);
             }
-        }
-        // What a handler saw is told with its failure, so it has to survive a crash of the
-        // database.
-        if failed.iter().any(|at| run.bases[run.entities[*at]].before.seen.is_some()) {
-            let mut budget = self.retry_budget();
-            let is_durable = loop {
-                match self.shared.log.is_durable_since(run.snapshot.read_start).await {
-                    Ok(is_durable) => break is_durable,
-                    Err(error) => budget.wait(error).await?,
-                }
-            };
-            if !is_durable {
-                run.bases.iter().for_each(|base| {
-                    self.shared.caches.forget_state(&self.partition, &base.before.id)
-                });
-                return Ok(());
-            }
-        }
+            return Ok(());
+        };
         for (at, outcome) in run.outcomes.into_iter().enumerate() {
             let index = run.indices[at];
-            if batch.is_decided(index) || !is_confirmed[run.entities[at]] {
+            if batch.is_decided(index) || changed.contains(&run.entities[at]) {
                 continue;
             }
             let verdict = match outcome {
@@ -388,5 +338,40 @@ impl PartitionContext {
             batch.decide(index, verdict);
         }
         Ok(())
+    }
+
+    /// What the outcomes at the positions `failed` of a run rest on.
+    fn basis<'r>(
+        &'r self,
+        batch: &Batch,
+        run: &'r Run,
+        failed: &[usize],
+    ) -> Basis<'r, Arc<ActiveHandlers>> {
+        let mut is_doubtful = vec![false; run.bases.len()];
+        for at in failed.iter().filter(|at| !batch.is_decided(run.indices[**at])) {
+            is_doubtful[run.entities[*at]] = !run.bases[run.entities[*at]].is_read;
+        }
+        let mut accept = Accept::CompatibleRules;
+        for (entity, outcome) in run.entities.iter().zip(&run.outcomes) {
+            // A commit confirms the state that it built on, and the rules. A failed command must
+            // not run again after later commands that were committed.
+            if outcome.event_outcome().is_some() {
+                (is_doubtful[*entity], accept) = (false, Accept::AnyCatalog);
+            }
+        }
+        let entities = (0..run.bases.len()).filter(|number| is_doubtful[*number]).map(|number| {
+            ReadEntity { number, partition: &self.partition, before: &run.bases[number].before }
+        });
+        let is_of_code =
+            |outcome: &Outcome| matches!(outcome, Outcome::Failed(why) if why.is_of_code());
+        Basis {
+            snapshot: &run.snapshot,
+            accept,
+            is_of_code: run.outcomes.iter().any(is_of_code),
+            entities: entities.collect(),
+            needs_barrier: failed
+                .iter()
+                .any(|at| run.bases[run.entities[*at]].before.seen.is_some()),
+        }
     }
 }

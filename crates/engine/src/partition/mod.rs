@@ -33,6 +33,7 @@ mod partitions;
 mod prepared;
 mod quarantine;
 mod queue;
+mod refusal;
 mod registry;
 mod run;
 mod shared;

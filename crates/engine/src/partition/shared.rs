@@ -10,7 +10,7 @@ use super::under_way::UnderWay;
 use arc_swap::ArcSwapOption;
 use futures_util::future::{BoxFuture, FutureExt};
 use quokka_core::unique::{Holders, UniqueIndex, ValueHash};
-use quokka_core::{CommandId, EntityId, Head, LoadedEntity, Partition, Place, StoredEvent};
+use quokka_core::{CommandId, EntityId, Head, LoadedEntity, Partition, StoredEvent};
 use quokka_platform::metrics::BatchMetrics;
 use quokka_storage::log::{Catalog, Log, Newest};
 use quokka_storage::store::{EventStore, StoreError};
@@ -157,12 +157,6 @@ impl PartitionContext {
             found => found.map(Some),
         };
         self.read(|| read().boxed()).await
-    }
-
-    /// Where the newest events of entities stand. They were only seen.
-    pub async fn read_places(&self, ids: &[EntityId]) -> Result<Vec<Option<Place>>, CommandError> {
-        self.read(|| self.shared.log.newest_places_seen(&self.partition.entity_type, ids).boxed())
-            .await
     }
 
     /// The newest event of the partition. It was only seen.

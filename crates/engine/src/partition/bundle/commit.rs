@@ -163,7 +163,7 @@ impl Group {
     /// holds.
     async fn moved_heads(&self, run: &BundleRun) -> Result<Option<Vec<Option<Head>>>, StoreError> {
         let (recorded, is_still, heads) =
-            try_join3(self.look_up(|_| true), self.is_still(run, |_| true), self.heads()).await?;
+            try_join3(self.look_up(|_| true), self.is_still(run), self.heads()).await?;
         let are_new = recorded.iter().all(|(bundle, recorded)| {
             self.bundles[*bundle].is_told() || matches!(recorded, Recorded::Nothing)
         });

@@ -17,6 +17,7 @@ use super::request::{Bundle, Recorded};
 use super::run::{BundleRun, LeftOut};
 use super::run_ahead::Ahead;
 use crate::partition::command::{BundleError, BundleResult, Bundled, CommandError, Refusal};
+use crate::partition::refusal::{Basis, ReadEntity, changed};
 use crate::partition::snapshot::{Accept, HandlersByType, Snapshot};
 use crate::partition::trace::{Phase, Step};
 use crate::partition::turns::Turns;
@@ -217,7 +218,7 @@ impl Group {
         // The group before it had the turn at the entities that both touch, so it is decided by
         // now, unless nobody knows what became of it.
         let stands = self.ahead.take().is_none_or(|ahead| ahead.is_committed());
-        let is_still = stands && (are_own || self.is_still(&run, |_| true).await?);
+        let is_still = stands && (are_own || self.is_still(&run).await?);
         if run.has_events() && is_still && !self.has_moved(&run) {
             return Ok(Prepared::Ready { run: Box::new(run), heads, turns });
         }
@@ -352,13 +353,21 @@ impl Group {
 
     /// Whether the entities are still as the run found them, so that there was a moment at which
     /// all of them were so together.
-    pub(super) async fn is_still(
-        &self,
-        run: &BundleRun,
+    pub(super) async fn is_still(&self, run: &BundleRun) -> Result<bool, StoreError> {
+        Ok(changed(&self.context.shared.log, &self.entities_read(run, |_| true)).await?.is_empty())
+    }
+
+    fn entities_read<'r>(
+        &'r self,
+        run: &'r BundleRun,
         wanted: impl Fn(usize) -> bool,
-    ) -> Result<bool, StoreError> {
-        let places = self.plan.places(&self.context.shared.log, wanted).await?;
-        Ok(places.into_iter().all(|(entity, place)| run.entities[entity].before.is_still(place)))
+    ) -> Vec<ReadEntity<'r>> {
+        let entity = |number: usize| ReadEntity {
+            number,
+            partition: &self.plan.entities[number].partition,
+            before: &run.entities[number].before,
+        };
+        (0..run.entities.len()).filter(|number| wanted(*number)).map(entity).collect()
     }
 
     /// Whether this node has committed a newer version of an entity since the run found it.
@@ -380,8 +389,8 @@ impl Group {
             .for_each(|place| self.context.shared.caches.forget_state(&place.partition, &place.id));
     }
 
-    /// Tells the refusals of a run, and what was only read, where they rest on one moment; whether
-    /// all do.
+    /// Answers the bundles that were refused or only read, as far as these results can be confirmed
+    /// (see `refusal`). Returns whether all could.
     pub(super) async fn tell_unrecorded(
         &mut self,
         run: &mut BundleRun,
@@ -395,41 +404,29 @@ impl Group {
             }
             _ => false,
         };
-        if run.unrecorded.values().any(is_of_code) {
-            self.context.shared.log.refresh_catalog().await?;
-            if self.snapshot.check(&self.context.shared.log, Accept::SameFence).is_err() {
-                return Ok(false);
-            }
-        }
-        let saw = |bundle: usize, entity: usize| {
-            self.plan.of_bundle(bundle).any(|number| self.plan.commands[number].entity == entity)
-        };
-        let mut is_seen = vec![false; run.entities.len()];
-        for number in run.unrecorded.keys().flat_map(|bundle| self.plan.of_bundle(*bundle)) {
-            let entity = self.plan.commands[number].entity;
-            is_seen[entity] = !run.is_written(entity);
-        }
-        let places = self.plan.places(&self.context.shared.log, |entity| is_seen[entity]).await?;
-        let moved: Vec<usize> = places
-            .into_iter()
-            .filter(|(entity, place)| !run.entities[*entity].before.is_still(*place))
-            .map(|(entity, _)| entity)
-            .collect();
-        // An earlier try may have come in between; and what was read is told, so it has to be
-        // durable.
+        let is_of_code = run.unrecorded.values().any(is_of_code);
         let recorded = self.look_up(|bundle| run.unrecorded.contains_key(&bundle)).await?;
-        if !self.context.shared.log.is_durable_since(self.snapshot.read_start).await? {
-            return Ok(false);
+        let entities_of =
+            |bundle| self.plan.of_bundle(bundle).map(|at| self.plan.commands[at].entity);
+        let mut is_doubtful = vec![false; run.entities.len()];
+        for entity in run.unrecorded.keys().flat_map(|bundle| entities_of(*bundle)) {
+            is_doubtful[entity] = !run.is_written(entity);
         }
+        let basis = Basis {
+            snapshot: &self.snapshot,
+            accept: if is_of_code { Accept::SameFence } else { Accept::AnyCatalog },
+            is_of_code,
+            entities: self.entities_read(run, |entity| is_doubtful[entity]),
+            needs_barrier: true,
+        };
+        let Some(changed) = self.context.shared.confirm_refusals(&basis).await? else {
+            return Ok(false);
+        };
         let confirmed = recorded.into_iter().filter(|(bundle, recorded)| {
             matches!(recorded, Recorded::Nothing)
-                && !moved.iter().any(|entity| saw(*bundle, *entity))
+                && !entities_of(*bundle).any(|entity| changed.contains(&entity))
         });
         let confirmed: Vec<usize> = confirmed.map(|(bundle, _)| bundle).collect();
-        for entity in moved {
-            let place = &self.plan.entities[entity];
-            self.context.shared.caches.forget_state(&place.partition, &place.id);
-        }
         for bundle in confirmed {
             if let Some(mut result) = run.unrecorded.remove(&bundle) {
                 if self.bundles[bundle].may_still_land {

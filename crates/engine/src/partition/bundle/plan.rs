@@ -2,8 +2,7 @@
 
 use super::request::Bundle;
 use crate::partition::command::Bundled;
-use futures_util::future::try_join_all;
-use quokka_core::{EntityId, EntityType, LoadedEntity, Partition, Place};
+use quokka_core::{EntityId, EntityType, LoadedEntity, Partition};
 use quokka_storage::log::{Catalog, Log};
 use quokka_storage::store::StoreError;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -158,21 +157,6 @@ impl Plan {
             }
         }
         Ok(Some(loaded.into_iter().flatten().collect()))
-    }
-
-    /// Where the newest events of some entities stand now, by their numbers.
-    pub async fn places(
-        &self,
-        log: &Log,
-        wanted: impl Fn(usize) -> bool,
-    ) -> Result<HashMap<usize, Option<Place>>, StoreError> {
-        let reads =
-            self.by_type(wanted).into_iter().map(|(entity_type, (numbers, ids))| async move {
-                Ok::<_, StoreError>(
-                    numbers.into_iter().zip(log.newest_places_seen(entity_type, &ids).await?),
-                )
-            });
-        Ok(try_join_all(reads).await?.into_iter().flatten().collect())
     }
 }
 

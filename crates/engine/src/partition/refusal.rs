@@ -1,0 +1,75 @@
+//! Confirms results that leave no event: failures, refused bundles and commands that only read.
+//! Batches and groups of bundles both do so before they respond.
+//!
+//! No append validates such a result, so it may rest on an outdated cache, on replaced code, or on
+//! rows that a crash will take back. Also, an earlier attempt of the same command may be recorded.
+//! So the scheduler first looks up the command ids, and then calls [`Shared::confirm_refusals`]. If
+//! the entities are still unchanged at that point, the result was correct during the lookup.
+
+use super::shared::Shared;
+use super::snapshot::{Accept, RunHandlers, Snapshot};
+use futures_util::future::try_join_all;
+use quokka_core::{EntityId, EntityType, LoadedEntity, Partition};
+use quokka_storage::log::Log;
+use quokka_storage::store::StoreError;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// An entity as a run read it.
+#[derive(Clone, Copy)]
+pub(super) struct ReadEntity<'r> {
+    /// Its index in the run.
+    pub number: usize,
+    pub partition: &'r Partition,
+    pub before: &'r LoadedEntity,
+}
+
+/// What the unrecorded results of a run rest on.
+pub(super) struct Basis<'r, H> {
+    pub snapshot: &'r Snapshot<H>,
+    pub accept: Accept,
+    /// Whether a failure may come from code that newer rules have replaced.
+    pub is_of_code: bool,
+    /// The entities that nothing else has confirmed.
+    pub entities: Vec<ReadEntity<'r>>,
+    /// Whether a result may reveal a row that is not known to be durable.
+    pub needs_barrier: bool,
+}
+
+impl Shared {
+    /// Returns the numbers of the entities that have changed, and evicts them from the cache.
+    /// Results that read none of them may be sent. Returns `None` if no result may be sent.
+    pub async fn confirm_refusals<H: RunHandlers>(
+        &self,
+        basis: &Basis<'_, H>,
+    ) -> Result<Option<BTreeSet<usize>>, StoreError> {
+        if basis.is_of_code {
+            self.log.refresh_catalog().await?;
+        }
+        if basis.snapshot.check(&self.log, basis.accept).is_err() {
+            return Ok(None);
+        }
+        let changed = changed(&self.log, &basis.entities).await?;
+        changed.iter().for_each(|one| self.caches.forget_state(one.partition, &one.before.id));
+        if basis.needs_barrier && !self.log.is_durable_since(basis.snapshot.read_start).await? {
+            return Ok(None);
+        }
+        Ok(Some(changed.iter().map(|one| one.number).collect()))
+    }
+}
+
+/// Returns the entities whose newest version in the database is not the one that was read.
+pub(super) async fn changed<'r>(
+    log: &Log,
+    entities: &[ReadEntity<'r>],
+) -> Result<Vec<ReadEntity<'r>>, StoreError> {
+    let mut by_type: BTreeMap<&EntityType, (Vec<ReadEntity>, Vec<EntityId>)> = BTreeMap::new();
+    for entity in entities {
+        let (entities, ids) = by_type.entry(&entity.partition.entity_type).or_default();
+        entities.push(*entity);
+        ids.push(entity.before.id.clone());
+    }
+    let reads = by_type.iter().map(|(name, (_, ids))| log.newest_places_seen(name, ids));
+    let places = try_join_all(reads).await?.into_iter().flatten();
+    let all = by_type.values().flat_map(|(entities, _)| entities).zip(places);
+    Ok(all.filter(|(one, place)| !one.before.is_still(*place)).map(|(one, _)| *one).collect())
+}
