@@ -9,7 +9,8 @@ use super::chore::Chore;
 use super::event::{EventOutcome, LoadedEntity, ROW_OVERHEAD, State};
 use super::ids::{CommandId, CommandName, EntityId, Version};
 use super::json::Json;
-use super::tasks::{CANCELLED, Firing, cancellation};
+use super::origin::Origin;
+use super::tasks::{CANCELLED, cancellation};
 use super::unique::{UniqueChange, UniqueValue, ValueHash};
 use serde::{Deserialize, Serialize};
 
@@ -380,13 +381,12 @@ impl Work {
             return Some(Outcome::NoRoom);
         }
         let entity = &self.entities[task.entity];
-        let outcome = match Chore::of(&task.command_id, &task.command) {
+        let origin = task.command_id.origin();
+        let outcome = match origin.system_command(&task.command) {
             // Older code must not say that there is nothing to do.
-            Some(_) if Chore::shape(&task.command_id) > Some(self.shape) => {
-                Err(Failure::UnknownCommand)
-            }
-            Some(chore) => do_chore(entity, chore, self.shape, handlers),
-            None => decide(entity, task, self.shape, handlers),
+            Some((_, shape)) if shape > self.shape => Err(Failure::UnknownCommand),
+            Some((chore, _)) => do_chore(entity, chore, self.shape, handlers),
+            None => decide(entity, task, &origin, self.shape, handlers),
         };
         Some(self.record(outcome.unwrap_or_else(Outcome::Failed)))
     }
@@ -468,6 +468,7 @@ impl Work {
 fn decide(
     entity: &LoadedEntity,
     task: &Task,
+    origin: &Origin,
     shape: u32,
     handlers: &mut (impl Execute + ?Sized),
 ) -> Result<Outcome, Failure> {
@@ -475,7 +476,7 @@ fn decide(
         return Err(Failure::Erased);
     }
     // Callers can send that name, but no such id.
-    if task.command.as_str() == CANCELLED && Firing::of(&task.command_id).is_some() {
+    if origin.is_task() && task.command.as_str() == CANCELLED {
         return Ok(Outcome::Rejected { rejection: cancellation() });
     }
     let creates = handlers.creates(&task.command).ok_or(Failure::UnknownCommand)?;

@@ -1,7 +1,7 @@
-//! Chores: what quokka itself asks of the code of a type. They run as commands do, under the same
-//! limits. No caller can send one, since their command ids begin with a space.
+//! System commands: what quokka itself asks of the code of a type. They run like other commands,
+//! under the same limits. No caller can send one: see [`crate::origin`].
 
-use super::ids::{CommandId, CommandName};
+use super::ids::CommandName;
 
 /// Each of them brings a state into the newest shape first. Where there is none, it is rejected
 /// without an event.
@@ -18,9 +18,8 @@ pub enum Chore {
 }
 
 impl Chore {
-    /// Which one a command is.
-    pub fn of(command_id: &CommandId, name: &CommandName) -> Option<Chore> {
-        Chore::shape(command_id)?;
+    /// The system command of this name.
+    pub(crate) fn named(name: &CommandName) -> Option<Chore> {
         let all = [Chore::Reshape, Chore::Show, Chore::Index, Chore::Check];
         all.into_iter().find(|chore| chore.name() == *name)
     }
@@ -33,15 +32,5 @@ impl Chore {
             Chore::Index => "INDEX",
             Chore::Check => "CHECK",
         })
-    }
-
-    /// The shape that a chore with this command id leads to.
-    pub fn shape(command_id: &CommandId) -> Option<u32> {
-        command_id.as_str().strip_prefix(" shape ")?.parse().ok()
-    }
-
-    /// The command id of a chore that leads to this shape.
-    pub fn command_id(shape: u32) -> CommandId {
-        CommandId::trusted(&format!(" shape {shape}"))
     }
 }

@@ -13,6 +13,7 @@ pub mod feed_token;
 pub mod ids;
 pub mod json;
 pub mod json_text;
+pub mod origin;
 pub mod patch;
 pub mod pointer;
 pub mod shard;
@@ -32,6 +33,7 @@ pub use event::{
 };
 pub use ids::{CommandId, CommandName, EntityId, EntityKey, EntityType, IdError, NodeId, Version};
 pub use json::{Json, JsonError};
+pub use origin::Origin;
 pub use shard::{Partition, ShardCount, ShardId};
 pub use shard_map::{Epoch, Member, ShardMap, Term};
 pub use token::{LogIdentity, Position};

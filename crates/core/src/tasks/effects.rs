@@ -259,7 +259,7 @@ fn changed_by<'e>(
 /// The first of these events that is fired by a task which an event before it has cancelled,
 /// replaced or fired already. A store does not see that, since it takes fired tasks first.
 pub fn first_overtaken(partition: &Partition, events: &[Event]) -> Option<usize> {
-    let last = events.iter().rposition(|event| Firing::of(&event.command_id).is_some())?;
+    let last = events.iter().rposition(|event| event.command_id.origin().is_task())?;
     let mut gone = HashSet::new();
     for (at, event) in events[..=last].iter().enumerate() {
         if let Some(Firing { task, .. }) = Firing::of(&event.command_id) {

@@ -1,7 +1,7 @@
-//! The ids of commands that tasks fire. They hold spaces, so no caller can send one.
+//! One run of a task. The id of the command that it fires holds all of this: see [`crate::origin`].
 
 use super::times::Times;
-use crate::{CommandId, CommandName, EntityId, EntityKey, EntityType, Json, Version};
+use crate::{CommandName, EntityKey, Json, Version};
 use std::fmt;
 
 /// The command by which an operator cancels a task. No other can have that name. Its event is a
@@ -39,8 +39,7 @@ pub enum Cause {
     Cancelled,
 }
 
-/// All that the id of a fired command says: `order/o1 release 3 1767225600000`, then
-/// `next TIME missed COUNT` where it is repeated, then `early` or `cancelled`, then `#ORIGIN`.
+/// One run of a task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Firing {
     /// The task.
@@ -67,47 +66,6 @@ impl Firing {
         let (next, missed) = times.next(&self.task.entity, self.planned, now).unzip();
         let origin = self.origin.wrapping_add_signed(times.name_of_run(first_at, self.planned));
         Firing { next, missed: missed.unwrap_or(0), origin, ..self }
-    }
-
-    /// The id of its command.
-    pub fn command_id(&self) -> CommandId {
-        let Firing { task, version, planned, next, missed, cause, origin } = self;
-        let repeated = next.map(|next| format!(" next {next} missed {missed}")).unwrap_or_default();
-        let cause = match cause {
-            Cause::Due => "",
-            Cause::Early => " early",
-            Cause::Cancelled => " cancelled",
-        };
-        CommandId::trusted(&format!("{task} {version} {planned}{repeated}{cause} #{origin:016x}"))
-    }
-
-    /// What a command id says; none for that of any other command.
-    pub fn of(command_id: &CommandId) -> Option<Firing> {
-        let space = memchr::memchr(b' ', command_id.as_str().as_bytes())?;
-        let (entity, rest) = command_id.as_str().split_at(space);
-        let (entity_type, entity_id) = entity.split_once('/')?;
-        let words: Vec<&str> = rest[1..].split(' ').collect();
-        let [name, version, planned, rest @ .., origin] = words.as_slice() else { return None };
-        let origin = u64::from_str_radix(origin.strip_prefix('#')?, 16).ok()?;
-        let (next, missed, rest) = match rest {
-            ["next", next, "missed", missed, rest @ ..] => {
-                (Some(next.parse().ok()?), missed.parse().ok()?, rest)
-            }
-            rest => (None, 0, rest),
-        };
-        let cause = match rest {
-            [] => Cause::Due,
-            ["early"] => Cause::Early,
-            ["cancelled"] => Cause::Cancelled,
-            _ => return None,
-        };
-        let entity = EntityKey {
-            entity_type: EntityType::trusted(entity_type),
-            entity_id: EntityId::trusted(entity_id),
-        };
-        let task = TaskKey { entity, name: CommandName::trusted(name) };
-        let (version, planned) = (version.parse().ok()?, planned.parse().ok()?);
-        Some(Firing { task, version, planned, next, missed, cause, origin })
     }
 
     /// The time that its handler sees, on a node whose clock shows `now`.

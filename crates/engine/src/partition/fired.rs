@@ -7,8 +7,9 @@ use super::shared::PartitionContext;
 use quokka_core::tasks::{Firing, first_overtaken};
 use quokka_core::{Event, Failure, Partition};
 
-/// What a fired command is told whose task is gone. It has no precondition, so this says nothing
-/// else.
+/// The failure of a fired command whose task is gone. [`Failure`] is sent between nodes, and older
+/// ones could not decode a new variant. A fired command has no precondition, so this value cannot
+/// mean anything else.
 pub const TASK_IS_GONE: Failure = Failure::VersionMismatch { version: 0 };
 
 impl Batch {

@@ -7,7 +7,6 @@ use super::prepared::Prepared;
 use super::quarantine::Quarantine;
 use super::queue::{Envelope, LookUp, RETRY_AFTER, Request};
 use super::shared::PartitionContext;
-use quokka_core::tasks::Firing;
 use quokka_core::{Answer, CommandId, EntityId};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -216,7 +215,7 @@ impl PartitionContext {
         self.shared
             .caches
             .answer(log.published().beginning(), &self.partition, entity_id, command_id)
-            .filter(|_| Firing::of(command_id).is_none() && log.is_sure())
+            .filter(|_| !command_id.origin().is_task() && log.is_sure())
     }
 
     async fn find_answer(

@@ -1,0 +1,155 @@
+//! The origin of a command, which is encoded in its id. This is the only parser of command ids.
+//!
+//! | origin | command id |
+//! |---|---|
+//! | caller | any id without a space |
+//! | task | `TYPE/ID NAME VERSION PLANNED[ next TIME missed COUNT][ early or cancelled] #HASH` |
+//! | system | starts with a space, such as ` shape 3` |
+//!
+//! A caller cannot send an id with a space, and so cannot forge an origin. Ids are stored and sent
+//! between nodes, so their format must never change.
+
+use crate::tasks::{Cause, Firing, TaskKey};
+use crate::{Chore, CommandId, CommandName, EntityId, EntityKey, EntityType};
+
+/// Who sent a command.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Origin {
+    /// A client.
+    Caller,
+    /// A timer, or the outcome of an outgoing call.
+    Task(Firing),
+    /// quokka itself.
+    System {
+        /// The shape that a system command migrates to. Other ids, such as those of erased events,
+        /// have none.
+        shape: Option<u32>,
+    },
+}
+
+impl Origin {
+    /// Whether a task fired the command.
+    pub fn is_task(&self) -> bool {
+        matches!(self, Origin::Task(_))
+    }
+
+    /// For a system command of this name: which one it is, and the shape that it migrates to.
+    pub(crate) fn system_command(&self, name: &CommandName) -> Option<(Chore, u32)> {
+        let Origin::System { shape: Some(shape) } = self else { return None };
+        Some((Chore::named(name)?, *shape))
+    }
+}
+
+impl CommandId {
+    /// Parses the id. For that of a caller, this only searches for a space.
+    pub fn origin(&self) -> Origin {
+        let id = self.as_str();
+        match memchr::memchr(b' ', id.as_bytes()) {
+            None => Origin::Caller,
+            Some(0) => Origin::System {
+                shape: id.strip_prefix(" shape ").and_then(|shape| shape.parse().ok()),
+            },
+            Some(at) => parse_firing(&id[..at], &id[at + 1..]).map_or(Origin::Caller, Origin::Task),
+        }
+    }
+}
+
+fn parse_firing(entity: &str, rest: &str) -> Option<Firing> {
+    let (entity_type, entity_id) = entity.split_once('/')?;
+    let (rest, hash) = rest.rsplit_once(' ')?;
+    let origin = u64::from_str_radix(hash.strip_prefix('#')?, 16).ok()?;
+    let mut words = rest.split(' ').peekable();
+    let name = CommandName::trusted(words.next()?);
+    let (version, planned) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+    let (mut next, mut missed) = (None, 0);
+    if words.next_if_eq(&"next").is_some() {
+        next = Some(words.next()?.parse().ok()?);
+        words.next_if_eq(&"missed")?;
+        missed = words.next()?.parse().ok()?;
+    }
+    let cause = match (words.next(), words.next()) {
+        (None, _) => Cause::Due,
+        (Some("early"), None) => Cause::Early,
+        (Some("cancelled"), None) => Cause::Cancelled,
+        _ => return None,
+    };
+    let entity = EntityKey {
+        entity_type: EntityType::trusted(entity_type),
+        entity_id: EntityId::trusted(entity_id),
+    };
+    Some(Firing { task: TaskKey { entity, name }, version, planned, next, missed, cause, origin })
+}
+
+impl Firing {
+    /// The id of its command.
+    pub fn command_id(&self) -> CommandId {
+        let Firing { task, version, planned, next, missed, cause, origin } = self;
+        let repeated = next.map(|next| format!(" next {next} missed {missed}")).unwrap_or_default();
+        let cause = match cause {
+            Cause::Due => "",
+            Cause::Early => " early",
+            Cause::Cancelled => " cancelled",
+        };
+        CommandId::trusted(&format!("{task} {version} {planned}{repeated}{cause} #{origin:016x}"))
+    }
+
+    /// The run of a task that fired the command with this id, if any.
+    pub fn of(command_id: &CommandId) -> Option<Firing> {
+        match command_id.origin() {
+            Origin::Task(firing) => Some(firing),
+            Origin::Caller | Origin::System { .. } => None,
+        }
+    }
+}
+
+impl Chore {
+    /// The id of a system command that migrates to this shape.
+    pub fn command_id(shape: u32) -> CommandId {
+        CommandId::trusted(&format!(" shape {shape}"))
+    }
+
+    /// The system command with this id and name, if it is one.
+    pub fn of(command_id: &CommandId, name: &CommandName) -> Option<Chore> {
+        command_id.origin().system_command(name).map(|(chore, _)| chore)
+    }
+
+    /// The shape that the system command with this id migrates to.
+    pub fn shape(command_id: &CommandId) -> Option<u32> {
+        match command_id.origin() {
+            Origin::System { shape } => shape,
+            Origin::Caller | Origin::Task(_) => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_ids_keep_their_origins() {
+        let origin = |id: &str| CommandId::trusted(id).origin();
+        assert_eq!(origin(" shape 3"), Origin::System { shape: Some(3) });
+        assert_eq!(origin(" 7"), Origin::System { shape: None });
+        for id in [
+            "order/o1 release 3 1767225600000 #00000000000000ff",
+            "order/a/b tick 3 -5 next 10 missed 2 early #0000000000000001",
+            "order/o1 next 3 5 cancelled #ffffffffffffffff",
+        ] {
+            let Origin::Task(firing) = origin(id) else { panic!("{id}") };
+            assert_eq!(firing.command_id().as_str(), id);
+        }
+        for id in [
+            "pay-31",
+            "order/o1",
+            "order release 3 5 #1",
+            "order/o1 release 3 #1",
+            "order/o1 release 3 5 1",
+            "order/o1 release 3 5 next 9 #1",
+            "order/o1 release 3 5 next 9 early 1 #1",
+            "order/o1 release 3 5 early early #1",
+        ] {
+            assert_eq!(origin(id), Origin::Caller, "{id}");
+        }
+    }
+}
