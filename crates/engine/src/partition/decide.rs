@@ -1,23 +1,22 @@
-//! Verdicts for the commands of a batch: after its commit, after a conflict, and where handlers
-//! failed.
+//! Gives the commands of a batch their verdicts: after its commit, after a conflict, and if they
+//! failed or only read.
 //!
 //! After a conflict, all command ids of the batch are looked up. Those that are recorded get the
-//! recorded answer. The others run again on the states as they are now; where these are still the
-//! same, their events are appended again at the new end of the partition.
-//!
-//! A failure leaves no event, nor does a command that only reads. Before a caller is told of one,
-//! the command id is looked up, since an earlier try may be recorded, and a state that came from
-//! memory is checked.
+//! recorded response. The others run again on the current states; if these have not changed, the
+//! same events are appended at the new end of the partition.
 
 use super::batch::{Batch, Verdict};
 use super::cache::CachedState;
 use super::command::CommandError;
-use super::handlers::HandlersInForce;
+use super::handlers::ActiveHandlers;
 use super::metrics;
 use super::queue::Envelope;
+use super::refusal::{Basis, ReadEntity};
 use super::run::{PendingChunk, Run};
 use super::shared::{PartitionContext, RECORDED_BYTES_MAX};
+use super::snapshot::{Accept, Snapshot, Stale};
 use super::state_encoder::EntityChange;
+use futures_util::FutureExt;
 use quokka_core::{Answer, EntityId, Event, LoadedEntity, Outcome, Replay, State, StoredEvent};
 use quokka_storage::log::ReadStart;
 use std::sync::Arc;
@@ -37,15 +36,14 @@ impl PartitionContext {
     pub async fn run_all(
         self: &Arc<Self>,
         batch: &Batch,
-        handlers: &Arc<HandlersInForce>,
+        handlers: &Arc<ActiveHandlers>,
     ) -> Result<Run, CommandError> {
-        let mut run =
-            Run::new(handlers.clone(), self.shared.log.read_start(), self.shared.log.archived());
+        let mut run = Run::new(Snapshot::take(&self.shared.log, handlers.clone()));
         let chunk = PendingChunk::new(
             batch,
             batch.undecided(),
             self.shared.options.batch_bytes_max,
-            |id| self.shared.remembered(&self.partition, id, run.read_start, &run.archive),
+            |id| self.shared.cached(&self.partition, id, &run.snapshot),
         );
         run.take(chunk.execute(self.clone(), handlers.clone(), true).await?);
         Ok(run)
@@ -76,14 +74,13 @@ impl PartitionContext {
     pub fn accept(&self, batch: &mut Batch, run: &Run, indices: &[usize], events: &[Event]) {
         for (index, event) in indices.iter().zip(events) {
             let answer = Arc::new(Answer::of(&self.partition, event));
-            self.shared.caches.keep_answer(run.read_start.beginning, &answer);
+            self.shared.caches.keep_answer(run.snapshot.read_start.beginning, &answer);
             batch.decide(*index, Verdict::Answer(answer, Replay::First));
         }
         for EntityChange { before, after, .. } in
             run.bases.iter().filter(|base| base.after.version > base.before.version)
         {
-            let archived = run.archive.end(&self.partition);
-            let cached = CachedState::committed(after, archived, run.read_start.beginning);
+            let cached = CachedState::committed(&self.partition, after, &run.snapshot);
             self.shared.caches.keep_state(&self.partition, &before.id, cached);
         }
         // Commands that run again come after these events.
@@ -104,17 +101,18 @@ impl PartitionContext {
         run: &Run,
         own: &[Event],
     ) -> Result<Found, CommandError> {
-        self.look_at_archive().await?;
+        self.refresh_catalog().await?;
         // The next try does not look up ids that the server has made.
-        let is_fresh = |index: &usize| batch.leaders[*index].command.is_fresh_id;
+        let is_fresh = |index: &usize| batch.first_attempts[*index].command.is_fresh_id;
         let may_hold_fresh = self.may_have_landed(own) && run.indices.iter().any(is_fresh);
-        let is_outdated = self.shared.log.archived().edition != run.archive.edition;
+        let is_outdated =
+            run.snapshot.check(&self.shared.log, Accept::SameFence) == Err(Stale::Fence);
         if own.is_empty() && !may_hold_fresh && is_outdated {
             // The next try looks beside the batch for what is in files, and keys protect the rest.
             return Ok(Found { any_found: false, any_moved: true });
         }
         let (archived, beginning) = (
-            self.shared.log.archived().end(&self.partition),
+            self.shared.log.catalog().end(&self.partition),
             self.shared.log.read_start().beginning,
         );
         let are_taken = self.look_up_holders(batch, run).await?;
@@ -179,15 +177,20 @@ impl PartitionContext {
         batch: &mut Batch,
         run: &Run,
     ) -> Result<bool, CommandError> {
-        if run.archive.end(&self.partition) == 0 {
+        if run.snapshot.catalog.end(&self.partition) == 0 {
             return Ok(false);
         }
         let is_new = |envelope: &Envelope| {
-            envelope.command.is_fresh_id || envelope.not_archived == Some(run.archive.edition)
+            envelope.command.is_fresh_id
+                || envelope.not_archived == Some(run.snapshot.catalog.fence)
         };
-        let indices: Vec<usize> =
-            run.indices.iter().copied().filter(|index| !is_new(&batch.leaders[*index])).collect();
-        let archived = self.maybe_archived(&run.archive, &batch.keys(&indices)).await?;
+        let indices: Vec<usize> = run
+            .indices
+            .iter()
+            .copied()
+            .filter(|index| !is_new(&batch.first_attempts[*index]))
+            .collect();
+        let archived = self.maybe_archived(&run.snapshot.catalog, &batch.keys(&indices)).await?;
         archived.iter().for_each(|at| batch.decide(indices[*at], Verdict::Archived));
         Ok(!archived.is_empty())
     }
@@ -231,7 +234,7 @@ impl PartitionContext {
         for (index, stored) in indices.iter().zip(found) {
             let Some(StoredEvent { event: stored, .. }) = stored else { continue };
             any_found = true;
-            let command = &batch.leaders[*index].command;
+            let command = &batch.first_attempts[*index].command;
             let answer = Arc::new(Answer::of(&self.partition, &stored));
             // It was read without its state.
             let as_read = |event: &Event| Event {
@@ -262,7 +265,7 @@ impl PartitionContext {
             let tried: Vec<usize> = batch
                 .undecided()
                 .into_iter()
-                .filter(|index| !batch.leaders[*index].command.is_fresh_id)
+                .filter(|index| !batch.first_attempts[*index].command.is_fresh_id)
                 .collect();
             let (read_start, keys) = (self.shared.log.read_start(), batch.keys(&tried));
             if !keys.is_empty() {
@@ -288,9 +291,8 @@ impl PartitionContext {
         batch.fail_rest(error);
     }
 
-    /// Before callers are told of failures, or of what was only read: an earlier try of the same
-    /// command id may have been recorded, and a cached state may be out of date. Both are checked
-    /// here, so that no failure is told that rests on them.
+    /// Gives verdicts to the commands that failed or only read, as far as these results can be
+    /// confirmed (see `refusal`). The others stay undecided.
     pub async fn confirm_unrecorded(
         &self,
         batch: &mut Batch,
@@ -303,76 +305,29 @@ impl PartitionContext {
             return Ok(());
         }
         self.make_sure().await?;
-        if run
-            .outcomes
-            .iter()
-            .any(|outcome| matches!(outcome, Outcome::Failed(failure) if failure.is_of_code()))
-        {
-            self.look_at_archive().await?;
-        }
-        let log = &self.shared.log;
-        // A commit shows that its rules were in force, and no command may run again behind it.
-        let is_in_force = run.outcomes.iter().any(|outcome| outcome.event_outcome().is_some())
-            || run.handlers.may_write(&log.archived());
-        if !log.has_gone_on_since(run.read_start) || !is_in_force {
-            return Ok(());
-        }
         let known: Vec<usize> = failed
             .iter()
             .map(|at| run.indices[*at])
-            .filter(|index| !batch.leaders[*index].command.is_fresh_id)
+            .filter(|index| !batch.first_attempts[*index].command.is_fresh_id)
             .collect();
         self.answer_recorded(batch, &known, &[]).await?;
-        // A state is confirmed where an event of this batch was committed at the version after it.
-        let mut is_confirmed: Vec<bool> = run.bases.iter().map(|base| base.is_read).collect();
-        for (entity, outcome) in run.entities.iter().zip(&run.outcomes) {
-            is_confirmed[*entity] |= outcome.event_outcome().is_some();
-        }
-        let mut doubtful: Vec<usize> = failed
-            .iter()
-            .filter(|at| !batch.is_decided(run.indices[**at]))
-            .map(|at| run.entities[*at])
-            .collect();
-        doubtful.sort_unstable();
-        doubtful.dedup();
-        doubtful.retain(|entity| !is_confirmed[*entity]);
-        if !doubtful.is_empty() {
-            let ids: Vec<EntityId> =
-                doubtful.iter().map(|entity| run.bases[*entity].before.id.clone()).collect();
-            for (entity, place) in doubtful.into_iter().zip(self.read_places(&ids).await?) {
-                let base = &run.bases[entity].before;
-                is_confirmed[entity] = base.is_still(place);
-                if !is_confirmed[entity] {
-                    self.shared.caches.forget_state(&self.partition, &base.id);
-                }
+        let basis = self.basis(batch, &run, &failed);
+        let Some(changed) = self.read(|| self.shared.confirm_refusals(&basis).boxed()).await?
+        else {
+            for base in &run.bases {
+                self.shared.caches.forget_state(&self.partition, &base.before.id);
             }
-        }
-        // What a handler saw is told with its failure, so it has to survive a crash of the
-        // database.
-        if failed.iter().any(|at| run.bases[run.entities[*at]].before.seen.is_some()) {
-            let mut patience = self.patience();
-            let is_durable = loop {
-                match self.shared.log.is_durable_since(run.read_start).await {
-                    Ok(is_durable) => break is_durable,
-                    Err(error) => patience.wait(error).await?,
-                }
-            };
-            if !is_durable {
-                run.bases.iter().for_each(|base| {
-                    self.shared.caches.forget_state(&self.partition, &base.before.id)
-                });
-                return Ok(());
-            }
-        }
+            return Ok(());
+        };
         for (at, outcome) in run.outcomes.into_iter().enumerate() {
             let index = run.indices[at];
-            if batch.is_decided(index) || !is_confirmed[run.entities[at]] {
+            if batch.is_decided(index) || changed.contains(&run.entities[at]) {
                 continue;
             }
             let verdict = match outcome {
                 Outcome::Failed(failure) => Verdict::Failed(CommandError::Failed(failure)),
                 Outcome::Read { outcome, response, version } => {
-                    let command = &batch.leaders[index].command;
+                    let command = &batch.first_attempts[index].command;
                     Verdict::Answer(
                         command.unrecorded(&self.partition, version, outcome, response),
                         Replay::First,
@@ -383,5 +338,40 @@ impl PartitionContext {
             batch.decide(index, verdict);
         }
         Ok(())
+    }
+
+    /// What the outcomes at the positions `failed` of a run rest on.
+    fn basis<'r>(
+        &'r self,
+        batch: &Batch,
+        run: &'r Run,
+        failed: &[usize],
+    ) -> Basis<'r, Arc<ActiveHandlers>> {
+        let mut is_doubtful = vec![false; run.bases.len()];
+        for at in failed.iter().filter(|at| !batch.is_decided(run.indices[**at])) {
+            is_doubtful[run.entities[*at]] = !run.bases[run.entities[*at]].is_read;
+        }
+        let mut accept = Accept::CompatibleRules;
+        for (entity, outcome) in run.entities.iter().zip(&run.outcomes) {
+            // A commit confirms the state that it built on, and the rules. A failed command must
+            // not run again after later commands that were committed.
+            if outcome.event_outcome().is_some() {
+                (is_doubtful[*entity], accept) = (false, Accept::AnyCatalog);
+            }
+        }
+        let entities = (0..run.bases.len()).filter(|number| is_doubtful[*number]).map(|number| {
+            ReadEntity { number, partition: &self.partition, before: &run.bases[number].before }
+        });
+        let is_of_code =
+            |outcome: &Outcome| matches!(outcome, Outcome::Failed(why) if why.is_of_code());
+        Basis {
+            snapshot: &run.snapshot,
+            accept,
+            is_of_code: run.outcomes.iter().any(is_of_code),
+            entities: entities.collect(),
+            needs_barrier: failed
+                .iter()
+                .any(|at| run.bases[run.entities[*at]].before.seen.is_some()),
+        }
     }
 }

@@ -1,9 +1,9 @@
-//! The handlers in force for an entity type, and what their calls have shown of them.
+//! The active handlers of an entity type, and statistics of their calls.
 
 use quokka_core::{Chore, CommandName, Failure, Json, Outcome, Work};
 use quokka_handler::{Handlers, Ran, Targets};
 use quokka_platform::metrics::CommandCounters;
-use quokka_storage::log::archive::FileList;
+use quokka_storage::log::Catalog;
 use quokka_storage::store::StoreError;
 use quokka_storage::store::rules::Rules;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ const CALL_TIME: Duration = Duration::from_millis(50);
 const SINGLE_REFUSALS_MAX: usize = 4;
 
 /// The handlers of one entity type, and what counts their commands.
-pub(super) struct HandlersInForce {
+pub(super) struct ActiveHandlers {
     pub handlers: Arc<dyn Handlers>,
     pub counters: CommandCounters,
     targets: Arc<Targets>,
@@ -33,14 +33,14 @@ pub(super) struct HandlersInForce {
     commands_per_call: AtomicUsize,
 }
 
-impl HandlersInForce {
-    pub fn new(handlers: &Arc<dyn Handlers>, targets: &Arc<Targets>) -> HandlersInForce {
+impl ActiveHandlers {
+    pub fn new(handlers: &Arc<dyn Handlers>, targets: &Arc<Targets>) -> ActiveHandlers {
         let reshaped = (handlers.description().shape > 0).then(|| Chore::Reshape.name());
         let counters = CommandCounters::new(
             handlers.entity_type(),
             handlers.commands().keys().chain(&reshaped),
         );
-        HandlersInForce {
+        ActiveHandlers {
             handlers: handlers.clone(),
             counters,
             targets: targets.clone(),
@@ -53,10 +53,10 @@ impl HandlersInForce {
         self.handlers.description().shape
     }
 
-    /// Whether what they make may be appended under this edition.
-    pub fn may_write(&self, known: &FileList) -> bool {
+    /// Whether the handlers follow the catalog's rules, and no change of the rules blocks writes.
+    pub fn may_write(&self, catalog: &Catalog) -> bool {
         let none = Rules::default();
-        let rules = known.rules.get(self.handlers.entity_type()).unwrap_or(&none);
+        let rules = catalog.rules.get(self.handlers.entity_type()).unwrap_or(&none);
         rules.held_by == 0 && keeps(&*self.handlers, rules)
     }
 

@@ -5,10 +5,11 @@ use super::command::CommandError;
 use super::queue::{LookUp, Request};
 use super::run::{FinishedChunk, PendingChunk, Run};
 use super::shared::{Options, PartitionContext};
+use super::snapshot::Snapshot;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use quokka_core::{EntityId, LoadedEntity};
-use quokka_storage::log::archive::FileList;
+use quokka_storage::log::Catalog;
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -30,7 +31,7 @@ pub(super) struct Prepared {
 
 impl Prepared {
     pub fn is_empty(&self) -> bool {
-        self.batch.leaders.is_empty() && self.look_ups.is_empty()
+        self.batch.first_attempts.is_empty() && self.look_ups.is_empty()
     }
 
     pub fn is_running(&self) -> bool {
@@ -40,7 +41,7 @@ impl Prepared {
     /// Whether there is room for more commands.
     pub fn can_grow(&self, options: &Options) -> bool {
         !self.must_rerun
-            && self.batch.leaders.len() < options.batch_rows_max
+            && self.batch.first_attempts.len() < options.batch_rows_max
             && self
                 .run
                 .as_ref()
@@ -48,35 +49,37 @@ impl Prepared {
     }
 
     /// Starts the handlers of the commands that have not been run yet. `ahead` holds the states
-    /// that the commit under way leaves, and `archive` the archived files that it builds on.
+    /// that the commit under way leaves, and `catalog` is the one that it builds on.
     pub fn start(
         &mut self,
         context: &Arc<PartitionContext>,
         ahead: &HashMap<&EntityId, &LoadedEntity>,
-        archive: &Arc<FileList>,
+        catalog: &Arc<Catalog>,
     ) {
         let from = self.run.as_ref().map_or(0, |run| run.indices.len());
         let Some(handlers) = self
             .run
             .as_ref()
-            .map(|run| run.handlers.clone())
+            .map(|run| run.snapshot.handlers.clone())
             .or_else(|| context.handlers.load_full())
         else {
             self.must_rerun = true;
             return;
         };
-        if from == self.batch.leaders.len() {
+        if from == self.batch.first_attempts.len() {
             return;
         }
         let run = self.run.get_or_insert_with(|| {
-            Run::new(handlers.clone(), context.shared.log.read_start(), archive.clone())
+            let read_start = context.shared.log.read_start();
+            Run::new(Snapshot { read_start, catalog: catalog.clone(), handlers: handlers.clone() })
         });
         let known = |id: &EntityId| {
-            run.after(id).or_else(|| ahead.get(id).copied()).cloned().or_else(|| {
-                context.shared.remembered(&context.partition, id, run.read_start, &run.archive)
-            })
+            run.after(id)
+                .or_else(|| ahead.get(id).copied())
+                .cloned()
+                .or_else(|| context.shared.cached(&context.partition, id, &run.snapshot))
         };
-        let indices = (from..self.batch.leaders.len()).collect();
+        let indices = (from..self.batch.first_attempts.len()).collect();
         let chunk = PendingChunk::new(
             &self.batch,
             indices,

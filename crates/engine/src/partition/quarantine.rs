@@ -15,7 +15,7 @@
 
 use super::batch::{Batch, Verdict};
 use super::command::CommandError;
-use super::handlers::HandlersInForce;
+use super::handlers::ActiveHandlers;
 use super::queue::{Envelope, Request};
 use super::shared::PartitionContext;
 use quokka_core::{Answer, EntityId, StoredEvent};
@@ -84,7 +84,7 @@ impl Quarantine {
     pub fn admit(
         &mut self,
         context: &Arc<PartitionContext>,
-        handlers: Arc<HandlersInForce>,
+        handlers: Arc<ActiveHandlers>,
         envelope: Envelope,
     ) {
         let entity_id = envelope.command.entity_id.clone();
@@ -153,9 +153,9 @@ impl PartitionContext {
     async fn answer_from_archive(self: &Arc<Self>, mut envelope: Envelope) -> Option<Envelope> {
         let key = (envelope.command.entity_id.clone(), envelope.command.command_id.clone());
         let read_start = self.shared.log.read_start();
-        let edition = self.look_at_archive().await.map(|()| self.shared.log.archived().edition);
-        let verdict = match (self.find(std::slice::from_ref(&key)).await, edition) {
-            (Ok(found), Ok(edition)) => match found.into_iter().flatten().next() {
+        let fence = self.refresh_catalog().await.map(|()| self.shared.log.catalog().fence);
+        let verdict = match (self.find(std::slice::from_ref(&key)).await, fence) {
+            (Ok(found), Ok(fence)) => match found.into_iter().flatten().next() {
                 Some(StoredEvent { event, .. }) => {
                     let answer = Arc::new(Answer::of(&self.partition, &event));
                     let replay =
@@ -165,7 +165,7 @@ impl PartitionContext {
                 }
                 None => {
                     envelope.release();
-                    envelope.not_archived = Some(edition);
+                    envelope.not_archived = Some(fence);
                     return Some(envelope);
                 }
             },
@@ -179,7 +179,7 @@ impl PartitionContext {
     /// Runs one command for its failure alone. Gives it back where it has not failed for certain.
     async fn try_alone(
         self: &Arc<Self>,
-        handlers: &Arc<HandlersInForce>,
+        handlers: &Arc<ActiveHandlers>,
         envelope: Envelope,
     ) -> Option<Envelope> {
         if envelope.is_abandoned() {
@@ -195,7 +195,7 @@ impl PartitionContext {
             // What is not decided by this goes back to the worker.
             let _ = self.confirm_unrecorded(&mut batch, run).await;
         }
-        let (mut envelope, verdict) = batch.decided().leaders.pop()?;
+        let (mut envelope, verdict) = batch.decided().first_attempts.pop()?;
         match verdict {
             Verdict::Later => {
                 envelope.release();

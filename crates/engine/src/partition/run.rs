@@ -13,9 +13,10 @@
 
 use super::batch::Batch;
 use super::command::{Command, CommandError};
-use super::handlers::HandlersInForce;
+use super::handlers::ActiveHandlers;
 use super::queue::Envelope;
 use super::shared::{LargeShare, PartitionContext, STATES_BYTES_MAX};
+use super::snapshot::Snapshot;
 use super::state_encoder::{EntityChange, StateEncoder};
 use super::trace::{Phase, Step, Trace};
 use quokka_core::event::ROW_OVERHEAD;
@@ -24,8 +25,6 @@ use quokka_core::{
     Task, Work,
 };
 use quokka_handler::Ran;
-use quokka_storage::log::ReadStart;
-use quokka_storage::log::archive::FileList;
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -34,7 +33,7 @@ const RUNS_MAX: u32 = 4;
 
 /// The outcomes of the handlers for commands of a batch. Nothing of them is committed yet.
 pub(super) struct Run {
-    pub handlers: Arc<HandlersInForce>,
+    pub snapshot: Snapshot,
     /// The commands' indices in the batch.
     pub indices: Vec<usize>,
     /// For each of them, its entity's index in `bases`.
@@ -43,10 +42,6 @@ pub(super) struct Run {
     pub outcomes: Vec<Outcome>,
     /// The unique values that they take and give up, once that is settled.
     pub guards: Option<Arc<Guards>>,
-    /// Before anything was read for it.
-    pub read_start: ReadStart,
-    /// The archived files as they were known then.
-    pub archive: Arc<FileList>,
     /// Whether the last chunk was cut: see [`FinishedChunk`].
     is_cut: bool,
     /// Held until the run's states are written.
@@ -92,7 +87,7 @@ impl PendingChunk {
         let mut entities = Vec::with_capacity(indices.len());
         let mut tasks = Vec::with_capacity(indices.len());
         for index in &indices {
-            let Envelope { command, now, .. } = &batch.leaders[*index];
+            let Envelope { command, now, .. } = &batch.first_attempts[*index];
             let entity = *numbers.entry(&command.entity_id).or_insert_with(|| {
                 wanted.push((command.entity_id.clone(), known(&command.entity_id)));
                 wanted.len() - 1
@@ -112,7 +107,7 @@ impl PendingChunk {
     pub async fn execute(
         mut self,
         context: Arc<PartitionContext>,
-        handlers: Arc<HandlersInForce>,
+        handlers: Arc<ActiveHandlers>,
         waits: bool,
     ) -> Result<FinishedChunk, CommandError> {
         let known: usize = self
@@ -172,7 +167,7 @@ impl PendingChunk {
     async fn read(
         &mut self,
         context: &PartitionContext,
-        handlers: &HandlersInForce,
+        handlers: &ActiveHandlers,
     ) -> Result<(Vec<(LoadedEntity, bool)>, bool), CommandError> {
         let mut is_cut = false;
         let read = loop {
@@ -211,21 +206,15 @@ impl PendingChunk {
 }
 
 impl Run {
-    pub fn new(
-        handlers: Arc<HandlersInForce>,
-        read_start: ReadStart,
-        archive: Arc<FileList>,
-    ) -> Run {
+    pub fn new(snapshot: Snapshot) -> Run {
         let (indices, entities, bases, outcomes, shares) = Default::default();
         Run {
-            handlers,
+            snapshot,
             indices,
             entities,
             bases,
             outcomes,
             guards: None,
-            read_start,
-            archive,
             is_cut: false,
             shares,
             numbers: HashMap::new(),
@@ -286,7 +275,8 @@ impl Run {
 
     /// Settles which unique values the outcomes take; false where the batch has to run again.
     pub fn claim(&mut self, batch: &mut Batch) -> bool {
-        let rules = self.archive.rules.get(self.handlers.handlers.entity_type());
+        let Snapshot { catalog, handlers, .. } = &self.snapshot;
+        let rules = catalog.rules.get(handlers.handlers.entity_type());
         let Some(index) = rules.and_then(|rules| rules.index.clone()) else { return true };
         let outcomes = self.outcomes.iter().enumerate().map(|(at, outcome)| {
             (self.indices[at], &self.bases[self.entities[at]].before.id, outcome)
@@ -319,20 +309,20 @@ impl Run {
         let mut indices = Vec::with_capacity(self.indices.len());
         let mut events = Vec::with_capacity(self.indices.len());
         for (at, (index, entity)) in self.indices.iter().zip(&self.entities).enumerate() {
-            let Envelope { command, now, .. } = &batch.leaders[*index];
+            let Envelope { command, now, .. } = &batch.first_attempts[*index];
             let Some(event) = rows[*entity].event(
                 &self.bases[*entity],
                 at == last[*entity],
                 command,
                 &self.outcomes[at],
-                &self.handlers,
+                &self.snapshot.handlers,
                 *now,
             ) else {
                 continue;
             };
             let needs = Needs {
                 event_before: head.filter(|_| events.is_empty()).cloned(),
-                archive: self.archive.edition,
+                archive: self.snapshot.catalog.fence,
                 guards: self.guards.as_ref().filter(|_| events.is_empty()).cloned(),
                 ..event.needs
             };

@@ -3,16 +3,16 @@
 use super::alarms::Alarms;
 use super::cache::Caches;
 use super::command::CommandError;
-use super::handlers::{HandlersInForce, keeps};
+use super::handlers::{ActiveHandlers, keeps};
 use super::queue::WaitsForStorage;
+use super::snapshot::Snapshot;
 use super::under_way::UnderWay;
 use arc_swap::ArcSwapOption;
 use futures_util::future::{BoxFuture, FutureExt};
 use quokka_core::unique::{Holders, UniqueIndex, ValueHash};
-use quokka_core::{CommandId, EntityId, Head, LoadedEntity, Partition, Place, StoredEvent};
+use quokka_core::{CommandId, EntityId, Head, LoadedEntity, Partition, StoredEvent};
 use quokka_platform::metrics::BatchMetrics;
-use quokka_storage::log::archive::FileList;
-use quokka_storage::log::{Log, Newest, ReadStart};
+use quokka_storage::log::{Catalog, Log, Newest};
 use quokka_storage::store::{EventStore, StoreError};
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -91,12 +91,12 @@ impl Shared {
     /// Waits until the handlers of a type may write; none where it has none.
     pub async fn wait_for_rules(
         &self,
-        in_force: impl Fn() -> Option<Arc<HandlersInForce>>,
+        active: impl Fn() -> Option<Arc<ActiveHandlers>>,
         deadline: Instant,
-    ) -> Result<Option<Arc<HandlersInForce>>, StoreError> {
+    ) -> Result<Option<Arc<ActiveHandlers>>, StoreError> {
         loop {
-            let found = match in_force().filter(|found| !found.handlers.is_retired()) {
-                Some(found) if !found.may_write(&self.log.archived()) => found,
+            let found = match active().filter(|found| !found.handlers.is_retired()) {
+                Some(found) if !found.may_write(&self.log.catalog()) => found,
                 found => return Ok(found),
             };
             self.waits_for_rules.notify_one();
@@ -113,15 +113,14 @@ impl Shared {
         }
     }
 
-    /// The entity as it is remembered, where a run that began with this start can build on that.
-    pub fn remembered(
+    /// The cached entity, if a run with this snapshot can build on it.
+    pub fn cached<H>(
         &self,
         partition: &Partition,
         id: &EntityId,
-        read_start: ReadStart,
-        archive: &FileList,
+        snapshot: &Snapshot<H>,
     ) -> Option<LoadedEntity> {
-        self.caches.state(partition, id)?.loaded(partition, id, read_start, archive)
+        self.caches.state(partition, id)?.loaded(partition, id, snapshot)
     }
 }
 
@@ -136,8 +135,8 @@ pub(super) struct Busy;
 pub(super) struct PartitionContext {
     pub shared: Arc<Shared>,
     pub partition: Partition,
-    /// The handlers in force for the partition's entity type; none while the type is gone.
-    pub handlers: Arc<ArcSwapOption<HandlersInForce>>,
+    /// The active handlers for the partition's entity type; none while the type is gone.
+    pub handlers: Arc<ArcSwapOption<ActiveHandlers>>,
     pub waits_for_storage: Arc<WaitsForStorage>,
 }
 
@@ -160,12 +159,6 @@ impl PartitionContext {
         self.read(|| read().boxed()).await
     }
 
-    /// Where the newest events of entities stand. They were only seen.
-    pub async fn read_places(&self, ids: &[EntityId]) -> Result<Vec<Option<Place>>, CommandError> {
-        self.read(|| self.shared.log.newest_places_seen(&self.partition.entity_type, ids).boxed())
-            .await
-    }
-
     /// The newest event of the partition. It was only seen.
     pub async fn read_head(&self) -> Result<Option<Head>, CommandError> {
         let partition = std::slice::from_ref(&self.partition);
@@ -182,18 +175,18 @@ impl PartitionContext {
         }
     }
 
-    /// Looks the archived files up again, as whoever has lost an append must.
-    pub async fn look_at_archive(&self) -> Result<(), CommandError> {
-        self.read(|| self.shared.log.look_at_archive().boxed()).await
+    /// Reads the catalog again.
+    pub async fn refresh_catalog(&self) -> Result<(), CommandError> {
+        self.read(|| self.shared.log.refresh_catalog().boxed()).await
     }
 
     /// Which of these commands may be recorded in archived files.
     pub async fn maybe_archived(
         &self,
-        archive: &FileList,
+        catalog: &Catalog,
         commands: &[(EntityId, CommandId)],
     ) -> Result<Vec<usize>, CommandError> {
-        self.read(|| self.shared.log.maybe_archived(archive, &self.partition, commands).boxed())
+        self.read(|| self.shared.log.maybe_archived(catalog, &self.partition, commands).boxed())
             .await
     }
 
@@ -258,17 +251,17 @@ impl PartitionContext {
         &self,
         read: impl Fn() -> BoxFuture<'r, Result<T, StoreError>>,
     ) -> Result<T, CommandError> {
-        let mut patience = self.patience();
+        let mut budget = self.retry_budget();
         loop {
             match read().await {
                 Ok(found) => return Ok(found),
-                Err(error) => patience.wait(error).await?,
+                Err(error) => budget.wait(error).await?,
             }
         }
     }
 
-    pub fn patience(&self) -> Patience {
-        Patience {
+    pub fn retry_budget(&self) -> RetryBudget {
+        RetryBudget {
             ends: Instant::now() + self.shared.options.retry_for,
             backoff: Backoff::new(),
             waits_for_storage: self.waits_for_storage.clone(),
@@ -276,15 +269,15 @@ impl PartitionContext {
     }
 }
 
-/// Waits between tries of something that changed nothing, until the time for that is used up.
-pub(super) struct Patience {
+/// Limits the time spent on retrying an operation that had no effect.
+pub(super) struct RetryBudget {
     ends: Instant,
     backoff: Backoff,
     waits_for_storage: Arc<WaitsForStorage>,
 }
 
-impl Patience {
-    /// Waits before the next try, or says what callers are told.
+impl RetryBudget {
+    /// Waits before the next attempt, or returns the error if it is permanent or the time is up.
     pub async fn wait(&mut self, error: StoreError) -> Result<(), CommandError> {
         if !matches!(error, StoreError::Unavailable(_)) || Instant::now() >= self.ends {
             return Err(error.into());

@@ -18,6 +18,7 @@ use super::prepared::Prepared;
 use super::queue::{LookUp, Request};
 use super::run::Run;
 use super::shared::PartitionContext;
+use super::snapshot::Accept;
 use super::trace::{Phase, Step};
 use super::turns::Turn;
 use futures_util::FutureExt;
@@ -140,13 +141,13 @@ impl Worker {
             self.answer_callers();
             next.finish_running().await;
         }
-        let are_most_waiting = next.batch.leaders.len() < self.inbox.len();
+        let are_most_waiting = next.batch.first_attempts.len() < self.inbox.len();
         if are_most_waiting && !next.is_empty() && next.can_grow(&self.context.shared.options) {
             // They came too late to be run with the next batch, whose commit would be a small one
             // without them.
             self.answer_callers();
             self.inbox.gather(&mut next, None);
-            next.start(&self.context, &HashMap::new(), &self.context.shared.log.archived());
+            next.start(&self.context, &HashMap::new(), &self.context.shared.log.catalog());
         }
         next
     }
@@ -177,30 +178,25 @@ impl Worker {
         let log = &context.shared.log;
         // What was run ahead may build on versions whose successors are archived by now, or that
         // the log has lost.
-        let run = run.filter(|run| {
-            run.archive.edition == log.archived().edition
-                && log.has_gone_on_since(run.read_start)
-                && run.handlers.may_write(&run.archive)
-        });
+        let run = run.filter(|run| run.snapshot.check(log, Accept::SameFence).is_ok());
         if run.is_none() || self.head.is_none() {
             self.answer_callers();
         }
-        let in_force = || context.handlers.load_full();
-        let handlers = context.shared.wait_for_rules(in_force, batch.deadline()).await?;
+        let active = || context.handlers.load_full();
+        let handlers = context.shared.wait_for_rules(active, batch.deadline()).await?;
         // A type that was retired since its commands were taken runs them no more.
         let handlers = handlers.ok_or(CommandError::UnknownEntityType)?;
         let mut run = match run {
             Some(run) => run,
             None => context.run_all(batch, &handlers).await?,
         };
-        if !run.handlers.may_write(&run.archive) || !run.claim(batch) {
+        if run.snapshot.check(log, Accept::AnyCatalog).is_err() || !run.claim(batch) {
             return Ok(());
         }
         let (indices, events) = loop {
-            let head = self.head(run.archive.edition).await?;
-            // What is remembered of the log may have turned out to be lost, and the run may build
-            // on that.
-            if !log.has_gone_on_since(run.read_start)
+            let head = self.head(run.snapshot.catalog.fence).await?;
+            // Reading the head may have revealed a rollback.
+            if run.snapshot.check(log, Accept::AnyCatalog).is_err()
                 || context.put_archived_aside(batch, &run).await?
             {
                 return Ok(());
@@ -242,9 +238,9 @@ impl Worker {
     /// Makes a commit known to this node's readers of the log.
     fn publish(&mut self, run: &Run, events: &[Event]) {
         if let Some(last) = events.last().map(Head::from) {
-            self.head = Some((Some(last.clone()), run.archive.edition));
+            self.head = Some((Some(last.clone()), run.snapshot.catalog.fence));
             let published = self.context.shared.log.published();
-            published.publish(run.read_start.beginning, &self.context.partition, last);
+            published.publish(run.snapshot.read_start.beginning, &self.context.partition, last);
             self.context.shared.alarms.hear(&self.context.partition, events);
         }
     }
@@ -273,7 +269,7 @@ impl Worker {
         }
         Ok(!found.any_found
             && !found.any_moved
-            && self.context.shared.log.archived().edition == run.archive.edition)
+            && run.snapshot.check(&self.context.shared.log, Accept::SameFence).is_ok())
     }
 
     /// Commits the events of a batch. Meanwhile the callers of the batch before it get their
@@ -323,14 +319,14 @@ impl Worker {
         let ahead: HashMap<&EntityId, &LoadedEntity> =
             run.bases.iter().map(|base| (&base.before.id, &base.after)).collect();
         let check_every = (self.last_commit / CHECKS_PER_COMMIT).max(CHECK_MIN);
-        let wanted = (batch.leaders.len() / CHUNKS_PER_BATCH).max(1);
+        let wanted = (batch.first_attempts.len() / CHUNKS_PER_BATCH).max(1);
         loop {
             if !next.is_running()
                 && next.can_grow(&self.context.shared.options)
                 && self.inbox.len() >= wanted
             {
                 self.inbox.gather(next, Some(batch));
-                next.start(&self.context, &ahead, &run.archive);
+                next.start(&self.context, &ahead, &run.snapshot.catalog);
             }
             let is_running = next.is_running();
             tokio::select! {
@@ -348,15 +344,14 @@ impl Worker {
         self.inbox.put_first(requests);
     }
 
-    /// The newest event that was seen committed; none where there is none. It is read anew where it
-    /// was known before this edition of the list of archived files: events after it may have been
-    /// archived since, and no key would tell.
-    async fn head(&mut self, archive: u64) -> Result<Option<Head>, CommandError> {
+    /// The newest event that was seen committed, if any. It is read again if it was noted under
+    /// another fence: later events may have been archived since, and no key would conflict.
+    async fn head(&mut self, fence: u64) -> Result<Option<Head>, CommandError> {
         let head = match self.head.take() {
-            Some((head, known)) if known == archive => head,
+            Some((head, known)) if known == fence => head,
             _ => self.context.read_head().await?,
         };
-        self.head = Some((head.clone(), archive));
+        self.head = Some((head.clone(), fence));
         Ok(head)
     }
 

@@ -52,14 +52,14 @@ impl Log {
         self.0.memory.erased.subscribe()
     }
 
-    /// Returns once the database has named another edition than [`Log::archived`] has. For one
-    /// listener.
+    /// Returns once the database has reported a fence other than that of [`Log::catalog`]. Wakes
+    /// only one caller.
     pub async fn has_other_edition(&self) {
         self.0.memory.has_other_edition.notified().await;
     }
 
-    /// Whether it has not gone back since the start of a read, as far as this node knows.
-    pub fn has_gone_on_since(&self, read_start: ReadStart) -> bool {
+    /// Whether this node has noticed no rollback of the log since the start of a read.
+    pub fn no_rollback_since(&self, read_start: ReadStart) -> bool {
         self.published().beginning() == read_start.beginning
     }
 
@@ -92,7 +92,7 @@ impl Log {
         let (ends, now) = self.store().table().ends(&wanted).await?;
         self.hear(read_start, now).await?;
         for ((partition, known), end) in partitions.iter().zip(&known).zip(&ends) {
-            let Some(known) = known.as_ref().filter(|_| self.has_gone_on_since(read_start)) else {
+            let Some(known) = known.as_ref().filter(|_| self.no_rollback_since(read_start)) else {
                 continue;
             };
             if self.is_there(partition, known, end).await? || !self.begin_anew(read_start.beginning)
@@ -104,9 +104,9 @@ impl Log {
             self.0.memory.went_back.increment(1);
             self.hear(read_start, now).await?;
         }
-        if !self.has_gone_on_since(read_start) {
-            // The list of archived files went back as well.
-            self.look_at_archive().await?;
+        if !self.no_rollback_since(read_start) {
+            // The catalog was rolled back as well.
+            self.refresh_catalog().await?;
         }
         for (partition, end) in partitions.iter().zip(&ends) {
             self.check_archived(partition, Head::id_of(end.newest.as_ref())).await?;
@@ -118,11 +118,11 @@ impl Log {
     /// were lost out of the order of their commits. What is archived is recorded, so nothing may be
     /// written in its place.
     async fn check_archived(&self, partition: &Partition, head: u64) -> Result<(), StoreError> {
-        if self.archived().end(partition) <= head {
+        if self.catalog().end(partition) <= head {
             return Ok(());
         }
-        self.look_at_archive().await?;
-        let archived = self.archived().end(partition);
+        self.refresh_catalog().await?;
+        let archived = self.catalog().end(partition);
         if archived <= head {
             return Ok(());
         }
@@ -152,7 +152,7 @@ impl Log {
     pub(super) async fn hear(&self, read_start: ReadStart, now: LogNow) -> Result<(), StoreError> {
         let memory = &self.0.memory;
         memory.heard.set();
-        if now.edition != self.archived().edition {
+        if now.edition != self.catalog().fence {
             memory.has_other_edition.notify_one();
         }
         memory
@@ -169,7 +169,7 @@ impl Log {
         let known = memory.restored.load(Ordering::Acquire);
         if is_settled()
             || (now.restored < known
-                && !self.has_gone_on_since(read_start)
+                && !self.no_rollback_since(read_start)
                 && !memory.is_untold.load(Ordering::Acquire))
         {
             // Somebody else was faster; this was read before that.

@@ -1,11 +1,9 @@
-//! What bundles that go together touch: entities, partitions, and the order of their commands.
+//! What the bundles of a group touch: entities, partitions, and the order of their commands.
 
-use super::bundle::Bundle;
-use super::command::Bundled;
-use futures_util::future::try_join_all;
-use quokka_core::{EntityId, EntityType, LoadedEntity, Partition, Place};
-use quokka_storage::log::Log;
-use quokka_storage::log::archive::FileList;
+use super::request::Bundle;
+use crate::partition::command::Bundled;
+use quokka_core::{EntityId, EntityType, LoadedEntity, Partition};
+use quokka_storage::log::{Catalog, Log};
 use quokka_storage::store::StoreError;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
@@ -129,7 +127,7 @@ impl Plan {
     pub async fn read(
         &self,
         log: &Log,
-        archive: &FileList,
+        catalog: &Catalog,
         known: impl Fn(&Address) -> Option<LoadedEntity>,
     ) -> Result<Option<Vec<LoadedEntity>>, StoreError> {
         let mut loaded: Vec<Option<LoadedEntity>> = self.entities.iter().map(known).collect();
@@ -139,7 +137,7 @@ impl Plan {
                 for ((number, id), may_exist) in numbers
                     .into_iter()
                     .zip(&ids)
-                    .zip(log.may_exist(archive, entity_type, &ids).await?)
+                    .zip(log.may_exist(catalog, entity_type, &ids).await?)
                 {
                     loaded[number] = (!may_exist).then(|| LoadedEntity::read(id.clone(), None));
                 }
@@ -159,21 +157,6 @@ impl Plan {
             }
         }
         Ok(Some(loaded.into_iter().flatten().collect()))
-    }
-
-    /// Where the newest events of some entities stand now, by their numbers.
-    pub async fn places(
-        &self,
-        log: &Log,
-        wanted: impl Fn(usize) -> bool,
-    ) -> Result<HashMap<usize, Option<Place>>, StoreError> {
-        let reads =
-            self.by_type(wanted).into_iter().map(|(entity_type, (numbers, ids))| async move {
-                Ok::<_, StoreError>(
-                    numbers.into_iter().zip(log.newest_places_seen(entity_type, &ids).await?),
-                )
-            });
-        Ok(try_join_all(reads).await?.into_iter().flatten().collect())
     }
 }
 

@@ -1,31 +1,28 @@
-//! One try to run and commit the bundles of a group. A bundle that runs alone is a group of one.
+//! One attempt to run and commit a group of bundles. A bundle that runs alone is a group of one.
 //!
-//! The handlers run on what this node remembers or has just read, while everybody else goes on (see
-//! `bundle_run`). What they made is appended in one transaction, under the same three keys as
-//! everything else: where an entity has moved on meanwhile, a key is taken, and the bundles are run
-//! again on what is there now. So they need no lock, and other writers notice them as they notice
-//! each other.
+//! The handlers run on cached or freshly read states, without locks. The events are appended in one
+//! transaction, under the same three unique keys as all others. If an entity has changed meanwhile,
+//! a key conflicts, and the bundles run again on the current states.
 //!
-//! Only for the append, a group takes its turn at its partitions with this node's workers, at all
-//! of them at once, so that neither costs the other a conflict. Where a worker was faster than the
-//! handlers, they run again during the turns, for [`HELD_RUN_MAX`] at most, so that bundles do not
-//! starve beside an entity that is always in use.
+//! Only for the append does a group take the turns of all its partitions, so that it causes no
+//! conflicts with this node's workers. If a worker was faster, the handlers run again during the
+//! turns, for at most [`HELD_RUN_MAX`], so that bundles for a hot entity do not starve.
 //!
-//! A refusal rests on one moment: that of the commit, in the order of the group. What refused
-//! bundles saw and the group has not written has to be as it was before and after it.
+//! A refusal is serialized at the commit, in the order of the group. Entities that a refused bundle
+//! read and the group did not write must be unchanged before and after the commit.
 
-use super::ahead::Ahead;
-use super::bundle::{Bundle, Recorded};
-use super::bundle_plan::{Address, Plan};
-use super::bundle_run::{BundleRun, HandlersByType, LeftOut};
-use super::command::{BundleError, BundleResult, Bundled, CommandError, Refusal};
-use super::partitions::Inner;
-use super::trace::{Phase, Step};
-use super::turns::Turns;
+use super::context::BundleContext;
+use super::plan::{Address, Plan};
+use super::request::{Bundle, Recorded};
+use super::run::{BundleRun, LeftOut};
+use super::run_ahead::Ahead;
+use crate::partition::command::{BundleError, BundleResult, Bundled, CommandError, Refusal};
+use crate::partition::refusal::{Basis, ReadEntity, changed};
+use crate::partition::snapshot::{Accept, HandlersByType, Snapshot};
+use crate::partition::trace::{Phase, Step};
+use crate::partition::turns::Turns;
 use futures_util::future::try_join;
 use quokka_core::{Head, LoadedEntity, Partition};
-use quokka_storage::log::ReadStart;
-use quokka_storage::log::archive::FileList;
 use quokka_storage::store::StoreError;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -46,13 +43,11 @@ const TRY_MIN: Duration = Duration::from_millis(500);
 
 /// Bundles that are tried together.
 pub(super) struct Group {
-    pub(super) inner: Arc<Inner>,
+    pub(super) context: Arc<BundleContext>,
     pub bundles: Vec<Bundle>,
     pub(super) plan: Plan,
-    /// The archived files, as they were known before the last try read anything.
-    pub(super) archive: Arc<FileList>,
-    /// The moment before that.
-    pub(super) read_start: ReadStart,
+    /// That of the current attempt.
+    pub(super) snapshot: Snapshot<HandlersByType>,
     /// Whether it tries a partition that is held up, and leaves the turns to others meanwhile.
     pub is_probe: bool,
     /// Told as soon as its append is sent, so that the next group can run on what this one leaves.
@@ -64,7 +59,7 @@ pub(super) struct Group {
 
 /// How a try ended, for the bundles that have no answer yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Tried {
+pub(super) enum AttemptResult {
     /// Nothing was in its way. What has no answer has to be tried again.
     Done,
     /// Another writer changed an entity or took a position in the log first.
@@ -80,35 +75,19 @@ pub(super) enum Tried {
 
 /// The result of the first part of a try, before its append is sent.
 enum Prepared {
-    Ended(Tried),
+    Ended(AttemptResult),
     Ready { run: Box<BundleRun>, heads: Vec<Option<Head>>, turns: Option<Turns> },
 }
 
-impl Inner {
-    /// Answers the caller of a bundle.
-    pub fn tell(&self, bundle: &mut Bundle, result: BundleResult) {
-        bundle.tell(|entity_type| self.handlers_of(entity_type), result);
-    }
-}
-
 impl Group {
-    pub fn new(inner: Arc<Inner>, bundles: Vec<Bundle>) -> Group {
-        let shards = inner.shared.log.shards();
+    pub fn new(context: Arc<BundleContext>, bundles: Vec<Bundle>) -> Group {
+        let shards = context.shared.log.shards();
         let plan = Plan::new(&bundles, |entity_type, id| Partition {
             entity_type: entity_type.clone(),
             shard: shards.shard_of(id),
         });
-        let read_start = inner.shared.log.read_start();
-        Group {
-            inner,
-            bundles,
-            plan,
-            archive: Arc::default(),
-            read_start,
-            is_probe: false,
-            next: None,
-            ahead: None,
-        }
+        let snapshot = Snapshot::take(&context.shared.log, HandlersByType::new());
+        Group { context, bundles, plan, snapshot, is_probe: false, next: None, ahead: None }
     }
 
     pub(super) fn is_alone(&self) -> bool {
@@ -126,16 +105,16 @@ impl Group {
     }
 
     pub(super) fn tell(&mut self, bundle: usize, result: BundleResult) {
-        self.inner.tell(&mut self.bundles[bundle], result);
+        self.context.tell(&mut self.bundles[bundle], result);
     }
 
     /// Tells a bundle alone what is wrong with it. Of a group, it may be the fault of any; and one
     /// that may be recorded is looked up first, by the next try.
-    pub(super) fn blame(&mut self, error: BundleError) -> Tried {
+    pub(super) fn blame(&mut self, error: BundleError) -> AttemptResult {
         let is_first =
             self.bundles[0].is_first.load(Ordering::Relaxed) || self.bundles[0].is_unknown;
         if !self.is_alone() || !is_first {
-            return Tried::TooMany;
+            return AttemptResult::TooMany;
         }
         let error = if self.bundles[0].is_unknown {
             BundleError::Whole(CommandError::OutcomeUnknown)
@@ -143,7 +122,7 @@ impl Group {
             error
         };
         self.tell(0, Err(error));
-        Tried::Done
+        AttemptResult::Done
     }
 
     /// Until when a try may go on that has sent nothing.
@@ -155,31 +134,29 @@ impl Group {
 
     /// Tries to run and commit the bundles, and answers those that it can. A time limit ends a try
     /// only before its append is sent; after that, only a definite answer of the database does.
-    pub async fn attempt(&mut self) -> Result<Tried, StoreError> {
+    pub async fn attempt(&mut self) -> Result<AttemptResult, StoreError> {
         let types: BTreeSet<_> = self.plan.partitions.iter().map(|one| &one.entity_type).collect();
         for entity_type in types {
-            let in_force = || self.inner.handlers_of(entity_type);
-            if let Err(error) = self.inner.shared.wait_for_rules(in_force, self.limit()).await {
-                return if self.is_alone() { Err(error) } else { Ok(Tried::HeldUp) };
+            let active = || self.context.registry.handlers_of(entity_type);
+            if let Err(error) = self.context.shared.wait_for_rules(active, self.limit()).await {
+                return if self.is_alone() { Err(error) } else { Ok(AttemptResult::HeldUp) };
             }
         }
-        (self.read_start, self.archive) =
-            (self.inner.shared.log.read_start(), self.inner.shared.log.archived());
+        let (handlers, left_out) = self.handlers();
+        self.snapshot = Snapshot::take(&self.context.shared.log, handlers);
         self.bundles.iter_mut().for_each(|bundle| bundle.was_tried = true);
         let has_unique = |partition: &Partition| {
-            self.archive
-                .rules
-                .get(&partition.entity_type)
-                .is_some_and(|rules| rules.index.is_some())
+            let rules = self.snapshot.catalog.rules.get(&partition.entity_type);
+            rules.is_some_and(|rules| rules.index.is_some())
         };
-        self.ahead = self.inner.shown.get().filter(|ahead| {
+        self.ahead = self.context.latest_ahead.get().filter(|ahead| {
             // Holders of unique values are read from the database, which lacks what is ahead.
             self.next.is_some()
                 && !self.plan.partitions.iter().any(has_unique)
                 && self.plan.entities.iter().any(|place| ahead.holds(&place.partition, &place.id))
         });
-        let Ok(prepared) = timeout_at(self.limit(), self.prepare()).await else {
-            return Ok(Tried::HeldUp);
+        let Ok(prepared) = timeout_at(self.limit(), self.prepare(left_out)).await else {
+            return Ok(AttemptResult::HeldUp);
         };
         match prepared? {
             Prepared::Ended(tried) => Ok(tried),
@@ -189,10 +166,12 @@ impl Group {
 
     /// The first part of a try: everything up to its append. Nothing is sent to the database that
     /// could commit.
-    async fn prepare(&mut self) -> Result<Prepared, StoreError> {
-        let (handlers, mut left_out) = self.handlers();
-        if !handlers.values().all(|handlers| handlers.may_write(&self.archive)) {
-            return Ok(Prepared::Ended(Tried::Lost));
+    async fn prepare(
+        &mut self,
+        mut left_out: BTreeMap<usize, LeftOut>,
+    ) -> Result<Prepared, StoreError> {
+        if self.snapshot.check(&self.context.shared.log, Accept::AnyCatalog).is_err() {
+            return Ok(Prepared::Ended(AttemptResult::Lost));
         }
         // A database that does not answer is told as `storage-unavailable`, not as a time limit of
         // the bundle. What it said before says more.
@@ -210,20 +189,20 @@ impl Group {
         self.bundles.iter_mut().for_each(|bundle| bundle.looks_first = true);
         for (bundle, recorded) in recorded {
             if !self.take_recorded(bundle, recorded, found.as_deref(), &mut left_out).await? {
-                return Ok(Prepared::Ended(Tried::Lost));
+                return Ok(Prepared::Ended(AttemptResult::Lost));
             }
         }
         if left_out.len() == self.bundles.len() {
-            return Ok(Prepared::Ended(Tried::Done));
+            return Ok(Prepared::Ended(AttemptResult::Done));
         }
         let Some(found) = found else {
             return Ok(Prepared::Ended(self.blame(BundleError::TooLarge)));
         };
         let began = Instant::now();
-        let mut run = self.execute(found, left_out, handlers).await?;
+        let mut run = self.execute(found, left_out).await?;
         self.note_left_out(&run);
         if !run.has_events() && self.ahead.is_none() && self.tell_unrecorded(&mut run).await? {
-            return Ok(Prepared::Ended(Tried::Done));
+            return Ok(Prepared::Ended(AttemptResult::Done));
         }
         let is_quick = began.elapsed() < HELD_RUN_MAX;
         let turns = match self.take_turns().await {
@@ -231,26 +210,28 @@ impl Group {
             Err(tried) => return Ok(Prepared::Ended(tried)),
         };
         let (heads, are_own) = match &turns {
-            Some(turns) => turns.heads(&self.inner.shared.log, self.archive.edition).await?,
+            Some(turns) => {
+                turns.heads(&self.context.shared.log, self.snapshot.catalog.fence).await?
+            }
             None => (self.heads().await?, false),
         };
         // The group before it had the turn at the entities that both touch, so it is decided by
         // now, unless nobody knows what became of it.
         let stands = self.ahead.take().is_none_or(|ahead| ahead.is_committed());
-        let is_still = stands && (are_own || self.is_still(&run, |_| true).await?);
+        let is_still = stands && (are_own || self.is_still(&run).await?);
         if run.has_events() && is_still && !self.has_moved(&run) {
             return Ok(Prepared::Ready { run: Box::new(run), heads, turns });
         }
         if !is_quick {
-            return Ok(Prepared::Ended(Tried::Lost));
+            return Ok(Prepared::Ended(AttemptResult::Lost));
         }
-        let BundleRun { left_out, handlers, .. } = run;
-        let too_slow = if self.is_alone() { Tried::Lost } else { Tried::TooMany };
+        let BundleRun { left_out, .. } = run;
+        let too_slow = if self.is_alone() { AttemptResult::Lost } else { AttemptResult::TooMany };
         let mut run = {
             let mut again = std::pin::pin!(async {
                 // Where they have grown to more than can be read, the next try tells.
                 let found = self.read(is_still).await?.ok_or(StoreError::TooLarge)?;
-                self.execute(found, left_out, handlers).await
+                self.execute(found, left_out).await
             });
             let Ok(run) = timeout(HELD_RUN_MAX, &mut again).await else {
                 // Handlers that run are left to end: their process would have to be replaced.
@@ -267,11 +248,11 @@ impl Group {
         // Still during the turns, so that no neighbour changes what the refusals rest on.
         let are_told = self.tell_unrecorded(&mut run).await?;
         drop(turns);
-        Ok(Prepared::Ended(if are_told { Tried::Done } else { Tried::Lost }))
+        Ok(Prepared::Ended(if are_told { AttemptResult::Done } else { AttemptResult::Lost }))
     }
 
     /// Waits for the turn at all partitions; without any for a probe.
-    async fn take_turns(&self) -> Result<Option<Turns>, Tried> {
+    async fn take_turns(&self) -> Result<Option<Turns>, AttemptResult> {
         if self.is_probe {
             return Ok(None);
         }
@@ -279,25 +260,27 @@ impl Group {
             .plan
             .partitions
             .iter()
-            .map(|partition| Some((partition.clone(), self.inner.turn_of(partition)?)))
+            .map(|partition| Some((partition.clone(), self.context.registry.turn_of(partition)?)))
             .collect();
         let wait_max = if self.is_alone() { ALONE_WAIT_MAX } else { GROUP_WAIT_MAX };
-        match Turns::take(turns.ok_or(Tried::HeldUp)?, &self.inner.bundles, wait_max).await {
+        match Turns::take(turns.ok_or(AttemptResult::HeldUp)?, &self.context.turns_gate, wait_max)
+            .await
+        {
             Ok(turns) => Ok(Some(turns)),
             Err(missing) if self.is_alone() => {
                 missing.wait().await;
-                Err(Tried::HeldUp)
+                Err(AttemptResult::HeldUp)
             }
             Err(missing) => {
-                self.inner.held.hold(missing.partitions());
-                Err(Tried::Blocked)
+                self.context.blocked.hold(missing.partitions());
+                Err(AttemptResult::Blocked)
             }
         }
     }
 
     pub(super) async fn heads(&self) -> Result<Vec<Option<Head>>, StoreError> {
         let partitions: Vec<Partition> = self.plan.partitions.iter().cloned().collect();
-        self.inner.shared.log.heads_of(&partitions).await
+        self.context.shared.log.heads_of(&partitions).await
     }
 
     /// Has the bundles run alone that the others cannot wait for.
@@ -313,22 +296,13 @@ impl Group {
         &self,
         found: Vec<LoadedEntity>,
         left_out: BTreeMap<usize, LeftOut>,
-        handlers: HandlersByType,
     ) -> Result<BundleRun, StoreError> {
         let _step = self.step(Phase::Handlers);
-        BundleRun::new(
-            &self.plan,
-            &self.bundles,
-            found,
-            left_out,
-            &self.inner.shared,
-            handlers,
-            &self.archive,
-        )
-        .await
+        let Group { plan, bundles, context, snapshot, .. } = self;
+        BundleRun::new(plan, bundles, found, left_out, &context.shared, snapshot).await
     }
 
-    /// The handlers in force for all types. Bundles with a type that is not there have their
+    /// The active handlers for all types. Bundles with a type that is not there have their
     /// answer.
     fn handlers(&mut self) -> (HandlersByType, BTreeMap<usize, LeftOut>) {
         let (mut handlers, mut left_out): (HandlersByType, BTreeMap<usize, LeftOut>) =
@@ -339,7 +313,7 @@ impl Group {
                 self.bundles[bundle].commands.iter().enumerate()
             {
                 if !handlers.contains_key(entity_type) {
-                    match self.inner.handlers_of(entity_type) {
+                    match self.context.registry.handlers_of(entity_type) {
                         Some(found) => drop(handlers.insert(entity_type.clone(), found)),
                         None => unknown = unknown.or(Some(index)),
                     }
@@ -364,16 +338,14 @@ impl Group {
     /// The entities, as this node remembers them where it may, else as the database has them now.
     async fn read(&self, may_remember: bool) -> Result<Option<Vec<LoadedEntity>>, StoreError> {
         let _step = self.step(Phase::Load);
-        let shared = &self.inner.shared;
+        let shared = &self.context.shared;
         let known = |Address { partition, id, .. }: &Address| {
-            let ahead = self
-                .ahead
-                .as_ref()
-                .and_then(|ahead| ahead.state(partition, id, self.read_start, &self.archive));
-            ahead.or_else(|| shared.remembered(partition, id, self.read_start, &self.archive))
+            let ahead =
+                self.ahead.as_ref().and_then(|ahead| ahead.state(partition, id, &self.snapshot));
+            ahead.or_else(|| shared.cached(partition, id, &self.snapshot))
         };
         self.plan
-            .read(&shared.log, &self.archive, |place| {
+            .read(&shared.log, &self.snapshot.catalog, |place| {
                 if may_remember && !place.is_condition { known(place) } else { None }
             })
             .await
@@ -381,22 +353,30 @@ impl Group {
 
     /// Whether the entities are still as the run found them, so that there was a moment at which
     /// all of them were so together.
-    pub(super) async fn is_still(
-        &self,
-        run: &BundleRun,
+    pub(super) async fn is_still(&self, run: &BundleRun) -> Result<bool, StoreError> {
+        Ok(changed(&self.context.shared.log, &self.entities_read(run, |_| true)).await?.is_empty())
+    }
+
+    fn entities_read<'r>(
+        &'r self,
+        run: &'r BundleRun,
         wanted: impl Fn(usize) -> bool,
-    ) -> Result<bool, StoreError> {
-        let places = self.plan.places(&self.inner.shared.log, wanted).await?;
-        Ok(places.into_iter().all(|(entity, place)| run.entities[entity].before.is_still(place)))
+    ) -> Vec<ReadEntity<'r>> {
+        let entity = |number: usize| ReadEntity {
+            number,
+            partition: &self.plan.entities[number].partition,
+            before: &run.entities[number].before,
+        };
+        (0..run.entities.len()).filter(|number| wanted(*number)).map(entity).collect()
     }
 
     /// Whether this node has committed a newer version of an entity since the run found it.
     fn has_moved(&self, run: &BundleRun) -> bool {
-        let caches = &self.inner.shared.caches;
+        let caches = &self.context.shared.caches;
         run.entities.iter().zip(&self.plan.entities).any(|(touched, place)| {
             let cached = caches
                 .state(&place.partition, &place.id)
-                .filter(|cached| cached.beginning == self.read_start.beginning);
+                .filter(|cached| cached.beginning == self.snapshot.read_start.beginning);
             cached.is_some_and(|cached| cached.version > touched.before.version)
         })
     }
@@ -406,11 +386,11 @@ impl Group {
         self.plan
             .entities
             .iter()
-            .for_each(|place| self.inner.shared.caches.forget_state(&place.partition, &place.id));
+            .for_each(|place| self.context.shared.caches.forget_state(&place.partition, &place.id));
     }
 
-    /// Tells the refusals of a run, and what was only read, where they rest on one moment; whether
-    /// all do.
+    /// Answers the bundles that were refused or only read, as far as these results can be confirmed
+    /// (see `refusal`). Returns whether all could.
     pub(super) async fn tell_unrecorded(
         &mut self,
         run: &mut BundleRun,
@@ -424,41 +404,29 @@ impl Group {
             }
             _ => false,
         };
-        if run.unrecorded.values().any(is_of_code) {
-            self.inner.shared.log.look_at_archive().await?;
-            if self.inner.shared.log.archived().edition != self.archive.edition {
-                return Ok(false);
-            }
-        }
-        let saw = |bundle: usize, entity: usize| {
-            self.plan.of_bundle(bundle).any(|number| self.plan.commands[number].entity == entity)
-        };
-        let mut is_seen = vec![false; run.entities.len()];
-        for number in run.unrecorded.keys().flat_map(|bundle| self.plan.of_bundle(*bundle)) {
-            let entity = self.plan.commands[number].entity;
-            is_seen[entity] = !run.is_written(entity);
-        }
-        let places = self.plan.places(&self.inner.shared.log, |entity| is_seen[entity]).await?;
-        let moved: Vec<usize> = places
-            .into_iter()
-            .filter(|(entity, place)| !run.entities[*entity].before.is_still(*place))
-            .map(|(entity, _)| entity)
-            .collect();
-        // An earlier try may have come in between; and what was read is told, so it has to be
-        // durable.
+        let is_of_code = run.unrecorded.values().any(is_of_code);
         let recorded = self.look_up(|bundle| run.unrecorded.contains_key(&bundle)).await?;
-        if !self.inner.shared.log.is_durable_since(self.read_start).await? {
-            return Ok(false);
+        let entities_of =
+            |bundle| self.plan.of_bundle(bundle).map(|at| self.plan.commands[at].entity);
+        let mut is_doubtful = vec![false; run.entities.len()];
+        for entity in run.unrecorded.keys().flat_map(|bundle| entities_of(*bundle)) {
+            is_doubtful[entity] = !run.is_written(entity);
         }
+        let basis = Basis {
+            snapshot: &self.snapshot,
+            accept: if is_of_code { Accept::SameFence } else { Accept::AnyCatalog },
+            is_of_code,
+            entities: self.entities_read(run, |entity| is_doubtful[entity]),
+            needs_barrier: true,
+        };
+        let Some(changed) = self.context.shared.confirm_refusals(&basis).await? else {
+            return Ok(false);
+        };
         let confirmed = recorded.into_iter().filter(|(bundle, recorded)| {
             matches!(recorded, Recorded::Nothing)
-                && !moved.iter().any(|entity| saw(*bundle, *entity))
+                && !entities_of(*bundle).any(|entity| changed.contains(&entity))
         });
         let confirmed: Vec<usize> = confirmed.map(|(bundle, _)| bundle).collect();
-        for entity in moved {
-            let place = &self.plan.entities[entity];
-            self.inner.shared.caches.forget_state(&place.partition, &place.id);
-        }
         for bundle in confirmed {
             if let Some(mut result) = run.unrecorded.remove(&bundle) {
                 if self.bundles[bundle].may_still_land {

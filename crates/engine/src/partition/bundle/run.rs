@@ -1,33 +1,30 @@
-//! One run of the handlers for bundles that go together: the states that it found, what the
-//! handlers made of them, and the events that this gives.
+//! One run of the handlers for a group: the states that it read, the outcomes, and their events.
+//! A run has no effect until its events are appended.
 //!
-//! A command sees one entity, so only the order on each entity counts. Of several bundles, what one
-//! bundle alone touches runs first; then come the entities that they share, bundle after bundle.
-//! What a refused bundle has changed of its own is dropped. Where it had changed a shared entity as
-//! well, those after it have seen that: it is left out, and the others run again. A bundle alone
-//! runs in its order, and nothing after its first refusal.
-//!
-//! Nothing of a run has happened before its events are appended.
+//! A command sees one entity, so only the order on each entity matters. Commands for entities that
+//! only one bundle touches run first; then those for shared entities, bundle after bundle. The
+//! changes of a refused bundle are dropped. If it had changed a shared entity, later bundles have
+//! seen that, so it is left out and the others run again. A bundle that is alone runs in its own
+//! order and stops at its first refusal.
 
-use super::bundle::Bundle;
-use super::bundle_guards;
-use super::bundle_plan::{Part, Plan};
-use super::command::{BundleError, BundleResult, Bundled, Command, Refusal};
-use super::handlers::HandlersInForce;
-use super::reference::{FillError, Filler};
-use super::run::{task, weight};
-use super::shared::Shared;
-use super::state_encoder::{EntityChange, StateEncoder};
+use super::guards;
+use super::plan::{Part, Plan};
+use super::references::{FillError, Filler};
+use super::request::Bundle;
+use crate::partition::command::{BundleError, BundleResult, Bundled, Command, Refusal};
+use crate::partition::handlers::ActiveHandlers;
+use crate::partition::run::{task, weight};
+use crate::partition::shared::Shared;
+use crate::partition::snapshot::{HandlersByType, Snapshot};
+use crate::partition::state_encoder::{EntityChange, StateEncoder};
 use quokka_core::unique::Claims;
 use quokka_core::{
-    AfterRefusal, BundlePart, EntityType, Event, EventOutcome, Failure, Guards, Head, Json,
-    LoadedEntity, Needs, Outcome, Partition, Replay, State, Task, Work,
+    AfterRefusal, BundlePart, Event, EventOutcome, Failure, Guards, Head, Json, LoadedEntity,
+    Needs, Outcome, Partition, Replay, State, Task, Work,
 };
 use quokka_handler::Ran;
-use quokka_storage::log::archive::FileList;
 use quokka_storage::store::StoreError;
 use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
 use tokio::time::Instant;
 
 /// About how many calls a long bundle makes at most: each of them may have to wait for a free
@@ -35,9 +32,6 @@ use tokio::time::Instant;
 const CALLS_MAX: usize = 32;
 /// How often the handlers run until no bundle has to be left out any more.
 const RUNS_MAX: usize = 3;
-
-/// The handlers in force for each type: one run sees one version of each.
-pub(super) type HandlersByType = BTreeMap<EntityType, Arc<HandlersInForce>>;
 
 /// What the handlers made of bundles.
 pub(super) struct BundleRun {
@@ -53,7 +47,6 @@ pub(super) struct BundleRun {
     pub unrecorded: BTreeMap<usize, BundleResult>,
     /// Bundles that are no part of it. Those that have to run alone are told apart.
     pub left_out: BTreeMap<usize, LeftOut>,
-    pub handlers: HandlersByType,
 }
 
 /// What becomes of a bundle that is left out.
@@ -75,8 +68,7 @@ impl BundleRun {
         found: Vec<LoadedEntity>,
         left_out: BTreeMap<usize, LeftOut>,
         shared: &Shared,
-        handlers: HandlersByType,
-        known: &FileList,
+        snapshot: &Snapshot<HandlersByType>,
     ) -> Result<BundleRun, StoreError> {
         let entities = found
             .into_iter()
@@ -89,12 +81,11 @@ impl BundleRun {
             claims: Vec::new(),
             unrecorded: BTreeMap::new(),
             left_out,
-            handlers,
         };
         for _ in 0..RUNS_MAX {
             let count = run.left_out.len();
-            run.run_once(plan, bundles, shared).await?;
-            run.claim(plan, shared, known).await?;
+            run.run_once(plan, bundles, shared, &snapshot.handlers).await?;
+            run.claim(plan, shared, snapshot).await?;
             if run.left_out.len() == count {
                 run.answer_readers(plan, bundles);
                 run.drop_refused(plan)?;
@@ -136,6 +127,7 @@ impl BundleRun {
         plan: &Plan,
         bundles: &[Bundle],
         shared: &Shared,
+        handlers: &HandlersByType,
     ) -> Result<(), StoreError> {
         self.begin(plan);
         let mut bytes_left = shared.store.append_bytes_max();
@@ -143,7 +135,7 @@ impl BundleRun {
         let fewest = plan.commands.len() / CALLS_MAX;
         for step in &plan.steps {
             let entity_type = &plan.entities[plan.commands[step[0]].entity].partition.entity_type;
-            let Some(handlers) = self.handlers.get(entity_type).cloned() else {
+            let Some(handlers) = handlers.get(entity_type) else {
                 step.iter().for_each(|number| {
                     self.refuse(plan, *number, Some(Refusal::UnknownEntityType))
                 });
@@ -163,7 +155,7 @@ impl BundleRun {
                 if !call.is_empty() {
                     let began = Instant::now();
                     bytes_left =
-                        self.call(plan, bundles, &call, &handlers, shared, bytes_left).await?;
+                        self.call(plan, bundles, &call, handlers, shared, bytes_left).await?;
                     handlers.note_call(call.len(), began.elapsed());
                 }
             }
@@ -176,17 +168,17 @@ impl BundleRun {
         &mut self,
         plan: &Plan,
         shared: &Shared,
-        known: &FileList,
+        Snapshot { catalog, handlers, .. }: &Snapshot<HandlersByType>,
     ) -> Result<(), StoreError> {
         let indexes: Vec<_> =
-            self.handlers.keys().filter_map(|name| known.rules.get(name)?.index.clone()).collect();
+            handlers.keys().filter_map(|name| catalog.rules.get(name)?.index.clone()).collect();
         if indexes.is_empty() {
             return Ok(());
         }
         let bundles: Vec<usize> =
             (0..plan.firsts.len() - 1).filter(|bundle| !self.is_out(*bundle)).collect();
         let (claims, rejected) =
-            bundle_guards::claim(&shared.log, plan, &self.outcomes, &bundles, indexes).await?;
+            guards::claim(&shared.log, plan, &self.outcomes, &bundles, indexes).await?;
         self.claims = claims;
         for (number, rejection) in rejected {
             self.refuse(plan, number, Some(Refusal::Rejected(rejection)));
@@ -241,7 +233,7 @@ impl BundleRun {
         plan: &Plan,
         bundles: &[Bundle],
         call: &[usize],
-        handlers: &HandlersInForce,
+        handlers: &ActiveHandlers,
         shared: &Shared,
         bytes_left: usize,
     ) -> Result<usize, StoreError> {
@@ -340,13 +332,13 @@ impl BundleRun {
     }
 
     /// The events of the bundles that can happen: each partition's right after its head, the
-    /// partitions in their order. `archive` is the list of archived files that was known before
-    /// anything was read.
+    /// partitions in their order.
     pub fn events(
         &mut self,
         plan: &Plan,
         bundles: &[Bundle],
-        (archive, heads): (u64, Vec<Option<Head>>),
+        snapshot: &Snapshot<HandlersByType>,
+        heads: Vec<Option<Head>>,
     ) -> Vec<(Partition, Vec<Event>)> {
         let mut appends: BTreeMap<&Partition, (Option<Head>, Vec<Event>)> = plan
             .partitions
@@ -373,7 +365,7 @@ impl BundleRun {
             let (Bundled { entity_type, command, .. }, partition) =
                 (&commands[*index], &plan.entities[*entity].partition);
             let (Some((head, events)), Some(handlers)) =
-                (appends.get_mut(partition), self.handlers.get(entity_type))
+                (appends.get_mut(partition), snapshot.handlers.get(entity_type))
             else {
                 continue;
             };
@@ -394,7 +386,7 @@ impl BundleRun {
             };
             let needs = Needs {
                 event_before: head.clone().filter(|_| events.is_empty()),
-                archive,
+                archive: snapshot.catalog.fence,
                 ..event.needs
             };
             let bundle =
@@ -410,7 +402,7 @@ impl BundleRun {
             touched.after.rows = rows.kept;
         }
         if let Some(first) = appends.values_mut().find_map(|(_, events)| events.first_mut()) {
-            let unchanged = bundle_guards::unchanged(plan, &self.outcomes, &self.entities);
+            let unchanged = guards::unchanged(plan, &self.outcomes, &self.entities);
             first.needs.guards = Guards { claims: self.claims.clone(), unchanged }.into_needed();
         }
         appends

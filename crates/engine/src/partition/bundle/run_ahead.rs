@@ -1,12 +1,10 @@
-//! The states that a group of bundles leaves, kept while its append is under way. The next group
-//! runs on them already, but is sent only after that append; where the append fails, the next group
-//! runs again.
+//! The states that a group writes, kept while its append is in flight. The next group runs on them
+//! already, but is sent only after that append. If the append fails, the next group runs again.
 
-use super::cache::{CachedState, Caches};
+use crate::partition::cache::{CachedState, Caches};
+use crate::partition::snapshot::Snapshot;
 use arc_swap::ArcSwapOption;
 use quokka_core::{EntityId, LoadedEntity, Partition};
-use quokka_storage::log::ReadStart;
-use quokka_storage::log::archive::FileList;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,18 +24,14 @@ impl Ahead {
         self.states.contains_key(&(partition.clone(), id.clone()))
     }
 
-    /// As [`super::shared::Shared::remembered`].
-    pub fn state(
+    /// The entity, if the group writes it and a run with this snapshot can build on it.
+    pub fn state<H>(
         &self,
         partition: &Partition,
         id: &EntityId,
-        read_start: ReadStart,
-        archive: &FileList,
+        snapshot: &Snapshot<H>,
     ) -> Option<LoadedEntity> {
-        self.states
-            .get(&(partition.clone(), id.clone()))
-            .cloned()?
-            .loaded(partition, id, read_start, archive)
+        self.states.get(&(partition.clone(), id.clone())).cloned()?.loaded(partition, id, snapshot)
     }
 
     /// Notes the commit, for those who come next. Whoever has built on it sees that before it gets
@@ -56,12 +50,12 @@ impl Ahead {
 
 /// Where the group that was sent last shows what it leaves.
 #[derive(Default)]
-pub(super) struct Shown(ArcSwapOption<Ahead>);
+pub(super) struct LatestAhead(ArcSwapOption<Ahead>);
 
 /// Takes back what was shown when it is dropped.
-pub(super) struct UntilDropped<'s>(&'s Shown, Arc<Ahead>);
+pub(super) struct UntilDropped<'s>(&'s LatestAhead, Arc<Ahead>);
 
-impl Shown {
+impl LatestAhead {
     pub fn get(&self) -> Option<Arc<Ahead>> {
         self.0.load_full()
     }
@@ -74,7 +68,7 @@ impl Shown {
 
 impl Drop for UntilDropped<'_> {
     fn drop(&mut self) {
-        let UntilDropped(Shown(shown), ahead) = self;
+        let UntilDropped(LatestAhead(shown), ahead) = self;
         // Another group may have shown its own since.
         shown.rcu(|now| now.clone().filter(|now| !Arc::ptr_eq(now, ahead)));
     }

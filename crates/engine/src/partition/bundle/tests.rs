@@ -1,11 +1,12 @@
 //! Bundles on a simulated database, in simulated time: whole or not at all, once, and in nobody's
 //! way.
 
-use super::simulation::{Told, account, check_log, command, node, node_with, tell};
-use super::{
+use crate::partition::simulation::{Told, account, check_log, command, node, node_with, tell};
+use crate::partition::{
     BundleError, BundleResult, Bundled, Command, CommandError, Partitions, Refusal, WhenFull,
 };
 use async_trait::async_trait;
+use metrics_exporter_prometheus::PrometheusBuilder;
 use quokka_core::batch::{Call, Decision, Execute};
 use quokka_core::{
     BundleId, BundlePart, CommandId, CommandName, Creates, EntityId, Failure, HandlerVersion, Json,
@@ -403,6 +404,34 @@ async fn a_bundle_that_only_met_other_entities_is_not_run_again() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn bundles_record_their_commits_and_conflicts() {
+    let metrics_after_bundle = async |store: Arc<MemoryStore>| {
+        let recorder = PrometheusBuilder::new().build_recorder();
+        let node = metrics::with_local_recorder(&recorder, || node(&store));
+        let _ = run(&node, &[("a", "1", "add 1"), ("b", "1", "add 2")]).await;
+        recorder.handle().render()
+    };
+    let value = |metrics: &str, name: &str| -> u32 {
+        metrics.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok()).unwrap()
+    };
+
+    let store = MemoryStore::simulated(12, 1, NO_FAULTS);
+    store.rivals.store(2, Ordering::Relaxed);
+    let metrics = metrics_after_bundle(store).await;
+    assert_eq!(value(&metrics, "quokka_commit_seconds_count"), 1);
+    assert_eq!(value(&metrics, r#"quokka_conflicts_total{reason="position"}"#), 2);
+
+    for (faults, reason) in [
+        (Faults { lost_before: 1000, ..NO_FAULTS }, "unknown"),
+        (Faults { interrupted: 1000, ..NO_FAULTS }, "interrupted"),
+    ] {
+        let metrics = metrics_after_bundle(MemoryStore::simulated(12, 1, faults)).await;
+        assert_eq!(value(&metrics, "quokka_commit_seconds_count"), 0);
+        assert!(value(&metrics, &format!("quokka_conflicts_total{{reason={reason:?}}}")) > 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_bundle_whose_ids_were_used_for_something_else_is_refused_where_the_operator_wants_it() {
     for (refuse, expected) in [(false, "Mismatch 1 2"), (true, "1 Reused")] {
         let node = node_with(
@@ -477,7 +506,9 @@ async fn simulate(seed: u64) {
     let clients: Vec<_> =
         (0..6).map(|number| tokio::spawn(client(number, seed, nodes.clone()))).collect();
     let singles: Vec<_> = (0..2)
-        .map(|number| tokio::spawn(super::simulation::client(number, seed, nodes.clone())))
+        .map(|number| {
+            tokio::spawn(crate::partition::simulation::client(number, seed, nodes.clone()))
+        })
         .collect();
     let mut all = Told::default();
     let mut open = Vec::new();

@@ -1,0 +1,249 @@
+//! Commits a group of bundles: appends its events in one transaction, and answers its callers.
+
+use super::group::{AttemptResult, Group};
+use super::plan::Address;
+use super::request::Recorded;
+use super::run::BundleRun;
+use super::run_ahead::Ahead;
+use crate::partition::append::Append;
+use crate::partition::cache::CachedState;
+use crate::partition::command::{BundleError, CommandError};
+use crate::partition::snapshot::Accept;
+use crate::partition::trace::{Appended, Phase};
+use crate::partition::turns::Turns;
+use futures_util::future::try_join3;
+use quokka_core::{Answer, Event, Guards, Head, Partition, Replay};
+use quokka_storage::store::{AppendError, StoreError};
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until};
+
+/// How often the outcomes of one run of the handlers are sent again at new event ids, where only
+/// the heads of the partitions have moved.
+const APPENDS_MAX: u32 = 3;
+/// A partition that has not grown for so long before a bundle waited for a lock is the one that is
+/// held up.
+const QUIET: Duration = Duration::from_secs(2);
+/// An append that the database gave up sooner has not waited for a lock in vain.
+const DEADLOCK_MAX: Duration = Duration::from_millis(500);
+
+type Appends = Vec<(Partition, Vec<Event>)>;
+
+impl Group {
+    /// Appends the events of a run. If only the heads of the partitions have moved, it appends them
+    /// again at new event ids.
+    pub(super) async fn append(
+        &mut self,
+        mut run: BundleRun,
+        heads: Vec<Option<Head>>,
+        mut turns: Option<Turns>,
+    ) -> Result<AttemptResult, StoreError> {
+        let context = self.context.clone();
+        let mut appends = run.events(&self.plan, &self.bundles, &self.snapshot, heads);
+        let weight: usize = appends.iter().flat_map(|(_, events)| events).map(Event::weight).sum();
+        if weight > context.shared.store.append_bytes_max() {
+            return Ok(self.blame(BundleError::TooLarge));
+        }
+        let has_guards = appends.iter().any(|(_, events)| Guards::of(events).is_some());
+        let (mut tries_left, mut is_logged) = (APPENDS_MAX, false);
+        let mut append = Append::begin(&context.shared);
+        let ahead = Arc::new(self.ahead_of(&run));
+        let mut shown = self.next.take().map(|next| {
+            let shown = context.latest_ahead.show(&ahead);
+            let _ = next.send(());
+            shown
+        });
+        loop {
+            // The heads may be from after a rollback, and the states of the run from before it.
+            if self.snapshot.check(&context.shared.log, Accept::AnyCatalog).is_err() {
+                return Ok(AttemptResult::Lost);
+            }
+            turns.iter_mut().for_each(Turns::forget_heads);
+            let on_unknown = |reason: &str| {
+                if !std::mem::replace(&mut is_logged, true) {
+                    tracing::warn!(
+                        reason,
+                        "outcome of bundles unknown; sending them again until it is decided"
+                    );
+                }
+                // Finding the outcome may take long, and correctness does not need the turns.
+                (turns, shown) = (None, None);
+            };
+            let appended = append.append_until_known(|| self.send(&appends), on_unknown).await;
+            self.bundles.iter_mut().for_each(|bundle| bundle.is_unknown |= append.was_unknown);
+            let Err(error) = appended else {
+                self.publish(&appends);
+                if let Some(turns) = turns {
+                    ahead.commit(&context.shared.caches);
+                    turns.end(&appends, self.snapshot.catalog.fence);
+                }
+                drop(shown);
+                return self.answer(run, &appends).await;
+            };
+            if matches!(error, AppendError::PositionTaken | AppendError::KeyTaken) {
+                self.note_conflict(&appends, append.was_unknown && !run.claims.is_empty());
+            }
+            if matches!(error, AppendError::PositionTaken)
+                && !append.was_unknown
+                && tries_left > 0
+                && let Some(heads) = self.moved_heads(&run).await?
+            {
+                tries_left -= 1;
+                appends = run.events(&self.plan, &self.bundles, &self.snapshot, heads);
+                continue;
+            }
+            return self.after_failure(error, append.sent, has_guards, turns).await;
+        }
+    }
+
+    async fn send(&self, appends: &Appends) -> Result<(), AppendError> {
+        let step = self.step(Phase::Commit);
+        let appended = self.context.shared.store.append_all(appends).await;
+        step.end(Appended::of(&appended));
+        appended
+    }
+
+    /// Ends an attempt whose append, last sent at `sent`, is not known to have committed.
+    async fn after_failure(
+        &mut self,
+        error: AppendError,
+        sent: Instant,
+        has_guards: bool,
+        turns: Option<Turns>,
+    ) -> Result<AttemptResult, StoreError> {
+        Ok(match error {
+            // The next attempt finds out whether the conflict was with these very bundles.
+            AppendError::PositionTaken | AppendError::KeyTaken => {
+                if matches!(error, AppendError::KeyTaken) {
+                    self.context.queue.note_taken();
+                }
+                self.forget();
+                AttemptResult::Lost
+            }
+            AppendError::Outdated => {
+                self.context.shared.log.refresh_catalog().await?;
+                AttemptResult::Lost
+            }
+            // Guards lock in no common order, so they may deadlock, which is over at once.
+            AppendError::Interrupted(_) if has_guards && sent.elapsed() < DEADLOCK_MAX => {
+                AttemptResult::Lost
+            }
+            AppendError::Interrupted(_) => {
+                drop(turns);
+                self.wait_for_lock(sent).await;
+                AttemptResult::HeldUp
+            }
+            AppendError::Unavailable(reason) => return Err(StoreError::Unavailable(reason)),
+            AppendError::Unknown(_) => self.blame(BundleError::Whole(CommandError::OutcomeUnknown)),
+            AppendError::TooLarge => self.blame(BundleError::TooLarge),
+            AppendError::Refused(reason) => {
+                self.blame(BundleError::Whole(CommandError::Internal(reason)))
+            }
+        })
+    }
+
+    /// The key may have been taken by an earlier attempt of this append, or by a proxy that sent it
+    /// twice. If a unique value took it, which can be released, that attempt `may_still_land`.
+    fn note_conflict(&mut self, appends: &Appends, may_still_land: bool) {
+        self.bundles.iter_mut().for_each(|bundle| bundle.may_still_land |= may_still_land);
+        for (partition, events) in appends {
+            self.context.shared.alarms.expect_tasks(partition, events);
+        }
+        if self.context.shared.store.may_repeat_appends() {
+            for bundle in &mut self.bundles {
+                bundle.may_have_landed = true;
+                bundle.is_first.store(false, Ordering::Relaxed);
+            }
+        }
+    }
+
+    /// The heads as they are now, where nothing else has moved: then what the handlers made still
+    /// holds.
+    async fn moved_heads(&self, run: &BundleRun) -> Result<Option<Vec<Option<Head>>>, StoreError> {
+        let (recorded, is_still, heads) =
+            try_join3(self.look_up(|_| true), self.is_still(run), self.heads()).await?;
+        let are_new = recorded.iter().all(|(bundle, recorded)| {
+            self.bundles[*bundle].is_told() || matches!(recorded, Recorded::Nothing)
+        });
+        Ok((are_new && is_still).then_some(heads))
+    }
+
+    /// After an append that waited for a lock, and others for it: they have at least as much time
+    /// before the next try of a bundle alone. Notes which partitions may be locked.
+    async fn wait_for_lock(&self, sent: Instant) {
+        if !self.is_alone() {
+            return;
+        }
+        let published = self.context.shared.log.published();
+        let is_quiet =
+            |partition: &&Partition| !published.has_grown_within(partition, sent.elapsed() + QUIET);
+        self.context.blocked.hold(self.plan.partitions.iter().filter(is_quiet).cloned());
+        sleep_until(self.bundles[0].deadline.min(Instant::now() + sent.elapsed())).await;
+    }
+
+    /// Makes a commit known to this node's readers of the log.
+    fn publish(&self, appends: &Appends) {
+        let published = self.context.shared.log.published();
+        for (partition, events) in appends {
+            if let Some(last) = events.last() {
+                published.publish(self.snapshot.read_start.beginning, partition, Head::from(last));
+                self.context.shared.alarms.hear(partition, events);
+            }
+        }
+    }
+
+    /// Answers the callers after a commit.
+    async fn answer(
+        &mut self,
+        mut run: BundleRun,
+        appends: &Appends,
+    ) -> Result<AttemptResult, StoreError> {
+        self.context.blocked.release(&self.plan.partitions);
+        self.tell_accepted(appends);
+        if !self.tell_unrecorded(&mut run).await? {
+            run.unrecorded.keys().for_each(|bundle| self.bundles[*bundle].goes_alone = true);
+        }
+        Ok(AttemptResult::Done)
+    }
+
+    /// Answers the bundles that the events are of.
+    fn tell_accepted(&mut self, appends: &Appends) {
+        let numbers: HashMap<_, usize> = self
+            .bundles
+            .iter()
+            .enumerate()
+            .map(|(number, bundle)| (bundle.id.clone(), number))
+            .collect();
+        let mut answers: BTreeMap<usize, BTreeMap<u32, Arc<Answer>>> = BTreeMap::new();
+        for (partition, event) in appends
+            .iter()
+            .flat_map(|(partition, events)| events.iter().map(move |event| (partition, event)))
+        {
+            let Some((part, bundle)) =
+                event.bundle.as_ref().and_then(|part| Some((part, numbers.get(&part.id)?)))
+            else {
+                continue;
+            };
+            let answer = Arc::new(Answer::of(partition, event));
+            self.context.shared.caches.keep_answer(self.snapshot.read_start.beginning, &answer);
+            answers.entry(*bundle).or_default().insert(part.index, answer);
+        }
+        for (bundle, answers) in answers {
+            let answers = self.with_conditions(bundle, answers.into_values());
+            self.tell(bundle, Ok((answers, Replay::First)));
+        }
+    }
+
+    /// The states that the bundles leave, for those who come next.
+    fn ahead_of(&self, run: &BundleRun) -> Ahead {
+        let written =
+            self.plan.entities.iter().enumerate().filter(|(entity, _)| run.is_written(*entity));
+        Ahead::new(written.map(|(entity, Address { partition, id, .. })| {
+            let state =
+                CachedState::committed(partition, &run.entities[entity].after, &self.snapshot);
+            ((partition.clone(), id.clone()), state)
+        }))
+    }
+}
