@@ -1,6 +1,6 @@
 //! Who may do what: every route, for every kind of caller.
 
-use super::routes::RESOURCES;
+use super::routes;
 use super::serve_tests::{Server, start_for};
 use quokka_platform::access::settings::{Auth, Role, Token};
 use quokka_platform::access::token;
@@ -128,7 +128,7 @@ async fn every_route_lets_in_only_those_who_may() {
         path.clone().count() == resource.clone().count()
             && path.zip(resource).all(|(part, pattern)| part == pattern || pattern.starts_with('{'))
     };
-    for resource in RESOURCES {
+    for resource in routes::resources() {
         assert!(cases.iter().any(|(path, _)| is_of(path, resource)), "{resource} is not tried");
     }
 }

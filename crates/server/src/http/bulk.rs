@@ -30,6 +30,7 @@ use super::courtesy::{Courtesy, Singles};
 use super::problem::{Code, Problem};
 use super::rates::Origin;
 use super::read_body::RequestBody;
+use super::request::{self, Media};
 use super::request_id::RequestId;
 use super::{App, Shared, answers, cluster};
 use bytes::Bytes;
@@ -64,14 +65,19 @@ const CHUNKS: usize = 4;
 /// How many lines of a sampled request get spans: a body may have millions.
 const TRACED_LINES_MAX: u64 = 100;
 
-/// Answers all lines of the body.
+/// `POST /v1/commands`.
 pub async fn run(
     shared: Arc<Shared>,
     access: Access,
     body: impl RequestBody,
     request_id: RequestId,
     parts: &Parts,
-) -> Response<Body> {
+) -> Result<Response<Body>, Problem> {
+    request::check_accept(&parts.headers, Media::Lines)?;
+    if !body.is_end_stream() {
+        request::check_content(&parts.headers, Media::Lines)?;
+    }
+    request::parameters(parts.uri.query(), [])?;
     let (chunks, sent) = mpsc::channel(CHUNKS);
     let (begun, has_begun) = oneshot::channel();
     let (body_read, is_body_read) = oneshot::channel();
@@ -134,7 +140,7 @@ pub async fn run(
         // has not begun.
         let _ = has_begun.await;
     }
-    response
+    Ok(response)
 }
 
 /// The place of one line's answer.

@@ -44,7 +44,6 @@ pub(super) async fn run(
     request_id: &RequestId,
 ) -> Result<Response<Body>, Problem> {
     let app = &shared.app;
-    request::check_accept(&parts.headers, Media::Json)?;
     request::parameters(parts.uri.query(), [])?;
     request::check_content(&parts.headers, Media::Json)?;
     let text = shared.read_body(body, app.options.body_max).await?;

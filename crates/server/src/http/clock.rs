@@ -39,7 +39,6 @@ pub(super) async fn change(
     parts: &Parts,
     body: impl RequestBody,
 ) -> Result<Response<Body>, Problem> {
-    request::check_accept(&parts.headers, Media::Json)?;
     request::parameters(parts.uri.query(), [])?;
     request::check_content(&parts.headers, Media::Json)?;
     let text = shared.read_body(body, shared.app.options.body_max).await?;

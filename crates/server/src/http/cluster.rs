@@ -23,10 +23,6 @@ use tokio::sync::mpsc;
 
 /// The most bytes of a question, which may be a heartbeat: the largest map has 4096 shards.
 const QUESTION_BYTES_MAX: usize = 1 << 20;
-/// Where nodes ask each other about views.
-pub const VIEW_QUESTION: &str = "/v1/cluster/view";
-/// Where they ask each other whether they share the archive.
-pub const ARCHIVE_QUESTION: &str = "/v1/cluster/archive";
 /// How many chunks wait between a link and its connection.
 const CHUNKS: usize = 4;
 

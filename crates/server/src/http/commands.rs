@@ -109,7 +109,6 @@ pub async fn run(
     request_id: &RequestId,
 ) -> Result<Response<Body>, Problem> {
     let app = &shared.app;
-    request::check_accept(&parts.headers, Media::Json)?;
     request::parameters(parts.uri.query(), [])?;
     let command_id = request::command_id(&parts.headers)?;
     let precondition = request::precondition(&parts.headers)?;
@@ -182,12 +181,12 @@ async fn read_request(
 pub async fn look_up(
     app: &App,
     access: &Access,
-    entity: &EntityKey,
+    entity: EntityKey,
     command_id: &str,
     parts: &Parts,
     request_id: &RequestId,
 ) -> Result<Response<Body>, Problem> {
-    let EntityKey { entity_type, entity_id } = entity;
+    let entity @ EntityKey { entity_type, entity_id } = &entity;
     let command_id =
         CommandId::new(command_id).map_err(|error| Problem::invalid_command_id(&error))?;
     request::parameters(parts.uri.query(), [])?;

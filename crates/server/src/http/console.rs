@@ -4,6 +4,7 @@
 //! They hold no data, so anybody may read them. The page asks for all that it shows by the public
 //! routes, with the token of whoever looks.
 
+use super::App;
 use super::body::Body;
 use super::description::tagged;
 use super::problem::{Code, MOVED, Problem};
@@ -63,13 +64,12 @@ fn without_types(script: &str) -> String {
     served
 }
 
-/// What all of its paths answer where it is off.
-pub fn is_off() -> Problem {
-    Problem::new(Code::NotFound, "the console is off; console.enabled = true turns it on")
-}
-
 /// `GET /console` and `GET /console/{file}`.
-pub fn file(name: Option<&str>, parts: &Parts) -> Result<Response<Body>, Problem> {
+pub fn file(app: &App, name: Option<&str>, parts: &Parts) -> Result<Response<Body>, Problem> {
+    if !app.options.has_console {
+        let detail = "the console is off; console.enabled = true turns it on";
+        return Err(Problem::new(Code::NotFound, detail));
+    }
     // The page's addresses are relative, so that a proxy may put it under a prefix: they lead to
     // the right places from `/console` only.
     if matches!(name, Some("" | PAGE)) {

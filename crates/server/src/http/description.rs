@@ -10,11 +10,11 @@ use super::door::Answers;
 use super::problem::{Code, NOT_MODIFIED, Problem};
 use super::request;
 use super::rights::Needs;
-use super::routes::Route;
+use super::routes::{Endpoint, Match};
 use data_encoding::HEXLOWER;
+use hyper::Response;
 use hyper::header::{CACHE_CONTROL, ETAG, HeaderValue};
 use hyper::http::request::Parts;
-use hyper::{Method, Response};
 use quokka_codegen::Declared;
 use quokka_codegen::declared::DeclaredEntity;
 use quokka_codegen::openapi::{self, ProblemKind, Reader};
@@ -82,25 +82,23 @@ fn describe(declared: &Declared, address: Answers, access: &Access, has_console:
         ProblemKind { status: status.as_u16(), code, title }
     };
     let may_ask = |method: &str, path: &str| {
-        let is_served = has_console || !matches!(Route::find(path), Some(Route::Console(_)));
-        is_served && may_ask(address, access, method, path)
+        let found = method.parse().ok().and_then(|method| Match::find(&method, path));
+        found.is_some_and(|found| match found.endpoint {
+            Endpoint::Console | Endpoint::ConsoleFile if !has_console => false,
+            Endpoint::Schemas if !knows_all(access) => false,
+            _ => may_ask(address, access, found.needs()),
+        })
     };
     let reader = Reader { shows_token: access.caller().is_some(), may_ask: &may_ask };
     openapi::document(declared, &Code::ALL.iter().map(kind).collect::<Vec<_>>(), &reader)
 }
 
 /// Whether a caller is let in at a path with placeholders, for some values of them at least.
-fn may_ask(address: Answers, access: &Access, method: &str, path: &str) -> bool {
-    let (Some(route), Ok(method)) = (Route::find(path), method.parse::<Method>()) else {
-        return false;
-    };
-    let needs = route.needs(&method);
+fn may_ask(address: Answers, access: &Access, needs: Needs<'_>) -> bool {
     address.leads_to(&needs)
         && match needs {
             Needs::Node => false,
-            Needs::Nothing | Needs::Caller | Needs::Reader => {
-                route != Route::Schemas || knows_all(access)
-            }
+            Needs::Nothing | Needs::Caller | Needs::Reader => true,
             // An id that the server makes is nobody's own.
             Needs::Right(right @ Right::Command { .. }) => access.reach(right) == Reach::Everything,
             Needs::Right(right) | Needs::On(right, _) => access.allows(right),
@@ -129,11 +127,10 @@ pub(super) fn tagged(text: Vec<u8>, parts: &Parts) -> Response<Body> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::http::routes::RESOURCES;
+    use crate::http::routes::{self, Flag, ROUTES};
     use serde_json::json;
-    use std::collections::BTreeSet;
 
-    /// A type and a view whose names are the placeholders of [`RESOURCES`].
+    /// A type and a view whose names are the placeholders of the route table.
     fn described(address: Answers) -> Value {
         let command = json!({"is_for_new": true, "rejects": {"no": true}});
         let entity = json!({"commands": {"{command}": command, "events": {}}});
@@ -144,34 +141,17 @@ mod tests {
     #[test]
     fn every_public_route_is_described() {
         let document = described(Answers::All);
-        let mut found = BTreeSet::new();
         for (path, methods) in document["paths"].as_object().unwrap() {
-            let route = Route::find(path).unwrap();
-            let name = format!("{route:?}").split('(').next().unwrap().to_owned();
             for method in methods.as_object().unwrap().keys().map(|name| name.to_uppercase()) {
-                assert!(route.allow().contains(&method), "{method} {path} is not answered");
-                found.insert((name.clone(), method, route.allow()));
+                assert!(routes::allow(path).contains(&method), "{method} {path} is not answered");
             }
         }
-        for (name, _, allow) in &found {
-            for method in allow.split(", ").filter(|method| *method != "HEAD") {
-                let wanted = (name.clone(), method.to_owned(), *allow);
-                assert!(found.contains(&wanted), "{method} of Route::{name} is not described");
-            }
-        }
-        for resource in RESOURCES {
-            assert!(document["paths"][resource].is_object(), "{resource} is not described");
-        }
-        // What nodes ask each other, and what this server does not have.
-        let others = ["Heartbeat", "ViewQuestion", "ArchiveQuestion", "Link", "Clock"];
-        let items = syn::parse_file(include_str!("routes.rs")).unwrap().items;
-        let routes = items.into_iter().find_map(|item| match item {
-            syn::Item::Enum(routes) if routes.ident == "Route" => Some(routes.variants),
-            _ => None,
-        });
-        for route in routes.unwrap().iter().map(|variant| variant.ident.to_string()) {
-            let is_described = found.iter().any(|(name, ..)| *name == route);
-            assert_eq!(is_described, !others.contains(&route.as_str()), "Route::{route}");
+        for route in ROUTES {
+            let Some(method) = route.methods.first() else { continue };
+            let is_internal = route.has(Flag::TestOnly)
+                || Match::find(method, route.template).unwrap().needs() == Needs::Node;
+            let operation = &document["paths"][route.template][method.as_str().to_lowercase()];
+            assert_eq!(operation.is_object(), !is_internal, "{:?}", route.endpoint);
         }
     }
 

@@ -11,19 +11,21 @@ use super::read_body::RequestBody;
 use super::request::{self, Media};
 use super::request_id::{REQUEST_ID, RequestId};
 use super::rights::Needs;
-use super::routes::{RESOURCES, Route};
+use super::routes::{self, Endpoint, Flag, Match};
 use super::traced::RequestSpan;
-use super::unread::Outgoing;
 use super::{
-    App, Shared, answers, archive, bulk, bundles, clock, cluster, console, counted, description,
-    documents, explanations, feed, listing, minimum, operations, reads, tasks, views,
+    App, Shared, answers, archive, bulk, bundles, clock, cluster, console, description, documents,
+    explanations, feed, operations, reads, tasks, views,
 };
+use futures_util::FutureExt;
 use hyper::header::{AUTHORIZATION, CONNECTION, CONTENT_LENGTH, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, Version};
 use quokka_engine::cluster::peer::FORWARDED;
+use quokka_maintenance::archive::status::Task;
 use quokka_platform::access::{Access, Credentials, Right};
 use quokka_platform::traces::Tracer;
+use quokka_views::Settle;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Instant;
@@ -36,12 +38,12 @@ pub(super) async fn answer(
     request: Request<impl RequestBody>,
 ) -> Response<Body> {
     let (mut parts, body) = request.into_parts();
-    let (began, route) = (Instant::now(), Route::find(parts.uri.path()));
-    let label = counted::label(route.as_ref(), &parts.method);
+    let (began, found) = (Instant::now(), Match::find(&parts.method, parts.uri.path()));
+    let route = found.as_ref().map(|found| found.route);
     let mut request_id = RequestId::of(&parts.headers);
     let traced = Tracer::installed().and_then(|tracer| {
         let scheme = if shared.app.options.tls.is_some() { "https" } else { "http" };
-        RequestSpan::begin(tracer, &parts, route.as_ref(), &mut request_id, scheme)
+        RequestSpan::begin(tracer, &parts, route, &mut request_id, scheme)
     });
     if let Some(traced) = &traced {
         parts.extensions.insert(traced.clone());
@@ -62,7 +64,7 @@ pub(super) async fn answer(
         match (refused, page.as_ref().and_then(|page| page.preflight(&parts))) {
             (Some(problem), _) => Err(problem),
             (None, Some(response)) => Ok(response),
-            (None, None) => dispatch(shared, door, route, &parts, body, &request_id).await,
+            (None, None) => dispatch(shared, door, found, &parts, body, &request_id).await,
         }
     });
     let dispatched =
@@ -75,6 +77,7 @@ pub(super) async fn answer(
         *response.body_mut() = Body::empty();
     }
     tracing::debug!(method = %parts.method, path = parts.uri.path(), status = response.status().as_u16(), request_id = id, trace_id, "request");
+    let label = route.map_or(routes::UNKNOWN, |route| route.label);
     shared.requests.count(label, response.status().as_u16(), began.elapsed());
     let headers = response.headers_mut();
     if shared.app.health.is_draining() && parts.version < Version::HTTP_2 {
@@ -100,14 +103,14 @@ pub(super) async fn answer(
 async fn dispatch(
     shared: &Arc<Shared>,
     door: &Door,
-    route: Option<Route<'_>>,
+    found: Option<Match<'_>>,
     parts: &Parts,
     body: impl RequestBody,
     request_id: &RequestId,
 ) -> Result<Response<Body>, Problem> {
     let path = parts.uri.path();
-    let route = route.ok_or_else(|| Problem::not_found(path, RESOURCES))?;
-    let needs = route.needs(&parts.method);
+    let found = found.ok_or_else(|| Problem::not_found(path, &routes::resources()))?;
+    let needs = found.needs();
     let is_here = door.answers.leads_to(&needs);
     let is_audited = needs.is_audited(&parts.method);
     let is_counted = !matches!(needs, Needs::Nothing | Needs::Node);
@@ -129,90 +132,100 @@ async fn dispatch(
         // Before it is done: whoever goes away meanwhile has done it all the same.
         tracing::info!(target: "quokka::audit", caller = access.name(), method = %parts.method, path, request_id = request_id.as_str(), "audit");
     }
-    lead(shared, door, &access, &route, parts, body, request_id).await
+    if found.endpoint != Endpoint::MethodNotAllowed && found.route.has(Flag::Json) {
+        request::check_accept(&parts.headers, Media::Json)?;
+    }
+    call(shared, door, &access, &found, parts, body, request_id).await
 }
 
-/// Leads a request to what answers it. Large futures are boxed: every command would pay for the
-/// largest.
-async fn lead(
+/// Calls the endpoint of an authorized request.
+///
+/// Only commands are awaited in place. The other futures are boxed, because every command would
+/// otherwise pay for the size of the largest.
+async fn call(
     shared: &Arc<Shared>,
     door: &Door,
     access: &Access,
-    route: &Route<'_>,
+    found: &Match<'_>,
     parts: &Parts,
     body: impl RequestBody,
     request_id: &RequestId,
 ) -> Result<Response<Body>, Problem> {
-    let (app, headers, query) = (&shared.app, &parts.headers, parts.uri.query());
-    match (route, &parts.method) {
-        (Route::Entity(entity_type, command), &Method::POST) => {
+    use Endpoint::*;
+    let (app, query) = (&shared.app, parts.uri.query());
+    let parameters @ [entity_type, id, _] = found.parameters();
+    let entity = |right: fn(_) -> _| app.types(access).entity(entity_type, id, right(entity_type));
+    let response = match (found.endpoint, parameters) {
+        (Command, [.., command]) => {
+            let target = Target { entity_type, entity_id: Some(id), command };
+            return commands::run(shared, access, target, parts, body, request_id).await;
+        }
+        (CreateEntity, [_, command, _]) => {
             let target = Target { entity_type, entity_id: None, command };
-            commands::run(shared, access, target, parts, body, request_id).await
+            return commands::run(shared, access, target, parts, body, request_id).await;
         }
-        (Route::Command(entity_type, entity_id, command), &Method::POST) => {
-            let target = Target { entity_type, entity_id: Some(entity_id), command };
-            commands::run(shared, access, target, parts, body, request_id).await
+        (CommandResult, [.., command_id]) => {
+            let entity = entity(Right::SomeCommand)?;
+            commands::look_up(app, access, entity, command_id, parts, request_id).boxed()
         }
-        (Route::Commands, &Method::POST) => {
-            request::check_accept(headers, Media::Lines)?;
-            if !body.is_end_stream() {
-                request::check_content(headers, Media::Lines)?;
-            }
-            request::parameters(query, [])?;
-            Ok(bulk::run(shared.clone(), access.clone(), body, request_id.clone(), parts).await)
+        (ListEntities, _) => documents::list(shared, access, entity_type, parts).boxed(),
+        (ReadEntity, _) => documents::one(app, entity(Right::Read)?, parts).boxed(),
+        (EraseEntity, _) => {
+            archive::erase(shared, access, entity(Right::Erase)?, query, request_id).boxed()
         }
-        (Route::Bundles, &Method::POST) => {
-            Box::pin(bundles::run(shared, access, parts, body, request_id)).await
+        (EntityEvents, _) => reads::events(shared, entity(Right::History)?, parts).boxed(),
+        (EntityTasks, _) => {
+            tasks::of_entity(shared, access, entity(Right::History)?, parts).boxed()
         }
-        (Route::Reads, &Method::POST) => {
-            Box::pin(documents::many(shared, access, parts, body)).await
+        (BulkCommands, _) => {
+            bulk::run(shared.clone(), access.clone(), body, request_id.clone(), parts).boxed()
         }
-        (Route::Reshape, &Method::POST) => Box::pin(operations::reshape(app, parts)).await,
-        (Route::Clock, &Method::POST) => Box::pin(clock::change(shared, parts, body)).await,
-        (Route::Reload, &Method::POST) => operations::reload(shared, query).await,
-        (Route::SettleDeadLetters(view, how), &Method::POST) => {
-            views::settle(app, access, view, *how, query).await
+        (Bundle, _) => bundles::run(shared, access, parts, body, request_id).boxed(),
+        (ReadEntities, _) => documents::many(shared, access, parts, body).boxed(),
+        (Feed, _) => feed::run(shared, access, parts, request_id).boxed(),
+        (QueryView, [view, ..]) => views::read(shared, access, view, None, parts).boxed(),
+        (ViewRow, [view, key, _]) => views::read(shared, access, view, Some(key), parts).boxed(),
+        (ListViews, _) => views::list(app, query).boxed(),
+        (DeadLetters, [view, ..]) => views::dead_letters(app, access, view, query).boxed(),
+        (RetryDeadLetters, [view, ..]) => {
+            views::settle(app, access, view, Settle::Retry, query).boxed()
         }
-        (Route::Rebuild(view), &Method::POST) => views::rebuild(app, access, view, query).await,
-        (Route::Entity(entity_type, entity_id), &Method::DELETE) => {
-            let entity =
-                app.types(access).entity(entity_type, entity_id, Right::Erase(entity_type))?;
-            archive::erase(shared, access, entity, query, request_id).await
+        (SkipDeadLetters, [view, ..]) => {
+            views::settle(app, access, view, Settle::Skip, query).boxed()
         }
-        (Route::ActOnArchive(task), &Method::POST) => {
-            Box::pin(archive::act(shared, *task, query)).await
+        (RebuildView, [view, ..]) => views::rebuild(app, access, view, query).boxed(),
+        (ListTasks, _) => tasks::list(app, access, query).boxed(),
+        (CancelTask, task) => tasks::cancel(app, access, task, query, request_id).boxed(),
+        (RunTask, task) => tasks::run(app, access, task, query).boxed(),
+        (ReleaseCalls, _) => tasks::release(app, query).boxed(),
+        (ClusterStatus, _) => cluster::status(app, query).boxed(),
+        (ArchiveStatus, _) => archive::status(app, query).boxed(),
+        (ArchiveFiles, _) => archive::files(app, query).boxed(),
+        (RunArchive, _) => archive::act(shared, Task::Run, query).boxed(),
+        (VerifyArchive, _) => archive::act(shared, Task::Verify, query).boxed(),
+        (RestoreArchive, _) => archive::act(shared, Task::Restore, query).boxed(),
+        (Reload, _) => operations::reload(shared, query).boxed(),
+        (MigrationStatus | RetryMigration, _) => operations::reshape(app, parts).boxed(),
+        (ReadClock, _) => return clock::show(query),
+        (MoveClock, _) => clock::change(shared, parts, body).boxed(),
+        (Index, _) => return Ok(operations::index(access)),
+        (OpenApi, _) => description::openapi(app, door.answers, access, parts).boxed(),
+        (Schemas, _) => return description::schemas(app, access, parts),
+        (ProblemPage, [code, ..]) => return explanations::page(app, access, code, &parts.headers),
+        (Console, _) => return console::file(app, None, parts),
+        (ConsoleFile, [name, ..]) => return console::file(app, Some(name), parts),
+        (Live, _) => return Ok(operations::live()),
+        (Ready, _) => operations::ready(shared, access).boxed(),
+        (Metrics, _) => operations::metrics(app).map(Ok).boxed(),
+        (Heartbeat, _) => cluster::heartbeat(shared, parts, body).boxed(),
+        (ViewQuestion, _) => cluster::answer_view_question(shared, parts, body).boxed(),
+        (ArchiveQuestion, _) => cluster::answer_archive_question(shared, parts, body).boxed(),
+        (Link, _) => cluster::link(app, parts, body).boxed(),
+        (MethodNotAllowed, _) => {
+            return Err(Problem::method_not_allowed(&routes::allow(parts.uri.path())));
         }
-        (Route::Task(entity_type, entity_id, name), &Method::DELETE) => {
-            let task = tasks::named(app, access, [entity_type, entity_id, name], parts)?;
-            Box::pin(tasks::cancel(app, access, task, request_id)).await
-        }
-        (Route::RunTask(entity_type, entity_id, name), &Method::POST) => {
-            let task = tasks::named(app, access, [entity_type, entity_id, name], parts)?;
-            Box::pin(tasks::run(app, access, task)).await
-        }
-        (Route::ReleaseCalls, &Method::POST) => Box::pin(tasks::release(app, parts)).await,
-        (Route::Heartbeat, &Method::POST) => cluster::heartbeat(shared, parts, body).await,
-        (Route::ViewQuestion, &Method::POST) => {
-            cluster::answer_view_question(shared, parts, body).await
-        }
-        (Route::ArchiveQuestion, &Method::POST) => {
-            cluster::answer_archive_question(shared, parts, body).await
-        }
-        (Route::Link, &Method::POST) => Box::pin(cluster::link(app, parts, body)).await,
-        (Route::Feed, &Method::GET | &Method::HEAD) => {
-            Box::pin(feed::run(shared, access, parts, request_id)).await
-        }
-        (Route::View(view), &Method::GET) if request::prefers_events(headers) => {
-            Box::pin(views::follow(shared, access, view, None, parts)).await
-        }
-        (Route::Document(view, key), &Method::GET) if request::prefers_events(headers) => {
-            Box::pin(views::follow(shared, access, view, Some(key), parts)).await
-        }
-        (_, &Method::GET | &Method::HEAD) => {
-            Box::pin(read(shared, door, access, route, parts, request_id)).await
-        }
-        _ => Err(Problem::method_not_allowed(route.allow())),
-    }
+    };
+    response.await
 }
 
 /// Finds out who asks, and refuses who may not.
@@ -237,99 +250,4 @@ async fn admit(app: &App, parts: &Parts, needs: Needs<'_>) -> Result<Access, Pro
         Needs::On(right, id) => access.allows_on(right, id),
     };
     if is_allowed { Ok(access) } else { Err(Problem::forbidden()) }
-}
-
-async fn read(
-    shared: &Shared,
-    door: &Door,
-    access: &Access,
-    route: &Route<'_>,
-    parts: &Parts,
-    request_id: &RequestId,
-) -> Result<Response<Body>, Problem> {
-    let (app, query) = (&shared.app, parts.uri.query());
-    // Monitors and people get what there is, whatever they accept.
-    let is_for_any = matches!(
-        route,
-        Route::Index
-            | Route::Live
-            | Route::Ready
-            | Route::Metrics
-            | Route::Explanation(_)
-            | Route::Console(_)
-    );
-    if !is_for_any && route.allow().starts_with("GET") {
-        request::check_accept(&parts.headers, Media::Json)?;
-    }
-    match route {
-        Route::Index => Ok(operations::index(access)),
-        Route::Live => Ok(operations::live()),
-        Route::Ready => operations::ready(shared, access).await,
-        Route::Metrics => Ok(operations::metrics(app).await),
-        Route::OpenApi => description::openapi(app, door.answers, access, parts).await,
-        Route::Schemas => description::schemas(app, access, parts),
-        Route::Explanation(code) => explanations::page(app, access, code, &parts.headers),
-        Route::Console(name) if app.options.has_console => console::file(*name, parts),
-        Route::Console(_) => Err(console::is_off()),
-        Route::Clock => clock::show(query),
-        Route::Reshape => operations::reshape(app, parts).await,
-        Route::Cluster => cluster::status(app, query).await,
-        Route::Archive => archive::status(app, query).await,
-        Route::ArchivedFiles => archive::files(app, query).await,
-        Route::Views => views::list(app, query).await,
-        Route::View(view) => views::query(shared, access, view, parts).await,
-        Route::Document(view, key) => views::document(app, access, view, key, query).await,
-        Route::DeadLetters(view) => views::dead_letters(app, access, view, query).await,
-        Route::Entities(entity_type) => {
-            let types = app.types(access);
-            types.find(entity_type, Right::Read(entity_type))?;
-            let source = minimum::source(app, query, listing::PARAMETERS)?;
-            let (entity_type, listing, shows_states) =
-                listing::find(&source, access, &types, entity_type, query).await?;
-            match shows_states {
-                true => documents::listed(shared, &source, &entity_type, listing, parts).await,
-                false => listing::respond(&listing),
-            }
-        }
-        Route::Entity(entity_type, entity_id) => {
-            let right = Right::Read(entity_type);
-            let entity = app.types(access).entity(entity_type, entity_id, right)?;
-            documents::one(app, &entity, parts).await
-        }
-        Route::Command(entity_type, entity_id, name) if name == "events" => {
-            let right = Right::History(entity_type);
-            let entity = app.types(access).entity(entity_type, entity_id, right)?;
-            let source = minimum::source(app, query, reads::OF_HISTORY)?;
-            let turn = Outgoing::page_turn(parts, &shared.stop).await?;
-            reads::history(&source, &entity, query).await.map(|response| turn.with(response))
-        }
-        Route::Command(entity_type, entity_id, name) if name == "tasks" => {
-            let right = Right::History(entity_type);
-            let entity = app.types(access).entity(entity_type, entity_id, right)?;
-            let turn = Outgoing::page_turn(parts, &shared.stop).await?;
-            tasks::of_entity(app, access, entity, query).await.map(|response| turn.with(response))
-        }
-        Route::Tasks => tasks::list(app, access, query).await,
-        Route::Answer(entity_type, entity_id, command_id) => {
-            let right = Right::SomeCommand(entity_type);
-            let entity = app.types(access).entity(entity_type, entity_id, right)?;
-            commands::look_up(app, access, &entity, command_id, parts, request_id).await
-        }
-        Route::Command(..)
-        | Route::SettleDeadLetters(..)
-        | Route::Rebuild(_)
-        | Route::ActOnArchive(_)
-        | Route::Task(..)
-        | Route::RunTask(..)
-        | Route::ReleaseCalls
-        | Route::Reload
-        | Route::Commands
-        | Route::Reads
-        | Route::Bundles
-        | Route::Feed
-        | Route::Heartbeat
-        | Route::ViewQuestion
-        | Route::ArchiveQuestion
-        | Route::Link => Err(Problem::method_not_allowed(route.allow())),
-    }
 }

@@ -7,13 +7,13 @@ use super::read_body::RequestBody;
 use super::reads::{self, PAGE_BYTES};
 use super::request::{self, Media};
 use super::unread::Outgoing;
-use super::{App, Shared, minimum};
+use super::{App, Shared, listing, minimum};
 use hyper::Response;
 use hyper::http::request::Parts;
 use quokka_core::{EntityId, EntityKey, EntityType, Json, StoredEvent};
 use quokka_platform::access::{Access, Right};
 use quokka_storage::log::{Source, When};
-use quokka_storage::store::{Listing, StoreError};
+use quokka_storage::store::StoreError;
 use serde::Deserialize;
 use serde_json::json;
 use std::collections::{HashMap, HashSet};
@@ -50,10 +50,10 @@ async fn newest(
 /// `GET /v1/entities/{type}/{id}`.
 pub(super) async fn one(
     app: &App,
-    entity: &EntityKey,
+    entity: EntityKey,
     parts: &Parts,
 ) -> Result<Response<Body>, Problem> {
-    let (EntityKey { entity_type, entity_id }, query) = (entity, parts.uri.query());
+    let (entity @ EntityKey { entity_type, entity_id }, query) = (&entity, parts.uri.query());
     let source = minimum::source(app, query, reads::OF_ENTITY)?;
     if shape_of(app, entity_type) == 0 || reads::when(query)? != When::Now {
         return reads::entity(&source, entity, query, &parts.headers).await;
@@ -71,25 +71,34 @@ pub(super) async fn one(
     }
 }
 
-/// `GET /v1/entities/{type}?include=state`.
-pub(super) async fn listed(
+/// `GET /v1/entities/{type}`.
+pub(super) async fn list(
     shared: &Shared,
-    source: &Source,
-    entity_type: &EntityType,
-    listing: Listing,
+    access: &Access,
+    entity_type: &str,
     parts: &Parts,
 ) -> Result<Response<Body>, Problem> {
+    let (app, query) = (&shared.app, parts.uri.query());
+    let types = app.types(access);
+    // An unknown type is reported before an invalid query.
+    types.find(entity_type, Right::Read(entity_type))?;
+    let source = minimum::source(app, query, listing::PARAMETERS)?;
+    let (entity_type, listing, shows_states) =
+        listing::find(&source, access, &types, entity_type, query).await?;
+    if !shows_states {
+        return listing::respond(&listing);
+    }
     let turn = Outgoing::page_turn(parts, &shared.stop).await?;
     let ids: Vec<EntityId> = listing.entities.into_iter().map(|(id, _)| id).collect();
     let found =
-        newest(&shared.app, source, entity_type, &ids, PAGE_BYTES).await.map_err(Problem::store)?;
+        newest(app, &source, &entity_type, &ids, PAGE_BYTES).await.map_err(Problem::store)?;
     let next =
         if found.len() < ids.len() { ids[..found.len()].last() } else { listing.next.as_ref() };
     let mut out = String::from("{\"entities\":[");
     let existing = found.into_iter().flatten().filter(|stored| stored.event.state.is_some());
     for (number, stored) in existing.enumerate() {
         out.push_str(if number > 0 { "," } else { "" });
-        reads::write_entity(&mut out, entity_type, &stored);
+        reads::write_entity(&mut out, &entity_type, &stored);
     }
     let _ = write!(out, "],\"next\":{}}}", json!(next));
     Ok(turn.with(body::response(out)))
@@ -103,7 +112,6 @@ pub(super) async fn many(
     body: impl RequestBody,
 ) -> Result<Response<Body>, Problem> {
     let app = &shared.app;
-    request::check_accept(&parts.headers, Media::Json)?;
     let source = minimum::source(app, parts.uri.query(), ["min"])?;
     request::check_content(&parts.headers, Media::Json)?;
     let wanted = parse(app, access, &shared.read_body(body, app.options.body_max).await?)?;

@@ -27,7 +27,6 @@ mod connection;
 #[cfg(test)]
 mod connection_tests;
 mod console;
-mod counted;
 mod courtesy;
 mod description;
 mod dispatch;
@@ -74,12 +73,12 @@ mod unread;
 mod views;
 
 pub use app::App;
-pub use cluster::{ARCHIVE_QUESTION, VIEW_QUESTION};
 pub use explanations::explain;
 pub use health::Health;
 pub use open_files::raise_open_files;
 pub use options::Options;
 pub use reload::{HandlerError, Reload, ReloadError};
+pub use routes::{ARCHIVE_QUESTION, VIEW_QUESTION};
 pub use serve::serve;
 pub use views::page_of;
 

@@ -30,7 +30,7 @@ struct Content {
     detail: Cow<'static, str>,
     /// Further members as JSON text, each with a comma before it.
     members: String,
-    allow: Option<&'static str>,
+    allow: Option<HeaderValue>,
     retry_after: Option<Duration>,
     /// Why a token was refused; a 401 has it in `WWW-Authenticate`.
     token_refusal: Option<&'static str>,
@@ -258,7 +258,7 @@ impl Problem {
         let headers = response.headers_mut();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
         if let Some(allow) = self.0.allow {
-            headers.insert(ALLOW, HeaderValue::from_static(allow));
+            headers.insert(ALLOW, allow);
         }
         if let Some(time) = self.0.retry_after {
             headers.insert(RETRY_AFTER, HeaderValue::from(whole_seconds(time)));

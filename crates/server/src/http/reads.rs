@@ -7,8 +7,11 @@ use super::body::{self, Body};
 use super::problem::{Code, NOT_MODIFIED, Problem};
 use super::request;
 use super::types::Types;
+use super::unread::Outgoing;
+use super::{Shared, minimum};
 use hyper::Response;
 use hyper::header::{ETAG, HeaderMap};
+use hyper::http::request::Parts;
 use jiff::SignedDuration;
 use jiff::civil::date;
 use jiff::fmt::temporal::Pieces;
@@ -24,7 +27,7 @@ pub const PAGE_BYTES: usize = 8 * 1024 * 1024;
 
 /// The parameters of an entity, and of its history. `min` chooses the [`Source`].
 pub const OF_ENTITY: [&str; 3] = ["version", "at", "min"];
-pub const OF_HISTORY: [&str; 5] = ["after", "limit", "order", "include", "min"];
+const OF_HISTORY: [&str; 5] = ["after", "limit", "order", "include", "min"];
 
 /// An entity as a parameter names it, `type/id`, where the caller has the right on it.
 pub fn entity_parameter<'t>(
@@ -186,6 +189,17 @@ fn page(query: Option<&str>) -> Result<Page, Problem> {
 }
 
 /// `GET /v1/entities/{type}/{id}/events`.
+pub(super) async fn events(
+    shared: &Shared,
+    entity: EntityKey,
+    parts: &Parts,
+) -> Result<Response<Body>, Problem> {
+    let source = minimum::source(&shared.app, parts.uri.query(), OF_HISTORY)?;
+    let turn = Outgoing::page_turn(parts, &shared.stop).await?;
+    Ok(turn.with(history(&source, &entity, parts.uri.query()).await?))
+}
+
+/// One page of an entity's history.
 pub async fn history(
     source: &Source,
     entity: &EntityKey,

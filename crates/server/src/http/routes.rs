@@ -1,264 +1,256 @@
-//! Routes: which path leads where.
+//! The route table, and matching a request against it.
 //!
-//! Paths are few and fixed, so they are matched by hand, segment by segment; segments are decoded
-//! after they are split.
+//! To add a route, add a row to [`ROUTES`] and an arm to `dispatch::call`. The compiler requires
+//! both the arm and the row's access requirement. Metric labels, span names, the `Allow` header
+//! and the paths that a 404 lists are all derived from the table.
 
-use super::cluster;
+use super::rights::Needs;
+use hyper::Method;
 use percent_encoding::percent_decode_str;
 use quokka_engine::cluster::{heartbeat, link};
-use quokka_maintenance::archive::status::Task;
-use quokka_views::Settle;
+use quokka_platform::access::{Area, Right};
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
-/// Where a path leads. What stands in its segments is not checked yet.
-#[derive(Debug, PartialEq, Eq)]
-pub enum Route<'p> {
-    Index,
-    Live,
-    Ready,
-    Metrics,
-    /// The description in OpenAPI.
-    OpenApi,
-    /// What the modules declare.
-    Schemas,
-    /// What a code of problems means.
-    Explanation(Cow<'p, str>),
-    /// The page of the console, or a file that it needs.
-    Console(Option<&'p str>),
-    /// The time of a throw-away server for tests; other servers have no such route.
-    Clock,
-    Reload,
-    /// How far documents are reshaped.
-    Reshape,
-    /// Many documents.
-    Reads,
-    /// Who is in the cluster.
-    Cluster,
-    /// From another node: that it is there.
-    Heartbeat,
-    /// From another node: how far a view is.
-    ViewQuestion,
-    /// From another node: whether this one sees its archived files.
-    ArchiveQuestion,
-    /// From another node: commands, for as long as both live.
-    Link,
-    /// Many commands.
-    Commands,
-    /// Several commands that happen together.
-    Bundles,
-    /// The events of some entity types, or of one entity.
-    Feed,
-    /// All views.
-    Views,
-    /// The documents of a view.
-    View(Cow<'p, str>),
-    /// One of them.
-    Document(Cow<'p, str>, Cow<'p, str>),
-    /// Events that a view could not take.
-    DeadLetters(Cow<'p, str>),
-    /// What is to become of them.
-    SettleDeadLetters(Cow<'p, str>, Settle),
-    /// What is archived.
-    Archive,
-    /// In which files.
-    ArchivedFiles,
-    /// Archives events, or looks whether all are there.
-    ActOnArchive(Task),
-    /// Builds a view anew.
-    Rebuild(Cow<'p, str>),
-    /// Timers and calls that are pending.
-    Tasks,
-    /// One of them, by the entity that set it and its name.
-    Task(Cow<'p, str>, Cow<'p, str>, Cow<'p, str>),
-    /// Has it run now.
-    RunTask(Cow<'p, str>, Cow<'p, str>, Cow<'p, str>),
-    /// Lets calls go after a restore.
-    ReleaseCalls,
-    /// The entities of a type.
-    Entities(Cow<'p, str>),
-    /// With GET an entity of a type; with POST a command for a new one.
-    Entity(Cow<'p, str>, Cow<'p, str>),
-    /// A command for an entity; with GET its history where the name is `events`, and what it has
-    /// pending where it is `tasks`.
-    Command(Cow<'p, str>, Cow<'p, str>, Cow<'p, str>),
-    /// What a command was answered.
-    Answer(Cow<'p, str>, Cow<'p, str>, Cow<'p, str>),
+/// The path at which nodes query each other about views.
+pub const VIEW_QUESTION: &str = "/v1/cluster/view";
+/// The path at which nodes check that they share the archive.
+pub const ARCHIVE_QUESTION: &str = "/v1/cluster/archive";
+/// The metric label of requests that match no route.
+pub const UNKNOWN: &str = "unknown";
+
+/// The values of a template's placeholders, in order. Unused ones are empty.
+type Parameters<'p> = [&'p str; 3];
+
+/// One row of the table.
+pub struct Route {
+    pub endpoint: Endpoint,
+    pub methods: &'static [Method],
+    /// The path, with a `{placeholder}` for each parameter. It is also the name of the span.
+    pub template: &'static str,
+    /// The value of `route` in the request metrics.
+    pub label: &'static str,
+    flags: &'static [Flag],
+    needs: fn(Parameters<'_>) -> Needs<'_>,
 }
 
-impl<'p> Route<'p> {
-    /// Where a path leads, if anywhere.
-    pub fn find(path: &'p str) -> Option<Route<'p>> {
-        if let Some(rest) = path.strip_prefix("/v1/entities/") {
-            return Route::of_entities(rest);
-        }
-        if let Some(rest) = path.strip_prefix("/v1/views/") {
-            // A key may hold slashes.
-            return Some(rest.split_once('/').map_or_else(
-                || Route::View(decoded(rest)),
-                |(view, key)| Route::Document(decoded(view), decoded(key)),
-            ));
-        }
-        if let Some(rest) = path.strip_prefix("/v1/admin/views/") {
-            let (view, action) = rest.split_once('/')?;
-            return match action {
-                "dead-letters" => Some(Route::DeadLetters(decoded(view))),
-                "dead-letters/retry" => {
-                    Some(Route::SettleDeadLetters(decoded(view), Settle::Retry))
-                }
-                "dead-letters/skip" => Some(Route::SettleDeadLetters(decoded(view), Settle::Skip)),
-                "rebuild" => Some(Route::Rebuild(decoded(view))),
-                _ => None,
-            };
-        }
-        if let Some(code) = path.strip_prefix("/problems/") {
-            return Some(Route::Explanation(decoded(code)));
-        }
-        if let Some(file) = path.strip_prefix("/console/") {
-            return Some(Route::Console(Some(file)));
-        }
-        match path {
-            "/console" => Some(Route::Console(None)),
-            "/" => Some(Route::Index),
-            "/health/live" => Some(Route::Live),
-            "/health/ready" => Some(Route::Ready),
-            "/metrics" => Some(Route::Metrics),
-            "/v1/openapi.json" => Some(Route::OpenApi),
-            "/v1/schemas" => Some(Route::Schemas),
-            "/v1/admin/clock" if quokka_platform::clock::is_movable() => Some(Route::Clock),
-            "/v1/admin/handlers/reload" => Some(Route::Reload),
-            "/v1/admin/archive" => Some(Route::Archive),
-            "/v1/admin/archive/files" => Some(Route::ArchivedFiles),
-            "/v1/admin/archive/run" => Some(Route::ActOnArchive(Task::Run)),
-            "/v1/admin/archive/verify" => Some(Route::ActOnArchive(Task::Verify)),
-            "/v1/admin/archive/restore" => Some(Route::ActOnArchive(Task::Restore)),
-            "/v1/commands" => Some(Route::Commands),
-            "/v1/bundles" => Some(Route::Bundles),
-            "/v1/reads" => Some(Route::Reads),
-            "/v1/admin/reshape" => Some(Route::Reshape),
-            "/v1/feed" => Some(Route::Feed),
-            "/v1/views" => Some(Route::Views),
-            "/v1/tasks" => Some(Route::Tasks),
-            "/v1/admin/tasks/release" => Some(Route::ReleaseCalls),
-            "/v1/cluster" => Some(Route::Cluster),
-            heartbeat::PATH => Some(Route::Heartbeat),
-            cluster::VIEW_QUESTION => Some(Route::ViewQuestion),
-            cluster::ARCHIVE_QUESTION => Some(Route::ArchiveQuestion),
-            link::PATH => Some(Route::Link),
-            _ => None,
-        }
+/// An optional property of a route.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Flag {
+    /// The dispatcher returns 406 if `Accept` excludes JSON.
+    Json,
+    /// The last parameter takes the rest of the path, including slashes.
+    Rest,
+    /// The last parameter must not be empty.
+    NotEmpty,
+    /// Parameters are not percent-decoded.
+    Raw,
+    /// A 404 does not list the path.
+    Unlisted,
+    /// Monitors or other nodes request it constantly, so it never starts a trace.
+    Untraced,
+    /// It exists only on a test server with a movable clock.
+    TestOnly,
+}
+
+macro_rules! routes {
+    ($($name:ident: [$($method:ident)*] $template:expr, $label:literal, [$($flag:ident)*],
+        $needs:expr;)*) => {
+        /// What handles a request. There is one variant per row of [`ROUTES`].
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        pub enum Endpoint { $($name),* }
+
+        /// All routes, in the order in which they are matched and a 404 lists them.
+        pub static ROUTES: &[Route] = &[$(Route {
+            endpoint: Endpoint::$name,
+            methods: &[$(Method::$method),*],
+            template: $template,
+            label: $label,
+            flags: &[$(Flag::$flag),*],
+            needs: $needs,
+        }),*];
+    };
+}
+
+// Endpoint: [methods] template, metric label, [flags], access requirement;
+routes! {
+    ListEntities: [GET HEAD] "/v1/entities/{type}", "list", [Json],
+        |[entity_type, ..]| Needs::Right(Right::Read(entity_type));
+    ReadEntity: [GET HEAD] "/v1/entities/{type}/{id}", "entity", [Json],
+        |[entity_type, id, _]| Needs::On(Right::Read(entity_type), id);
+    EraseEntity: [DELETE] "/v1/entities/{type}/{id}", "erase", [],
+        |[entity_type, id, _]| Needs::On(Right::Erase(entity_type), id);
+    // Any method but POST at a command's path is authorized and counted as a read of the history.
+    MethodNotAllowed: [] "/v1/entities/{type}/{id}/{command}", "history", [NotEmpty], history;
+    // This includes commands that are named `events` or `tasks`.
+    Command: [POST] "/v1/entities/{type}/{id}/{command}", "command", [Json NotEmpty],
+        |[entity_type, id, name]| Needs::On(Right::Command { entity_type, name }, id);
+    EntityEvents: [GET HEAD] "/v1/entities/{type}/{id}/events", "history", [Json], history;
+    CommandResult: [GET HEAD] "/v1/entities/{type}/{id}/commands/{command_id}", "answer", [Json],
+        |[entity_type, id, _]| Needs::On(Right::SomeCommand(entity_type), id);
+    EntityTasks: [GET HEAD] "/v1/entities/{type}/{id}/tasks", "history", [Json], history;
+    CancelTask: [DELETE] "/v1/entities/{type}/{id}/tasks/{name}", "admin", [Json NotEmpty],
+        |_| admin(Area::Tasks);
+    RunTask: [POST] "/v1/entities/{type}/{id}/tasks/{name}/run", "admin", [Json NotEmpty],
+        |_| admin(Area::Tasks);
+    // The server generates the id, so the endpoint checks the right on the entity.
+    CreateEntity: [POST] "/v1/entities/{type}/{command}", "command", [Json],
+        |[entity_type, name, _]| Needs::Right(Right::Command { entity_type, name });
+
+    BulkCommands: [POST] "/v1/commands", "commands", [], |_| Needs::Caller;
+    Bundle: [POST] "/v1/bundles", "bundle", [Json], |_| Needs::Caller;
+    ReadEntities: [POST] "/v1/reads", "list", [Json], |_| Needs::Caller;
+    Feed: [GET HEAD] "/v1/feed", "feed", [], |_| Needs::Caller;
+
+    ListViews: [GET HEAD] "/v1/views", "admin", [Json], |_| admin(Area::Views);
+    QueryView: [GET HEAD] "/v1/views/{view}", "view", [], view;
+    ViewRow: [GET HEAD] "/v1/views/{view}/{key}", "view", [Rest], view;
+    DeadLetters: [GET HEAD] "/v1/admin/views/{view}/dead-letters", "admin", [Json],
+        |_| admin(Area::Views);
+    RetryDeadLetters: [POST] "/v1/admin/views/{view}/dead-letters/retry", "admin", [],
+        |_| admin(Area::Views);
+    SkipDeadLetters: [POST] "/v1/admin/views/{view}/dead-letters/skip", "admin", [],
+        |_| admin(Area::Views);
+    RebuildView: [POST] "/v1/admin/views/{view}/rebuild", "admin", [], |_| admin(Area::Views);
+
+    ListTasks: [GET HEAD] "/v1/tasks", "admin", [Json], |_| admin(Area::Tasks);
+    ReleaseCalls: [POST] "/v1/admin/tasks/release", "admin", [Json], |_| admin(Area::Tasks);
+    ClusterStatus: [GET HEAD] "/v1/cluster", "cluster", [Json], |_| admin(Area::Cluster);
+    ArchiveStatus: [GET HEAD] "/v1/admin/archive", "admin", [Json], |_| admin(Area::Archive);
+    ArchiveFiles: [GET HEAD] "/v1/admin/archive/files", "admin", [Json], |_| admin(Area::Archive);
+    RunArchive: [POST] "/v1/admin/archive/run", "admin", [], |_| admin(Area::Archive);
+    VerifyArchive: [POST] "/v1/admin/archive/verify", "admin", [], |_| admin(Area::Archive);
+    RestoreArchive: [POST] "/v1/admin/archive/restore", "admin", [], |_| admin(Area::Archive);
+    Reload: [POST] "/v1/admin/handlers/reload", "admin", [], |_| admin(Area::Handlers);
+    MigrationStatus: [GET HEAD] "/v1/admin/reshape", "admin", [Json], |_| admin(Area::Handlers);
+    RetryMigration: [POST] "/v1/admin/reshape", "admin", [], |_| admin(Area::Handlers);
+    ReadClock: [GET HEAD] "/v1/admin/clock", "admin", [Json Unlisted TestOnly],
+        |_| admin(Area::Handlers);
+    MoveClock: [POST] "/v1/admin/clock", "admin", [Json Unlisted TestOnly],
+        |_| admin(Area::Handlers);
+
+    Index: [GET HEAD] "/", "index", [Unlisted], |_| Needs::Nothing;
+    OpenApi: [GET HEAD] "/v1/openapi.json", "index", [Json], |_| Needs::Reader;
+    Schemas: [GET HEAD] "/v1/schemas", "index", [Json], |_| Needs::Caller;
+    ProblemPage: [GET HEAD] "/problems/{code}", "index", [Rest], |_| Needs::Nothing;
+    Console: [GET HEAD] "/console", "index", [Unlisted], |_| Needs::Nothing;
+    ConsoleFile: [GET HEAD] "/console/{file}", "index", [Rest Raw Unlisted], |_| Needs::Nothing;
+    Live: [GET HEAD] "/health/live", "live", [Untraced], |_| Needs::Nothing;
+    Ready: [GET HEAD] "/health/ready", "ready", [Untraced], |_| Needs::Nothing;
+    Metrics: [GET HEAD] "/metrics", "metrics", [Untraced], |_| Needs::Right(Right::Metrics);
+
+    Heartbeat: [POST] heartbeat::PATH, "node", [Unlisted Untraced], |_| Needs::Node;
+    ViewQuestion: [POST] VIEW_QUESTION, "node", [Unlisted Untraced], |_| Needs::Node;
+    ArchiveQuestion: [POST] ARCHIVE_QUESTION, "node", [Unlisted Untraced], |_| Needs::Node;
+    Link: [POST] link::PATH, "link", [Unlisted Untraced], |_| Needs::Node;
+}
+
+fn history([entity_type, id, _]: Parameters<'_>) -> Needs<'_> {
+    Needs::On(Right::History(entity_type), id)
+}
+
+fn view([name, ..]: Parameters<'_>) -> Needs<'_> {
+    Needs::Right(Right::View(name))
+}
+
+fn admin<'p>(area: Area) -> Needs<'p> {
+    Needs::Right(Right::Admin(area))
+}
+
+impl Route {
+    pub fn has(&self, flag: Flag) -> bool {
+        self.flags.contains(&flag)
     }
 
-    fn of_entities(rest: &'p str) -> Option<Route<'p>> {
-        let mut segments = rest.split('/').map(decoded);
-        let entity_type = segments.next()?;
-        let Some(second) = segments.next() else { return Some(Route::Entities(entity_type)) };
-        let Some(third) = segments.next() else { return Some(Route::Entity(entity_type, second)) };
-        match (segments.next(), segments.next()) {
-            // A slash too many.
-            (None, _) if third.is_empty() => None,
-            (None, _) => Some(Route::Command(entity_type, second, third)),
-            (Some(command_id), None) if third == "commands" => {
-                Some(Route::Answer(entity_type, second, command_id))
+    /// Returns the undecoded parameters if the path matches the template.
+    fn capture<'p>(&self, path: &'p str) -> Option<Parameters<'p>> {
+        let prefix_length = self.template.find('{').unwrap_or(self.template.len());
+        let (prefix, pattern) = self.template.split_at(prefix_length);
+        let segments_max =
+            if self.has(Flag::Rest) { pattern.split('/').count() } else { usize::MAX };
+        let mut segments = path.strip_prefix(prefix)?.splitn(segments_max, '/');
+        // `events` and `tasks` share their position with command names, which may be escaped.
+        let is_literal = |segment: &str, literal: &str| match prefix {
+            "/v1/entities/" => percent_decode_str(segment).eq(literal.bytes()),
+            _ => segment == literal,
+        };
+        let (mut parameters, mut count) = ([""; 3], 0);
+        for expected in pattern.split('/') {
+            let segment = segments.next()?;
+            if expected.starts_with('{') {
+                parameters[count] = segment;
+                count += 1;
+            } else if !is_literal(segment, expected) {
+                return None;
             }
-            (Some(name), action) if third == "tasks" && !name.is_empty() => {
-                match (action.as_deref(), segments.next()) {
-                    (None, _) => Some(Route::Task(entity_type, second, name)),
-                    (Some("run"), None) => Some(Route::RunTask(entity_type, second, name)),
-                    (Some(_), _) => None,
-                }
-            }
-            (Some(_), _) => None,
         }
-    }
-
-    /// The methods that the path knows.
-    pub fn allow(&self) -> &'static str {
-        match self {
-            Route::Index
-            | Route::Live
-            | Route::Ready
-            | Route::Metrics
-            | Route::OpenApi
-            | Route::Schemas
-            | Route::Explanation(_)
-            | Route::Console(_)
-            | Route::Cluster
-            | Route::Feed
-            | Route::Views
-            | Route::View(_)
-            | Route::Document(..)
-            | Route::DeadLetters(_)
-            | Route::Archive
-            | Route::ArchivedFiles
-            | Route::Tasks
-            | Route::Entities(_)
-            | Route::Answer(..) => "GET, HEAD",
-            Route::Reshape | Route::Clock => "GET, HEAD, POST",
-            Route::Entity(..) => "GET, HEAD, POST, DELETE",
-            Route::Command(_, _, name) if name == "events" || name == "tasks" => "GET, HEAD, POST",
-            Route::Task(..) => "DELETE",
-            Route::Command(..)
-            | Route::Commands
-            | Route::Bundles
-            | Route::Reads
-            | Route::SettleDeadLetters(..)
-            | Route::Rebuild(_)
-            | Route::ActOnArchive(_)
-            | Route::RunTask(..)
-            | Route::ReleaseCalls
-            | Route::Reload
-            | Route::Heartbeat
-            | Route::ViewQuestion
-            | Route::ArchiveQuestion
-            | Route::Link => "POST",
-        }
+        let is_excluded = (self.has(Flag::NotEmpty) && parameters[count - 1].is_empty())
+            || (self.has(Flag::TestOnly) && !quokka_platform::clock::is_movable());
+        (segments.next().is_none() && !is_excluded).then_some(parameters)
     }
 }
 
-/// Bytes that are no UTF-8 become a character that no identifier may hold, and fail as such.
-fn decoded(segment: &str) -> Cow<'_, str> {
-    percent_decode_str(segment).decode_utf8_lossy()
+/// The route of a request. Its parameters are decoded, but not validated.
+pub struct Match<'p> {
+    pub route: &'static Route,
+    /// The route's endpoint, or [`Endpoint::MethodNotAllowed`].
+    pub endpoint: Endpoint,
+    parameters: [Cow<'p, str>; 3],
 }
 
-/// The resources that a 404 lists.
-pub const RESOURCES: &[&str] = &[
-    "/v1/entities/{type}",
-    "/v1/entities/{type}/{id}",
-    "/v1/entities/{type}/{id}/{command}",
-    "/v1/entities/{type}/{id}/events",
-    "/v1/entities/{type}/{id}/commands/{command_id}",
-    "/v1/entities/{type}/{id}/tasks",
-    "/v1/entities/{type}/{id}/tasks/{name}",
-    "/v1/entities/{type}/{id}/tasks/{name}/run",
-    "/v1/entities/{type}/{command}",
-    "/v1/commands",
-    "/v1/bundles",
-    "/v1/reads",
-    "/v1/feed",
-    "/v1/views",
-    "/v1/views/{view}",
-    "/v1/views/{view}/{key}",
-    "/v1/admin/views/{view}/dead-letters",
-    "/v1/admin/views/{view}/dead-letters/retry",
-    "/v1/admin/views/{view}/dead-letters/skip",
-    "/v1/admin/views/{view}/rebuild",
-    "/v1/tasks",
-    "/v1/admin/tasks/release",
-    "/v1/cluster",
-    "/v1/admin/archive",
-    "/v1/admin/archive/files",
-    "/v1/admin/archive/run",
-    "/v1/admin/archive/verify",
-    "/v1/admin/archive/restore",
-    "/v1/admin/handlers/reload",
-    "/v1/admin/reshape",
-    "/v1/openapi.json",
-    "/v1/schemas",
-    "/problems/{code}",
-    "/health/live",
-    "/health/ready",
-    "/metrics",
-];
+impl<'p> Match<'p> {
+    /// Returns the first route with this method and path, or `None` if no route has the path.
+    ///
+    /// A request with an unsupported method is authorized and counted before it gets its 405. It
+    /// takes the path's GET route for that, or else the path's first route.
+    pub fn find(method: &Method, path: &'p str) -> Option<Match<'p>> {
+        let capture = |route: &'static Route| Some((route, route.capture(path)?));
+        let found = ROUTES.iter().filter(|route| route.methods.contains(method)).find_map(capture);
+        let endpoint = found.map_or(Endpoint::MethodNotAllowed, |(route, _)| route.endpoint);
+        let (route, parameters) = found.or_else(|| {
+            let of_path = ROUTES.iter().filter_map(capture);
+            of_path.min_by_key(|(route, _)| !route.methods.contains(&Method::GET))
+        })?;
+        // Invalid UTF-8 becomes U+FFFD, which no identifier may contain.
+        let parameters = parameters.map(|value| match route.has(Flag::Raw) {
+            true => Cow::Borrowed(value),
+            false => percent_decode_str(value).decode_utf8_lossy(),
+        });
+        Some(Match { route, endpoint, parameters })
+    }
+
+    pub fn parameters(&self) -> Parameters<'_> {
+        self.parameters.each_ref().map(|value| &**value)
+    }
+
+    /// What the caller needs for this request.
+    pub fn needs(&self) -> Needs<'_> {
+        (self.route.needs)(self.parameters())
+    }
+}
+
+/// The methods that a path supports, as the value of `Allow`.
+pub fn allow(path: &str) -> String {
+    let of_path = ROUTES.iter().filter(|route| route.capture(path).is_some());
+    let mut methods: Vec<&str> =
+        of_path.flat_map(|route| route.methods).map(Method::as_str).collect();
+    methods.sort_by_key(|method| (*method == "DELETE", *method));
+    methods.join(", ")
+}
+
+/// The templates that a 404 lists.
+pub fn resources() -> Vec<&'static str> {
+    let listed = ROUTES.iter().filter(|route| !route.has(Flag::Unlisted));
+    let mut templates: Vec<_> = listed.map(|route| route.template).collect();
+    templates.dedup();
+    templates
+}
+
+/// All values of `route` in the request metrics.
+pub fn labels() -> Vec<&'static str> {
+    let labels = ROUTES.iter().map(|route| route.label).chain([UNKNOWN]);
+    Vec::from_iter(BTreeSet::from_iter(labels))
+}
 
 #[cfg(test)]
 mod tests {
@@ -266,80 +258,79 @@ mod tests {
 
     #[test]
     fn paths_lead_where_the_contract_says() {
-        for (path, expected, allow) in [
-            ("/", "Index", "GET, HEAD"),
-            ("/health/live", "Live", "GET, HEAD"),
-            ("/health/ready", "Ready", "GET, HEAD"),
-            ("/metrics", "Metrics", "GET, HEAD"),
-            ("/v1/admin/handlers/reload", "Reload", "POST"),
-            ("/v1/commands", "Commands", "POST"),
-            ("/v1/bundles", "Bundles", "POST"),
-            ("/v1/cluster", "Cluster", "GET, HEAD"),
-            ("/v1/cluster/heartbeat", "Heartbeat", "POST"),
-            ("/v1/cluster/link", "Link", "POST"),
-            ("/v1/cluster/view", "ViewQuestion", "POST"),
-            ("/v1/cluster/archive", "ArchiveQuestion", "POST"),
-            ("/v1/feed", "Feed", "GET, HEAD"),
-            ("/v1/views", "Views", "GET, HEAD"),
-            ("/v1/views/by_owner", r#"View("by_owner")"#, "GET, HEAD"),
-            ("/v1/views/by_owner/p%2F1/bob", r#"Document("by_owner", "p/1/bob")"#, "GET, HEAD"),
-            ("/v1/admin/views/by_owner/dead-letters", r#"DeadLetters("by_owner")"#, "GET, HEAD"),
-            (
-                "/v1/admin/views/by_owner/dead-letters/skip",
-                r#"SettleDeadLetters("by_owner", Skip)"#,
-                "POST",
-            ),
-            ("/v1/admin/archive", "Archive", "GET, HEAD"),
-            ("/v1/admin/archive/verify", "ActOnArchive(Verify)", "POST"),
-            ("/v1/admin/views/by_owner/rebuild", r#"Rebuild("by_owner")"#, "POST"),
-            ("/v1/entities/account", r#"Entities("account")"#, "GET, HEAD"),
-            ("/v1/entities/", r#"Entities("")"#, "GET, HEAD"),
-            ("/v1/entities/account/a1", r#"Entity("account", "a1")"#, "GET, HEAD, POST, DELETE"),
-            ("/v1/entities/account/", r#"Entity("account", "")"#, "GET, HEAD, POST, DELETE"),
-            ("/v1/entities/account/a1/charge", r#"Command("account", "a1", "charge")"#, "POST"),
-            (
-                "/v1/entities/account/a1/events",
-                r#"Command("account", "a1", "events")"#,
-                "GET, HEAD, POST",
-            ),
-            ("/v1/entities/a/b/tasks", r#"Command("a", "b", "tasks")"#, "GET, HEAD, POST"),
-            ("/v1/entities/a/b/tasks/run", r#"Task("a", "b", "run")"#, "DELETE"),
-            ("/v1/entities/a/b/tasks/run/run", r#"RunTask("a", "b", "run")"#, "POST"),
-            ("/v1/entities/a/tasks/run", r#"Command("a", "tasks", "run")"#, "POST"),
-            ("/v1/entities/account//charge", r#"Command("account", "", "charge")"#, "POST"),
-            (
-                "/v1/entities/account/a%2F1/ch%61rge",
-                r#"Command("account", "a/1", "charge")"#,
-                "POST",
-            ),
-            (
-                "/v1/entities/account/a%001/charge",
-                "Command(\"account\", \"a\\01\", \"charge\")",
-                "POST",
-            ),
-            (
-                "/v1/entities/account/%ff/charge",
-                "Command(\"account\", \"\u{fffd}\", \"charge\")",
-                "POST",
-            ),
-            ("/v1/entities/account/%/charge", r#"Command("account", "%", "charge")"#, "POST"),
-            (
-                "/v1/entities/account/a1/commands/pay-31",
-                r#"Answer("account", "a1", "pay-31")"#,
-                "GET, HEAD",
-            ),
-            (
-                "/v1/entities/account/a1/commands/a%2Fb",
-                r#"Answer("account", "a1", "a/b")"#,
-                "GET, HEAD",
-            ),
+        let (read, entity, both) = ("GET, HEAD", "GET, HEAD, POST, DELETE", "GET, HEAD, POST");
+        for (request, expected, allowed) in [
+            ("GET /", "Index", read),
+            ("GET /health/live", "Live", read),
+            ("HEAD /health/ready", "Ready", read),
+            ("GET /metrics", "Metrics", read),
+            ("POST /v1/admin/handlers/reload", "Reload", "POST"),
+            ("POST /v1/commands", "BulkCommands", "POST"),
+            ("POST /v1/bundles", "Bundle", "POST"),
+            ("GET /v1/cluster", "ClusterStatus", read),
+            ("POST /v1/cluster/heartbeat", "Heartbeat", "POST"),
+            ("POST /v1/cluster/link", "Link", "POST"),
+            ("POST /v1/cluster/view", "ViewQuestion", "POST"),
+            ("POST /v1/cluster/archive", "ArchiveQuestion", "POST"),
+            ("GET /v1/feed", "Feed", read),
+            ("GET /v1/views", "ListViews", read),
+            ("GET /v1/views/by_owner", "QueryView by_owner", read),
+            ("GET /v1/views/by_owner/p%2F1/bob", "ViewRow by_owner p/1/bob", read),
+            ("GET /v1/admin/views/by_owner/dead-letters", "DeadLetters by_owner", read),
+            ("POST /v1/admin/views/by_owner/dead-letters/skip", "SkipDeadLetters by_owner", "POST"),
+            ("GET /v1/admin/archive", "ArchiveStatus", read),
+            ("POST /v1/admin/archive/verify", "VerifyArchive", "POST"),
+            ("POST /v1/admin/views/by_owner/rebuild", "RebuildView by_owner", "POST"),
+            ("GET /console/%61/b", "ConsoleFile %61/b", read),
+            ("GET /v1/entities/account", "ListEntities account", read),
+            ("GET /v1/entities/", "ListEntities", read),
+            ("GET /v1/entities/account/a1", "ReadEntity account a1", entity),
+            ("DELETE /v1/entities/account/a1", "EraseEntity account a1", entity),
+            ("POST /v1/entities/account/", "CreateEntity account", entity),
+            ("POST /v1/entities/account/a1/charge", "Command account a1 charge", "POST"),
+            ("GET /v1/entities/account/a1/events", "EntityEvents account a1", both),
+            ("GET /v1/entities/account/a1/%65vents", "EntityEvents account a1", both),
+            ("POST /v1/entities/account/a1/events", "Command account a1 events", both),
+            ("GET /v1/entities/a/b/tasks", "EntityTasks a b", both),
+            ("POST /v1/entities/a/b/tasks", "Command a b tasks", both),
+            ("DELETE /v1/entities/a/b/tasks/run", "CancelTask a b run", "DELETE"),
+            ("POST /v1/entities/a/b/tasks/run/run", "RunTask a b run", "POST"),
+            ("POST /v1/entities/a/tasks/run", "Command a tasks run", "POST"),
+            ("POST /v1/entities/account//charge", "Command account  charge", "POST"),
+            ("POST /v1/entities/account/a%2F1/ch%61rge", "Command account a/1 charge", "POST"),
+            ("POST /v1/entities/account/a%001/charge", "Command account a\x001 charge", "POST"),
+            ("POST /v1/entities/account/%ff/charge", "Command account \u{fffd} charge", "POST"),
+            ("POST /v1/entities/account/%/charge", "Command account % charge", "POST"),
+            ("GET /v1/entities/a/b/commands/pay-31", "CommandResult a b pay-31", read),
+            ("GET /v1/entities/a/b/commands/a%2Fb", "CommandResult a b a/b", read),
         ] {
-            let route = Route::find(path).unwrap_or_else(|| panic!("{path} leads nowhere"));
-            assert_eq!(
-                (format!("{route:?}"), route.allow()),
-                (expected.to_owned(), allow),
-                "{path}"
-            );
+            let (method, path) = request.split_once(' ').unwrap();
+            let found = Match::find(&method.parse().unwrap(), path).expect(request);
+            let shown = format!("{:?} {}", found.endpoint, found.parameters().join(" "));
+            assert_eq!((shown.trim_end(), &*allow(path)), (expected, allowed), "{request}");
+        }
+    }
+
+    #[test]
+    fn an_unsupported_method_is_authorized_and_counted_like_a_read() {
+        for (method, path, needs, label) in [
+            (Method::PUT, "/v1/entities/a/b", Needs::On(Right::Read("a"), "b"), "entity"),
+            (Method::GET, "/v1/entities/a/b/pay", Needs::On(Right::History("a"), "b"), "history"),
+            (Method::PUT, "/v1/entities/a/b/tasks", Needs::On(Right::History("a"), "b"), "history"),
+            (Method::GET, "/v1/admin/archive/run", admin(Area::Archive), "admin"),
+        ] {
+            let found = Match::find(&method, path).unwrap();
+            assert_eq!(found.endpoint, Endpoint::MethodNotAllowed, "{path}");
+            assert_eq!((found.needs(), found.route.label), (needs, label), "{path}");
+        }
+    }
+
+    #[test]
+    fn no_route_shadows_another() {
+        for route in ROUTES.iter().filter(|route| !route.has(Flag::TestOnly)) {
+            for method in route.methods {
+                assert_eq!(Match::find(method, route.template).unwrap().endpoint, route.endpoint);
+            }
         }
     }
 
@@ -365,7 +356,7 @@ mod tests {
             "/v1/entities/account/a1/",
             "/v1/entities/account//",
         ] {
-            assert_eq!(Route::find(path), None, "{path}");
+            assert!(Match::find(&Method::POST, path).is_none(), "{path}");
         }
         for path in [
             "/v1/entities/account/a1/charge/more",
@@ -376,7 +367,7 @@ mod tests {
             "/v1/entities/a/b/tasks/c/run/more",
             "/v1/entities/a/b/c/d/e/f",
         ] {
-            assert_eq!(Route::find(path), None, "{path}");
+            assert!(Match::find(&Method::POST, path).is_none(), "{path}");
         }
     }
 }

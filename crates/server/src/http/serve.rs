@@ -42,7 +42,7 @@ pub async fn serve(
     let operators = app.operators.take();
     let answers = if operators.is_some() { Answers::Clients } else { Answers::All };
     let door = Arc::new(Door::new(&listener, &options, answers)?);
-    let requests = metrics::RequestMetrics::new(&super::counted::LABELS);
+    let requests = metrics::RequestMetrics::new(&super::routes::labels());
     let shared = Arc::new(Shared::new(app, requests, stop.clone(), stop_reading)?);
     let rates = shared.rates.clone();
     let _forgetting = AbortOnDropHandle::new(tokio::spawn(async move { rates.forget().await }));

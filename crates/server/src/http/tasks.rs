@@ -5,9 +5,10 @@
 
 use super::body::{Body, uncached};
 use super::problem::{Code, Problem};
-use super::request::{self, Media};
+use super::request;
 use super::request_id::RequestId;
-use super::{App, json, reads};
+use super::unread::Outgoing;
+use super::{App, Shared, json, reads};
 use hyper::Response;
 use hyper::http::request::Parts;
 use quokka_core::EntityKey;
@@ -23,14 +24,15 @@ const OPERATOR: Right<'static> = Right::Admin(Area::Tasks);
 
 /// `GET /v1/entities/{type}/{id}/tasks`.
 pub(super) async fn of_entity(
-    app: &App,
+    shared: &Shared,
     access: &Access,
     entity: EntityKey,
-    query: Option<&str>,
+    parts: &Parts,
 ) -> Result<Response<Body>, Problem> {
-    let [cursor, limit] = request::parameters(query, ["cursor", "limit"])?;
+    let turn = Outgoing::page_turn(parts, &shared.stop).await?;
+    let [cursor, limit] = request::parameters(parts.uri.query(), ["cursor", "limit"])?;
     let filter = Filter { entity: Some(entity), ..Filter::default() };
-    page(app, access, &filter, cursor.as_deref(), limit.as_deref()).await
+    Ok(turn.with(page(&shared.app, access, &filter, cursor.as_deref(), limit.as_deref()).await?))
 }
 
 /// `GET /v1/tasks`.
@@ -93,14 +95,13 @@ async fn page(
 }
 
 /// The task that a path names by type, id and name.
-pub(super) fn named(
+fn named(
     app: &App,
     access: &Access,
     [entity_type, entity_id, name]: [&str; 3],
-    parts: &Parts,
+    query: Option<&str>,
 ) -> Result<TaskKey, Problem> {
-    request::check_accept(&parts.headers, Media::Json)?;
-    request::parameters(parts.uri.query(), [])?;
+    request::parameters(query, [])?;
     let entity = app.types(access).entity(entity_type, entity_id, OPERATOR)?;
     let name = task_name(name).map_err(|_| not_found(&entity))?;
     Ok(TaskKey { entity, name })
@@ -110,9 +111,11 @@ pub(super) fn named(
 pub(super) async fn cancel(
     app: &App,
     access: &Access,
-    task: TaskKey,
+    task: [&str; 3],
+    query: Option<&str>,
     request_id: &RequestId,
 ) -> Result<Response<Body>, Problem> {
+    let task = named(app, access, task, query)?;
     let asker = Asker::Client { trace_id: request_id.trace() };
     let cancelled = app.tasks.cancel(&task, access.caller(), asker).await;
     let version = cancelled.map_err(|error| failed(app, access, &task.entity, error))?;
@@ -124,8 +127,10 @@ pub(super) async fn cancel(
 pub(super) async fn run(
     app: &App,
     access: &Access,
-    task: TaskKey,
+    task: [&str; 3],
+    query: Option<&str>,
 ) -> Result<Response<Body>, Problem> {
+    let task = named(app, access, task, query)?;
     // First, so that nothing fails once it is done.
     let are_calls_held = app.tasks.are_calls_held().await.map_err(Problem::store)?;
     let row = app.tasks.run_now(&task).await;
@@ -135,9 +140,8 @@ pub(super) async fn run(
 }
 
 /// `POST /v1/admin/tasks/release`.
-pub(super) async fn release(app: &App, parts: &Parts) -> Result<Response<Body>, Problem> {
-    request::check_accept(&parts.headers, Media::Json)?;
-    request::parameters(parts.uri.query(), [])?;
+pub(super) async fn release(app: &App, query: Option<&str>) -> Result<Response<Body>, Problem> {
+    request::parameters(query, [])?;
     let were_held = app.tasks.release_calls().await.map_err(Problem::store)?;
     json::respond(&json!({ "released": were_held })).map(uncached)
 }

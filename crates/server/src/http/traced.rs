@@ -5,12 +5,11 @@
 
 use super::answers::HANDLED_BY;
 use super::request_id::{RequestId, traceparent};
-use super::routes::Route;
+use super::routes::{Flag, Route};
 use hyper::http::request::Parts;
 use hyper::{Response, Version};
 use parking_lot::Mutex;
 use quokka_platform::traces::{Parent, Span, Tracer};
-use quokka_views::Settle;
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -30,18 +29,18 @@ impl RequestSpan {
     pub fn begin(
         tracer: &'static Tracer,
         parts: &Parts,
-        route: Option<&Route<'_>>,
+        route: Option<&Route>,
         request_id: &mut RequestId,
         scheme: &'static str,
     ) -> Option<Arc<RequestSpan>> {
         let parent = match traceparent(&parts.headers) {
             Some(traceparent) => Parent::remote(traceparent)?,
-            None if route.is_some_and(is_routine) => return None,
+            None if route.is_some_and(|route| route.has(Flag::Untraced)) => return None,
             None => tracer.draw()?,
         };
         let path = parts.uri.path();
         let method = METHODS.into_iter().find(|known| *known == parts.method.as_str());
-        let template = route.map(|route| template(route, parts));
+        let template = route.map(|route| route.template);
         let name = match (method.unwrap_or("HTTP"), template) {
             (method, Some(template)) => format!("{method} {template}"),
             (method, None) => method.to_owned(),
@@ -86,72 +85,5 @@ impl Drop for RequestSpan {
         if let Some(span) = self.span.get_mut().take() {
             self.tracer.send(vec![span.ended(SystemTime::now())]);
         }
-    }
-}
-
-/// Whether monitors or other nodes ask this all day, so that it begins no trace.
-fn is_routine(route: &Route<'_>) -> bool {
-    matches!(
-        route,
-        Route::Live
-            | Route::Ready
-            | Route::Metrics
-            | Route::Heartbeat
-            | Route::ViewQuestion
-            | Route::ArchiveQuestion
-            | Route::Link
-    )
-}
-
-/// The path without what a caller has chosen.
-fn template<'p>(route: &Route<'_>, parts: &'p Parts) -> &'p str {
-    let is_post = parts.method == hyper::Method::POST;
-    match route {
-        Route::Entities(_) => "/v1/entities/{type}",
-        Route::Entity(..) if is_post => "/v1/entities/{type}/{command}",
-        Route::Entity(..) => "/v1/entities/{type}/{id}",
-        Route::Command(_, _, name) if !is_post && name == "events" => {
-            "/v1/entities/{type}/{id}/events"
-        }
-        Route::Command(_, _, name) if !is_post && name == "tasks" => {
-            "/v1/entities/{type}/{id}/tasks"
-        }
-        Route::Task(..) => "/v1/entities/{type}/{id}/tasks/{name}",
-        Route::RunTask(..) => "/v1/entities/{type}/{id}/tasks/{name}/run",
-        Route::Command(..) => "/v1/entities/{type}/{id}/{command}",
-        Route::Answer(..) => "/v1/entities/{type}/{id}/commands/{command_id}",
-        Route::View(_) => "/v1/views/{view}",
-        Route::Document(..) => "/v1/views/{view}/{key}",
-        Route::DeadLetters(_) => "/v1/admin/views/{view}/dead-letters",
-        Route::SettleDeadLetters(_, Settle::Retry) => "/v1/admin/views/{view}/dead-letters/retry",
-        Route::SettleDeadLetters(_, Settle::Skip) => "/v1/admin/views/{view}/dead-letters/skip",
-        Route::Rebuild(_) => "/v1/admin/views/{view}/rebuild",
-        Route::Explanation(_) => "/problems/{code}",
-        Route::Console(Some(_)) => "/console/{file}",
-        Route::Console(None) => "/console",
-        Route::Index
-        | Route::Live
-        | Route::Ready
-        | Route::Metrics
-        | Route::OpenApi
-        | Route::Schemas
-        | Route::Clock
-        | Route::Reload
-        | Route::Reshape
-        | Route::Reads
-        | Route::Cluster
-        | Route::Heartbeat
-        | Route::ViewQuestion
-        | Route::ArchiveQuestion
-        | Route::Link
-        | Route::Commands
-        | Route::Bundles
-        | Route::Feed
-        | Route::Views
-        | Route::Tasks
-        | Route::ReleaseCalls
-        | Route::Archive
-        | Route::ArchivedFiles
-        | Route::ActOnArchive(_) => parts.uri.path(),
     }
 }

@@ -29,9 +29,9 @@ struct SchemaErrors<'a> {
 
 impl Problem {
     /// The path knows only the methods in `allow`.
-    pub fn method_not_allowed(allow: &'static str) -> Problem {
+    pub fn method_not_allowed(allow: &str) -> Problem {
         let mut problem = Problem::new(Code::MethodNotAllowed, format!("allowed here: {allow}"));
-        problem.0.allow = Some(allow);
+        problem.0.allow = allow.parse().ok();
         problem
     }
 

@@ -7,10 +7,9 @@ mod follow;
 mod own;
 mod page;
 mod parameters;
+mod read;
 mod wait;
 
 pub(super) use admin::{dead_letters, list, rebuild, settle};
-pub(super) use document::document;
-pub(super) use follow::follow;
 pub use page::page_of;
-pub(super) use page::query;
+pub(super) use read::read;

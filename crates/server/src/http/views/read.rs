@@ -1,0 +1,29 @@
+//! Content negotiation for reads of a view: one JSON response, or a subscription.
+
+use super::{document, follow, page};
+use crate::http::Shared;
+use crate::http::body::Body;
+use crate::http::problem::Problem;
+use crate::http::request::{self, Media};
+use hyper::http::request::Parts;
+use hyper::{Method, Response};
+use quokka_platform::access::Access;
+use std::sync::Arc;
+
+/// `GET /v1/views/{view}` and `GET /v1/views/{view}/{key}`.
+pub async fn read(
+    shared: &Arc<Shared>,
+    access: &Access,
+    name: &str,
+    key: Option<&str>,
+    parts: &Parts,
+) -> Result<Response<Body>, Problem> {
+    if parts.method == Method::GET && request::prefers_events(&parts.headers) {
+        return follow::follow(shared, access, name, key, parts).await;
+    }
+    request::check_accept(&parts.headers, Media::Json)?;
+    match key {
+        Some(key) => document::document(&shared.app, access, name, key, parts.uri.query()).await,
+        None => page::query(shared, access, name, parts).await,
+    }
+}
