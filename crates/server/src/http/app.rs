@@ -13,9 +13,11 @@ use super::spill::Spill;
 use super::types::Types;
 use bytes::Bytes;
 use hyper::header::HeaderValue;
+use hyper::http::request::Parts;
 use metrics_exporter_prometheus::PrometheusHandle;
 use quokka_core::LogIdentity;
-use quokka_engine::cluster::Cluster;
+use quokka_engine::cluster::peer::FORWARDED;
+use quokka_engine::cluster::{Asker, Cluster};
 use quokka_engine::feed::Feed;
 use quokka_engine::partition::Partitions;
 use quokka_engine::rules::Reshaper;
@@ -76,6 +78,18 @@ impl App {
     /// The entity types, as far as the caller may know of them.
     pub fn types<'a>(&self, access: &'a Access) -> Types<'a> {
         Types::new(self.partitions.handlers(), access)
+    }
+
+    /// Whether a request comes from a client or was forwarded by another node.
+    ///
+    /// A forwarded request is handled here regardless of the shard map. The sender must therefore
+    /// prove that it is a node: two nodes that handle commands of one entity cause conflicts.
+    pub(crate) fn asker<'a>(&self, parts: &Parts, trace_id: Option<&'a str>) -> Asker<'a> {
+        if parts.headers.contains_key(FORWARDED) && self.cluster.is_of_this_cluster(parts) {
+            Asker::Node
+        } else {
+            Asker::Client { trace_id }
+        }
     }
 }
 

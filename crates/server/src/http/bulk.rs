@@ -32,7 +32,7 @@ use super::rates::Origin;
 use super::read_body::RequestBody;
 use super::request::{self, Media};
 use super::request_id::RequestId;
-use super::{App, Shared, answers, cluster};
+use super::{App, Shared, answers};
 use bytes::Bytes;
 use futures_util::future::poll_immediate;
 use http_body_util::BodyExt;
@@ -107,8 +107,8 @@ pub async fn run(
             access: &access,
             origin: Origin::of(&head),
             request_id: &request_id,
-            asker: cluster::asker(&shared.app, &head, request_id.trace()),
-            untraced: cluster::asker(&shared.app, &head, request_id.trace_id()),
+            asker: shared.app.asker(&head, request_id.trace()),
+            untraced: shared.app.asker(&head, request_id.trace_id()),
             slots,
             window,
             seen: &seen,

@@ -8,7 +8,7 @@ use super::rates::Origin;
 use super::read_body::RequestBody;
 use super::request::{self, Media};
 use super::request_id::RequestId;
-use super::{App, Shared, cluster, commands, reads};
+use super::{App, Shared, commands, reads};
 use hyper::Response;
 use hyper::header::HeaderMap;
 use hyper::http::request::Parts;
@@ -52,7 +52,7 @@ pub(super) async fn run(
     shared.rates.take_content(access, Origin::of(parts), bundle.len() - 1)?;
     // Before it happens: where the log loses it, the token is worth nothing.
     let log = app.partitions.log().identity();
-    let asker = cluster::asker(app, parts, request_id.trace());
+    let asker = app.asker(parts, request_id.trace());
     let handled = app.cluster.router().run_bundle(bundle.clone(), asker).await;
     let result = handled.result.and_then(|(answers, replay)| {
         // As [`commands::may_see`].

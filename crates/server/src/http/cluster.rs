@@ -14,9 +14,8 @@ use http_body_util::BodyExt;
 use hyper::Response;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::http::request::Parts;
+use quokka_engine::cluster;
 use quokka_engine::cluster::link::{MEDIA_TYPE, TAKES_BUNDLES, TAKES_CALLERS};
-use quokka_engine::cluster::peer::FORWARDED;
-use quokka_engine::cluster::{self, Asker};
 use quokka_views::Question;
 use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
@@ -25,17 +24,6 @@ use tokio::sync::mpsc;
 const QUESTION_BYTES_MAX: usize = 1 << 20;
 /// How many chunks wait between a link and its connection.
 const CHUNKS: usize = 4;
-
-/// Who asks: a request that another node passed on is handled here, whatever the map says. Only a
-/// node that proves itself is believed: two nodes that handle commands of one entity are in each
-/// other's way.
-pub(super) fn asker<'a>(app: &App, parts: &Parts, trace_id: Option<&'a str>) -> Asker<'a> {
-    if parts.headers.contains_key(FORWARDED) && app.cluster.is_of_this_cluster(parts) {
-        Asker::Node
-    } else {
-        Asker::Client { trace_id }
-    }
-}
 
 /// `GET /v1/cluster`.
 pub(super) async fn status(app: &App, query: Option<&str>) -> Result<Response<Body>, Problem> {

@@ -3,13 +3,13 @@
 
 use super::answers;
 use super::body::Body;
-use super::incoming::CommandTurn;
+use super::command_order::CommandTurn;
 use super::problem::{Code, Problem};
 use super::read_body::RequestBody;
 use super::request::{self, Media};
 use super::request_id::RequestId;
 use super::types::Types;
-use super::{App, Shared, cluster};
+use super::{App, Shared};
 use hyper::Response;
 use hyper::header::{HeaderValue, LOCATION};
 use hyper::http::request::Parts;
@@ -122,7 +122,7 @@ pub async fn run(
     if let Some(turn) = turn {
         turn.wait().await;
     }
-    let asker = cluster::asker(app, parts, request_id.trace());
+    let asker = app.asker(parts, request_id.trace());
     let queued = app.cluster.router().submit(&entity_type, command, WhenFull::Refuse, asker).await;
     turn.inspect(|turn| turn.finish());
     let handled = match queued {
@@ -190,7 +190,7 @@ pub async fn look_up(
     let command_id =
         CommandId::new(command_id).map_err(|error| Problem::invalid_command_id(&error))?;
     request::parameters(parts.uri.query(), [])?;
-    let asker = cluster::asker(app, parts, request_id.trace_id());
+    let asker = app.asker(parts, request_id.trace_id());
     let found = app.cluster.router().look_up(entity, &command_id, asker).await;
     let found = found.map_err(|error| failed(error, entity_type, entity_id, &command_id))?;
     if let Some(answer) = found.filter(|answer| allows_answer(access, answer)) {

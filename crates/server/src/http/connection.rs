@@ -18,7 +18,9 @@ mod socket;
 
 use super::Options;
 use super::body::Body;
-use super::incoming::{Client, CommandTurns, IncomingBody};
+use super::command_order::CommandTurns;
+use super::disconnect::Client;
+use super::incoming::IncomingBody;
 use super::rates::Origin;
 use super::unread::{Outgoing, Unread};
 use activity::{Activity, Refusal};

@@ -4,26 +4,26 @@
 use super::body::Body;
 use super::commands::{self, Target};
 use super::door::Door;
-use super::incoming::ClientCertificate;
 use super::problem::{Code, Problem};
 use super::rates::Origin;
 use super::read_body::RequestBody;
 use super::request::{self, Media};
 use super::request_id::{REQUEST_ID, RequestId};
-use super::rights::Needs;
+use super::rights::{Needs, authorize};
 use super::routes::{self, Endpoint, Flag, Match};
 use super::traced::RequestSpan;
+use super::views::read_view;
 use super::{
-    App, Shared, answers, archive, bulk, bundles, clock, cluster, console, description, documents,
-    explanations, feed, operations, reads, tasks, views,
+    Shared, answers, archive, bulk, bundles, clock, cluster, console, description, documents,
+    erase, explanations, feed, handlers, monitoring, reads, tasks, view_admin,
 };
 use futures_util::FutureExt;
-use hyper::header::{AUTHORIZATION, CONNECTION, CONTENT_LENGTH, HeaderValue};
+use hyper::header::{CONNECTION, CONTENT_LENGTH, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, Version};
 use quokka_engine::cluster::peer::FORWARDED;
 use quokka_maintenance::archive::status::Task;
-use quokka_platform::access::{Access, Credentials, Right};
+use quokka_platform::access::{Access, Right};
 use quokka_platform::traces::Tracer;
 use quokka_views::Settle;
 use std::pin::pin;
@@ -114,7 +114,7 @@ async fn dispatch(
     let is_here = door.answers.leads_to(&needs);
     let is_audited = needs.is_audited(&parts.method);
     let is_counted = !matches!(needs, Needs::Nothing | Needs::Node);
-    let admitted = admit(&shared.app, parts, needs).await;
+    let admitted = authorize(&shared.app.callers, parts, needs).await;
     if is_counted {
         let by = admitted.as_ref().unwrap_or(&Access::Nobody);
         shared.rates.take(by, Origin::of(parts), 1)?;
@@ -171,7 +171,7 @@ async fn call(
         (ListEntities, _) => documents::list(shared, access, entity_type, parts).boxed(),
         (ReadEntity, _) => documents::one(app, entity(Right::Read)?, parts).boxed(),
         (EraseEntity, _) => {
-            archive::erase(shared, access, entity(Right::Erase)?, query, request_id).boxed()
+            erase::run(shared, access, entity(Right::Erase)?, query, request_id).boxed()
         }
         (EntityEvents, _) => reads::events(shared, entity(Right::History)?, parts).boxed(),
         (EntityTasks, _) => {
@@ -183,17 +183,17 @@ async fn call(
         (Bundle, _) => bundles::run(shared, access, parts, body, request_id).boxed(),
         (ReadEntities, _) => documents::many(shared, access, parts, body).boxed(),
         (Feed, _) => feed::run(shared, access, parts, request_id).boxed(),
-        (QueryView, [view, ..]) => views::read(shared, access, view, None, parts).boxed(),
-        (ViewRow, [view, key, _]) => views::read(shared, access, view, Some(key), parts).boxed(),
-        (ListViews, _) => views::list(app, query).boxed(),
-        (DeadLetters, [view, ..]) => views::dead_letters(app, access, view, query).boxed(),
+        (QueryView, [view, ..]) => read_view(shared, access, view, None, parts).boxed(),
+        (ViewRow, [view, key, _]) => read_view(shared, access, view, Some(key), parts).boxed(),
+        (ListViews, _) => view_admin::list(app, query).boxed(),
+        (DeadLetters, [view, ..]) => view_admin::dead_letters(app, access, view, query).boxed(),
         (RetryDeadLetters, [view, ..]) => {
-            views::settle(app, access, view, Settle::Retry, query).boxed()
+            view_admin::settle(app, access, view, Settle::Retry, query).boxed()
         }
         (SkipDeadLetters, [view, ..]) => {
-            views::settle(app, access, view, Settle::Skip, query).boxed()
+            view_admin::settle(app, access, view, Settle::Skip, query).boxed()
         }
-        (RebuildView, [view, ..]) => views::rebuild(app, access, view, query).boxed(),
+        (RebuildView, [view, ..]) => view_admin::rebuild(app, access, view, query).boxed(),
         (ListTasks, _) => tasks::list(app, access, query).boxed(),
         (CancelTask, task) => tasks::cancel(app, access, task, query, request_id).boxed(),
         (RunTask, task) => tasks::run(app, access, task, query).boxed(),
@@ -204,19 +204,19 @@ async fn call(
         (RunArchive, _) => archive::act(shared, Task::Run, query).boxed(),
         (VerifyArchive, _) => archive::act(shared, Task::Verify, query).boxed(),
         (RestoreArchive, _) => archive::act(shared, Task::Restore, query).boxed(),
-        (Reload, _) => operations::reload(shared, query).boxed(),
-        (MigrationStatus | RetryMigration, _) => operations::reshape(app, parts).boxed(),
+        (Reload, _) => handlers::reload(shared, query).boxed(),
+        (MigrationStatus | RetryMigration, _) => handlers::reshape(app, parts).boxed(),
         (ReadClock, _) => return clock::show(query),
         (MoveClock, _) => clock::change(shared, parts, body).boxed(),
-        (Index, _) => return Ok(operations::index(access)),
+        (Index, _) => return Ok(monitoring::index(access)),
         (OpenApi, _) => description::openapi(app, door.answers, access, parts).boxed(),
         (Schemas, _) => return description::schemas(app, access, parts),
         (ProblemPage, [code, ..]) => return explanations::page(app, access, code, &parts.headers),
         (Console, _) => return console::file(app, None, parts),
         (ConsoleFile, [name, ..]) => return console::file(app, Some(name), parts),
-        (Live, _) => return Ok(operations::live()),
-        (Ready, _) => operations::ready(shared, access).boxed(),
-        (Metrics, _) => operations::metrics(app).map(Ok).boxed(),
+        (Live, _) => return Ok(monitoring::live()),
+        (Ready, _) => monitoring::ready(shared, access).boxed(),
+        (Metrics, _) => monitoring::metrics(app).map(Ok).boxed(),
         (Heartbeat, _) => cluster::heartbeat(shared, parts, body).boxed(),
         (ViewQuestion, _) => cluster::answer_view_question(shared, parts, body).boxed(),
         (ArchiveQuestion, _) => cluster::answer_archive_question(shared, parts, body).boxed(),
@@ -226,28 +226,4 @@ async fn call(
         }
     };
     response.await
-}
-
-/// Finds out who asks, and refuses who may not.
-async fn admit(app: &App, parts: &Parts, needs: Needs<'_>) -> Result<Access, Problem> {
-    let mut shown = parts.headers.get_all(AUTHORIZATION).iter().map(HeaderValue::as_bytes);
-    let authorization = match (shown.next(), shown.next()) {
-        (one, None) => one,
-        // Nobody knows which of them is meant.
-        (_, Some(_)) => Some(&[][..]),
-    };
-    let certificate = parts.extensions.get::<ClientCertificate>();
-    let certificate = certificate.map_or(&[][..], |shown| &shown.names);
-    let shown = Credentials { authorization, certificate };
-    // Nodes prove themselves where they are answered.
-    if matches!(needs, Needs::Nothing | Needs::Node) {
-        return Ok(app.callers.recognise(shown).unwrap_or_default());
-    }
-    let access = app.callers.authenticate(shown).await.map_err(Problem::unauthenticated)?;
-    let is_allowed = match needs {
-        Needs::Nothing | Needs::Node | Needs::Caller | Needs::Reader => true,
-        Needs::Right(right) => access.allows(right),
-        Needs::On(right, id) => access.allows_on(right, id),
-    };
-    if is_allowed { Ok(access) } else { Err(Problem::forbidden()) }
 }

@@ -9,8 +9,8 @@
 
 use super::Shared;
 use super::body::{self, Body, uncached};
+use super::disconnect::{Client, Watch};
 use super::event_stream::{CHUNK_BYTES, EventStream, Gone, HEARTBEAT};
-use super::incoming::{Client, Watch};
 use super::problem::Problem;
 use super::reads;
 use super::request::{self, Media};

@@ -7,6 +7,7 @@ use super::door::{Answers, Door};
 use super::listener;
 use super::open_files::{connections_within, raise_open_files};
 use super::options::Options;
+use super::routes;
 use quokka_platform::metrics;
 use std::io;
 use std::sync::Arc;
@@ -42,7 +43,7 @@ pub async fn serve(
     let operators = app.operators.take();
     let answers = if operators.is_some() { Answers::Clients } else { Answers::All };
     let door = Arc::new(Door::new(&listener, &options, answers)?);
-    let requests = metrics::RequestMetrics::new(&super::routes::labels());
+    let requests = metrics::RequestMetrics::new(&routes::labels());
     let shared = Arc::new(Shared::new(app, requests, stop.clone(), stop_reading)?);
     let rates = shared.rates.clone();
     let _forgetting = AbortOnDropHandle::new(tokio::spawn(async move { rates.forget().await }));

@@ -3,11 +3,14 @@
 
 use super::activity::{Activity, InFlight};
 use crate::http::body::Body;
-use crate::http::incoming::{Client, ClientCertificate, CommandTurns, IncomingBody};
+use crate::http::command_order::CommandTurns;
+use crate::http::disconnect::Client;
+use crate::http::incoming::IncomingBody;
 use crate::http::problem::Problem;
 use crate::http::rates::Origin;
 use crate::http::request;
 use crate::http::request_id::RequestId;
+use crate::http::rights::ClientCertificate;
 use crate::http::unread::{AnswerTo, Outgoing};
 use hyper::body::Incoming;
 use hyper::header::{CONNECTION, HeaderValue};

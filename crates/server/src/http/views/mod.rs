@@ -1,6 +1,5 @@
 //! Views: their documents, questions about them, and what operators ask for.
 
-mod admin;
 mod cursor;
 mod document;
 mod follow;
@@ -10,6 +9,6 @@ mod parameters;
 mod read;
 mod wait;
 
-pub(super) use admin::{dead_letters, list, rebuild, settle};
 pub use page::page_of;
-pub(super) use read::read;
+pub(super) use read::read_view;
+pub(super) use wait::find_view;

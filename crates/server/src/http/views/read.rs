@@ -11,7 +11,7 @@ use quokka_platform::access::Access;
 use std::sync::Arc;
 
 /// `GET /v1/views/{view}` and `GET /v1/views/{view}/{key}`.
-pub async fn read(
+pub async fn read_view(
     shared: &Arc<Shared>,
     access: &Access,
     name: &str,

@@ -15,11 +15,7 @@ const WAIT: Duration = Duration::from_secs(2);
 /// The longest that one may wait.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-pub(super) async fn find_view(
-    app: &App,
-    access: &Access,
-    name: &str,
-) -> Result<Arc<LiveView>, Problem> {
+pub async fn find_view(app: &App, access: &Access, name: &str) -> Result<Arc<LiveView>, Problem> {
     if !app.views.live().contains_key(name) && app.views.has_code(name) {
         app.views.wait_for_view(name, WAIT).await;
     }

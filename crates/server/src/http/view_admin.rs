@@ -1,6 +1,6 @@
 //! What operators see of views, and have done to them.
 
-use super::wait::find_view;
+use super::views::find_view;
 use crate::http::App;
 use crate::http::body::{self, Body, uncached};
 use crate::http::json;
