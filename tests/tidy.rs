@@ -513,7 +513,7 @@ fn documents() -> Vec<PathBuf> {
 #[test]
 fn every_problem_has_a_section_among_the_errors() {
     let (source, list) = (
-        read(Path::new("crates/server/src/http/problem/code.rs")),
+        read(Path::new("crates/server/src/http/protocol/problem/code.rs")),
         read(Path::new("docs/errors.md")),
     );
     // Each stands behind its status.

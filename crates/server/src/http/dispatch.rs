@@ -1,22 +1,21 @@
 //! Answers one request: leads it to what its path and method ask for, and adds what every answer
 //! carries.
 
-use super::body::Body;
-use super::commands::{self, Target};
-use super::door::Door;
-use super::problem::{Code, Problem};
-use super::rates::Origin;
-use super::read_body::RequestBody;
-use super::request::{self, Media};
-use super::request_id::{REQUEST_ID, RequestId};
-use super::rights::{Needs, authorize};
+#[cfg(test)]
+mod access_tests;
+
+use super::request_span::RequestSpan;
 use super::routes::{self, Endpoint, Flag, Match};
-use super::traced::RequestSpan;
-use super::views::read_view;
-use super::{
-    Shared, answers, archive, bulk, bundles, clock, cluster, console, description, documents,
-    erase, explanations, feed, handlers, monitoring, reads, tasks, view_admin,
+use crate::http::admin::{archive, clock, cluster, handlers, monitoring, tasks, views};
+use crate::http::endpoints::{
+    Target, bulk, bundles, commands, console, documents, erase, feed, openapi, problem_pages,
+    read_view, reads,
 };
+use crate::http::policy::{Door, Needs, Origin, authorize};
+use crate::http::protocol::{
+    Body, Code, Media, Problem, REQUEST_ID, RequestBody, RequestId, command_response, request,
+};
+use crate::http::state::Shared;
 use futures_util::FutureExt;
 use hyper::header::{CONNECTION, CONTENT_LENGTH, HeaderValue};
 use hyper::http::request::Parts;
@@ -32,7 +31,7 @@ use std::time::Instant;
 use tracing::Instrument;
 
 /// Answers one request.
-pub(super) async fn answer(
+pub async fn answer(
     shared: &Arc<Shared>,
     door: &Door,
     request: Request<impl RequestBody>,
@@ -84,7 +83,7 @@ pub(super) async fn answer(
         // So that the client's next request goes through the balancer again.
         headers.insert(CONNECTION, HeaderValue::from_static("close"));
     }
-    headers.entry(answers::HANDLED_BY).or_insert_with(|| shared.node.clone());
+    headers.entry(command_response::HANDLED_BY).or_insert_with(|| shared.node.clone());
     if let Some(by) =
         parts.headers.get(FORWARDED).filter(|_| shared.app.cluster.is_of_this_cluster(&parts))
     {
@@ -185,15 +184,15 @@ async fn call(
         (Feed, _) => feed::run(shared, access, parts, request_id).boxed(),
         (QueryView, [view, ..]) => read_view(shared, access, view, None, parts).boxed(),
         (ViewRow, [view, key, _]) => read_view(shared, access, view, Some(key), parts).boxed(),
-        (ListViews, _) => view_admin::list(app, query).boxed(),
-        (DeadLetters, [view, ..]) => view_admin::dead_letters(app, access, view, query).boxed(),
+        (ListViews, _) => views::list(app, query).boxed(),
+        (DeadLetters, [view, ..]) => views::dead_letters(app, access, view, query).boxed(),
         (RetryDeadLetters, [view, ..]) => {
-            view_admin::settle(app, access, view, Settle::Retry, query).boxed()
+            views::settle(app, access, view, Settle::Retry, query).boxed()
         }
         (SkipDeadLetters, [view, ..]) => {
-            view_admin::settle(app, access, view, Settle::Skip, query).boxed()
+            views::settle(app, access, view, Settle::Skip, query).boxed()
         }
-        (RebuildView, [view, ..]) => view_admin::rebuild(app, access, view, query).boxed(),
+        (RebuildView, [view, ..]) => views::rebuild(app, access, view, query).boxed(),
         (ListTasks, _) => tasks::list(app, access, query).boxed(),
         (CancelTask, task) => tasks::cancel(app, access, task, query, request_id).boxed(),
         (RunTask, task) => tasks::run(app, access, task, query).boxed(),
@@ -209,9 +208,9 @@ async fn call(
         (ReadClock, _) => return clock::show(query),
         (MoveClock, _) => clock::change(shared, parts, body).boxed(),
         (Index, _) => return Ok(monitoring::index(access)),
-        (OpenApi, _) => description::openapi(app, door.answers, access, parts).boxed(),
-        (Schemas, _) => return description::schemas(app, access, parts),
-        (ProblemPage, [code, ..]) => return explanations::page(app, access, code, &parts.headers),
+        (OpenApi, _) => openapi::openapi(app, door.answers, access, parts).boxed(),
+        (Schemas, _) => return openapi::schemas(app, access, parts),
+        (ProblemPage, [code, ..]) => return problem_pages::page(app, access, code, &parts.headers),
         (Console, _) => return console::file(app, None, parts),
         (ConsoleFile, [name, ..]) => return console::file(app, Some(name), parts),
         (Live, _) => return Ok(monitoring::live()),

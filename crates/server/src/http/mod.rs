@@ -1,90 +1,33 @@
-//! HTTP: commands in, answers out.
+//! The HTTP API.
 //!
-//! [`serve`] answers the requests of one listener. [`listener`] accepts connections and stops
-//! gracefully; [`connection`] holds the rules of each one, such as timeouts; [`dispatch`] leads
-//! requests to what answers them; [`problem`] gives every refusal its status.
+//! [`serve()`] starts the listeners. A request then passes through these modules:
 //!
-//! Invariants: every request that was read whole gets an answer, also while the node stops; nothing
-//! of a client is held in memory beyond the limits of [`Options`]; internals (SQL, paths, texts of
-//! exceptions) go to the log and never into an answer.
+//! 1. `transport` accepts the connection and enforces its timeouts.
+//! 2. `routes` finds the request's row in the route table.
+//! 3. `dispatch` applies `policy` (authorization, rate limits) and calls the endpoint.
+//! 4. `endpoints` or `admin` handles it, using `state` and the parsers and builders of `protocol`.
 //!
-//! [`dispatch`] knows who asks, and [`rights`] what that takes.
+//! Every request that was read completely gets a response, even during shutdown. Memory per client
+//! is bounded by [`Options`]. Internals such as SQL, file paths and exception messages go to the
+//! log, never into a response.
 
-#[cfg(test)]
-mod access_tests;
-mod answers;
-mod app;
-mod archive;
-mod body;
-mod browser;
-mod bulk;
-mod bundles;
-mod clock;
-mod cluster;
-mod coalesced;
-mod command_order;
-mod commands;
-mod connection;
-#[cfg(test)]
-mod connection_tests;
-mod console;
-mod courtesy;
-mod description;
-mod disconnect;
+mod admin;
 mod dispatch;
-mod documents;
-mod door;
-mod erase;
-mod event_stream;
-mod explanations;
-mod feed;
-mod followed;
-mod handlers;
-mod health;
-mod incoming;
-mod json;
-mod listener;
-mod listing;
-mod minimum;
-mod monitoring;
-mod open_files;
+mod endpoints;
 mod options;
-mod problem;
-#[cfg(test)]
-mod problem_tests;
-mod rates;
-mod read_body;
-mod reads;
-#[cfg(test)]
-mod reads_tests;
-mod reload;
-mod request;
-mod request_id;
-mod rights;
+mod policy;
+mod protocol;
+mod request_span;
 mod routes;
 mod serve;
+mod state;
 #[cfg(test)]
-mod serve_tests;
-mod spill;
-mod tasks;
-#[cfg(test)]
-mod tests_support;
-#[cfg(test)]
-mod tls_tests;
-mod traced;
-mod types;
-mod unread;
-mod view_admin;
-mod views;
+mod test_support;
+mod transport;
 
-pub use app::App;
-pub use explanations::explain;
-pub use health::Health;
-pub use open_files::raise_open_files;
+pub use endpoints::{explain, page_of};
 pub use options::Options;
-pub use reload::{HandlerError, Reload, ReloadError};
 pub use routes::{ARCHIVE_QUESTION, VIEW_QUESTION};
 pub use serve::serve;
-pub use views::page_of;
-
-use app::Shared;
+pub use state::{App, HandlerError, Health, Reload, ReloadError};
+pub use transport::raise_open_files;

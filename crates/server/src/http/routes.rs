@@ -4,7 +4,7 @@
 //! both the arm and the row's access requirement. Metric labels, span names, the `Allow` header
 //! and the paths that a 404 lists are all derived from the table.
 
-use super::rights::Needs;
+use crate::http::policy::Needs;
 use hyper::Method;
 use percent_encoding::percent_decode_str;
 use quokka_engine::cluster::{heartbeat, link};

@@ -1,13 +1,13 @@
 //! Serves the addresses of a server.
 
-use super::app::{App, Shared};
-use super::connection::stop_linger;
-use super::dispatch;
-use super::door::{Answers, Door};
-use super::listener;
-use super::open_files::{connections_within, raise_open_files};
+#[cfg(test)]
+pub(super) mod tests;
+
 use super::options::Options;
-use super::routes;
+use super::{dispatch, routes};
+use crate::http::policy::{Answers, Door};
+use crate::http::state::{App, Shared};
+use crate::http::transport::{connections_within, listener, raise_open_files, stop_linger};
 use quokka_platform::metrics;
 use std::io;
 use std::sync::Arc;

@@ -1,0 +1,57 @@
+//! What operators ask about the archive, and the end of an entity.
+
+use crate::http::protocol::{Body, Code, Problem, json, request};
+use crate::http::state::{App, Shared};
+use hyper::Response;
+use quokka_maintenance::archive::status::{ArchiveStatus, Files, Task};
+use quokka_maintenance::archive::{Archiver, Stopped};
+use std::sync::Arc;
+
+/// `GET /v1/admin/archive`.
+pub async fn status(app: &App, query: Option<&str>) -> Result<Response<Body>, Problem> {
+    request::parameters(query, [])?;
+    let known = app.archive.refresh().await.map_err(Problem::store)?;
+    let job = app.archiver.as_ref().map(|archiver| archiver.job()).unwrap_or_default();
+    json::respond(&ArchiveStatus::new(&known, job))
+}
+
+/// `GET /v1/admin/archive/files`.
+pub async fn files(app: &App, query: Option<&str>) -> Result<Response<Body>, Problem> {
+    request::parameters(query, [])?;
+    json::respond(&Files::new(&*app.archive.refresh().await.map_err(Problem::store)?))
+}
+
+/// `POST /v1/admin/archive/run`, `/verify` and `/restore`: does it, however long that takes, also
+/// where the caller goes away; once for all who ask before it begins.
+pub async fn act(
+    shared: &Shared,
+    task: Task,
+    query: Option<&str>,
+) -> Result<Response<Body>, Problem> {
+    request::parameters(query, [])?;
+    let lacking = || Problem::new(Code::NotFound, "this server has no archive; set archive.url");
+    let archiver: Arc<Archiver> = shared.app.archiver.clone().ok_or_else(lacking)?;
+    let work = async move {
+        match task {
+            Task::Run => archiver.run_all().await,
+            Task::Verify => archiver.verify().await,
+            Task::Restore => archiver.restore().await,
+        }
+    };
+    match shared.archive_tasks[task as usize]
+        .run(work)
+        .await
+        .ok_or_else(|| Problem::internal("a task of the archive broke down"))?
+    {
+        Ok(job) => json::respond(&job),
+        Err(Stopped::Store(error)) => Err(Problem::store(error)),
+        Err(refused @ Stopped::ArchivedAgain) => {
+            Err(Problem::new(Code::Forbidden, refused.to_string()))
+        }
+        Err(stopped) => Err(Problem::new(
+            Code::StorageUnavailable,
+            "the archive does not go on now; the log says why",
+        )
+        .with_cause(stopped.to_string())),
+    }
+}

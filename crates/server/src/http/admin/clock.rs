@@ -1,0 +1,96 @@
+//! `/v1/admin/clock`: the time of a throw-away server, which tests move.
+
+use crate::http::endpoints::reads;
+use crate::http::protocol::{Body, Code, Media, Problem, RequestBody, body, request, uncached};
+use crate::http::state::{App, Shared};
+use humantime_serde::re::humantime::parse_duration;
+use hyper::Response;
+use hyper::http::request::Parts;
+use quokka_core::Json;
+use quokka_core::event_json::write_time;
+use quokka_engine::feed::{Rejected, Scope, Selection, Since};
+use quokka_platform::clock;
+use serde::Deserialize;
+use std::ops::Range;
+
+/// The years 1971 to 2261, in microseconds: views order changes by nanoseconds since 1970, in 64
+/// bits, and take 0 for "never".
+const TIMES: Range<i64> = 31_536_000_000_000..9_214_646_400_000_000;
+
+/// What a body asks for.
+#[derive(Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Move {
+    Now(String),
+    Advance(String),
+}
+
+/// `GET /v1/admin/clock`.
+pub fn show(query: Option<&str>) -> Result<Response<Body>, Problem> {
+    request::parameters(query, [])?;
+    Ok(uncached(body::response(format!(r#"{{"now":"{}"}}"#, shown(clock::now_micros())))))
+}
+
+/// `POST /v1/admin/clock`.
+pub async fn change(
+    shared: &Shared,
+    parts: &Parts,
+    body: impl RequestBody,
+) -> Result<Response<Body>, Problem> {
+    request::parameters(parts.uri.query(), [])?;
+    request::check_content(&parts.headers, Media::Json)?;
+    let text = shared.read_body(body, shared.app.options.body_max).await?;
+    let text = Json::canonical(&text).map_err(|error| Problem::malformed_json(&error))?;
+    let form = r#"the body should be {"now":"2027-01-01T00:00:00Z"} or {"advance":"10m"}"#;
+    match text.parse().map_err(|_| refused(form))? {
+        Move::Now(time) => {
+            let form =
+                "now must be a time of RFC 3339 with its offset, such as 2027-01-01T00:00:00Z";
+            let time = reads::microseconds(&time).ok_or_else(|| refused(form))?;
+            check_range(time)?;
+            if let Some(newest) = newest_event(&shared.app).await?.filter(|newest| time <= *newest)
+            {
+                return Err(refused(format!(
+                    "the clock cannot be set back behind the newest event, of {}: ?at= and views \
+                     rely on later events having later times; name a later time, or advance it",
+                    shown(newest)
+                )));
+            }
+            clock::set(time);
+            shared.app.tasks.advance_clock(0).await.map_err(Problem::store)?;
+        }
+        Move::Advance(by) => {
+            let form = "advance must be a time forwards, such as 10m or 30days";
+            let by = parse_duration(&by).map_err(|_| refused(form))?;
+            let by = i64::try_from(by.as_micros()).unwrap_or(i64::MAX);
+            check_range(clock::now_micros().saturating_add(by))?;
+            shared.app.tasks.advance_clock(by).await.map_err(Problem::store)?;
+        }
+    }
+    show(None)
+}
+
+fn check_range(time: i64) -> Result<(), Problem> {
+    match TIMES.contains(&time) {
+        true => Ok(()),
+        false => Err(refused("the clock stays within the years 1971 to 2261")),
+    }
+}
+
+/// When the newest event of any type was committed; none where there is none.
+async fn newest_event(app: &App) -> Result<Option<i64>, Problem> {
+    let all = Scope::Types(app.partitions.handlers().keys().cloned().collect());
+    let selection = Selection { rejected: Rejected::Shown, entities: None };
+    let page = app.feed.back(all, &Since::Now, selection, 1).await.map_err(Problem::feed)?;
+    Ok(page.events.first().map(|newest| newest.entry.stored.committed_at))
+}
+
+fn shown(time: i64) -> String {
+    let mut out = String::new();
+    write_time(&mut out, time);
+    out
+}
+
+fn refused(detail: impl Into<String>) -> Problem {
+    Problem::new(Code::InvalidRequest, detail.into())
+}

@@ -1,0 +1,152 @@
+//! What nodes ask each other, and what operators ask about all of them.
+//!
+//! Heartbeats and links are taken only from nodes of the same cluster, which prove that they know
+//! the database's secret or, where there is one, show a certificate of `cluster.ca`.
+
+use crate::http::protocol::{Body, Chunk, Code, Problem, RequestBody, json, request, streamed};
+use crate::http::state::{App, Shared};
+use bytes::Bytes;
+use http_body_util::BodyExt;
+use hyper::Response;
+use hyper::header::{CONTENT_TYPE, HeaderValue};
+use hyper::http::request::Parts;
+use quokka_engine::cluster;
+use quokka_engine::cluster::link::{MEDIA_TYPE, TAKES_BUNDLES, TAKES_CALLERS};
+use quokka_views::Question;
+use serde::de::DeserializeOwned;
+use tokio::sync::mpsc;
+
+/// The most bytes of a question, which may be a heartbeat: the largest map has 4096 shards.
+const QUESTION_BYTES_MAX: usize = 1 << 20;
+/// How many chunks wait between a link and its connection.
+const CHUNKS: usize = 4;
+
+/// `GET /v1/cluster`.
+pub async fn status(app: &App, query: Option<&str>) -> Result<Response<Body>, Problem> {
+    request::parameters(query, [])?;
+    json::respond(&app.cluster.status_with_programs().await)
+}
+
+fn check_peer(app: &App, parts: &Parts) -> Result<(), Problem> {
+    if app.cluster.is_of_this_cluster(parts) {
+        return Ok(());
+    }
+    Err(Problem::new(
+        Code::Forbidden,
+        "only the nodes of a cluster ask this of each other: those on the same database, which also need a certificate of cluster.ca where that is set",
+    ))
+}
+
+/// What another node asks.
+async fn question<T: DeserializeOwned>(
+    shared: &Shared,
+    parts: &Parts,
+    body: impl RequestBody,
+) -> Result<T, Problem> {
+    check_peer(&shared.app, parts)?;
+    let text = shared.read_body(body, QUESTION_BYTES_MAX).await?;
+    serde_json::from_slice(&text)
+        .map_err(|error| Problem::new(Code::InvalidRequest, format!("no node asks this: {error}")))
+}
+
+/// `POST /v1/cluster/heartbeat`: a heartbeat, or which process this is.
+pub async fn heartbeat(
+    shared: &Shared,
+    parts: &Parts,
+    body: impl RequestBody,
+) -> Result<Response<Body>, Problem> {
+    let cluster = &shared.app.cluster;
+    match question(shared, parts, body).await? {
+        // A refusal is an answer, too: the node has to know which one it is.
+        cluster::Question::Heartbeat(beat) => json::respond(&cluster.hear(&beat).await),
+        cluster::Question::Bare(beat) => match cluster.hear(&beat).await {
+            Ok(reply) => json::respond(&reply),
+            Err(refusal) => Err(Problem::new(Code::Forbidden, refusal.to_string())),
+        },
+        cluster::Question::Identity => json::respond(&cluster.identity()),
+    }
+}
+
+/// `POST /v1/cluster/view`: whether a view that this node updates is as far as another one needs
+/// it.
+pub async fn answer_view_question(
+    shared: &Shared,
+    parts: &Parts,
+    body: impl RequestBody,
+) -> Result<Response<Body>, Problem> {
+    let question: Question = question(shared, parts, body).await?;
+    json::respond(&shared.app.views.answer(&question).await)
+}
+
+/// `POST /v1/cluster/archive`: whether this node sees a file that another one has written.
+pub async fn answer_archive_question(
+    shared: &Shared,
+    parts: &Parts,
+    body: impl RequestBody,
+) -> Result<Response<Body>, Problem> {
+    let probe = question(shared, parts, body).await?;
+    match &shared.app.archiver {
+        Some(archiver) => json::respond(&archiver.sees(probe).await),
+        None => json::respond(&false),
+    }
+}
+
+/// `POST /v1/cluster/link`: frames come in the body and go out in the answer, until either end
+/// closes it.
+pub async fn link(
+    app: &App,
+    parts: &Parts,
+    body: impl RequestBody,
+) -> Result<Response<Body>, Problem> {
+    check_peer(app, parts)?;
+    if parts.headers.get(CONTENT_TYPE).is_none_or(|given| given.as_bytes() != MEDIA_TYPE.as_bytes())
+        || !app.cluster.is_understood_by(parts).await
+    {
+        return Err(Problem::new(
+            Code::UnsupportedMediaType,
+            format!("links are {MEDIA_TYPE} here: the other node is of another version"),
+        ));
+    }
+    if !app.cluster.takes_links() {
+        return Err(Problem::unavailable("this node cannot reach the database, or is stopping"));
+    }
+    let cluster = app.cluster.clone();
+    let (chunks, sent) = mpsc::channel(CHUNKS);
+    let task = tokio::spawn(async move {
+        let (frames, taken) = mpsc::channel(CHUNKS);
+        let (answers, given) = mpsc::channel(CHUNKS);
+        let talk = async { tokio::join!(cluster.serve_link(taken, answers), write(given, chunks)) };
+        let read = async {
+            read(body, frames).await;
+            // The other half ends when it has noticed.
+            std::future::pending::<()>().await;
+        };
+        tokio::select! {
+            _ = talk => {}
+            () = read => {}
+        }
+    });
+    let mut response = streamed(MEDIA_TYPE, sent, task);
+    for takes in [TAKES_BUNDLES, TAKES_CALLERS] {
+        response.headers_mut().insert(takes, HeaderValue::from_static("true"));
+    }
+    Ok(response)
+}
+
+async fn read(mut body: impl RequestBody, frames: mpsc::Sender<Bytes>) {
+    while let Some(Ok(frame)) = body.frame().await {
+        let Ok(chunk) = frame.into_data() else { continue };
+        if frames.send(chunk).await.is_err() {
+            return;
+        }
+    }
+}
+
+async fn write(mut given: mpsc::Receiver<Bytes>, chunks: mpsc::Sender<Chunk>) {
+    while let Some(chunk) = given.recv().await {
+        if chunks.send(Chunk::Data(chunk)).await.is_err() {
+            return;
+        }
+    }
+    let _ = chunks.send(Chunk::End).await;
+}

@@ -1,0 +1,147 @@
+//! What operators ask for: health, metrics, and loading handlers again.
+
+use crate::http::protocol::{Body, Code, NOT_READY, Problem, body, json};
+use crate::http::state::{App, Shared};
+use hyper::Response;
+use hyper::header::{CONTENT_TYPE, HeaderValue};
+use quokka_core::EntityType;
+use quokka_platform::access::{Access, Area, Right};
+use quokka_platform::metrics;
+use quokka_platform::program::Program;
+use serde::Serialize;
+
+#[derive(Serialize)]
+struct Readiness {
+    status: &'static str,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    reasons: Vec<Reason>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    stopped_views: Vec<StoppedView>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<Reason>,
+}
+
+#[derive(Serialize)]
+struct Reason {
+    code: &'static str,
+    detail: &'static str,
+}
+
+#[derive(Serialize)]
+struct StoppedView {
+    view: EntityType,
+    reason: String,
+}
+
+/// Where `GET /` leads.
+const LINKS: &str = r#"{"entities":"/v1/entities/{type}","commands":"/v1/commands","bundles":"/v1/bundles","feed":"/v1/feed","views":"/v1/views","cluster":"/v1/cluster","ready":"/health/ready","metrics":"/metrics","openapi":"/v1/openapi.json"}"#;
+
+/// `GET /`.
+pub fn index(access: &Access) -> Response<Body> {
+    let version = match access {
+        // It tells which faults there may be.
+        Access::Nobody => String::new(),
+        Access::Open(_) | Access::Of(_) => {
+            let Program { version, commit, schema } = Program::this();
+            format!(r#""version":{version:?},"commit":{commit:?},"schema":{schema},"#)
+        }
+    };
+    body::response(format!(r#"{{"name":"quokka",{version}"links":{LINKS}}}"#))
+}
+
+/// `GET /health/live`.
+pub fn live() -> Response<Body> {
+    body::response(r#"{"status":"live"}"#)
+}
+
+/// `GET /health/ready`.
+pub async fn ready(shared: &Shared, access: &Access) -> Result<Response<Body>, Problem> {
+    let mut reasons = Vec::new();
+    let mut add = |code: Code, detail| reasons.push(Reason { code: code.as_str(), detail });
+    if shared.stop.is_cancelled() || shared.app.health.is_draining() {
+        add(Code::ShuttingDown, "the node is stopping");
+    }
+    if !shared.app.health.is_storage_ready().await {
+        add(Code::StorageUnavailable, "the database does not answer, or takes no writes");
+    }
+    if shared.app.partitions.check_code() {
+        add(Code::StorageUnavailable, "this node lacks the code for a type's reshape or unique");
+    }
+    // What views stopped at quotes documents.
+    let shows_views = access.allows(Right::Admin(Area::Views));
+    let stopped = shared.app.views.stopped().into_iter().filter(|_| shows_views);
+    let stopped = stopped.map(|(view, reason)| StoppedView { view, reason }).collect();
+    let left_out = shared.app.cluster.is_left_out().then_some(Reason {
+        code: "no-shards",
+        detail: "the leader does not take this node, so it owns no shards; its log says why",
+    });
+    readiness(reasons, stopped, left_out)
+}
+
+/// A view that does not go on is shown, and is no reason to keep commands away. Nor is a node
+/// without shards: it answers right, and an upgrade that waited for it might never reach the
+/// leader.
+fn readiness(
+    reasons: Vec<Reason>,
+    stopped_views: Vec<StoppedView>,
+    warning: Option<Reason>,
+) -> Result<Response<Body>, Problem> {
+    let warnings = Vec::from_iter(warning);
+    if reasons.is_empty() {
+        return json::respond(&Readiness { status: "ready", reasons, stopped_views, warnings });
+    }
+    let stopped_views = Vec::new();
+    let mut response =
+        json::respond(&Readiness { status: "not ready", reasons, stopped_views, warnings })?;
+    *response.status_mut() = NOT_READY;
+    Ok(response)
+}
+
+/// `GET /metrics`.
+pub async fn metrics(app: &App) -> Response<Body> {
+    app.health.measure().await;
+    metrics::node::measure_process();
+    metrics::node::QUEUE_LONGEST.set(app.partitions.longest_queue() as f64);
+    metrics::queue_depth().set(app.partitions.queue_depth() as f64);
+    metrics::oldest_append().set(app.partitions.oldest_append().as_secs_f64());
+    let mut response = body::response(metrics::render(&app.metrics));
+    response
+        .headers_mut()
+        .insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8"));
+    response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_that_is_not_ready_gives_all_its_reasons() {
+        let ready = readiness(Vec::new(), Vec::new(), None).unwrap();
+        assert_eq!(
+            (ready.status().as_u16(), ready.body().bytes()),
+            (200, &br#"{"status":"ready"}"#[..])
+        );
+        let stopped =
+            StoppedView { view: EntityType::trusted("share"), reason: "no \"disk\"".into() };
+        let without_view = readiness(Vec::new(), vec![stopped], None).unwrap();
+        let expected =
+            br#"{"status":"ready","stopped_views":[{"view":"share","reason":"no \"disk\""}]}"#;
+        assert_eq!(
+            (without_view.status().as_u16(), without_view.body().bytes()),
+            (200, &expected[..])
+        );
+        let reason = |code: Code, detail| Reason { code: code.as_str(), detail };
+        let reasons = vec![reason(Code::ShuttingDown, "a"), reason(Code::StorageUnavailable, "b")];
+        let not_ready = readiness(reasons, Vec::new(), None).unwrap();
+        let expected = br#"{"status":"not ready","reasons":[{"code":"shutting-down","detail":"a"},{"code":"storage-unavailable","detail":"b"}]}"#;
+        assert_eq!((not_ready.status().as_u16(), not_ready.body().bytes()), (503, &expected[..]));
+    }
+
+    #[test]
+    fn the_index_is_json() {
+        let index = index(&Access::open());
+        let value: serde_json::Value = serde_json::from_slice(index.body().bytes()).unwrap();
+        assert_eq!(value["name"], "quokka");
+    }
+}

@@ -1,0 +1,173 @@
+//! Timers and calls that are pending: their lists, and what operators have done to them.
+//!
+//! Options hold requests and bodies, so they are for those who may read the entity's history.
+//! Reasons quote exceptions, so they are for operators.
+
+use crate::http::endpoints::reads;
+use crate::http::protocol::{Body, Code, Problem, RequestId, json, request, uncached};
+use crate::http::state::{App, Shared};
+use crate::http::transport::Outgoing;
+use hyper::Response;
+use hyper::http::request::Parts;
+use quokka_core::EntityKey;
+use quokka_core::tasks::{TaskKey, task_name};
+use quokka_engine::cluster::Asker;
+use quokka_engine::partition::CommandError;
+use quokka_engine::tasks::status::{ListedTask, TaskList};
+use quokka_platform::access::{Access, Area, Right};
+use quokka_storage::store::tasks::{Filter, Place, State, TIMERS};
+use serde_json::{Value, json};
+
+const OPERATOR: Right<'static> = Right::Admin(Area::Tasks);
+
+/// `GET /v1/entities/{type}/{id}/tasks`.
+pub async fn of_entity(
+    shared: &Shared,
+    access: &Access,
+    entity: EntityKey,
+    parts: &Parts,
+) -> Result<Response<Body>, Problem> {
+    let turn = Outgoing::page_turn(parts, &shared.stop).await?;
+    let [cursor, limit] = request::parameters(parts.uri.query(), ["cursor", "limit"])?;
+    let filter = Filter { entity: Some(entity), ..Filter::default() };
+    Ok(turn.with(page(&shared.app, access, &filter, cursor.as_deref(), limit.as_deref()).await?))
+}
+
+/// `GET /v1/tasks`.
+pub async fn list(
+    app: &App,
+    access: &Access,
+    query: Option<&str>,
+) -> Result<Response<Body>, Problem> {
+    let [state, entity_type, entity, before, cursor, limit] =
+        request::parameters(query, ["state", "type", "entity", "before", "cursor", "limit"])?;
+    let mut filter = Filter::default();
+    if let Some(name) = state {
+        let all = [State::Stuck, State::Overdue, State::Waiting];
+        let found = all.into_iter().find(|state| state.name() == name);
+        let refused = || Problem::invalid_query("state", "state must be stuck, overdue or waiting");
+        filter.state = Some(found.ok_or_else(refused)?);
+    }
+    if let Some(name) = entity_type {
+        filter.entity_type = Some(app.types(access).find(&name, OPERATOR)?.0.clone());
+    }
+    if let Some(entity) = entity {
+        filter.entity = Some(reads::entity_parameter(&app.types(access), &entity, |_| OPERATOR)?);
+    }
+    if let Some(time) = before {
+        if filter.state == Some(State::Stuck) {
+            return Err(Problem::invalid_query("before", "stuck tasks are due at no time"));
+        }
+        let form =
+            "before must be a time of RFC 3339 with its offset, such as 2027-01-01T00:00:00Z";
+        let time = reads::microseconds(&time).ok_or_else(|| Problem::invalid_query("before", form));
+        filter.before = Some((time? + 999).div_euclid(1000));
+    }
+    page(app, access, &filter, cursor.as_deref(), limit.as_deref()).await
+}
+
+async fn page(
+    app: &App,
+    access: &Access,
+    filter: &Filter,
+    cursor: Option<&str>,
+    limit: Option<&str>,
+) -> Result<Response<Body>, Problem> {
+    let refused = || Problem::invalid_query("cursor", "cursor must be `next` of the page before");
+    let after = cursor.map(|cursor| Place::parse(cursor).ok_or_else(refused)).transpose()?;
+    let limit = request::limit(limit)?;
+    let page = app.tasks.list(filter, after.as_ref(), limit).await.map_err(Problem::store)?;
+    let is_operator = access.allows(OPERATOR);
+    let mut list = TaskList { next: page.next.map(|next| next.to_string()), ..TaskList::default() };
+    for row in page.rows {
+        let mut task = ListedTask::from(row);
+        let has_history = access.allows_on(Right::History(&task.entity_type), &task.entity_id);
+        task.options = task.options.filter(|_| has_history);
+        task.reason = task.reason.filter(|_| is_operator);
+        list.tasks.push(task);
+    }
+    if is_operator {
+        list.calls_held = Some(app.tasks.are_calls_held().await.map_err(Problem::store)?);
+    }
+    json::respond(&list).map(uncached)
+}
+
+/// The task that a path names by type, id and name.
+fn named(
+    app: &App,
+    access: &Access,
+    [entity_type, entity_id, name]: [&str; 3],
+    query: Option<&str>,
+) -> Result<TaskKey, Problem> {
+    request::parameters(query, [])?;
+    let entity = app.types(access).entity(entity_type, entity_id, OPERATOR)?;
+    let name = task_name(name).map_err(|_| not_found(&entity))?;
+    Ok(TaskKey { entity, name })
+}
+
+/// `DELETE /v1/entities/{type}/{id}/tasks/{name}`.
+pub async fn cancel(
+    app: &App,
+    access: &Access,
+    task: [&str; 3],
+    query: Option<&str>,
+    request_id: &RequestId,
+) -> Result<Response<Body>, Problem> {
+    let task = named(app, access, task, query)?;
+    let asker = Asker::Client { trace_id: request_id.trace() };
+    let cancelled = app.tasks.cancel(&task, access.caller(), asker).await;
+    let version = cancelled.map_err(|error| failed(app, access, &task.entity, error))?;
+    let version = version.ok_or_else(|| not_found(&task.entity))?;
+    done(&task, "version", version.into())
+}
+
+/// `POST /v1/entities/{type}/{id}/tasks/{name}/run`.
+pub async fn run(
+    app: &App,
+    access: &Access,
+    task: [&str; 3],
+    query: Option<&str>,
+) -> Result<Response<Body>, Problem> {
+    let task = named(app, access, task, query)?;
+    // First, so that nothing fails once it is done.
+    let are_calls_held = app.tasks.are_calls_held().await.map_err(Problem::store)?;
+    let row = app.tasks.run_now(&task).await;
+    let row = row.map_err(|error| failed(app, access, &task.entity, error))?;
+    let row = row.ok_or_else(|| not_found(&task.entity))?;
+    done(&task, "held", (are_calls_held && row.address != TIMERS).into())
+}
+
+/// `POST /v1/admin/tasks/release`.
+pub async fn release(app: &App, query: Option<&str>) -> Result<Response<Body>, Problem> {
+    request::parameters(query, [])?;
+    let were_held = app.tasks.release_calls().await.map_err(Problem::store)?;
+    json::respond(&json!({ "released": were_held })).map(uncached)
+}
+
+/// An answer that names a task, with one member more.
+fn done(task: &TaskKey, member: &str, value: Value) -> Result<Response<Body>, Problem> {
+    let TaskKey { entity: EntityKey { entity_type, entity_id }, name } = task;
+    let shown =
+        json!({ "entity_type": entity_type, "entity_id": entity_id, "name": name, member: value });
+    json::respond(&shown).map(uncached)
+}
+
+fn not_found(EntityKey { entity_type, entity_id }: &EntityKey) -> Problem {
+    let detail = "the entity has no pending task of that name: it has run, was cancelled, or was \
+                  never set";
+    Problem::new(Code::TaskNotFound, detail).with_entity(entity_type, entity_id)
+}
+
+fn failed(app: &App, access: &Access, entity: &EntityKey, error: CommandError) -> Problem {
+    let EntityKey { entity_type, entity_id } = entity;
+    match error {
+        CommandError::UnknownEntityType if app.types(access).is_retired(entity_type) => {
+            Problem::entity_type_retired(entity_type).with_text("entity_id", entity_id.as_str())
+        }
+        CommandError::OutcomeUnknown => {
+            let detail = "it may or may not have happened; see the entity's tasks and its history";
+            Problem::new(Code::OutcomeUnknown, detail).with_entity(entity_type, entity_id)
+        }
+        error => Problem::command(error).with_entity(entity_type, entity_id),
+    }
+}

@@ -1,0 +1,469 @@
+//! Many commands in one request: lines in, lines out, in order, in bounded memory.
+//!
+//! Three loops of one task share the work. The [`Reader`] takes lines from the body and submits
+//! them one after another, so that the commands of one entity keep their order. The [`Writer`]
+//! turns their outcomes into lines of text, in the order of the lines. [`outbox`] hands the text to
+//! the client. At most [`WINDOW`] commands of together [`WINDOW_BYTES`] wait for their answers;
+//! when that many wait, reading stops, and TCP (or the flow control of HTTP/2) tells the client.
+//! Answers that are ready together leave in one chunk; when the next one is not ready, those before
+//! it are sent at once, so that a client may wait for an answer before it sends more.
+//!
+//! Many HTTP clients send a whole body before they read anything. If answers that are not taken
+//! stopped the reading of such a body, both ends would wait for each other. So where the length of
+//! the body is known beforehand (`Content-Length`), answers are kept instead, in memory and then in
+//! a temporary file. When the file may not grow any more, the first line that was not run is
+//! answered with a problem, and the rest of the body is read and thrown away, so that the client
+//! comes to read its answers. A body of unknown length is sent by a client that makes it as it
+//! goes; it is slowed down instead, and answered the same way only when it has not read for
+//! `limits.idle_timeout`.
+//!
+//! A bad line fails alone. When the client goes away the body of the answer is dropped, and all
+//! three loops with it; commands that were submitted still run.
+
+mod idle;
+mod lines;
+pub mod outbox;
+
+use super::commands;
+use crate::http::policy::{Courtesy, Origin, Singles};
+use crate::http::protocol::{
+    Body, Code, Media, Problem, RequestBody, RequestId, command_response, request, streamed,
+};
+use crate::http::state::{App, Shared};
+use bytes::Bytes;
+use futures_util::future::poll_immediate;
+use http_body_util::BodyExt;
+use hyper::header::{EXPECT, HeaderMap};
+use hyper::http::request::Parts;
+use hyper::{Response, Version as HttpVersion};
+use idle::LastSeen;
+use lines::{Lines, parse_line};
+pub use lines::{ParsedCommand, parse_command};
+use outbox::{Gone, Outbox};
+use quokka_core::{CommandId, CommandName, EntityId, EntityType};
+use quokka_engine::cluster::{Asker, Pending};
+use quokka_engine::partition::WhenFull;
+use quokka_platform::access::{Access, Reason};
+use std::net::IpAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use tokio::sync::mpsc::error::TryRecvError;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio_util::sync::CancellationToken;
+
+/// The most commands of one request that wait for their answers.
+const WINDOW: usize = 4096;
+/// The most bytes of lines that wait for their answers; one line may be longer.
+const WINDOW_BYTES: usize = 16 * 1024 * 1024;
+/// Answers are sent when they are this many bytes, even where more are ready.
+const CHUNK_BYTES: usize = 32 * 1024;
+/// The most chunks that wait for the client to read them.
+const CHUNKS: usize = 4;
+/// How many lines of a sampled request get spans: a body may have millions.
+const TRACED_LINES_MAX: u64 = 100;
+
+/// `POST /v1/commands`.
+pub async fn run(
+    shared: Arc<Shared>,
+    access: Access,
+    body: impl RequestBody,
+    request_id: RequestId,
+    parts: &Parts,
+) -> Result<Response<Body>, Problem> {
+    request::check_accept(&parts.headers, Media::Lines)?;
+    if !body.is_end_stream() {
+        request::check_content(&parts.headers, Media::Lines)?;
+    }
+    request::parameters(parts.uri.query(), [])?;
+    let (chunks, sent) = mpsc::channel(CHUNKS);
+    let (begun, has_begun) = oneshot::channel();
+    let (body_read, is_body_read) = oneshot::channel();
+    // With the head, the task keeps the request's span open until the last answer.
+    let head = parts.clone();
+    let task = tokio::spawn(async move {
+        // It holds no more than the window: each slot has taken a place there, but for the last one
+        // of a body that is not read to its end.
+        let (slots, waiting) = mpsc::unbounded_channel();
+        let (texts, made) = mpsc::channel(1);
+        let (seen, is_full) = (LastSeen::now(), CancellationToken::new());
+        let window = Window {
+            places: Arc::new(Semaphore::new(WINDOW)),
+            bytes: Arc::new(Semaphore::new(WINDOW_BYTES)),
+            courtesy: Courtesy::new(shared.app.options.bulk_window),
+        };
+        let spill = body.size_hint().exact().is_some().then(|| shared.spill.clone());
+        let outbox = Outbox {
+            chunks,
+            seen: &seen,
+            idle_timeout: shared.app.options.idle_timeout,
+            spill,
+            is_full: &is_full,
+        };
+        let reader = Reader {
+            shared: &shared,
+            access: &access,
+            origin: Origin::of(&head),
+            request_id: &request_id,
+            asker: shared.app.asker(&head, request_id.trace()),
+            untraced: shared.app.asker(&head, request_id.trace_id()),
+            slots,
+            window,
+            seen: &seen,
+            is_full: &is_full,
+            begun: Some(begun),
+            headers: &head.headers,
+        };
+        let writer = Writer {
+            app: &shared.app,
+            access: &access,
+            request_id: &request_id,
+            texts,
+            buffer: String::new(),
+        };
+        let read = async {
+            reader.run(body).await;
+            is_full.cancel();
+            let _ = body_read.send(());
+        };
+        tokio::join!(read, writer.run(waiting), outbox.run(made));
+    });
+    let response = streamed("application/x-ndjson", sent, task);
+    if parts.version == HttpVersion::HTTP_10 {
+        // nginx uses this version for upstreams, and stops sending the body once the response has
+        // begun. Such a body always has a known length, so the answers are kept meanwhile.
+        let _ = is_body_read.await;
+    } else if parts.version == HttpVersion::HTTP_11 && parts.headers.contains_key(EXPECT) {
+        // The client waits until it is asked for the body, and it is asked only while the answer
+        // has not begun.
+        let _ = has_begun.await;
+    }
+    Ok(response)
+}
+
+/// The place of one line's answer.
+struct Slot {
+    /// The number of the line in the body, from 1; blank lines count.
+    line: u64,
+    outcome: Outcome,
+    /// The line's share of the [`Window`]; the last answer of a body that is not read to its end
+    /// needs none.
+    _share: Option<Share>,
+}
+
+enum Outcome {
+    /// Known already.
+    Failed(Problem),
+    /// Submitted.
+    Waiting(Box<Waiting>),
+}
+
+struct Waiting {
+    pending: Pending,
+    name: CommandName,
+    entity_type: EntityType,
+    entity_id: EntityId,
+    command_id: CommandId,
+}
+
+/// What lines that wait for their answers may take: [`WINDOW`] places and [`WINDOW_BYTES`] bytes.
+struct Window {
+    places: Arc<Semaphore>,
+    bytes: Arc<Semaphore>,
+    courtesy: Courtesy,
+}
+
+struct Share {
+    _place: OwnedSemaphorePermit,
+    _bytes: OwnedSemaphorePermit,
+    _courtesy: Option<OwnedSemaphorePermit>,
+}
+
+impl Window {
+    /// Waits for room for a line of this many bytes.
+    async fn share(&self, bytes: usize, singles: &Singles) -> Result<Share, Gone> {
+        let bytes = u32::try_from(bytes.min(WINDOW_BYTES)).map_err(|_| Gone)?;
+        // Neither is ever closed: what waits here goes on when earlier lines are answered, or is
+        // dropped with the whole task.
+        let _place = self.places.clone().acquire_owned().await.map_err(|_| Gone)?;
+        let _bytes = self.bytes.clone().acquire_many_owned(bytes).await.map_err(|_| Gone)?;
+        let _courtesy = self.courtesy.place(singles).await;
+        Ok(Share { _place, _bytes, _courtesy })
+    }
+}
+
+/// Why a body is not read on.
+enum Halt {
+    /// The client reads no more, or takes too long.
+    Gone,
+    /// No more answers can be kept for the client.
+    Full,
+}
+
+/// What comes next of a body.
+enum Next {
+    Data(Bytes),
+    End,
+    /// It ends early, for this reason.
+    Early(Problem),
+}
+
+struct Reader<'a> {
+    shared: &'a Shared,
+    access: &'a Access,
+    origin: Option<IpAddr>,
+    request_id: &'a RequestId,
+    asker: Asker<'a>,
+    /// The same for lines that get no spans.
+    untraced: Asker<'a>,
+    slots: mpsc::UnboundedSender<Slot>,
+    window: Window,
+    seen: &'a LastSeen,
+    /// Cancelled when no more answers can be kept.
+    is_full: &'a CancellationToken,
+    /// Used when the first part of the body has come, or when none comes.
+    begun: Option<oneshot::Sender<()>>,
+    headers: &'a HeaderMap,
+}
+
+impl Reader<'_> {
+    /// Ends at the end of the body, when the client sends nothing for too long, when the client has
+    /// gone, or when the node stops.
+    async fn run(mut self, mut body: impl RequestBody) {
+        let mut lines = Lines::new(self.shared.app.options.bulk_line_max);
+        loop {
+            let next = self.next(&mut body).await;
+            if let Some(begun) = self.begun.take() {
+                let _ = begun.send(());
+            }
+            let last = match next {
+                Next::Data(mut chunk) => {
+                    while let Some(line) = lines.next(&mut chunk) {
+                        match self.take(lines.number, line).await {
+                            Ok(()) => {}
+                            Err(Halt::Gone) => return,
+                            Err(Halt::Full) => {
+                                return self.refuse_the_rest(lines.number, body).await;
+                            }
+                        }
+                    }
+                    continue;
+                }
+                Next::End => lines.finish(),
+                Next::Early(problem) => {
+                    self.answer(lines.number + 1, Outcome::Failed(problem), None);
+                    return;
+                }
+            };
+            if let Some(last) = last
+                && let Err(Halt::Full) = self.take(lines.number, last).await
+            {
+                self.refuse_the_rest(lines.number, body).await;
+            }
+            return;
+        }
+    }
+
+    /// Waits for more of the body.
+    async fn next(&self, body: &mut impl RequestBody) -> Next {
+        let wait = async {
+            while let Some(frame) = body.frame().await {
+                self.seen.note();
+                match frame.map(hyper::body::Frame::into_data) {
+                    Ok(Ok(data)) => return Next::Data(data),
+                    // Trailers say nothing here.
+                    Ok(Err(_)) => {}
+                    Err(error) => {
+                        tracing::debug!(%error, request_id = self.request_id.as_str(), "the body of many commands broke off");
+                        return Next::Early(Problem::new(
+                            Code::MalformedJson,
+                            "the body broke off; nothing from this line on was run",
+                        ));
+                    }
+                }
+            }
+            Next::End
+        };
+        tokio::select! {
+            biased;
+            next = wait => next,
+            () = self.shared.stop_reading.cancelled() => Next::Early(Problem::shutting_down()),
+            () = self.seen.silence(self.shared.app.options.idle_timeout) => {
+                Next::Early(Problem::new(Code::RequestTimeout, "no more of the body came in time; nothing from this line on was run"))
+            }
+        }
+    }
+
+    async fn take(&self, number: u64, line: Result<Bytes, Problem>) -> Result<(), Halt> {
+        let _kept_waiting = self.seen.keep_waiting();
+        let bytes = line.as_ref().map_or(0, Bytes::len);
+        let share = tokio::select! {
+            biased;
+            () = self.is_full.cancelled() => return Err(Halt::Full),
+            share = self.window.share(bytes, &self.shared.singles) => share.map_err(|Gone| Halt::Gone)?,
+        };
+        tokio::select! {
+            () = self.shared.rates.pace(self.access, self.origin) => {}
+            // It is told so at once.
+            () = self.shared.stop.cancelled() => {}
+        }
+        let asker = if number <= TRACED_LINES_MAX { self.asker } else { self.untraced };
+        let outcome = match line {
+            Ok(line) => self.submit(&line, asker).await,
+            Err(problem) => Outcome::Failed(problem),
+        };
+        if self.answer(number, outcome, Some(share)) { Ok(()) } else { Err(Halt::Gone) }
+    }
+
+    /// False where the client has gone, so that no answers are sent any more.
+    fn answer(&self, line: u64, outcome: Outcome, share: Option<Share>) -> bool {
+        self.slots.send(Slot { line, outcome, _share: share }).is_ok()
+    }
+
+    /// Says that the line and all behind it are not run, and reads the rest of the body, so that
+    /// the client comes to read its answers.
+    async fn refuse_the_rest(self, number: u64, mut body: impl RequestBody) {
+        tracing::debug!(
+            line = number,
+            request_id = self.request_id.as_str(),
+            "no more answers can be kept for a client that does not read them"
+        );
+        let detail = "the answers before this line were not read in time, and this server keeps no more of them (limits.bulk_spill_max); nothing from this \
+                      line on was run. Send these lines again in another request, fewer at a time, or read answers while you send";
+        self.answer(number, Outcome::Failed(Problem::new(Code::Overloaded, detail)), None);
+        while let Next::Data(_) = self.next(&mut body).await {}
+    }
+
+    async fn submit(&self, line: &[u8], asker: Asker<'_>) -> Outcome {
+        if self.shared.stop.is_cancelled() {
+            return Outcome::Failed(Problem::shutting_down());
+        }
+        if self.access.has_ended() {
+            return Outcome::Failed(Problem::unauthenticated(Reason::Ended));
+        }
+        let prepare =
+            |line: ParsedCommand| line.prepare(&self.shared.app, self.access, self.headers);
+        let (entity_type, command) = match parse_line(line).and_then(prepare) {
+            Ok(prepared) => prepared,
+            Err(problem) => return Outcome::Failed(problem),
+        };
+        let (entity_id, command_id, name) =
+            (command.entity_id.clone(), command.command_id.clone(), command.name.clone());
+        match self
+            .shared
+            .app
+            .cluster
+            .router()
+            .submit(&entity_type, command, WhenFull::Wait, asker)
+            .await
+        {
+            Ok(pending) => Outcome::Waiting(Box::new(Waiting {
+                pending,
+                name,
+                entity_type,
+                entity_id,
+                command_id,
+            })),
+            Err(error) => {
+                let key = (&entity_type, &entity_id, &command_id);
+                Outcome::Failed(commands::failed_by_name(
+                    error,
+                    key,
+                    name.as_str(),
+                    &self.shared.app.types(self.access),
+                ))
+            }
+        }
+    }
+}
+
+struct Writer<'a> {
+    app: &'a App,
+    access: &'a Access,
+    request_id: &'a RequestId,
+    texts: mpsc::Sender<Bytes>,
+    buffer: String,
+}
+
+impl Writer<'_> {
+    /// Ends when all slots are answered, or when the client has gone.
+    async fn run(mut self, mut slots: mpsc::UnboundedReceiver<Slot>) {
+        let _ = self.answer_all(&mut slots).await;
+    }
+
+    async fn answer_all(&mut self, slots: &mut mpsc::UnboundedReceiver<Slot>) -> Result<(), Gone> {
+        loop {
+            let Slot { line, outcome, _share } = match slots.try_recv() {
+                Ok(slot) => slot,
+                Err(TryRecvError::Disconnected) => return self.flush().await,
+                Err(TryRecvError::Empty) => {
+                    self.flush().await?;
+                    let Some(slot) = slots.recv().await else { return Ok(()) };
+                    slot
+                }
+            };
+            match outcome {
+                Outcome::Failed(problem) => self.write_problem(problem, line),
+                Outcome::Waiting(waiting) => self.answer(*waiting, line).await?,
+            }
+            if self.buffer.len() >= CHUNK_BYTES {
+                self.flush().await?;
+            }
+        }
+    }
+
+    async fn answer(&mut self, waiting: Waiting, line: u64) -> Result<(), Gone> {
+        let Waiting { pending, name, entity_type, entity_id, command_id } = waiting;
+        let mut answer = pin!(pending.answer());
+        let answered = match poll_immediate(answer.as_mut()).await {
+            Some(answered) => answered,
+            None => {
+                self.flush().await?;
+                answer.await
+            }
+        };
+        match answered.result.and_then(|found| commands::may_see(self.access, found)) {
+            Ok((answer, replay)) => {
+                self.app.views.wait_for_sync_views(std::slice::from_ref(&answer.position)).await;
+                command_response::write_line(
+                    &mut self.buffer,
+                    &answer,
+                    replay,
+                    &self.app.identity,
+                    self.request_id,
+                    line,
+                );
+            }
+            Err(error) => {
+                let key = (&entity_type, &entity_id, &command_id);
+                self.write_problem(
+                    commands::failed_by_name(
+                        error,
+                        key,
+                        name.as_str(),
+                        &self.app.types(self.access),
+                    ),
+                    line,
+                );
+            }
+        }
+        Ok(())
+    }
+
+    fn write_problem(&mut self, problem: Problem, line: u64) {
+        problem
+            .with_causes(self.app.options.tells_causes)
+            .with_number("line", line)
+            .write_line(&mut self.buffer, self.request_id);
+        self.buffer.push_str("}\n");
+    }
+
+    async fn flush(&mut self) -> Result<(), Gone> {
+        if self.buffer.is_empty() {
+            return Ok(());
+        }
+        self.texts
+            .send(std::mem::take(&mut self.buffer).into_bytes().into())
+            .await
+            .map_err(|_| Gone)
+    }
+}

@@ -1,0 +1,334 @@
+//! Lines of commands, taken apart.
+
+use crate::http::endpoints::commands::{self, Target};
+use crate::http::protocol::{Code, IDEMPOTENCY_KEY, Problem, without_mark};
+use crate::http::state::App;
+use bytes::{Buf, Bytes};
+use hyper::header::HeaderMap;
+use quokka_core::{CommandId, EntityType, Json, Precondition, Version};
+use quokka_engine::partition::{Command, Reference};
+use quokka_platform::access::Access;
+use serde::de::Error;
+use serde::{Deserialize, Deserializer};
+use serde_json::value::RawValue;
+use std::collections::BTreeMap;
+
+/// Splits chunks of bytes into lines of at most `max` bytes; blank ones are left out, longer ones
+/// are skipped and refused.
+pub(super) struct Lines {
+    /// The start of a line whose end has not come yet.
+    partial: Vec<u8>,
+    /// Whether the line that is being read is too long already.
+    is_skipping: bool,
+    max: usize,
+    /// How many lines have ended so far: the number of the line that was given last.
+    pub(super) number: u64,
+}
+
+impl Lines {
+    pub(super) fn new(max: usize) -> Lines {
+        Lines { partial: Vec::new(), is_skipping: false, max, number: 0 }
+    }
+
+    /// The next line that ends in the chunk, which is left behind it; none once the chunk is used
+    /// up.
+    pub(super) fn next(&mut self, chunk: &mut Bytes) -> Option<Result<Bytes, Problem>> {
+        while let Some(end) = memchr::memchr(b'\n', chunk) {
+            let rest = chunk.split_to(end);
+            chunk.advance(1);
+            if let Some(line) = self.complete(rest) {
+                return Some(line);
+            }
+        }
+        if self.is_skipping || self.partial.len() + chunk.len() > self.max {
+            self.is_skipping = true;
+            self.partial = Vec::new();
+        } else {
+            self.partial.extend_from_slice(chunk);
+        }
+        chunk.clear();
+        None
+    }
+
+    /// The last line, where it does not end in a newline.
+    pub(super) fn finish(&mut self) -> Option<Result<Bytes, Problem>> {
+        self.complete(Bytes::new())
+    }
+
+    fn complete(&mut self, rest: Bytes) -> Option<Result<Bytes, Problem>> {
+        self.number += 1;
+        let is_too_long =
+            std::mem::take(&mut self.is_skipping) || self.partial.len() + rest.len() > self.max;
+        let start = std::mem::take(&mut self.partial);
+        if is_too_long {
+            let problem = Problem::new(
+                Code::RequestTooLarge,
+                format!("the line is longer than {} bytes; it was not run", self.max),
+            );
+            return Some(Err(problem.with_number("bytes_max", self.max as u64)));
+        }
+        let line = if start.is_empty() { rest } else { [&start, &*rest].concat().into() };
+        // Of any line: files are sent one after another.
+        let line = without_mark(line);
+        (!line.trim_ascii().is_empty()).then_some(Ok(line))
+    }
+}
+
+/// One command among several, taken apart.
+#[derive(Debug, PartialEq)]
+pub struct ParsedCommand {
+    /// The entity's type.
+    pub entity_type: String,
+    /// The entity; none where the server is to make an id.
+    pub entity_id: Option<String>,
+    /// The command's name.
+    pub command: String,
+    /// Its id; none where the server is to make one.
+    pub command_id: Option<CommandId>,
+    /// The request.
+    pub request: Json,
+    /// The version that the entity must have.
+    pub if_version: Option<Version>,
+    /// What the request takes from other commands.
+    pub from: Vec<Reference>,
+}
+
+impl ParsedCommand {
+    /// Checks the command against the handlers in force and what the caller may do, and makes the
+    /// ids that were left out.
+    pub fn prepare(
+        self,
+        app: &App,
+        access: &Access,
+        headers: &HeaderMap,
+    ) -> Result<(EntityType, Command), Problem> {
+        if self.command_id.is_none() && headers.contains_key(IDEMPOTENCY_KEY) {
+            // Whoever sends that header means to send the request again safely, and without ids all
+            // of it would happen twice.
+            let detail = "an Idempotency-Key header counts for a request with one command; here each command has a command_id of its own, and this one has none";
+            return Err(Problem::new(Code::InvalidRequest, detail));
+        }
+        let target = Target {
+            entity_type: &self.entity_type,
+            entity_id: self.entity_id.as_deref(),
+            command: &self.command,
+        };
+        let precondition = self.if_version.map(Precondition::Version);
+        let (entity_type, command) = commands::prepare(
+            &app.types(access),
+            &app.identity,
+            target,
+            self.command_id,
+            precondition,
+        )?;
+        let caller = access.caller().cloned();
+        Ok((entity_type, Command { request: self.request, caller, ..command }))
+    }
+}
+
+/// The members of a command as the caller writes them.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Members<'a> {
+    entity_type: String,
+    entity_id: Option<String>,
+    command: String,
+    command_id: Option<String>,
+    #[serde(borrow)]
+    request: Option<&'a RawValue>,
+    if_version: Option<Version>,
+    #[serde(default, deserialize_with = "sources")]
+    from: BTreeMap<String, (usize, String)>,
+}
+
+/// Reads `from`, and shows how it is written where it is not.
+fn sources<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<BTreeMap<String, (usize, String)>, D::Error> {
+    let form = "`from` is written {\"/amount\":[0,\"/balance\"]}: a place in this request, an earlier command, counted from 0, and a place in its response";
+    BTreeMap::deserialize(deserializer).map_err(|_| D::Error::custom(form))
+}
+
+pub(super) fn parse_line(line: &[u8]) -> Result<ParsedCommand, Problem> {
+    // The request stands one level inside the line, and may nest as deep as one that comes alone.
+    let line = Json::canonical_around(line, 1).map_err(|error| Problem::malformed_json(&error))?;
+    let line = parse_command(line.as_str())?;
+    if line.from.is_empty() {
+        Ok(line)
+    } else {
+        Err(Problem::new(
+            Code::InvalidRequest,
+            "here each command stands alone: only in a bundle can one take something `from` others",
+        ))
+    }
+}
+
+/// A command among several, from its canonical text.
+pub fn parse_command(text: &str) -> Result<ParsedCommand, Problem> {
+    // An array would pass for the members in their order.
+    if !text.starts_with('{') {
+        return Err(Problem::new(Code::InvalidRequest, "the command is no JSON object"));
+    }
+    let members: Members<'_> = serde_json::from_str(text).map_err(|error| {
+        // The position is one in the canonical text, which the caller never saw.
+        let text = error.to_string();
+        let reason = text.split(" at line ").next().unwrap_or_default();
+        Problem::new(Code::InvalidRequest, format!("this is no command: {reason}"))
+    })?;
+    Ok(ParsedCommand {
+        entity_type: members.entity_type,
+        entity_id: members.entity_id,
+        command: members.command,
+        command_id: members
+            .command_id
+            .map(|id| CommandId::new(&id))
+            .transpose()
+            .map_err(|error| Problem::invalid_command_id(&error))?,
+        // Part of a canonical text is canonical.
+        request: members
+            .request
+            .map_or_else(Json::null, |request| Json::trusted(request.get().to_owned())),
+        if_version: members.if_version,
+        from: members
+            .from
+            .into_iter()
+            .map(|(to, (command, at))| Reference { to, command, at })
+            .collect(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn split(chunks: &[&str], max: usize) -> Vec<String> {
+        let mut lines = Lines::new(max);
+        let mut found = Vec::new();
+        let show = |line: Result<Bytes, Problem>| {
+            line.map_or_else(
+                |problem| problem.code().as_str().to_owned(),
+                |line| format!("{:?}", line.as_ref().escape_ascii().to_string()),
+            )
+        };
+        for chunk in chunks {
+            let mut chunk = Bytes::from(chunk.to_string());
+            while let Some(line) = lines.next(&mut chunk) {
+                found.push(show(line));
+            }
+            assert!(chunk.is_empty());
+        }
+        found.extend(lines.finish().map(show));
+        found
+    }
+
+    #[test]
+    fn lines_are_found_wherever_the_chunks_end() {
+        for (chunks, expected) in [
+            (&[][..], &[][..]),
+            (&["a\nb\n"], &["a", "b"]),
+            (&["a\nb"], &["a", "b"]),
+            (&["a", "b\nc", "\n", "d"], &["ab", "c", "d"]),
+            (&["\n \n\r\n", "a\r\n", "\n"], &["a\r"]),
+            (&["  "], &[]),
+            (&["12345678\n", "1"], &["12345678", "1"]),
+            (&["123456789\nb\n"], &["TOO LONG", "b"]),
+            (&["1234", "56789", "0", "12\nb", "\n"], &["TOO LONG", "b"]),
+            (&["1234", "56789"], &["TOO LONG"]),
+            (&["1234567", "89\nb"], &["TOO LONG", "b"]),
+        ] {
+            let expected: Vec<String> = expected
+                .iter()
+                .map(|line| {
+                    if *line == "TOO LONG" {
+                        "request-too-large".to_owned()
+                    } else {
+                        format!("{:?}", line.as_bytes().escape_ascii().to_string())
+                    }
+                })
+                .collect();
+            assert_eq!(split(chunks, 8), expected, "{chunks:?}");
+        }
+    }
+
+    #[test]
+    fn a_line_is_taken_apart_and_its_request_is_canonical() {
+        let line = parse_line(
+            br#" {"request": {"b": 1e0, "a": "\u0041"}, "if_version": 3, "command_id": "k", "command": "c", "entity_id": "e", "entity_type": "t"} "#,
+        )
+        .unwrap();
+        let expected = ParsedCommand {
+            entity_type: "t".into(),
+            entity_id: Some("e".into()),
+            command: "c".into(),
+            command_id: Some(CommandId::trusted("k")),
+            request: Json::canonical(br#"{"a":"A","b":1}"#).unwrap(),
+            if_version: Some(3),
+            from: Vec::new(),
+        };
+        assert_eq!(line, expected);
+    }
+
+    #[test]
+    fn what_a_line_leaves_out_is_made_or_null() {
+        let line = parse_line(br#"{"entity_type":"t","command":"c"}"#).unwrap();
+        assert_eq!(
+            (line.entity_id, line.command_id, line.request, line.if_version),
+            (None, None, Json::null(), None)
+        );
+    }
+
+    #[test]
+    fn a_bad_line_says_what_is_wrong() {
+        for (line, code, detail) in [
+            (
+                r#"{"entity_type":"t","command":"c""#,
+                Code::MalformedJson,
+                "the text ends inside a value at byte 32",
+            ),
+            (
+                r#"{"command":"c","command":"c"}"#,
+                Code::MalformedJson,
+                "duplicate key in an object at byte 15",
+            ),
+            (
+                r#"{"entity_type":"t","command":"c"} {}"#,
+                Code::MalformedJson,
+                "more text follows the value at byte 34",
+            ),
+            (
+                r#"{"command":"c"}"#,
+                Code::InvalidRequest,
+                "this is no command: missing field `entity_type`",
+            ),
+            (
+                r#"["t",null,"c",null,null,null]"#,
+                Code::InvalidRequest,
+                "the command is no JSON object",
+            ),
+            ("7", Code::InvalidRequest, "the command is no JSON object"),
+            (
+                r#"{"entity_type":7,"command":"c"}"#,
+                Code::InvalidRequest,
+                "this is no command: invalid type: integer `7`, expected a string",
+            ),
+            (
+                r#"{"entity_type":"t","command":"c","comand_id":"k"}"#,
+                Code::InvalidRequest,
+                "this is no command: unknown field `comand_id`, expected one of `entity_type`, `entity_id`, `command`, `command_id`, `request`, `if_version`, `from`",
+            ),
+            (
+                r#"{"entity_type":"t","command":"c","if_version":-1}"#,
+                Code::InvalidRequest,
+                "this is no command: invalid value: integer `-1`, expected u64",
+            ),
+            (
+                r#"{"entity_type":"t","command":"c","command_id":""}"#,
+                Code::InvalidCommandId,
+                "the command id is empty",
+            ),
+        ] {
+            let problem = parse_line(line.as_bytes()).unwrap_err();
+            assert_eq!((problem.code(), problem.detail()), (code, detail), "{line}");
+        }
+    }
+}

@@ -1,0 +1,327 @@
+//! Bundles: several commands in one request that happen together or not at all.
+
+use super::bulk::{ParsedCommand, parse_command};
+use super::{commands, reads};
+use crate::http::policy::Origin;
+use crate::http::protocol::{
+    Body, Code, Media, Problem, RequestBody, RequestId, body, command_response, request,
+};
+use crate::http::state::{App, Shared};
+use hyper::Response;
+use hyper::header::HeaderMap;
+use hyper::http::request::Parts;
+use quokka_core::feed_token::TypesCut;
+use quokka_core::json::write_string;
+use quokka_core::{Answer, Failure, Json, LogIdentity, Position, Replay, pointer};
+use quokka_engine::partition::{
+    BundleError, Bundled, Command, CommandError, Reference, Refusal, fill,
+};
+use quokka_platform::access::Access;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use std::collections::HashSet;
+use std::sync::Arc;
+
+/// How deep the request of a command stands in the body: inside the body, its list and the command.
+const ENVELOPE_DEPTH: usize = 3;
+
+/// The body of a request.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Members<'a> {
+    #[serde(borrow)]
+    commands: Vec<&'a RawValue>,
+}
+
+/// `POST /v1/bundles`.
+pub async fn run(
+    shared: &Shared,
+    access: &Access,
+    parts: &Parts,
+    body: impl RequestBody,
+    request_id: &RequestId,
+) -> Result<Response<Body>, Problem> {
+    let app = &shared.app;
+    request::parameters(parts.uri.query(), [])?;
+    request::check_content(&parts.headers, Media::Json)?;
+    let text = shared.read_body(body, app.options.body_max).await?;
+    let bundle = prepare(app, access, &text, &parts.headers, request_id)?;
+    // The request itself is counted as one.
+    shared.rates.take_content(access, Origin::of(parts), bundle.len() - 1)?;
+    // Before it happens: where the log loses it, the token is worth nothing.
+    let log = app.partitions.log().identity();
+    let asker = app.asker(parts, request_id.trace());
+    let handled = app.cluster.router().run_bundle(bundle.clone(), asker).await;
+    let result = handled.result.and_then(|(answers, replay)| {
+        // As [`commands::may_see`].
+        let is_hidden = |answer: &Arc<Answer>| {
+            replay == Replay::Mismatch && !commands::allows_answer(access, answer)
+        };
+        match answers.iter().position(is_hidden) {
+            None => Ok((answers, replay)),
+            Some(index) => {
+                let reason = Refusal::Reused(Box::new((*answers[index]).clone()));
+                Err(BundleError::Refused { index, reason })
+            }
+        }
+    });
+    let mut response = match result {
+        Ok((answers, replay)) => {
+            let positions: Vec<Position> = answers
+                .iter()
+                .filter(|answer| answer.is_recorded())
+                .map(|answer| answer.position.clone())
+                .collect();
+            app.views.wait_for_sync_views(&positions).await;
+            let shards = usize::from(app.partitions.log().shards().get());
+            let token = TypesCut::through(&positions, shards).token(&log);
+            let mut response = body::response(results_json(&answers, &token, &app.identity));
+            command_response::mark_replay(&mut response, replay);
+            response
+        }
+        Err(error) => failed(app, access, error, &bundle, request_id).respond(request_id),
+    };
+    if let Some(owner) = &handled.by {
+        command_response::mark_passed_on(&mut response, &shared.node, owner);
+    }
+    Ok(response)
+}
+
+fn results_json(answers: &[Arc<Answer>], token: &str, identity: &LogIdentity) -> String {
+    let mut out = String::from("{\"results\":[");
+    let is_recorded = answers.iter().any(|answer| answer.is_recorded());
+    for (number, answer) in answers.iter().enumerate() {
+        out.push_str(if number > 0 { "," } else { "" });
+        if is_recorded && !answer.is_recorded() {
+            reads::write_name(&mut out, &answer.position.partition.entity_type, &answer.entity_id);
+        } else {
+            out.push('{');
+            command_response::write_members(&mut out, answer, identity);
+        }
+        out.push('}');
+    }
+    out.push(']');
+    if is_recorded {
+        out.push_str(",\"token\":");
+        write_string(&mut out, token);
+    }
+    out + "}"
+}
+
+/// The commands of a body, each checked as if it came alone, and all of them together.
+fn prepare(
+    app: &App,
+    access: &Access,
+    body: &[u8],
+    headers: &HeaderMap,
+    request_id: &RequestId,
+) -> Result<Vec<Bundled>, Problem> {
+    let text = Json::canonical_around(body, ENVELOPE_DEPTH)
+        .map_err(|error| Problem::malformed_json(&error))?;
+    let commands = parse(&text, app.options.bundle_max)?;
+    let mut bundle = Vec::with_capacity(commands.len());
+    for (index, command) in commands.into_iter().enumerate() {
+        let prepared = command.and_then(|mut command| {
+            let from = std::mem::take(&mut command.from);
+            check_references(index, &command.request, &from)?;
+            let (entity_type, command) = command.prepare(app, access, headers)?;
+            Ok(Bundled { entity_type, command, from })
+        });
+        bundle.push(prepared.map_err(|problem| problem.in_bundle(index, request_id))?);
+    }
+    let types = app.types(access);
+    let writes =
+        |(_, one): &(usize, &Bundled)| !types.only_reads(&one.entity_type, &one.command.name);
+    check_command_ids(&bundle.iter().enumerate().filter(writes).collect::<Vec<_>>())?;
+    Ok(bundle)
+}
+
+/// Refuses a bundle in which only some of the commands that write have ids, or one entity has an id
+/// twice.
+fn check_command_ids(bundle: &[(usize, &Bundled)]) -> Result<(), Problem> {
+    // Whoever sends the bundle again is known by the ids. With some of them missing, the bundle
+    // could neither be answered as before nor be distinguished from another one.
+    if let Some(&(index, bundled)) = bundle.iter().find(|(_, bundled)| bundled.command.is_fresh_id)
+        && bundle.iter().any(|(_, bundled)| !bundled.command.is_fresh_id)
+    {
+        let problem = Problem::new(
+            Code::InvalidRequest,
+            "this command has no command_id and others of the bundle have one: give all of them one, or none",
+        );
+        let Bundled { entity_type, command, .. } = bundled;
+        return Err(problem
+            .with_entity(entity_type, &command.entity_id)
+            .with_number("index", index as u64));
+    }
+    let mut seen = HashSet::with_capacity(bundle.len());
+    for &(index, Bundled { entity_type, command, .. }) in bundle {
+        if !seen.insert((entity_type, &command.entity_id, &command.command_id)) {
+            let problem = Problem::new(
+                Code::InvalidRequest,
+                "the entity gets this command id twice in the bundle",
+            );
+            return Err(problem
+                .with_entity(entity_type, &command.entity_id)
+                .with_command(&command.command_id)
+                .with_number("index", index as u64));
+        }
+    }
+    Ok(())
+}
+
+/// Takes a body apart; a command that cannot be read has its problem in its place.
+fn parse(text: &Json, commands_max: usize) -> Result<Vec<Result<ParsedCommand, Problem>>, Problem> {
+    let invalid = |detail: String| Problem::new(Code::InvalidRequest, detail);
+    if !text.as_str().starts_with('{') {
+        return Err(invalid("the body is no JSON object; it should be {\"commands\":[…]}".into()));
+    }
+    let members: Members<'_> = serde_json::from_str(text.as_str()).map_err(|error| {
+        let text = error.to_string();
+        invalid(format!(
+            "the body is no bundle: {}",
+            text.split(" at line ").next().unwrap_or_default()
+        ))
+    })?;
+    match members.commands.len() {
+        0 => Err(invalid("the bundle holds no commands".into())),
+        count if count > commands_max => {
+            let problem = Problem::new(
+                Code::RequestTooLarge,
+                format!("the bundle holds {count} commands; at most {commands_max} are allowed"),
+            );
+            Err(problem.with_number("commands_max", commands_max as u64))
+        }
+        _ => Ok(members.commands.iter().map(|command| parse_command(command.get())).collect()),
+    }
+}
+
+/// Refuses references that no answer can fill.
+fn check_references(index: usize, request: &Json, from: &[Reference]) -> Result<(), Problem> {
+    let invalid = |detail: String| Problem::new(Code::InvalidRequest, detail);
+    for Reference { to, command, at } in from {
+        if *command >= index {
+            return Err(invalid(format!(
+                "`from` has {to:?} from command {command}, which does not come before this one, command {index}: the first one is 0"
+            )));
+        }
+        if let Some(wrong) = [to, at].into_iter().find(|place| pointer::names(place).is_none()) {
+            return Err(invalid(format!(
+                "`from` has {to:?} from {at:?}, and {wrong:?} is no JSON pointer, such as \"/amount\""
+            )));
+        }
+    }
+    let any = Json::null();
+    let whole: Vec<Reference> =
+        from.iter().map(|reference| Reference { at: String::new(), ..reference.clone() }).collect();
+    fill(request, &whole, |_| Some(&any))
+        .map(drop)
+        .map_err(|error| invalid(format!("`from` does not fit the request: {}", error.message)))
+}
+
+fn failed(
+    app: &App,
+    access: &Access,
+    error: BundleError,
+    bundle: &[Bundled],
+    request_id: &RequestId,
+) -> Problem {
+    match error {
+        BundleError::Refused { index, reason } => {
+            refused((app, access), reason, index, &bundle[index], request_id)
+        }
+        BundleError::TooLarge => Problem::new(
+            Code::RequestTooLarge,
+            "the bundle is too large: its events, its responses or the values that `from` copies exceed the limit; nothing happened",
+        ),
+        BundleError::TimedOut { limit } => Problem::bundle_timeout(limit),
+        BundleError::Whole(error) => {
+            let first = &bundle[0];
+            commands::failed(
+                error,
+                &first.entity_type,
+                &first.command.entity_id,
+                &first.command.command_id,
+            )
+        }
+    }
+}
+
+/// The problem of a bundle that was refused because of one of its commands.
+fn refused(
+    (app, access): (&App, &Access),
+    reason: Refusal,
+    index: usize,
+    bundled: &Bundled,
+    request_id: &RequestId,
+) -> Problem {
+    let Bundled { entity_type, command, .. } = bundled;
+    let Command { entity_id, command_id, .. } = command;
+    let named =
+        |problem: Problem| problem.with_entity(entity_type, entity_id).with_command(command_id);
+    let of_command = |error: CommandError| {
+        let (key, name) = ((entity_type, entity_id, command_id), command.name.as_str());
+        commands::failed_by_name(error, key, name, &app.types(access))
+            .with_causes(app.options.tells_causes)
+    };
+    let problem = match reason {
+        // Nobody can know any more whether the bundle happened before, so nothing is said of that.
+        Refusal::Failed(Failure::Erased) => {
+            return Problem::erased().with_entity(entity_type, entity_id);
+        }
+        Refusal::Failed(failure) => of_command(CommandError::Failed(failure)),
+        Refusal::UnknownEntityType => of_command(CommandError::UnknownEntityType),
+        Refusal::Reused(answer) => of_command(CommandError::Reused(answer)),
+        Refusal::Rejected(rejection) => named(Problem::rejection(&rejection)),
+        Refusal::Recorded(answer) => {
+            let detail = "this command id is recorded already, and not by this bundle";
+            named(
+                Problem::new(Code::CommandIdReused, detail).with_number("version", answer.version),
+            )
+        }
+    };
+    problem.in_bundle(index, request_id)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(body: &str, expected: &str) {
+        let found = match parse(&Json::canonical(body.as_bytes()).unwrap(), 2) {
+            Err(problem) => format!("{}: {}", problem.code().as_str(), problem.detail()),
+            Ok(commands) => commands
+                .iter()
+                .map(|command| {
+                    command
+                        .as_ref()
+                        .map_or_else(|problem| problem.code().as_str(), |command| &command.command)
+                })
+                .collect::<Vec<_>>()
+                .join(" "),
+        };
+        assert_eq!(found, expected, "{body}");
+    }
+
+    #[test]
+    fn a_bundle_is_taken_apart() {
+        let command = r#"{"entity_type":"account","entity_id":"a","command":"open","command_id":"k","request":null}"#;
+        check(&format!(r#"{{"commands":[{command}]}}"#), "open");
+        check(&format!(r#"{{"commands":[{command},{{"oops":1}}]}}"#), "open invalid-request");
+        check(r#"{"commands":[1]}"#, "invalid-request");
+        check(r#"{"commands":[]}"#, "invalid-request: the bundle holds no commands");
+        check(
+            &format!(r#"{{"commands":[{command},{command},{command}]}}"#),
+            "request-too-large: the bundle holds 3 commands; at most 2 are allowed",
+        );
+        check("[]", "invalid-request: the body is no JSON object; it should be {\"commands\":[…]}");
+        check(
+            r#"{"commands":5}"#,
+            "invalid-request: the body is no bundle: invalid type: integer `5`, expected a sequence",
+        );
+        check(
+            r#"{"commands":[],"more":1}"#,
+            "invalid-request: the body is no bundle: unknown field `more`, expected `commands`",
+        );
+        check("{}", "invalid-request: the body is no bundle: missing field `commands`");
+    }
+}

@@ -1,0 +1,285 @@
+//! One command a request: from its path, headers and body to a place in a queue, and back to an
+//! answer.
+
+use crate::http::policy::Types;
+use crate::http::protocol::{
+    Body, Code, Media, Problem, RequestBody, RequestId, command_response, request,
+};
+use crate::http::state::{App, Shared};
+use crate::http::transport::CommandTurn;
+use hyper::Response;
+use hyper::header::{HeaderValue, LOCATION};
+use hyper::http::request::Parts;
+use quokka_core::{
+    Answer, CommandId, CommandName, EntityId, EntityKey, EntityType, Failure, Json, LogIdentity,
+    Precondition, Replay,
+};
+use quokka_engine::cluster::link::Handled;
+use quokka_engine::partition::{Command, CommandError, WhenFull};
+use quokka_platform::access::{Access, Right};
+use quokka_storage::log::{Found, When};
+use std::sync::Arc;
+
+/// What a command is for, as the caller wrote it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Target<'a> {
+    /// The entity type.
+    pub entity_type: &'a str,
+    /// The entity's id; none where the server is to make one.
+    pub entity_id: Option<&'a str>,
+    /// The command's name.
+    pub command: &'a str,
+}
+
+/// Checks a target against the handlers in force and what the caller may do, and makes the ids that
+/// were left out. The request is `null`.
+pub fn prepare(
+    types: &Types<'_>,
+    identity: &LogIdentity,
+    target: Target<'_>,
+    command_id: Option<CommandId>,
+    precondition: Option<Precondition>,
+) -> Result<(EntityType, Command), Problem> {
+    let right = Right::Command { entity_type: target.entity_type, name: target.command };
+    let (entity_type, handler) = types.find(target.entity_type, right)?;
+    if handler.is_retired() {
+        return Err(Problem::entity_type_retired(entity_type));
+    }
+    let given_id = target
+        .entity_id
+        .map(|id| EntityId::new(id, handler.entity_id_max()))
+        .transpose()
+        .map_err(|error| Problem::invalid_entity_id(&error))?;
+    // A name that no command can have goes the way of every unknown one: the command id may have
+    // been answered before.
+    let name =
+        CommandName::new(target.command).unwrap_or_else(|_| CommandName::trusted(target.command));
+    let entity_id =
+        given_id.unwrap_or_else(|| new_entity_id(identity, entity_type, command_id.as_ref()));
+    types.check(right, &entity_id)?;
+    let is_fresh_id = command_id.is_none();
+    let command_id = command_id.unwrap_or_else(|| CommandId::trusted(&xid::new().to_string()));
+    let command = Command {
+        entity_id,
+        command_id,
+        is_fresh_id,
+        name,
+        request: Json::null(),
+        precondition,
+        caller: None,
+    };
+    Ok((entity_type.clone(), command))
+}
+
+/// The id of an entity for which the caller gave none: made from the command id, so that a retry
+/// meets the same entity.
+///
+/// Without a command id there is no retry, and the id is a new one. Written into databases: the
+/// rule must never change.
+fn new_entity_id(
+    identity: &LogIdentity,
+    entity_type: &EntityType,
+    command_id: Option<&CommandId>,
+) -> EntityId {
+    let id = match command_id {
+        None => xid::new(),
+        Some(command_id) => {
+            let derived = identity.derive(
+                "entity id",
+                &[entity_type.as_str().as_bytes(), command_id.as_str().as_bytes()],
+            );
+            let mut bytes = [0; 12];
+            bytes.copy_from_slice(&derived[..12]);
+            xid::Id(bytes)
+        }
+    };
+    EntityId::trusted(&id.to_string())
+}
+
+/// Runs the command of one request.
+pub async fn run(
+    shared: &Shared,
+    access: &Access,
+    target: Target<'_>,
+    parts: &Parts,
+    body: impl RequestBody,
+    request_id: &RequestId,
+) -> Result<Response<Body>, Problem> {
+    let app = &shared.app;
+    request::parameters(parts.uri.query(), [])?;
+    let command_id = request::command_id(&parts.headers)?;
+    let precondition = request::precondition(&parts.headers)?;
+    let (entity_type, mut command) =
+        prepare(&app.types(access), &app.identity, target, command_id, precondition)?;
+    command.caller = access.caller().cloned();
+    shared.singles.note();
+    command.request = read_request(shared, parts, body).await?;
+    let (entity_id, command_id) = (command.entity_id.clone(), command.command_id.clone());
+    let turn = parts.extensions.get::<CommandTurn>();
+    if let Some(turn) = turn {
+        turn.wait().await;
+    }
+    let asker = app.asker(parts, request_id.trace());
+    let queued = app.cluster.router().submit(&entity_type, command, WhenFull::Refuse, asker).await;
+    turn.inspect(|turn| turn.finish());
+    let handled = match queued {
+        Ok(pending) => pending.answer().await,
+        Err(error) => Handled { result: Err(error), by: None },
+    };
+    let mut response = match handled.result.and_then(|found| may_see(access, found)) {
+        Ok((answer, replay)) => {
+            app.views.wait_for_sync_views(std::slice::from_ref(&answer.position)).await;
+            command_response::respond(&answer, replay, &app.identity, request_id)
+        }
+        Err(error) => {
+            let key = (&entity_type, &entity_id, &command_id);
+            let problem = failed_by_name(error, key, target.command, &app.types(access))
+                .with_causes(app.options.tells_causes);
+            let mut response = problem.respond(request_id);
+            let (name, value) = command_response::idempotency_key(&command_id);
+            response.headers_mut().insert(name, value);
+            response
+        }
+    };
+    if let Some(owner) = &handled.by {
+        command_response::mark_passed_on(&mut response, &shared.node, owner);
+    }
+    if target.entity_id.is_none()
+        && let Ok(location) =
+            HeaderValue::try_from(format!("/v1/entities/{entity_type}/{entity_id}"))
+    {
+        response.headers_mut().insert(LOCATION, location);
+    }
+    Ok(response)
+}
+
+/// The request of a command, which is `null` where the body is empty.
+async fn read_request(
+    shared: &Shared,
+    parts: &Parts,
+    body: impl RequestBody,
+) -> Result<Json, Problem> {
+    if body.is_end_stream() {
+        return Ok(Json::null());
+    }
+    // A body that only turns out to be empty is no request, and needs no type.
+    if body.size_hint().lower() > 0 {
+        request::check_content(&parts.headers, Media::Json)?;
+    }
+    let text = shared.read_body(body, shared.app.options.body_max).await?;
+    if text.is_empty() {
+        return Ok(Json::null());
+    }
+    request::check_content(&parts.headers, Media::Json)?;
+    Json::canonical(&text).map_err(|error| Problem::malformed_json(&error))
+}
+
+/// `GET /v1/entities/{type}/{id}/commands/{command_id}`.
+pub async fn look_up(
+    app: &App,
+    access: &Access,
+    entity: EntityKey,
+    command_id: &str,
+    parts: &Parts,
+    request_id: &RequestId,
+) -> Result<Response<Body>, Problem> {
+    let entity @ EntityKey { entity_type, entity_id } = &entity;
+    let command_id =
+        CommandId::new(command_id).map_err(|error| Problem::invalid_command_id(&error))?;
+    request::parameters(parts.uri.query(), [])?;
+    let asker = app.asker(parts, request_id.trace_id());
+    let found = app.cluster.router().look_up(entity, &command_id, asker).await;
+    let found = found.map_err(|error| failed(error, entity_type, entity_id, &command_id))?;
+    if let Some(answer) = found.filter(|answer| allows_answer(access, answer)) {
+        return Ok(command_response::respond(&answer, Replay::Again, &app.identity, request_id));
+    }
+    let problem =
+        match app.partitions.log().entity(entity, When::Now).await.map_err(Problem::store)? {
+            Found::Erased => Problem::erased(),
+            Found::Event(_) | Found::Nothing | Found::Absent(_) | Found::NotThen(_) => {
+                Problem::new(
+                    Code::CommandNotFound,
+                    "the entity never handled a command with this id",
+                )
+            }
+        };
+    Err(problem.with_entity(entity_type, entity_id).with_command(&command_id))
+}
+
+/// Whether a caller may see a recorded answer: whoever may send the command, or read the history.
+pub fn allows_answer(access: &Access, answer: &Answer) -> bool {
+    let entity_type = answer.position.partition.entity_type.as_str();
+    let command = Right::Command { entity_type, name: answer.command.as_str() };
+    [command, Right::History(entity_type)]
+        .into_iter()
+        .any(|right| access.allows_on(right, answer.entity_id.as_str()))
+}
+
+/// Keeps back the recorded answer of another command than the one that was sent, where the caller
+/// may not send that one.
+pub fn may_see(
+    access: &Access,
+    (answer, replay): (Arc<Answer>, Replay),
+) -> Result<(Arc<Answer>, Replay), CommandError> {
+    if replay == Replay::Mismatch && !allows_answer(access, &answer) {
+        return Err(CommandError::Reused(Box::new((*answer).clone())));
+    }
+    Ok((answer, replay))
+}
+
+/// The problem of a command that has no recorded answer.
+pub fn failed(
+    error: CommandError,
+    entity_type: &EntityType,
+    entity_id: &EntityId,
+    command_id: &CommandId,
+) -> Problem {
+    Problem::command(error).with_entity(entity_type, entity_id).with_command(command_id)
+}
+
+/// The same of a command by that name: where there is none, the problem lists those that there are.
+pub fn failed_by_name(
+    error: CommandError,
+    key: (&EntityType, &EntityId, &CommandId),
+    name: &str,
+    types: &Types<'_>,
+) -> Problem {
+    if matches!(error, CommandError::UnknownEntityType) && types.is_retired(key.0) {
+        return Problem::entity_type_retired(key.0)
+            .with_text("entity_id", key.1.as_str())
+            .with_command(key.2);
+    }
+    let is_unknown = matches!(error, CommandError::Failed(Failure::UnknownCommand));
+    let problem = failed(error, key.0, key.1, key.2);
+    match types.commands(key.0).filter(|_| is_unknown) {
+        Some(commands) => {
+            problem.with_available(name, commands.into_iter().map(CommandName::as_str))
+        }
+        None => problem,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_made_entity_id_depends_on_type_and_command_id_and_is_an_xid() {
+        let identity = LogIdentity::new([7; 32]);
+        let id = |name: &str, key: &str| {
+            new_entity_id(&identity, &EntityType::trusted(name), Some(&CommandId::trusted(key)))
+        };
+        assert_eq!(id("account", "k").as_str(), "0vn4gv9pq00n3rvagu60");
+        assert_eq!(id("account", "k"), id("account", "k"));
+        assert_ne!(id("account", "k"), id("account", "K"));
+        assert_ne!(id("account", "k"), id("transfer", "k"));
+        assert!(id("account", "k").as_str().parse::<xid::Id>().is_ok());
+    }
+
+    #[test]
+    fn without_a_command_id_every_entity_id_is_new() {
+        let identity = LogIdentity::new([7; 32]);
+        let id = || new_entity_id(&identity, &EntityType::trusted("account"), None);
+        assert_ne!(id(), id());
+    }
+}

@@ -1,0 +1,118 @@
+//! The console: the files of the folder `console`, as they stand but for the comments that state
+//! types.
+//!
+//! They hold no data, so anybody may read them. The page asks for all that it shows by the public
+//! routes, with the token of whoever looks.
+
+use super::openapi::tagged;
+use crate::http::protocol::{Body, Code, MOVED, Problem};
+use crate::http::state::App;
+use hyper::Response;
+use hyper::header::{
+    CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderValue, LOCATION, REFERRER_POLICY,
+    X_CONTENT_TYPE_OPTIONS,
+};
+use hyper::http::request::Parts;
+
+/// What `/console` itself is.
+const PAGE: &str = "index.html";
+/// The last three directives do not fall back to the first.
+const POLICY: &str =
+    "default-src 'self'; frame-ancestors 'none'; base-uri 'none'; form-action 'none'";
+
+macro_rules! files {
+    ($($name:literal),* $(,)?) => {
+        &[$(($name, include_str!(concat!("../../../assets/console/", $name)))),*]
+    };
+}
+
+/// Names and contents.
+const FILES: &[(&str, &str)] = files![
+    "api.js",
+    "changes.js",
+    "documents.js",
+    "dom.js",
+    "entity.js",
+    "form.js",
+    "health.js",
+    "icon.svg",
+    "index.html",
+    "json.js",
+    "live.js",
+    "main.js",
+    "offer.js",
+    "send.js",
+    "snippets.js",
+    "style.css",
+    "tasks.js",
+    "tree.js",
+    "views.js",
+];
+
+/// A script without the comments `/** … */` that have lines of their own. Those lines stay, empty,
+/// so that a browser names the lines of the source.
+fn without_types(script: &str) -> String {
+    let (mut served, mut is_comment) = (String::new(), false);
+    for line in script.lines() {
+        let opens = line.trim_start().starts_with("/**");
+        is_comment |= opens && line.find("*/").is_none_or(|end| end + 2 == line.len());
+        served.push_str(if is_comment { "" } else { line });
+        served.push('\n');
+        is_comment &= !line.ends_with("*/");
+    }
+    served
+}
+
+/// `GET /console` and `GET /console/{file}`.
+pub fn file(app: &App, name: Option<&str>, parts: &Parts) -> Result<Response<Body>, Problem> {
+    if !app.options.has_console {
+        let detail = "the console is off; console.enabled = true turns it on";
+        return Err(Problem::new(Code::NotFound, detail));
+    }
+    // The page's addresses are relative, so that a proxy may put it under a prefix: they lead to
+    // the right places from `/console` only.
+    if matches!(name, Some("" | PAGE)) {
+        let mut response = Response::new(Body::empty());
+        *response.status_mut() = MOVED;
+        response.headers_mut().insert(LOCATION, HeaderValue::from_static("../console"));
+        return Ok(response);
+    }
+    let name = name.unwrap_or(PAGE);
+    let found = FILES.iter().find(|(known, _)| *known == name);
+    let (_, text) =
+        found.ok_or_else(|| Problem::new(Code::NotFound, "the console has no such file"))?;
+    let media = match name.rsplit('.').next() {
+        Some("js") => "text/javascript; charset=utf-8",
+        Some("css") => "text/css; charset=utf-8",
+        Some("svg") => "image/svg+xml",
+        _ => "text/html; charset=utf-8",
+    };
+    let text = if name.ends_with(".js") { without_types(text) } else { (*text).to_owned() };
+    let mut response = tagged(text.into_bytes(), parts);
+    for (name, value) in [
+        (CONTENT_TYPE, media),
+        (CONTENT_SECURITY_POLICY, POLICY),
+        (X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (REFERRER_POLICY, "no-referrer"),
+    ] {
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
+    }
+    Ok(response)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_comments_with_lines_of_their_own_are_left_out() {
+        for (script, expected) in [
+            ("/** a */\nb\n", "\nb\n"),
+            ("  /**\n   * a\n   */\n  b\n", "\n\n\n  b\n"),
+            ("/** a */ (b)\nc\n", "/** a */ (b)\nc\n"),
+            ("/** a */ b /** c */\nd /** e */\n", "/** a */ b /** c */\nd /** e */\n"),
+        ] {
+            assert_eq!(without_types(script), expected, "{script}");
+        }
+    }
+}

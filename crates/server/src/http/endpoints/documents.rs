@@ -1,0 +1,176 @@
+//! Documents as they are now, in the newest shape: one, many by their ids, or a page of a type.
+
+use super::reads::{self, PAGE_BYTES};
+use super::{listing, min_token};
+use crate::http::policy::Origin;
+use crate::http::protocol::{Body, Code, Media, Problem, RequestBody, body, request};
+use crate::http::state::{App, Shared};
+use crate::http::transport::Outgoing;
+use hyper::Response;
+use hyper::http::request::Parts;
+use quokka_core::{EntityId, EntityKey, EntityType, Json, StoredEvent};
+use quokka_platform::access::{Access, Right};
+use quokka_storage::log::{Source, When};
+use quokka_storage::store::StoreError;
+use serde::Deserialize;
+use serde_json::json;
+use std::collections::{HashMap, HashSet};
+use std::fmt::Write;
+
+/// The most documents that one request names.
+const ENTITIES_MAX: usize = 1000;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Wanted {
+    entities: Vec<String>,
+}
+
+fn shape_of(app: &App, entity_type: &EntityType) -> u32 {
+    app.partitions.handlers().get(entity_type).map_or(0, |code| code.description().shape)
+}
+
+/// As [`quokka_engine::rules::Reshaper::read`]; from the replica, where that may answer.
+async fn newest(
+    app: &App,
+    source: &Source,
+    entity_type: &EntityType,
+    ids: &[EntityId],
+    bytes_max: usize,
+) -> Result<Vec<Option<StoredEvent>>, StoreError> {
+    match source.entities_of_replica(entity_type, ids, shape_of(app, entity_type), bytes_max).await
+    {
+        Some(found) => Ok(found),
+        None => app.reshaper.read(entity_type, ids, bytes_max).await,
+    }
+}
+
+/// `GET /v1/entities/{type}/{id}`.
+pub async fn one(app: &App, entity: EntityKey, parts: &Parts) -> Result<Response<Body>, Problem> {
+    let (entity @ EntityKey { entity_type, entity_id }, query) = (&entity, parts.uri.query());
+    let source = min_token::source(app, query, reads::OF_ENTITY)?;
+    if shape_of(app, entity_type) == 0 || reads::when(query)? != When::Now {
+        return reads::entity(&source, entity, query, &parts.headers).await;
+    }
+    let found =
+        newest(app, &source, entity_type, std::slice::from_ref(entity_id), usize::MAX).await;
+    match found.map_err(Problem::store)?.pop().flatten() {
+        Some(stored) if stored.event.state.is_some() => {
+            Ok(reads::respond(entity_type, &stored, &parts.headers))
+        }
+        Some(stored) if stored.event.is_erased() => {
+            Err(Problem::erased().with_entity(entity_type, entity_id))
+        }
+        _ => Err(reads::entity_not_found(entity)),
+    }
+}
+
+/// `GET /v1/entities/{type}`.
+pub async fn list(
+    shared: &Shared,
+    access: &Access,
+    entity_type: &str,
+    parts: &Parts,
+) -> Result<Response<Body>, Problem> {
+    let (app, query) = (&shared.app, parts.uri.query());
+    let types = app.types(access);
+    // An unknown type is reported before an invalid query.
+    types.find(entity_type, Right::Read(entity_type))?;
+    let source = min_token::source(app, query, listing::PARAMETERS)?;
+    let (entity_type, listing, shows_states) =
+        listing::find(&source, access, &types, entity_type, query).await?;
+    if !shows_states {
+        return listing::respond(&listing);
+    }
+    let turn = Outgoing::page_turn(parts, &shared.stop).await?;
+    let ids: Vec<EntityId> = listing.entities.into_iter().map(|(id, _)| id).collect();
+    let found =
+        newest(app, &source, &entity_type, &ids, PAGE_BYTES).await.map_err(Problem::store)?;
+    let next =
+        if found.len() < ids.len() { ids[..found.len()].last() } else { listing.next.as_ref() };
+    let mut out = String::from("{\"entities\":[");
+    let existing = found.into_iter().flatten().filter(|stored| stored.event.state.is_some());
+    for (number, stored) in existing.enumerate() {
+        out.push_str(if number > 0 { "," } else { "" });
+        reads::write_entity(&mut out, &entity_type, &stored);
+    }
+    let _ = write!(out, "],\"next\":{}}}", json!(next));
+    Ok(turn.with(body::response(out)))
+}
+
+/// `POST /v1/reads`.
+pub async fn many(
+    shared: &Shared,
+    access: &Access,
+    parts: &Parts,
+    body: impl RequestBody,
+) -> Result<Response<Body>, Problem> {
+    let app = &shared.app;
+    let source = min_token::source(app, parts.uri.query(), ["min"])?;
+    request::check_content(&parts.headers, Media::Json)?;
+    let wanted = parse(app, access, &shared.read_body(body, app.options.body_max).await?)?;
+    // The request itself is counted as one.
+    shared.rates.take_content(access, Origin::of(parts), wanted.len().saturating_sub(1))?;
+    let turn = Outgoing::page_turn(parts, &shared.stop).await?;
+    let mut found: HashMap<&EntityKey, Option<StoredEvent>> = HashMap::new();
+    let (mut out, mut bytes, mut next) = (String::from("{\"entities\":["), 0, None);
+    for (index, entity) in wanted.iter().enumerate() {
+        let (entity_type, is_read) = (&entity.entity_type, found.contains_key(entity));
+        if out.len() >= PAGE_BYTES || (!is_read && bytes >= PAGE_BYTES) {
+            next = Some(index);
+            break;
+        }
+        if !is_read {
+            let mut met = HashSet::new();
+            let mut rest: Vec<&EntityKey> = wanted[index..].iter().collect();
+            rest.retain(|other| {
+                other.entity_type == *entity_type
+                    && !found.contains_key(other)
+                    && met.insert(*other)
+            });
+            let ids: Vec<EntityId> = rest.iter().map(|other| other.entity_id.clone()).collect();
+            let read = newest(app, &source, entity_type, &ids, PAGE_BYTES)
+                .await
+                .map_err(Problem::store)?;
+            bytes += read.iter().flatten().map(|stored| stored.event.weight()).sum::<usize>();
+            found.extend(rest.into_iter().zip(read));
+        }
+        out.push_str(if index > 0 { "," } else { "" });
+        write_found(&mut out, entity, found.get(entity).and_then(Option::as_ref));
+    }
+    let _ = write!(out, "],\"next\":{}}}", json!(next));
+    Ok(turn.with(body::response(out)))
+}
+
+fn write_found(out: &mut String, entity: &EntityKey, newest: Option<&StoredEvent>) {
+    let code = match newest {
+        Some(stored) if stored.event.state.is_some() => {
+            return reads::write_entity(out, &entity.entity_type, stored);
+        }
+        Some(stored) if stored.event.is_erased() => Code::Erased,
+        _ => Code::EntityNotFound,
+    };
+    reads::write_name(out, &entity.entity_type, &entity.entity_id);
+    let _ = write!(out, ",\"code\":\"{}\"}}", code.as_str());
+}
+
+/// The entities that a body names, where the caller may read all of them.
+fn parse(app: &App, access: &Access, body: &[u8]) -> Result<Vec<EntityKey>, Problem> {
+    let invalid =
+        || Problem::new(Code::InvalidRequest, r#"the body should be {"entities":["type/id", …]}"#);
+    let text = Json::canonical(body).map_err(|error| Problem::malformed_json(&error))?;
+    let wanted = text.parse().ok().filter(|_| text.as_str().starts_with('{'));
+    let Wanted { entities } = wanted.ok_or_else(invalid)?;
+    if entities.len() > ENTITIES_MAX {
+        let detail =
+            format!("{} entities are named; at most {ENTITIES_MAX} are allowed", entities.len());
+        return Err(Problem::new(Code::RequestTooLarge, detail));
+    }
+    let types = app.types(access);
+    let entity = |(index, name): (usize, &String)| {
+        let parts = name.split_once('/').ok_or_else(invalid);
+        let found = parts.and_then(|(name, id)| types.entity(name, id, Right::Read(name)));
+        found.map_err(|problem| problem.with_number("index", index as u64))
+    };
+    entities.iter().enumerate().map(entity).collect()
+}

@@ -1,0 +1,51 @@
+//! Erasing an entity.
+
+use crate::http::protocol::{Body, Code, Problem, RequestId, json, request};
+use crate::http::state::Shared;
+use hyper::Response;
+use quokka_core::EntityKey;
+use quokka_maintenance::erasure::EraseError;
+use quokka_platform::access::Access;
+
+/// `DELETE /v1/entities/{type}/{id}`: continues if the client disconnects.
+pub async fn run(
+    shared: &Shared,
+    access: &Access,
+    entity: EntityKey,
+    query: Option<&str>,
+    request_id: &RequestId,
+) -> Result<Response<Body>, Problem> {
+    request::parameters(query, [])?;
+    let (eraser, key) = (shared.app.eraser.clone(), entity.clone());
+    let place = shared.erasures.clone().acquire_owned().await;
+    let (access, request_id) = (access.clone(), request_id.clone());
+    let erased = tokio::spawn(async move {
+        let _place = place;
+        let erased = eraser.erase(&key).await;
+        if let Ok(Some(_)) = erased {
+            let (caller, request_id) = (access.name(), request_id.as_str());
+            tracing::info!(target: "quokka::audit", entity = %key, caller, request_id, "an entity was erased");
+        }
+        erased
+    })
+    .await
+    .map_err(|error| Problem::internal(error.to_string()))?;
+    match erased {
+        Ok(Some(version)) => {
+            let EntityKey { entity_type, entity_id } = &entity;
+            json::respond(
+                &serde_json::json!({ "entity_type": entity_type.as_str(), "entity_id": entity_id.as_str(), "version": version, "erased": true }),
+            )
+        }
+        Ok(None) => {
+            Err(Problem::new(Code::EntityNotFound, "there is no entity of that type and id")
+                .with_entity(&entity.entity_type, &entity.entity_id))
+        }
+        Err(EraseError::Store(error)) => Err(Problem::store(error)),
+        Err(error) => Err(Problem::new(
+            Code::StorageUnavailable,
+            "the entity is not wholly erased yet: send the request again; the log says why",
+        )
+        .with_cause(error.to_string())),
+    }
+}

@@ -1,0 +1,467 @@
+//! `GET /v1/feed`: pages, long polls and server-sent events.
+//!
+//! A long poll is answered when there is something, at its timeout, or when the node stops; a
+//! stream goes on until the client or the node goes. Both end as soon as the client closes its end
+//! of the connection, also where it closes only the half on which it sends. A client that reads a
+//! stream slowly holds up its own task only: what it has not taken is read again from where it
+//! stands, so nothing is left out. What goes wrong inside a stream ends it, without a last event,
+//! and the client comes back with the id of the last one it has.
+
+use super::reads;
+use crate::http::policy::Types;
+use crate::http::protocol::{
+    Body, CHUNK_BYTES, EventStream, Gone, HEARTBEAT, Media, Problem, RequestId, body, request,
+    uncached,
+};
+use crate::http::state::Shared;
+use crate::http::transport::{Client, Outgoing, Watch};
+use humantime_serde::re::humantime::parse_duration;
+use hyper::Response;
+use hyper::header::HeaderName;
+use hyper::http::request::Parts;
+use quokka_core::ids::ENTITY_ID_LIMIT;
+use quokka_core::json::write_string;
+use quokka_core::{EntityId, EntityKey, EntityType};
+use quokka_engine::feed::{
+    Delivered, EntityFilter, Feed, FeedError, Follower, Freshness, PAGE_BYTES, Rejected, Scope,
+    Selection, Since, Tokens,
+};
+use quokka_platform::access::bound::Bound;
+use quokka_platform::access::{Access, Reach, Reason, Right};
+use quokka_storage::log::Order;
+use quokka_storage::store::StoreError;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, sleep_until};
+
+/// The longest that a long poll waits.
+const TIMEOUT_MAX: Duration = Duration::from_secs(300);
+/// How long a page goes on past events that its filter leaves out.
+const READ_MAX: Duration = Duration::from_secs(10);
+/// How many events a stream reads at once, and of how many bytes: it holds them for as long as its
+/// client does not read.
+const STREAM_READ: usize = 100;
+const STREAM_READ_BYTES: usize = 256 * 1024;
+
+const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
+
+/// What is asked for.
+#[derive(Debug, PartialEq, Eq)]
+struct Query {
+    scope: Scope,
+    since: Since,
+    limit: usize,
+    timeout: Duration,
+    rejected: Rejected,
+    order: Order,
+}
+
+/// Answers a request for the feed.
+pub async fn run(
+    shared: &Arc<Shared>,
+    access: &Access,
+    parts: &Parts,
+    request_id: &RequestId,
+) -> Result<Response<Body>, Problem> {
+    let feed = &shared.app.feed;
+    let mut query = query(&shared.app.types(access), access, parts.uri.query())?;
+    if let Some(own) = only_entity(access, &query.scope) {
+        query.scope = Scope::Entity(own);
+    }
+    let selection =
+        Selection { rejected: query.rejected, entities: entities(access, &query.scope) };
+    let watch = Client::of(parts).watch();
+    if request::wants_events(&parts.headers) {
+        if query.order == Order::Descending {
+            return Err(Problem::invalid_query(
+                "order",
+                "events are streamed in ascending order only",
+            ));
+        }
+        if let Some(last) = parts.headers.get(LAST_EVENT_ID).filter(|last| !last.is_empty()) {
+            query.since = Since::Token(last.to_str().unwrap_or_default().to_owned());
+        }
+        let follower = feed
+            .follow(query.scope, &query.since, selection, Freshness::Cached)
+            .await
+            .map_err(Problem::feed)?;
+        let stream = Stream { shared: shared.clone(), access: access.clone(), watch };
+        return Ok(stream.begin(follower, request_id.clone()));
+    }
+    request::check_accept(&parts.headers, Media::Json)?;
+    match query.order {
+        Order::Ascending => page(shared, access, query, selection, parts, &watch).await,
+        Order::Descending => {
+            let turn = Outgoing::page_turn(parts, &shared.stop).await?;
+            page_back(feed, query, selection).await.map(|response| turn.with(response))
+        }
+    }
+}
+
+/// The only entity whose events a caller may see, so that those of others need not be read.
+fn only_entity(access: &Access, scope: &Scope) -> Option<EntityKey> {
+    let Scope::Types(types) = scope else { return None };
+    let [entity_type] = types.as_slice() else { return None };
+    let reach = access.reach(Right::Feed(entity_type.as_str()));
+    let mut bounds = reach.bounds();
+    match (bounds.next(), bounds.next()) {
+        (Some(Bound::Exactly(id)), None) => {
+            let entity_id = EntityId::new(id, ENTITY_ID_LIMIT).ok()?;
+            Some(EntityKey { entity_type: entity_type.clone(), entity_id })
+        }
+        _ => None,
+    }
+}
+
+/// Whose events a caller may see, where that is not everybody's.
+fn entities(access: &Access, scope: &Scope) -> Option<Arc<EntityFilter>> {
+    let Scope::Types(types) = scope else { return None };
+    let sees_all =
+        |name: &EntityType| access.reach(Right::Feed(name.as_str())) == Reach::Everything;
+    if types.iter().all(sees_all) {
+        return None;
+    }
+    let access = access.clone();
+    Some(Arc::new(move |entity_type: &EntityType, entity_id: &EntityId| {
+        access.allows_on(Right::Feed(entity_type.as_str()), entity_id.as_str())
+    }))
+}
+
+fn query(types: &Types<'_>, access: &Access, text: Option<&str>) -> Result<Query, Problem> {
+    let known = ["types", "since", "limit", "timeout", "entity", "rejected", "order"];
+    let [names, since, limit, timeout, entity, rejected, order] = request::parameters(text, known)?;
+    let scope = match (names.as_deref(), entity.as_deref()) {
+        (Some(_), Some(_)) => {
+            return Err(Problem::invalid_query(
+                "types",
+                "types and entity cannot be given together",
+            ));
+        }
+        (None, Some(entity)) => Scope::Entity(reads::entity_parameter(types, entity, Right::Feed)?),
+        (Some(names), None) => Scope::Types(entity_types(types, names)?),
+        (None, None) => {
+            let may_follow = |name: &&EntityType| access.allows(Right::Feed(name.as_str()));
+            let all: Vec<EntityType> = types.all().filter(may_follow).cloned().collect();
+            if all.is_empty() && access.caller().is_some() {
+                return Err(Problem::forbidden());
+            }
+            Scope::Types(all)
+        }
+    };
+    let since = match since.as_deref() {
+        None => Since::Start,
+        Some("now") => Since::Now,
+        Some(token) => Since::Token(token.to_owned()),
+    };
+    let rejected = match rejected.as_deref() {
+        None | Some("false") => Rejected::LeftOut,
+        Some("true") => Rejected::Shown,
+        Some(_) => {
+            return Err(Problem::invalid_query("rejected", "rejected must be true or false"));
+        }
+    };
+    let order = match order.as_deref() {
+        None | Some("asc") => Order::Ascending,
+        Some("desc") if timeout.is_some() => {
+            return Err(Problem::invalid_query(
+                "timeout",
+                "with order=desc there is nothing to wait for",
+            ));
+        }
+        Some("desc") => Order::Descending,
+        Some(_) => return Err(Problem::invalid_query("order", "order must be asc or desc")),
+    };
+    let timeout = match timeout.as_deref().map(parse_duration) {
+        None => Duration::ZERO,
+        Some(Ok(time)) if time <= TIMEOUT_MAX => time,
+        Some(_) => {
+            return Err(Problem::invalid_query(
+                "timeout",
+                "timeout must be a time from 0s to 5m, such as 30s",
+            ));
+        }
+    };
+    Ok(Query { scope, since, limit: request::limit(limit.as_deref())?, timeout, rejected, order })
+}
+
+/// Known ones, each once.
+fn entity_types(types: &Types<'_>, names: &str) -> Result<Vec<EntityType>, Problem> {
+    let mut found = BTreeSet::new();
+    if names.is_empty() {
+        return Err(Problem::invalid_query(
+            "types",
+            "types names no entity type; left out, it means all of them",
+        ));
+    }
+    for name in names.split(',') {
+        let (entity_type, _) = types.find(name, Right::Feed(name))?;
+        found.insert(entity_type.clone());
+    }
+    Ok(found.into_iter().collect())
+}
+
+/// One page forwards, waited for where there is nothing yet.
+async fn page(
+    shared: &Shared,
+    access: &Access,
+    query: Query,
+    selection: Selection,
+    parts: &Parts,
+    watch: &Watch,
+) -> Result<Response<Body>, Problem> {
+    let deadline = Instant::now() + query.timeout;
+    let fresh = if query.timeout.is_zero() { Freshness::Now } else { Freshness::Cached };
+    let feed = &shared.app.feed;
+    let mut follower =
+        feed.follow(query.scope, &query.since, selection, fresh).await.map_err(Problem::feed)?;
+    let reads_until = deadline.max(Instant::now() + READ_MAX);
+    let (mut events, mut bytes) = (Vec::new(), 0);
+    let mut turn;
+    loop {
+        if access.has_ended() {
+            return Err(Problem::unauthenticated(Reason::Ended));
+        }
+        turn = Outgoing::page_turn(parts, &shared.stop).await?;
+        let page =
+            match follower.next(query.limit - events.len(), PAGE_BYTES - bytes, Tokens::None).await
+            {
+                // A partition that cannot be read does not hold up what others have.
+                Err(FeedError::Store(StoreError::Corrupt(_))) if !events.is_empty() => break,
+                page => page.map_err(Problem::feed)?,
+            };
+        bytes += page.events.iter().map(|given| given.entry.weight()).sum::<usize>();
+        events.extend(page.events);
+        let is_full = events.len() >= query.limit || bytes >= PAGE_BYTES;
+        // What the filter leaves out is passed at once, so that a page that is not full is the end
+        // of the log.
+        let is_end = if page.has_more {
+            Instant::now() >= reads_until
+        } else {
+            !events.is_empty() || Instant::now() >= deadline
+        };
+        if is_full || is_end || watch.has_left() {
+            break;
+        }
+        if shared.stop.is_cancelled() {
+            if page.has_more {
+                return Err(Problem::shutting_down());
+            }
+            break;
+        }
+        drop(turn);
+        if !page.has_more {
+            tokio::select! {
+                () = follower.changed() => {}
+                () = sleep_until(deadline) => {}
+                () = shared.stop.cancelled() => {}
+                () = watch.left() => {}
+                () = access.ended() => return Err(Problem::unauthenticated(Reason::Ended)),
+            }
+        }
+    }
+    let mut out = events_json(&events);
+    out.push_str(",\"next_batch\":");
+    write_string(&mut out, &follower.token());
+    out.push('}');
+    Ok(turn.with(uncached(body::response(out.into_bytes()))))
+}
+
+/// One page backwards.
+async fn page_back(
+    feed: &Feed,
+    query: Query,
+    selection: Selection,
+) -> Result<Response<Body>, Problem> {
+    let page = feed
+        .back(query.scope, &query.since, selection, query.limit)
+        .await
+        .map_err(Problem::feed)?;
+    let mut out = events_json(&page.events);
+    out.push_str(",\"next_batch\":");
+    match &page.next {
+        Some(token) => write_string(&mut out, token),
+        None => out.push_str("null"),
+    }
+    out.push_str(",\"start\":");
+    write_string(&mut out, &page.start);
+    out.push('}');
+    Ok(uncached(body::response(out.into_bytes())))
+}
+
+/// The first member of an answer, its object left open.
+fn events_json(events: &[Delivered]) -> String {
+    let mut out =
+        String::with_capacity(64 + events.iter().map(|given| given.entry.weight()).sum::<usize>());
+    out.push_str("{\"events\":[");
+    for (number, given) in events.iter().enumerate() {
+        if number > 0 {
+            out.push(',');
+        }
+        given.entry.write(&mut out);
+    }
+    out.push(']');
+    out
+}
+
+/// Server-sent events, until the client or the node goes, or the client may follow no more.
+struct Stream {
+    shared: Arc<Shared>,
+    access: Access,
+    watch: Watch,
+}
+
+/// Why a stream ends.
+enum Ended {
+    /// The client reads no more, takes too long, or may follow no more.
+    Gone,
+    Failed(FeedError),
+}
+
+impl From<Gone> for Ended {
+    fn from(_: Gone) -> Ended {
+        Ended::Gone
+    }
+}
+
+impl Stream {
+    fn begin(self, follower: Follower, request_id: RequestId) -> Response<Body> {
+        let (stop, patience) = (self.shared.stop.clone(), self.shared.app.options.idle_timeout);
+        EventStream::respond(stop, patience, |client| async move {
+            match self.send_all(follower, &client).await {
+                Ok(()) => client.end().await,
+                Err(Ended::Gone) => {}
+                Err(Ended::Failed(error)) => {
+                    tracing::warn!(%error, request_id = request_id.as_str(), "a stream of the feed broke off")
+                }
+            }
+        })
+    }
+
+    async fn send_all(&self, mut follower: Follower, client: &EventStream) -> Result<(), Ended> {
+        let Stream { shared, access, watch } = self;
+        // So that the client knows at once that it is connected, and where it stands.
+        let mut sent_token = follower.token();
+        let mut out = format!("id: {sent_token}\n: connected\n\n");
+        loop {
+            if !out.is_empty() {
+                client.send(std::mem::take(&mut out)).await?;
+            }
+            if shared.stop.is_cancelled() || watch.has_left() || access.has_ended() {
+                return Ok(());
+            }
+            let page = follower
+                .next(STREAM_READ, STREAM_READ_BYTES, Tokens::Each)
+                .await
+                .map_err(Ended::Failed)?;
+            for Delivered { entry, token } in &page.events {
+                out.push_str("id: ");
+                out.push_str(token.as_deref().unwrap_or_default());
+                out.push_str("\nevent: message\ndata: ");
+                // One line: the canonical form has no line breaks outside of escapes.
+                entry.write(&mut out);
+                out.push_str("\n\n");
+                if out.len() >= CHUNK_BYTES {
+                    client.send(std::mem::take(&mut out)).await?;
+                }
+            }
+            if !page.events.is_empty() {
+                sent_token = follower.token();
+            }
+            if page.has_more || !page.events.is_empty() {
+                continue;
+            }
+            tokio::select! {
+                () = follower.changed() => {}
+                () = shared.stop.cancelled() => {}
+                () = watch.left() => {}
+                () = access.ended() => return Ok(()),
+                () = sleep(HEARTBEAT) => {
+                    out.push_str(": still here\n");
+                    // An id alone moves the client past what was filtered.
+                    if follower.token() != sent_token {
+                        sent_token = follower.token();
+                        out = format!("id: {sent_token}\n{out}");
+                    }
+                    out.push('\n');
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::http::protocol::Code;
+    use crate::http::test_support::handlers;
+    use quokka_core::{EntityId, EntityKey};
+
+    #[test]
+    fn queries_are_read_by_fixed_rules() {
+        let account = EntityType::trusted("account");
+        let access = Access::open();
+        let known = Types::new(Arc::new(handlers()), &access);
+        let read = |text| query(&known, &access, Some(text));
+        let types = |types: &[&EntityType]| {
+            Scope::Types(types.iter().map(|name| (*name).clone()).collect())
+        };
+        let entity = Scope::Entity(EntityKey {
+            entity_type: account.clone(),
+            entity_id: EntityId::trusted("a1"),
+        });
+        let plain = |scope| Query {
+            scope,
+            since: Since::Start,
+            limit: 100,
+            timeout: Duration::ZERO,
+            rejected: Rejected::LeftOut,
+            order: Order::Ascending,
+        };
+        let seconds = Duration::from_secs(30);
+        for (text, expected) in [
+            ("", plain(types(&[&account]))),
+            (
+                "types=account,account&since=now",
+                Query { since: Since::Now, ..plain(types(&[&account])) },
+            ),
+            (
+                "entity=account%2Fa1&limit=7&rejected=true",
+                Query { limit: 7, rejected: Rejected::Shown, ..plain(entity.clone()) },
+            ),
+            (
+                "since=s_x&timeout=30s&order=asc",
+                Query {
+                    since: Since::Token("s_x".into()),
+                    timeout: seconds,
+                    ..plain(types(&[&account]))
+                },
+            ),
+            (
+                "entity=account/a1&order=desc&rejected=false",
+                Query { order: Order::Descending, ..plain(entity) },
+            ),
+        ] {
+            assert_eq!(read(text).ok(), Some(expected), "{text}");
+        }
+        for (text, code) in [
+            ("types=", Code::InvalidQuery),
+            ("types", Code::InvalidQuery),
+            ("types=account,", Code::UnknownEntityType),
+            ("types=account,other", Code::UnknownEntityType),
+            ("entity=other/a1", Code::UnknownEntityType),
+            ("entity=account/a%20b", Code::InvalidEntityId),
+            ("entity=account", Code::InvalidQuery),
+            ("types=account&entity=account/a1", Code::InvalidQuery),
+            ("timeout=301s", Code::InvalidQuery),
+            ("timeout=5", Code::InvalidQuery),
+            ("order=desc&timeout=1s", Code::InvalidQuery),
+            ("order=up", Code::InvalidQuery),
+            ("limit=0", Code::InvalidQuery),
+            ("rejected=1", Code::InvalidQuery),
+            ("type=account", Code::InvalidQuery),
+        ] {
+            assert_eq!(read(text).map_err(|problem| problem.code()).err(), Some(code), "{text}");
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! The parameter `min`: a token before which an answer must not be.
+
+use crate::http::protocol::{Code, Problem, request};
+use crate::http::state::App;
+use quokka_core::feed_token::Cut;
+use quokka_core::{EntityKey, Partition, Position, ShardId};
+use quokka_storage::log::{Log, Source};
+
+/// Where a request may read entities. `known` are the parameters of its route.
+pub fn source<const N: usize>(
+    app: &App,
+    query: Option<&str>,
+    known: [&'static str; N],
+) -> Result<Source, Problem> {
+    let log = app.partitions.log();
+    let mut given = known.into_iter().zip(request::parameters(query, known)?);
+    let min = given.find_map(|(name, value)| value.filter(|_| name == "min"));
+    let places = match min.as_deref() {
+        None => return Ok(Source::primary(log)),
+        Some("any") => Vec::new(),
+        Some(token) => places(log, token)?,
+    };
+    Ok(match app.feed.tail().replica() {
+        Some(replica) => Source::not_before(replica, places),
+        None => Source::primary(log),
+    })
+}
+
+/// The last event of each partition that a token stands behind.
+pub fn places(log: &Log, token: &str) -> Result<Vec<(Partition, u64)>, Problem> {
+    let cut = Cut::read(token, &log.identity(), usize::from(log.shards().get()));
+    let cut = cut.map_err(|_| {
+        Problem::new(
+            Code::InvalidToken,
+            "the token was not made by this database, or before it lost commits by a failover or was restored from a backup, or it was changed on its way",
+        )
+    })?;
+    Ok(match cut {
+        Cut::Answer(Position { partition, event_id }) => vec![(partition, event_id)],
+        Cut::Entity(cut) => {
+            let entity = EntityKey { entity_type: cut.entity_type, entity_id: cut.entity_id };
+            vec![(log.partition_of(&entity), cut.event_id)]
+        }
+        Cut::Types(cut) => {
+            let mut places = Vec::new();
+            for (entity_type, positions) in cut.positions {
+                for (shard, event_id) in (0..).zip(positions).filter(|(_, passed)| *passed > 0) {
+                    let entity_type = entity_type.clone();
+                    places.push((Partition { entity_type, shard: ShardId(shard) }, event_id));
+                }
+            }
+            places
+        }
+    })
+}

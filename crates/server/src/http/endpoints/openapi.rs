@@ -1,0 +1,171 @@
+//! What a server tells of its routes and modules: `/v1/openapi.json` and `/v1/schemas`.
+//!
+//! Both are made for each request from the modules in force. OpenAPI has exactly the operations
+//! that its reader is let in to, by the rights that the routes themselves ask for, so it tells
+//! nobody of a type, command or view that is hidden elsewhere.
+
+use crate::http::policy::{Answers, Needs};
+use crate::http::protocol::{Body, Code, NOT_MODIFIED, Problem, body, request};
+use crate::http::routes::{Endpoint, Match};
+use crate::http::state::App;
+use data_encoding::HEXLOWER;
+use hyper::Response;
+use hyper::header::{CACHE_CONTROL, ETAG, HeaderValue};
+use hyper::http::request::Parts;
+use quokka_codegen::Declared;
+use quokka_codegen::declared::DeclaredEntity;
+use quokka_codegen::openapi::{self, ProblemKind, Reader};
+use quokka_platform::access::{Access, Reach, Right};
+use serde::Serialize;
+use serde_json::Value;
+use sha2::{Digest, Sha256};
+
+/// A name that nothing has, so that only rules for all names allow it.
+const ANY: &str = "*";
+
+/// `GET /v1/openapi.json`.
+pub async fn openapi(
+    app: &App,
+    address: Answers,
+    access: &Access,
+    parts: &Parts,
+) -> Result<Response<Body>, Problem> {
+    request::parameters(parts.uri.query(), [])?;
+    let (declared, access) = (in_force(app), access.clone());
+    let has_console = app.options.has_console;
+    // Hundreds of commands take longer than other requests should wait for this thread.
+    let made = tokio::task::spawn_blocking(move || {
+        text(&describe(&declared, address, &access, has_console))
+    });
+    let text = made.await.map_err(|error| Problem::internal(error.to_string()))??;
+    Ok(tagged(text, parts))
+}
+
+/// `GET /v1/schemas`. All or nothing: compared with a part, what is hidden would pass for new.
+pub fn schemas(app: &App, access: &Access, parts: &Parts) -> Result<Response<Body>, Problem> {
+    if !knows_all(access) {
+        let detail = "this tells of all modules, so it takes command:*, read:* and view:*";
+        return Err(Problem::new(Code::Forbidden, detail));
+    }
+    request::parameters(parts.uri.query(), [])?;
+    Ok(tagged(text(&in_force(app))?, parts))
+}
+
+fn knows_all(access: &Access) -> bool {
+    [Right::Command { entity_type: ANY, name: ANY }, Right::Read(ANY), Right::View(ANY)]
+        .into_iter()
+        .all(|right| access.allows(right))
+}
+
+/// The types, retired ones as such without commands, and the views as readers see them.
+fn in_force(app: &App) -> Declared {
+    let (handlers, views) = (app.partitions.handlers(), app.views.live());
+    let views = views.iter().map(|(name, view)| (name, &*view.definition));
+    let mut declared = Declared::of(&handlers, views);
+    for (name, retired) in handlers.iter().filter(|(_, handlers)| handlers.is_retired()) {
+        let entity = DeclaredEntity { id_max: retired.entity_id_max(), ..Default::default() };
+        declared.entities.insert(name.to_string(), entity);
+    }
+    declared
+}
+
+fn describe(declared: &Declared, address: Answers, access: &Access, has_console: bool) -> Value {
+    let kind = |code: &Code| {
+        let (status, code, title) = code.entry();
+        ProblemKind { status: status.as_u16(), code, title }
+    };
+    let may_ask = |method: &str, path: &str| {
+        let found = method.parse().ok().and_then(|method| Match::find(&method, path));
+        found.is_some_and(|found| match found.endpoint {
+            Endpoint::Console | Endpoint::ConsoleFile if !has_console => false,
+            Endpoint::Schemas if !knows_all(access) => false,
+            _ => may_ask(address, access, found.needs()),
+        })
+    };
+    let reader = Reader { shows_token: access.caller().is_some(), may_ask: &may_ask };
+    openapi::document(declared, &Code::ALL.iter().map(kind).collect::<Vec<_>>(), &reader)
+}
+
+/// Whether a caller is let in at a path with placeholders, for some values of them at least.
+fn may_ask(address: Answers, access: &Access, needs: Needs<'_>) -> bool {
+    address.leads_to(&needs)
+        && match needs {
+            Needs::Node => false,
+            Needs::Nothing | Needs::Caller | Needs::Reader => true,
+            // An id that the server makes is nobody's own.
+            Needs::Right(right @ Right::Command { .. }) => access.reach(right) == Reach::Everything,
+            Needs::Right(right) | Needs::On(right, _) => access.allows(right),
+        }
+}
+
+fn text(document: &impl Serialize) -> Result<Vec<u8>, Problem> {
+    serde_json::to_vec(document).map_err(|error| Problem::internal(error.to_string()))
+}
+
+/// A document with its hash for a tag, or 304 where the caller has it.
+pub fn tagged(text: Vec<u8>, parts: &Parts) -> Response<Body> {
+    let tag = HEXLOWER.encode(&Sha256::digest(&text)[..16]);
+    let mut response = body::response(text);
+    if request::has_tag(&parts.headers, &tag) {
+        response = Response::new(Body::empty());
+        *response.status_mut() = NOT_MODIFIED;
+    }
+    let headers = response.headers_mut();
+    headers.extend(HeaderValue::try_from(format!("\"{tag}\"")).map(|tag| (ETAG, tag)));
+    // It is of one caller, and of the modules of this moment.
+    headers.insert(CACHE_CONTROL, HeaderValue::from_static("private, no-cache"));
+    response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::http::routes::{self, Flag, ROUTES};
+    use serde_json::json;
+
+    /// A type and a view whose names are the placeholders of the route table.
+    fn described(address: Answers) -> Value {
+        let command = json!({"is_for_new": true, "rejects": {"no": true}});
+        let entity = json!({"commands": {"{command}": command, "events": {}}});
+        let declared = json!({"entities": {"{type}": entity}, "views": {"{view}": {"a": "time"}}});
+        describe(&serde_json::from_value(declared).unwrap(), address, &Access::open(), true)
+    }
+
+    #[test]
+    fn every_public_route_is_described() {
+        let document = described(Answers::All);
+        for (path, methods) in document["paths"].as_object().unwrap() {
+            for method in methods.as_object().unwrap().keys().map(|name| name.to_uppercase()) {
+                assert!(routes::allow(path).contains(&method), "{method} {path} is not answered");
+            }
+        }
+        for route in ROUTES {
+            let Some(method) = route.methods.first() else { continue };
+            let is_internal = route.has(Flag::TestOnly)
+                || Match::find(method, route.template).unwrap().needs() == Needs::Node;
+            let operation = &document["paths"][route.template][method.as_str().to_lowercase()];
+            assert_eq!(operation.is_object(), !is_internal, "{:?}", route.endpoint);
+        }
+    }
+
+    #[test]
+    fn every_reference_leads_somewhere() {
+        let document = described(Answers::All);
+        let text = document.to_string();
+        let references: Vec<&str> = text.split(r##""$ref":"#"##).skip(1).collect();
+        assert!(references.len() > 100);
+        for pointer in references.into_iter().filter_map(|rest| rest.split('"').next()) {
+            assert!(document.pointer(pointer).is_some(), "{pointer}");
+        }
+    }
+
+    #[test]
+    fn each_address_describes_what_it_answers() {
+        let has = |address| {
+            let document = described(address);
+            ["/v1/feed", "/metrics", "/v1/openapi.json"].map(|it| document["paths"][it].is_object())
+        };
+        assert_eq!(has(Answers::Clients), [true, false, true]);
+        assert_eq!(has(Answers::Operators), [false, true, true]);
+    }
+}

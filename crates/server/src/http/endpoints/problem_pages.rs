@@ -1,0 +1,205 @@
+//! What each code of problems means, and what to do: `GET /problems/{code}` and `quokka explain`.
+//!
+//! The text is that code's section of `docs/errors.md`, which is built in. Sections are paragraphs
+//! with code spans and links, and no other Markdown.
+
+use crate::http::protocol::{Body, Code, Problem, body, request};
+use crate::http::state::App;
+use hyper::Response;
+use hyper::header::{
+    CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderMap, HeaderValue, VARY,
+};
+use quokka_codegen::Declared;
+use quokka_platform::access::{Access, Right};
+
+const ERRORS: &str = include_str!("../../../assets/docs/errors.md");
+const STYLE: &str = "body{font:1rem/1.5 system-ui;max-width:44rem;margin:2rem auto;padding:0 1rem}";
+
+/// What is said of one code.
+struct Page {
+    heading: String,
+    paragraphs: Vec<String>,
+    /// Follows the last paragraph. Written by modules, so it is no Markdown.
+    list: Vec<String>,
+}
+
+/// The text on a code, or a list of all codes. The error says that there is no such code.
+pub fn explain(code: Option<&str>) -> Result<String, String> {
+    let Some(name) = code else {
+        let mut all = Code::ALL.to_vec();
+        all.sort_by_key(|code| code.status());
+        return Ok(all.into_iter().map(heading).collect::<Vec<_>>().join("\n"));
+    };
+    // The `type` of a problem will do as well.
+    let found = find(name.rsplit('/').next().unwrap_or(name));
+    let found = found.or((name == "not-unique").then_some(Code::Rejected));
+    found.map(|code| Page::of(code).text()).ok_or_else(|| {
+        format!(
+            "there is no code {name:?}; `quokka explain` lists all. \
+             The codes of a handler's refusals stand within `rejected`"
+        )
+    })
+}
+
+/// `GET /problems/{code}`.
+pub fn page(
+    app: &App,
+    access: &Access,
+    name: &str,
+    headers: &HeaderMap,
+) -> Result<Response<Body>, Problem> {
+    let code = find(name).ok_or_else(|| {
+        Problem::new(Code::NotFound, "no problem has this code")
+            .with_available(name, Code::ALL.iter().map(|code| code.as_str()))
+    })?;
+    let mut page = Page::of(code);
+    if code == Code::Rejected {
+        page.add_refusals(app, access);
+    }
+    let (text, media) = match request::prefers_html(headers) {
+        true => (page.html(), "text/html; charset=utf-8"),
+        false => (page.text() + "\n", "text/plain; charset=utf-8"),
+    };
+    let mut response = body::response(text);
+    for (name, value) in [
+        (CONTENT_TYPE, media),
+        (VARY, "accept"),
+        (CACHE_CONTROL, "private, no-cache"),
+        (CONTENT_SECURITY_POLICY, "default-src 'none'; style-src 'unsafe-inline'"),
+    ] {
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
+    }
+    Ok(response)
+}
+
+fn find(name: &str) -> Option<Code> {
+    Code::ALL.iter().copied().find(|code| code.as_str() == name)
+}
+
+fn heading(code: Code) -> String {
+    let (status, name, title) = code.entry();
+    format!("{} {name}: {title}", status.as_u16())
+}
+
+impl Page {
+    fn of(code: Code) -> Page {
+        let start = format!("\n### {}\n", code.as_str());
+        let rest = ERRORS.split_once(&start).map_or("", |(_, rest)| rest);
+        let section = rest.split("\n#").next().unwrap_or_default();
+        let paragraphs = section.trim().split("\n\n").map(without_links).collect();
+        Page { heading: heading(code), paragraphs, list: Vec::new() }
+    }
+
+    /// Lists the declared refusals of the commands that the caller may send.
+    fn add_refusals(&mut self, app: &App, access: &Access) {
+        if matches!(access, Access::Nobody) {
+            let hint =
+                "With a token, this page lists the refusals of the commands that it may send.";
+            return self.paragraphs.push(hint.into());
+        }
+        for (entity_type, entity) in &Declared::of(&app.partitions.handlers(), []).entities {
+            for (name, command) in &entity.commands {
+                let codes = command.rejects.iter().flat_map(|rejects| rejects.keys());
+                let codes = codes.map(String::as_str).collect::<Vec<_>>().join(", ");
+                if !codes.is_empty() && access.allows(Right::Command { entity_type, name }) {
+                    self.list.push(format!("{entity_type}.{name}: {codes}"));
+                }
+            }
+        }
+        if !self.list.is_empty() {
+            let lead = "Commands here declare these; `/v1/openapi.json` has their details:";
+            self.paragraphs.push(lead.into());
+        }
+    }
+
+    fn text(&self) -> String {
+        let list: String = self.list.iter().map(|line| format!("\n  {line}")).collect();
+        format!("{}\n\n{}{list}", self.heading, self.paragraphs.join("\n\n"))
+    }
+
+    fn html(&self) -> String {
+        let heading = escaped(&self.heading);
+        let mut out = format!(
+            "<!doctype html>\n<html lang=\"en\">\n<meta charset=\"utf-8\">\n\
+             <meta name=\"viewport\" content=\"width=device-width\">\n\
+             <title>{heading}</title>\n<style>{STYLE}</style>\n<h1>{heading}</h1>\n"
+        );
+        for paragraph in &self.paragraphs {
+            out.push_str("<p>");
+            for (index, part) in escaped(paragraph).split('`').enumerate() {
+                out.extend(if index % 2 == 1 {
+                    ["<code>", part, "</code>"]
+                } else {
+                    ["", part, ""]
+                });
+            }
+            out.push_str("</p>\n");
+        }
+        if !self.list.is_empty() {
+            let items = self.list.iter().map(|line| format!("<li>{}</li>\n", escaped(line)));
+            out.push_str(&format!("<ul>\n{}</ul>\n", items.collect::<String>()));
+        }
+        out + "</html>\n"
+    }
+}
+
+fn escaped(text: &str) -> String {
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
+}
+
+/// Links lead to files that a server does not have: they are named instead.
+fn without_links(mut text: &str) -> String {
+    let mut out = String::new();
+    while let Some((before, rest)) = text.split_once("](")
+        && let Some((before, words)) = before.rsplit_once('[')
+        && let Some((target, rest)) = rest.split_once(')')
+    {
+        let file = target.split('#').next().unwrap_or_default();
+        let file = file.strip_prefix("../").map_or_else(|| format!("docs/{file}"), str::to_owned);
+        out.push_str(before);
+        out.push_str(&if file.ends_with(words) { file } else { format!("{words} ({file})") });
+        text = rest;
+    }
+    out + text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::BTreeSet;
+
+    #[test]
+    fn every_code_has_a_section_under_its_status_that_says_what_to_do() {
+        let (mut status, mut sections) = ("", BTreeSet::new());
+        for line in ERRORS.lines() {
+            status = line.strip_prefix("## ").map_or(status, |heading| &heading[..3]);
+            sections.extend(line.strip_prefix("### ").map(|code| format!("{status} {code}")));
+        }
+        let named = |code: &Code| format!("{} {}", code.status().as_u16(), code.as_str());
+        assert_eq!(sections, Code::ALL.iter().map(named).collect());
+        for code in Code::ALL {
+            let text = Page::of(*code).text();
+            assert!(text.contains("\n\nWhat to do: "), "{text}");
+            assert!(
+                ["](", "**", "```", "\n|", "\n- "].iter().all(|it| !text.contains(it)),
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn links_become_names_of_files() {
+        let text =
+            "`[http]` in [config/a.toml](../config/a.toml), [b.md](b.md) or [words](c.md#d).";
+        let expected = "`[http]` in config/a.toml, docs/b.md or words (docs/c.md).";
+        assert_eq!(without_links(text), expected);
+    }
+
+    #[test]
+    fn what_modules_wrote_is_no_markup() {
+        let page = Page { list: vec!["a.b: <i>&".into()], ..Page::of(Code::Rejected) };
+        let html = page.html();
+        assert!(html.contains("<li>a.b: &lt;i&gt;&amp;</li>"), "{html}");
+        assert!(html.contains("<code>rejection</code>"), "{html}");
+    }
+}

@@ -1,0 +1,243 @@
+//! Reads: entities and their history.
+//!
+//! Pages hold at most [`PAGE_BYTES`] of events (and one more), whatever `limit` says.
+
+#[cfg(test)]
+mod tests;
+
+use super::min_token;
+use crate::http::policy::Types;
+use crate::http::protocol::{Body, Code, NOT_MODIFIED, Problem, body, etag, request};
+use crate::http::state::Shared;
+use crate::http::transport::Outgoing;
+use hyper::Response;
+use hyper::header::{ETAG, HeaderMap};
+use hyper::http::request::Parts;
+use jiff::SignedDuration;
+use jiff::civil::date;
+use jiff::fmt::temporal::Pieces;
+use quokka_core::json::write_string;
+use quokka_core::{EntityId, EntityKey, EntityType, Json, StoredEvent, Version, event_json};
+use quokka_platform::access::Right;
+use quokka_storage::log::{Found, History, Order, Source, When};
+use quokka_storage::store::Content;
+use std::fmt::Write;
+
+/// A page of history ends with the event that reaches this many bytes.
+pub const PAGE_BYTES: usize = 8 * 1024 * 1024;
+
+/// The parameters of an entity, and of its history. `min` chooses the [`Source`].
+pub const OF_ENTITY: [&str; 3] = ["version", "at", "min"];
+const OF_HISTORY: [&str; 5] = ["after", "limit", "order", "include", "min"];
+
+/// An entity as a parameter names it, `type/id`, where the caller has the right on it.
+pub fn entity_parameter<'t>(
+    types: &Types<'_>,
+    text: &'t str,
+    right: impl Fn(&'t str) -> Right<'t>,
+) -> Result<EntityKey, Problem> {
+    let (entity_type, entity_id) = text.split_once('/').ok_or_else(|| {
+        Problem::invalid_query("entity", "entity must be type/id, such as account/alice")
+    })?;
+    types.entity(entity_type, entity_id, right(entity_type))
+}
+
+/// Which state a query asks for.
+pub fn when(query: Option<&str>) -> Result<When, Problem> {
+    let [version, at, _] = request::parameters(query, OF_ENTITY)?;
+    match (version, at) {
+        (None, None) => Ok(When::Now),
+        (Some(text), None) => {
+            let version = request::version(&text).filter(|version| *version > 0);
+            version.map(When::Version).ok_or_else(|| {
+                Problem::invalid_query("version", "version must be a whole number from 1")
+            })
+        }
+        (None, Some(text)) => microseconds(&text).map(When::Time).ok_or_else(|| {
+            Problem::invalid_query(
+                "at",
+                "at must be a time of RFC 3339 with its offset, such as 2025-10-26T01:00:00Z",
+            )
+        }),
+        (Some(_), Some(_)) => {
+            Err(Problem::invalid_query("at", "version and at cannot be given together"))
+        }
+    }
+}
+
+/// A time with its offset, as microseconds since 1970. Covers all four-digit years, as RFC 3339
+/// does.
+pub fn microseconds(text: &str) -> Option<i64> {
+    let pieces = Pieces::parse(text).ok()?;
+    let offset = pieces.to_numeric_offset()?;
+    let local = pieces.date().to_datetime(pieces.time()?);
+    let since = local.duration_since(date(1970, 1, 1).at(0, 0, 0, 0));
+    i64::try_from((since - SignedDuration::from_secs(offset.seconds().into())).as_micros()).ok()
+}
+
+pub fn entity_not_found(EntityKey { entity_type, entity_id }: &EntityKey) -> Problem {
+    Problem::new(Code::EntityNotFound, "there is no entity of that type and id")
+        .with_entity(entity_type, entity_id)
+}
+
+/// An entity as it is, or was, stored.
+pub async fn entity(
+    source: &Source,
+    entity: &EntityKey,
+    query: Option<&str>,
+    headers: &HeaderMap,
+) -> Result<Response<Body>, Problem> {
+    let when = when(query)?;
+    let stored = match source.entity(entity, when).await.map_err(Problem::store)? {
+        Found::Event(stored) => stored,
+        Found::Nothing | Found::Absent(_) => return Err(entity_not_found(entity)),
+        Found::Erased => {
+            return Err(Problem::erased().with_entity(&entity.entity_type, &entity.entity_id));
+        }
+        Found::NotThen(newest) => {
+            let detail = match when {
+                When::Version(version) => format!("the entity has no state at version {version}"),
+                When::Time(_) | When::Now => "the entity did not exist at that time".to_owned(),
+            };
+            let problem = Problem::new(Code::VersionNotFound, detail)
+                .with_entity(&entity.entity_type, &entity.entity_id);
+            return Err(problem.with_number("version", newest));
+        }
+    };
+    Ok(respond(&entity.entity_type, &stored, headers))
+}
+
+/// An entity as this event left it.
+pub fn respond(
+    entity_type: &EntityType,
+    stored: &StoredEvent,
+    headers: &HeaderMap,
+) -> Response<Body> {
+    let version = stored.event.version;
+    let mut response = if request::has_already(headers, version) {
+        let mut response = Response::new(Body::empty());
+        *response.status_mut() = NOT_MODIFIED;
+        response
+    } else {
+        let mut out = String::new();
+        write_entity(&mut out, entity_type, stored);
+        body::response(out.into_bytes())
+    };
+    response.headers_mut().insert(ETAG, etag(version));
+    response
+}
+
+/// Begins the object of an entity.
+pub fn write_name(out: &mut String, entity_type: &EntityType, entity_id: &EntityId) {
+    out.push_str("{\"entity_type\":");
+    write_string(out, entity_type.as_str());
+    out.push_str(",\"entity_id\":");
+    write_string(out, entity_id.as_str());
+}
+
+/// Appends an entity as this event left it.
+pub fn write_entity(out: &mut String, entity_type: &EntityType, stored: &StoredEvent) {
+    let StoredEvent { event, committed_at } = stored;
+    let state = event.state.as_ref().map_or("null", Json::as_str);
+    out.reserve(160 + state.len());
+    write_name(out, entity_type, &event.entity_id);
+    let _ = write!(out, ",\"version\":{},\"state\":{state},\"committed_at\":\"", event.version);
+    event_json::write_time(out, *committed_at);
+    out.push('"');
+    if event.shape > 0 {
+        let _ = write!(out, ",\"shape\":{}", event.shape);
+    }
+    out.push('}');
+}
+
+/// What a page of history is asked to hold.
+#[derive(Debug, PartialEq, Eq)]
+struct Page {
+    order: Order,
+    after: Option<Version>,
+    limit: usize,
+    shows_state: bool,
+}
+
+/// Reads the parameter `include`.
+pub fn includes_state(include: Option<&str>) -> Result<bool, Problem> {
+    match include {
+        None => Ok(false),
+        Some("state") => Ok(true),
+        Some(_) => Err(Problem::invalid_query("include", "include must be state")),
+    }
+}
+
+fn page(query: Option<&str>) -> Result<Page, Problem> {
+    let [after, limit, order, include, _] = request::parameters(query, OF_HISTORY)?;
+    let order = match order.as_deref() {
+        None | Some("asc") => Order::Ascending,
+        Some("desc") => Order::Descending,
+        Some(_) => return Err(Problem::invalid_query("order", "order must be asc or desc")),
+    };
+    let shows_state = includes_state(include.as_deref())?;
+    let after = after.as_deref().map(|after| {
+        request::version(after).ok_or_else(|| {
+            Problem::invalid_query("after", "after must be a version, a whole number")
+        })
+    });
+    Ok(Page {
+        order,
+        after: after.transpose()?,
+        limit: request::limit(limit.as_deref())?,
+        shows_state,
+    })
+}
+
+/// `GET /v1/entities/{type}/{id}/events`.
+pub async fn events(
+    shared: &Shared,
+    entity: EntityKey,
+    parts: &Parts,
+) -> Result<Response<Body>, Problem> {
+    let source = min_token::source(&shared.app, parts.uri.query(), OF_HISTORY)?;
+    let turn = Outgoing::page_turn(parts, &shared.stop).await?;
+    Ok(turn.with(history(&source, &entity, parts.uri.query()).await?))
+}
+
+/// One page of an entity's history.
+pub async fn history(
+    source: &Source,
+    entity: &EntityKey,
+    query: Option<&str>,
+) -> Result<Response<Body>, Problem> {
+    let Page { order, after, limit, shows_state } = page(query)?;
+    let content = if shows_state { Content::Whole } else { Content::WithoutState };
+    let found = source
+        .history(entity, order, after, (limit, PAGE_BYTES), content)
+        .await
+        .map_err(Problem::store)?;
+    let History { events, has_more } = found.ok_or_else(|| entity_not_found(entity))?;
+    if events.iter().any(|stored| stored.event.is_erased()) {
+        return Err(Problem::erased().with_entity(&entity.entity_type, &entity.entity_id));
+    }
+    let next = events.last().map(|last| last.event.version).filter(|_| has_more);
+    let mut out = String::from("{\"events\":[");
+    for (number, stored) in events.into_iter().enumerate() {
+        if number > 0 {
+            out.push(',');
+        }
+        write_event(&mut out, &stored, shows_state);
+    }
+    out.push_str("],\"next\":");
+    match next {
+        Some(next) => drop(write!(out, "{next}}}")),
+        None => out.push_str("null}"),
+    }
+    Ok(body::response(out.into_bytes()))
+}
+
+fn write_event(out: &mut String, stored: &StoredEvent, shows_state: bool) {
+    out.push('{');
+    event_json::write_members(out, stored);
+    if shows_state {
+        out.push_str(",\"state\":");
+        out.push_str(stored.event.state.as_ref().map_or("null", Json::as_str));
+    }
+    out.push('}');
+}

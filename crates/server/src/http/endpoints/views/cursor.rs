@@ -1,0 +1,103 @@
+//! Cursors: where a page ended, for its query only.
+
+use crate::http::protocol::Problem;
+use quokka_core::LogIdentity;
+use quokka_core::token::{open_place, seal_place};
+use quokka_views::query::{Field, GroupField, GroupQuery, Ordering};
+use quokka_views::value::Value;
+
+/// What a page is ordered by, as numbers, and whether the largest comes first: columns by their
+/// places, keys as none, and what is worked out of groups from [`WORKED_OUT`] on.
+pub(super) type Signature = Vec<(Option<usize>, bool)>;
+/// Where a page ended: what it was ordered by, and what its last line held there.
+type Place = (Signature, Vec<Value>);
+
+/// More than a view has columns.
+const WORKED_OUT: usize = 1000;
+
+pub(super) fn of_documents(order: &[Ordering]) -> Signature {
+    let place = |field| if let Field::Column(column) = field { Some(column) } else { None };
+    order.iter().map(|ordering| (place(ordering.field), ordering.is_descending)).collect()
+}
+
+pub(super) fn of_groups(query: &GroupQuery) -> Signature {
+    let place = |field| match field {
+        GroupField::Common(place) => query.by[place],
+        GroupField::Count => WORKED_OUT,
+        GroupField::Figure(place) => {
+            let (figure, column) = query.figures[place];
+            WORKED_OUT * (2 + figure as usize) + column
+        }
+    };
+    let order = query.order.iter();
+    order.map(|ordering| (Some(place(ordering.field)), ordering.is_descending)).collect()
+}
+
+pub(super) fn cursor(log: &LogIdentity, order: Signature, values: Vec<Value>) -> String {
+    // Such values can always be written.
+    let place: Place = (order, values);
+    seal_place(log, &postcard::to_stdvec(&place).unwrap_or_default())
+}
+
+pub(super) fn read_cursor(
+    log: &LogIdentity,
+    order: &[(Option<usize>, bool)],
+    cursor: Option<&str>,
+) -> Result<Option<Vec<Value>>, Problem> {
+    let Some(cursor) = cursor else { return Ok(None) };
+    let place =
+        open_place(cursor, log).and_then(|place| postcard::from_bytes::<Place>(&place).ok());
+    let values = place.filter(|(of, _)| of == order).map(|(_, values)| values);
+    values
+        .map(Some)
+        .ok_or_else(|| Problem::invalid_query("cursor", "the cursor is not of this query: send all other parameters as before, or leave it out to begin anew"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quokka_views::query::{Figure, Filter, GroupOrdering};
+
+    #[test]
+    fn cursors_belong_to_their_queries() {
+        let log = LogIdentity::new([7; 32]);
+        let order = of_documents(&[
+            Ordering { field: Field::Column(1), is_descending: true },
+            Ordering { field: Field::Key, is_descending: true },
+        ]);
+        let values = vec![Value::Number(1.5), Value::Null, Value::Text("k".into())];
+        let made = cursor(&log, order.clone(), values.clone());
+        assert_eq!(read_cursor(&log, &order, Some(&made)).unwrap(), Some(values));
+        assert!(
+            read_cursor(&log, &order[..1], Some(&made)).is_err()
+                && read_cursor(&LogIdentity::new([8; 32]), &order, Some(&made)).is_err()
+        );
+        assert_eq!(read_cursor(&log, &order, None).unwrap(), None);
+    }
+
+    #[test]
+    fn groups_in_different_orders_have_different_cursors() {
+        let signature = |field, is_descending, figure| {
+            of_groups(&GroupQuery {
+                filter: Filter::default(),
+                index: None,
+                by: vec![3],
+                figures: vec![figure],
+                order: vec![GroupOrdering { field, is_descending }],
+                after: None,
+                limit: 1,
+            })
+        };
+        let sum = (Figure::Sum, 3);
+        let orders = [
+            signature(GroupField::Common(0), false, sum),
+            signature(GroupField::Count, false, sum),
+            signature(GroupField::Count, true, sum),
+            signature(GroupField::Figure(0), false, sum),
+            signature(GroupField::Figure(0), false, (Figure::Largest, 3)),
+            signature(GroupField::Figure(0), false, (Figure::Sum, 2)),
+        ];
+        let different: std::collections::BTreeSet<&Signature> = orders.iter().collect();
+        assert_eq!(different.len(), orders.len());
+    }
+}

@@ -1,0 +1,201 @@
+//! A query or a document as server-sent events: the answer as it is, then whenever it is another.
+//!
+//! The question is asked again when the view may have changed, once for all who follow it, and each
+//! event is a whole answer. So order, limits, groups and rights are those of any query, a slow
+//! client skips what is outdated, and one that comes back needs no token.
+
+use super::document::{self, view_for_document};
+use super::page::{Page, view_for_query};
+use super::row_filter::Own;
+use super::wait::find_view;
+use crate::http::protocol::{Body, Code, EventStream, Gone, HEARTBEAT, Problem};
+use crate::http::state::{Answer, Shared, Task, Turn};
+use crate::http::transport::{Client, Outgoing, Watch};
+use bytes::Bytes;
+use hyper::Response;
+use hyper::http::request::Parts;
+use quokka_core::EntityType;
+use quokka_platform::access::Access;
+use quokka_views::{LiveView, Reads};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, sleep_until};
+
+/// The shortest time between two answers to a question, however many join.
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+/// How long a question rests, as a multiple of the time that its answer took.
+const REST_FACTOR: u32 = 4;
+/// How long a question may fail before its streams end, and how often it is tried until then.
+const FAILING_MAX: Duration = Duration::from_secs(5);
+const RETRY_EVERY: Duration = Duration::from_millis(500);
+
+/// What is followed.
+struct Question {
+    shared: Arc<Shared>,
+    /// Of whoever asked first. All who join may see the same documents.
+    access: Access,
+    view: EntityType,
+    /// None for a query.
+    key: Option<String>,
+    query: Option<String>,
+    /// Held while it is asked again.
+    turn: Turn,
+}
+
+/// `GET /v1/views/{view}` and `GET /v1/views/{view}/{key}` with `Accept: text/event-stream`.
+pub async fn follow(
+    shared: &Arc<Shared>,
+    access: &Access,
+    name: &str,
+    key: Option<&str>,
+    parts: &Parts,
+) -> Result<Response<Body>, Problem> {
+    let (app, query) = (&shared.app, parts.uri.query());
+    let place = app.feed.place().map_err(Problem::feed)?;
+    let (view, page) = if key.is_some() {
+        (view_for_document(app, access, name, query).await?, None)
+    } else {
+        let view = view_for_query(app, access, name, query).await?;
+        (view.clone(), Some(Page::new(view, access, query)?))
+    };
+    // All that its answers depend on. Columns are named by their places in this generation.
+    let own = Own::of(access, name, &view.definition)?;
+    let parameters = page.as_ref().map(|page| &page.parameters);
+    let signature = format!("{:?}", (name, view.generation, own, key, parameters));
+    let reads = page.map_or(Reads::Page, |page| page.reads());
+    let question = Question {
+        shared: shared.clone(),
+        access: access.clone(),
+        view: view.name.clone(),
+        key: key.map(str::to_owned),
+        query: query.map(str::to_owned),
+        turn: shared.followed.turn(&view.definition.sink, reads),
+    };
+    let _turn = Outgoing::page_turn(parts, &shared.stop).await?;
+    let first = question.ask(view).await?;
+    if !shared.followed.admits(&first) {
+        return Err(no_room());
+    }
+    let follower = Follower {
+        shared: shared.clone(),
+        access: access.clone(),
+        watch: Client::of(parts).watch(),
+        since: Instant::now(),
+        question: shared
+            .followed
+            .questions
+            .join(signature, |answers, joined| question.ask_again(answers, joined)),
+    };
+    Ok(EventStream::respond(shared.stop.clone(), app.options.idle_timeout, |client| async move {
+        let _place = place;
+        if follower.send_all(&client, first).await.is_ok() {
+            client.end().await;
+        }
+    }))
+}
+
+fn no_room() -> Problem {
+    let detail = "too many large answers are followed (limits.unread_max); ask for less";
+    Problem::new(Code::Overloaded, detail).with_retry_after(Duration::from_secs(1))
+}
+
+impl Question {
+    async fn ask(&self, view: Arc<LiveView>) -> Result<Bytes, Problem> {
+        let answer = match &self.key {
+            Some(key) => {
+                let found = document::find(&view, &self.access, key).await?;
+                document::answer(&view, key, found.as_ref(), None)
+            }
+            None => {
+                Page::new(view, &self.access, self.query.as_deref())?.read(&self.shared.app).await?
+            }
+        };
+        self.shared.followed.event(&answer).ok_or_else(no_room)
+    }
+
+    /// Asks whenever there are news or somebody joins, until nobody follows or it fails for long.
+    async fn ask_again(self, answers: watch::Sender<Option<Answer>>, joined: Arc<Notify>) {
+        let Shared { app, followed, .. } = &*self.shared;
+        let (views, name) = (app.views.clone(), self.view.clone());
+        let tell_news = |news, _| async move { views.tell_news(&name, &news).await };
+        let view = followed.views.join(self.view.to_string(), tell_news);
+        let (mut news, mut failing_since) = (view.values.clone(), None);
+        loop {
+            let waits_since = Instant::now();
+            let mut turn = tokio::select! {
+                biased;
+                () = answers.closed() => return,
+                turn = self.turn.lock() => turn,
+            };
+            // Else each would wait in its turn for a sink that hangs, and the last one for hours.
+            if turn.is_some_and(|given_up| given_up > waits_since) {
+                return;
+            }
+            news.mark_unchanged();
+            let asked_at = Instant::now();
+            let asked =
+                async { self.ask(find_view(app, &self.access, self.view.as_str()).await?).await };
+            let asked = asked.await;
+            if asked.is_err() && asked_at.elapsed() >= FAILING_MAX {
+                *turn = Some(Instant::now());
+            }
+            drop(turn);
+            let Ok(event) = asked else {
+                // Clients that come back are told why.
+                if failing_since.get_or_insert(asked_at).elapsed() >= FAILING_MAX {
+                    return;
+                }
+                sleep(RETRY_EVERY).await;
+                continue;
+            };
+            failing_since = None;
+            answers.send_replace(Some(Answer { asked_at, event }));
+            sleep(PAUSE_MIN.max(asked_at.elapsed() * REST_FACTOR)).await;
+            tokio::select! {
+                Ok(()) = news.changed() => {}
+                () = joined.notified() => {}
+                () = answers.closed() => return,
+            }
+        }
+    }
+}
+
+/// One client.
+struct Follower {
+    shared: Arc<Shared>,
+    access: Access,
+    watch: Watch,
+    /// When it had its first answer: what was asked before may be older than that.
+    since: Instant,
+    question: Arc<Task<Option<Answer>>>,
+}
+
+impl Follower {
+    /// Until the client or the node goes, the client may follow no more, or there are no answers.
+    async fn send_all(self, client: &EventStream, mut sent: Bytes) -> Result<(), Gone> {
+        let mut answers = self.question.values.clone();
+        let mut next = sent.clone();
+        while !self.access.has_ended() {
+            client.send(next).await?;
+            let heartbeat_at = Instant::now() + HEARTBEAT;
+            next = loop {
+                tokio::select! {
+                    changed = answers.changed() => changed.map_err(|_| Gone)?,
+                    () = sleep_until(heartbeat_at) => break Bytes::from_static(b": still here\n\n"),
+                    () = self.shared.stop.cancelled() => return Ok(()),
+                    () = self.watch.left() => return Ok(()),
+                    () = self.access.ended() => return Ok(()),
+                }
+                let newest = answers.borrow_and_update().clone();
+                // Also one that is the same takes the place of the last: all keep one copy.
+                if let Some(answer) = newest.filter(|answer| answer.asked_at >= self.since)
+                    && std::mem::replace(&mut sent, answer.event) != sent
+                {
+                    break sent.clone();
+                }
+            };
+        }
+        Ok(())
+    }
+}

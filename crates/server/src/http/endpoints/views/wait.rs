@@ -1,0 +1,87 @@
+//! Finds views, and waits until they hold what a reader has seen elsewhere.
+
+use crate::http::endpoints::min_token;
+use crate::http::protocol::{Code, Problem};
+use crate::http::state::App;
+use humantime_serde::re::humantime::parse_duration;
+use quokka_platform::access::{Access, Right};
+use quokka_views::LiveView;
+use quokka_views::sink::SinkError;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long a read waits for a view to have a token, where it does not say.
+const WAIT: Duration = Duration::from_secs(2);
+/// The longest that one may wait.
+const WAIT_MAX: Duration = Duration::from_secs(60);
+
+pub async fn find_view(app: &App, access: &Access, name: &str) -> Result<Arc<LiveView>, Problem> {
+    if !app.views.live().contains_key(name) && app.views.has_code(name) {
+        app.views.wait_for_view(name, WAIT).await;
+    }
+    let shown = app.views.live();
+    if !shown.contains_key(name) && app.views.has_code(name) {
+        return Err(Problem::sink(SinkError::new("the view is not prepared yet")));
+    }
+    let unknown = || {
+        Problem::new(Code::UnknownView, "this server has no view of that name")
+            .with_text("view", name)
+    };
+    shown.get(name).cloned().ok_or_else(|| {
+        let names = shown.keys().map(|view| view.as_str());
+        unknown().with_available(name, names.filter(|view| access.allows(Right::View(view))))
+    })
+}
+
+/// What a read waits for.
+#[derive(Debug, PartialEq)]
+pub(super) struct Wait {
+    pub(super) token: Option<String>,
+    pub(super) time: Duration,
+}
+
+impl Wait {
+    pub(super) fn new(token: Option<String>, time: Option<&str>) -> Result<Wait, Problem> {
+        let time = match time.map(parse_duration) {
+            None => WAIT,
+            Some(Ok(time)) if time <= WAIT_MAX => time,
+            Some(_) => {
+                return Err(Problem::invalid_query(
+                    "wait",
+                    "wait must be a time from 0s to 1m, such as 2s",
+                ));
+            }
+        };
+        Ok(Wait { token, time })
+    }
+
+    /// Waits until the view has the token; gives the view back as it is then.
+    pub(super) async fn finish(
+        self,
+        app: &App,
+        access: &Access,
+        view: Arc<LiveView>,
+    ) -> Result<Arc<LiveView>, Problem> {
+        let Some(token) = self.token else { return Ok(view) };
+        let places = min_token::places(app.partitions.log(), &token)?;
+        let waited = app.views.wait(&view.name, &places, Instant::now() + self.time).await;
+        match waited {
+            Ok(Some(view)) => Ok(view),
+            Ok(None) => find_view(app, access, view.name.as_str()).await,
+            Err(behind) => {
+                let problem = Problem::new(
+                    Code::ViewBehind,
+                    format!(
+                        "the view has not got this far yet: {} events are missing",
+                        behind.events
+                    ),
+                );
+                Err(problem
+                    .with_text("view", view.name.as_str())
+                    .with_number("lag_events", behind.events)
+                    .with_retry_after(Duration::from_secs(1)))
+            }
+        }
+    }
+}

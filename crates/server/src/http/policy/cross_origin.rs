@@ -1,0 +1,320 @@
+//! What browsers may do here: they send whatever any page has them send, from inside the network of
+//! whoever looks at it.
+//!
+//! Where a request comes from stands in `Sec-Fetch-Site` and `Origin`, which pages cannot change;
+//! other clients send neither. A page whose own name leads to this machine (DNS rebinding) seems to
+//! be at home here, and gives itself away by `Host`: a server that listens on loopback only goes by
+//! names that nobody elsewhere can have, and so does one that has the console on and asks for no
+//! token. `http.origins` and `http.hosts` name exceptions.
+
+use crate::http::protocol::{Body, Code, NO_CONTENT, Problem};
+use hyper::header::{
+    ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
+    ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE, ACCESS_CONTROL_REQUEST_HEADERS,
+    ACCESS_CONTROL_REQUEST_METHOD, HOST, HeaderMap, HeaderValue, ORIGIN, VARY,
+};
+use hyper::http::request::Parts;
+use hyper::http::uri::Authority;
+use hyper::{Method, Response};
+use quokka_platform::access::Access;
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// Stands for every name in the settings.
+const ANY: &str = "*";
+/// Names under which no stranger can have a page: those of this machine, and those of private
+/// networks.
+const OWN_ENDINGS: [&str; 2] = [".localhost", ".internal"];
+/// What a proxy was asked for. No page can send it elsewhere without being allowed to first.
+const FORWARDED_HOST: &str = "x-forwarded-host";
+
+/// Distinguishes the requests of pages that may ask here from those of all others.
+pub struct Browsers {
+    /// As `http.origins` and `http.hosts`.
+    origins: Vec<String>,
+    hosts: Vec<String>,
+    /// None where it goes by every name.
+    wary: Option<Wary>,
+    has_warned: AtomicBool,
+}
+
+/// Why a server does not go by every name.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Wary {
+    /// Only this machine can connect.
+    Loopback,
+    /// The console brings browsers to where they reach it.
+    Console,
+}
+
+/// A page elsewhere that may ask here and read the answers.
+pub struct Page(HeaderValue);
+
+impl Browsers {
+    pub fn new(origins: Vec<String>, hosts: Vec<String>, wary: Option<Wary>) -> Browsers {
+        Browsers { origins, hosts, wary, has_warned: AtomicBool::new(false) }
+    }
+
+    /// Refuses requests of pages that have no business here. Gives back the page that can read the
+    /// answer only where its headers allow it ([`Page::allow`]).
+    pub fn check(&self, parts: &Parts) -> Result<Option<Page>, Problem> {
+        if self.wary == Some(Wary::Loopback) {
+            self.check_name(parts, Wary::Loopback)?;
+        }
+        let host = host(parts);
+        let text =
+            |name: &str| parts.headers.get(name).map(|value| value.to_str().unwrap_or_default());
+        let origin = parts.headers.get(ORIGIN);
+        let origin_text = text(ORIGIN.as_str()).unwrap_or_default();
+        if let Some(origin) = origin.filter(|_| {
+            self.origins.iter().any(|known| known == ANY || known.eq_ignore_ascii_case(origin_text))
+        }) {
+            return Ok(Some(Page(origin.clone())));
+        }
+        let is_at_home = match text("sec-fetch-site") {
+            Some("same-origin" | "none") => true,
+            // A link that somebody follows. The page that it stands on reads nothing.
+            Some(_) => {
+                matches!(parts.method, Method::GET | Method::HEAD)
+                    && text("sec-fetch-mode") == Some("navigate")
+                    && text("sec-fetch-dest") == Some("document")
+            }
+            None => {
+                origin.is_none()
+                    || is_of(origin_text, host.as_ref())
+                    || is_of(
+                        origin_text,
+                        text(FORWARDED_HOST).and_then(|host| host.parse().ok()).as_ref(),
+                    )
+            }
+        };
+        if is_at_home {
+            return Ok(None);
+        }
+        let detail = "a page of another site sent this from a browser; name that site in http.origins where it may";
+        Err(Problem::new(Code::Forbidden, detail).with_text("origin", origin_text))
+    }
+
+    /// The same once it is known who asks. A page has no token and is no node, so those who show
+    /// either go on under any name when the console is turned on.
+    pub fn check_caller(
+        &self,
+        parts: &Parts,
+        access: &Access,
+        is_node: impl FnOnce() -> bool,
+    ) -> Result<(), Problem> {
+        if self.wary == Some(Wary::Console) && matches!(access, Access::Open(_)) && !is_node() {
+            return self.check_name(parts, Wary::Console);
+        }
+        Ok(())
+    }
+
+    /// Refuses requests under a name that somebody elsewhere may have.
+    fn check_name(&self, parts: &Parts, why: Wary) -> Result<(), Problem> {
+        match host(parts) {
+            Some(host) if !self.is_own(host.host()) => Err(self.foreign_host(host.host(), why)),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Whether nobody elsewhere can have a page under this name.
+    fn is_own(&self, host: &str) -> bool {
+        let name = host.trim_end_matches('.').to_ascii_lowercase();
+        let is_address = name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
+        is_address
+            || !name.contains('.')
+            || OWN_ENDINGS.iter().any(|ending| name.ends_with(ending))
+            || self.hosts.iter().any(|known| known == ANY || known.eq_ignore_ascii_case(&name))
+    }
+
+    fn foreign_host(&self, host: &str, why: Wary) -> Problem {
+        let detail = match why {
+            Wary::Loopback => {
+                "this server listens on loopback and does not go by this name; name it in http.hosts where a proxy passes it on"
+            }
+            Wary::Console => {
+                "this server has the console on, asks for no token, and does not go by this name; name it in http.hosts"
+            }
+        };
+        if !self.has_warned.swap(true, Ordering::Relaxed) {
+            tracing::warn!(host, "refused a request: {detail}");
+        }
+        Problem::new(Code::Forbidden, detail).with_text("host", host)
+    }
+}
+
+/// What the client calls this server.
+fn host(parts: &Parts) -> Option<Authority> {
+    // HTTP/2 has it in the URI.
+    parts.uri.authority().cloned().or_else(|| parts.headers.get(HOST)?.to_str().ok()?.parse().ok())
+}
+
+/// Whether a page is of the server that has this name. Proxies may speak TLS for it.
+fn is_of(origin: &str, host: Option<&Authority>) -> bool {
+    origin
+        .split_once("://")
+        .and_then(|(_, of_page)| Some(host?.as_str().eq_ignore_ascii_case(of_page)))
+        .unwrap_or(false)
+}
+
+impl Page {
+    /// The answer to its question whether it may send a request, where this is one.
+    pub fn preflight(&self, parts: &Parts) -> Option<Response<Body>> {
+        if parts.method != Method::OPTIONS
+            || !parts.headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD)
+        {
+            return None;
+        }
+        let mut response = Response::new(Body::empty());
+        *response.status_mut() = NO_CONTENT;
+        let headers = response.headers_mut();
+        headers.insert(
+            ACCESS_CONTROL_ALLOW_METHODS,
+            HeaderValue::from_static("GET, HEAD, POST, DELETE"),
+        );
+        headers.insert(ACCESS_CONTROL_MAX_AGE, HeaderValue::from_static("600"));
+        if let Some(wanted) = parts.headers.get(ACCESS_CONTROL_REQUEST_HEADERS) {
+            headers.insert(ACCESS_CONTROL_ALLOW_HEADERS, wanted.clone());
+        }
+        Some(response)
+    }
+
+    /// Lets it read an answer.
+    pub fn allow(&self, headers: &mut HeaderMap) {
+        headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, self.0.clone());
+        headers.insert(ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static("*"));
+        headers.append(VARY, HeaderValue::from_static("origin"));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use hyper::Request;
+
+    fn browsers(wary: Option<Wary>) -> Browsers {
+        Browsers::new(vec!["https://shop.example".into()], vec!["api.example".into()], wary)
+    }
+
+    /// `POST http://HOST/`, with headers as text.
+    fn asked(method: &str, host: &str, headers: &[(&str, &str)]) -> Parts {
+        let mut request = Request::builder().method(method).uri("/v1/commands").header(HOST, host);
+        for (name, value) in headers {
+            request = request.header(*name, *value);
+        }
+        request.body(()).unwrap().into_parts().0
+    }
+
+    #[test]
+    fn only_pages_that_have_business_here_are_heard() {
+        let visit = [
+            ("sec-fetch-site", "cross-site"),
+            ("sec-fetch-mode", "navigate"),
+            ("sec-fetch-dest", "document"),
+        ];
+        for (method, headers, expected) in [
+            // Clients that are no browsers.
+            ("POST", &[][..], "own"),
+            ("POST", &[("sec-fetch-site", "same-origin"), ("origin", "https://elsewhere")], "own"),
+            ("GET", &[("sec-fetch-site", "none")], "own"),
+            ("POST", &[("origin", "http://127.0.0.1:9865")], "own"),
+            ("POST", &[("origin", "https://127.0.0.1:9865")], "own"),
+            (
+                "POST",
+                &[("origin", "https://front.example"), ("x-forwarded-host", "front.example")],
+                "own",
+            ),
+            ("GET", &visit, "own"),
+            ("POST", &visit, "refused"),
+            (
+                "POST",
+                &[("sec-fetch-site", "cross-site"), ("origin", "https://evil.example")],
+                "refused",
+            ),
+            (
+                "POST",
+                &[("sec-fetch-site", "same-site"), ("origin", "http://127.0.0.1:3000")],
+                "refused",
+            ),
+            ("GET", &[("sec-fetch-site", "cross-site"), ("sec-fetch-mode", "no-cors")], "refused"),
+            ("POST", &[("origin", "http://127.0.0.1:3000")], "refused"),
+            ("POST", &[("origin", "null")], "refused"),
+            (
+                "POST",
+                &[("sec-fetch-site", "cross-site"), ("origin", "https://shop.example")],
+                "allowed",
+            ),
+        ] {
+            let found = match browsers(Some(Wary::Loopback)).check(&asked(
+                method,
+                "127.0.0.1:9865",
+                headers,
+            )) {
+                Ok(None) => "own",
+                Ok(Some(_)) => "allowed",
+                Err(_) => "refused",
+            };
+            assert_eq!(found, expected, "{method} {headers:?}");
+        }
+    }
+
+    #[test]
+    fn on_loopback_no_other_name_counts() {
+        for host in [
+            "localhost:9865",
+            "127.0.0.1",
+            "[::1]:9865",
+            "10.0.0.7:9865",
+            "quokka",
+            "a.localhost",
+            "host.docker.internal:9865",
+            "API.example",
+        ] {
+            assert!(
+                browsers(Some(Wary::Loopback)).check(&asked("GET", host, &[])).is_ok(),
+                "{host}"
+            );
+        }
+        for host in ["evil.example:9865", "localhost.evil.example", "127.0.0.1.nip.io"] {
+            assert!(
+                browsers(Some(Wary::Loopback)).check(&asked("GET", host, &[])).is_err(),
+                "{host}"
+            );
+            assert!(browsers(None).check(&asked("GET", host, &[])).is_ok(), "{host}");
+        }
+    }
+
+    #[test]
+    fn an_open_server_with_the_console_goes_by_no_other_name() {
+        for (wary, host, is_node, is_heard) in [
+            (Some(Wary::Console), "evil.example", false, false),
+            (Some(Wary::Console), "evil.example", true, true),
+            (Some(Wary::Console), "api.example", false, true),
+            (Some(Wary::Console), "10.0.0.7:9865", false, true),
+            (None, "evil.example", false, true),
+        ] {
+            let (browsers, parts) = (browsers(wary), asked("GET", host, &[]));
+            let checked = browsers.check_caller(&parts, &Access::open(), || is_node);
+            assert_eq!(checked.is_ok(), is_heard, "{host} {is_node}");
+            // With `[auth]`, tokens decide.
+            assert!(browsers.check(&parts).is_ok());
+            assert!(browsers.check_caller(&parts, &Access::Nobody, || false).is_ok());
+        }
+    }
+
+    #[test]
+    fn a_page_that_may_ask_is_told_so_before() {
+        let wanted = [
+            ("origin", "https://shop.example"),
+            ("access-control-request-method", "POST"),
+            ("access-control-request-headers", "idempotency-key"),
+        ];
+        let parts = asked("OPTIONS", "api.example", &wanted);
+        let page = browsers(Some(Wary::Loopback)).check(&parts).ok().flatten().unwrap();
+        let mut response = page.preflight(&parts).unwrap();
+        page.allow(response.headers_mut());
+        assert_eq!(response.headers()[ACCESS_CONTROL_ALLOW_HEADERS], "idempotency-key");
+        assert_eq!(response.headers()[ACCESS_CONTROL_ALLOW_ORIGIN], "https://shop.example");
+        assert!(page.preflight(&asked("POST", "api.example", &wanted)).is_none());
+    }
+}

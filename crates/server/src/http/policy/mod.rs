@@ -1,0 +1,16 @@
+//! Which requests are served: authorization, rate limits, cross-origin rules and listen addresses.
+//!
+//! Rights themselves are defined in `quokka_platform::access`.
+
+mod authorization;
+mod bulk_throttle;
+mod cross_origin;
+mod listen_address;
+mod rate_limit;
+mod visible_types;
+
+pub use authorization::{ClientCertificate, Needs, authorize};
+pub use bulk_throttle::{Courtesy, Singles};
+pub use listen_address::{Answers, Door};
+pub use rate_limit::{Origin, Rates};
+pub use visible_types::Types;

@@ -1,0 +1,154 @@
+//! How much one caller may ask for in a second (`limits.caller_rate`).
+//!
+//! Each request counts as one, and each command of a stream or bundle. Who is not known is counted
+//! by the address that the requests come from. A stream is slowed down, all else refused.
+
+use crate::http::protocol::{Code, Problem};
+use compact_str::CompactString;
+use governor::clock::{Clock, DefaultClock};
+use governor::{DefaultKeyedRateLimiter, Quota, RateLimiter};
+use hyper::http::request::Parts;
+use quokka_platform::access::Access;
+use std::net::{IpAddr, Ipv6Addr};
+use std::num::NonZeroU32;
+use std::time::Duration;
+
+/// How often those are forgotten who have asked for nothing lately.
+const FORGET_EVERY: Duration = Duration::from_secs(60);
+
+/// Where the requests of a connection come from. Held as their extension, where that counts.
+#[derive(Debug, Clone, Copy)]
+pub struct Origin(pub IpAddr);
+
+impl Origin {
+    /// That of a request.
+    pub fn of(parts: &Parts) -> Option<IpAddr> {
+        parts.extensions.get::<Origin>().map(|Origin(address)| *address)
+    }
+}
+
+/// Counts what callers ask for.
+pub struct Rates(Option<Limit>);
+
+struct Limit {
+    limiter: DefaultKeyedRateLimiter<Key>,
+    clock: DefaultClock,
+    /// How much may come at once: what a second has room for.
+    burst: NonZeroU32,
+}
+
+/// Who is counted.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+enum Key {
+    Caller(CompactString),
+    /// Of IPv6 the part that a provider gives to one customer.
+    Address(IpAddr),
+}
+
+impl Key {
+    fn new(access: &Access, address: Option<IpAddr>) -> Option<Key> {
+        // Those of IPv4 may be written as if they were of IPv6.
+        match (access.name(), address.map(|address| address.to_canonical())) {
+            (Some(name), _) => Some(Key::Caller(name.into())),
+            (None, Some(IpAddr::V6(address))) => {
+                let network = address.to_bits() >> 64 << 64;
+                Some(Key::Address(Ipv6Addr::from_bits(network).into()))
+            }
+            (None, address) => address.map(Key::Address),
+        }
+    }
+}
+
+impl Rates {
+    /// At most so many a second; none for no limit.
+    pub fn new(per_second: Option<NonZeroU32>) -> Rates {
+        Rates(per_second.map(|burst| Limit {
+            limiter: RateLimiter::keyed(Quota::per_second(burst)),
+            clock: DefaultClock::default(),
+            burst,
+        }))
+    }
+
+    /// Takes what a request holds besides itself, which was counted already. So there is room for it
+    /// at once, however much it is.
+    pub fn take_content(
+        &self,
+        access: &Access,
+        address: Option<IpAddr>,
+        count: usize,
+    ) -> Result<(), Problem> {
+        let room = self.0.as_ref().map_or(0, |limit| limit.burst.get() as usize - 1);
+        self.take(access, address, count.min(room))
+    }
+
+    /// Takes so much at once, or says when to try again.
+    pub fn take(
+        &self,
+        access: &Access,
+        address: Option<IpAddr>,
+        count: usize,
+    ) -> Result<(), Problem> {
+        if count == 0 {
+            return Ok(());
+        }
+        self.wait_for(access, address, count).map_or(Ok(()), |wait| {
+            let detail = "the caller asks for more in a second than this server allows (limits.caller_rate); this try did nothing";
+            Err(Problem::new(Code::RateLimited, detail).with_retry_after(wait))
+        })
+    }
+
+    /// Waits until one more is allowed.
+    pub async fn pace(&self, access: &Access, address: Option<IpAddr>) {
+        while let Some(wait) = self.wait_for(access, address, 1) {
+            tokio::time::sleep(wait).await;
+        }
+    }
+
+    /// None where so much was allowed, and is taken.
+    fn wait_for(&self, access: &Access, address: Option<IpAddr>, count: usize) -> Option<Duration> {
+        let limit = self.0.as_ref()?;
+        let key = Key::new(access, address)?;
+        // What is larger than a whole second's share takes all of it.
+        let count = u32::try_from(count).ok().and_then(NonZeroU32::new).unwrap_or(limit.burst);
+        let checked = limit.limiter.check_key_n(&key, count.min(limit.burst)).ok()?;
+        checked.err().map(|refused| refused.wait_time_from(limit.clock.now()))
+    }
+
+    /// Forgets those who have asked for nothing lately, until it is dropped.
+    pub async fn forget(&self) {
+        let Some(limit) = &self.0 else { return };
+        loop {
+            tokio::time::sleep(FORGET_EVERY).await;
+            limit.limiter.retain_recent();
+            limit.limiter.shrink_to_fit();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_caller_has_a_share_of_its_own() {
+        let rates = Rates::new(NonZeroU32::new(10));
+        let address = |text: &str| Some(text.parse::<IpAddr>().unwrap());
+        let takes = |address, count| rates.take(&Access::open(), address, count).is_ok();
+        let one = address("10.0.0.1");
+        assert!(takes(one, 7) && takes(one, 3) && !takes(one, 1));
+        assert!(takes(address("10.0.0.2"), 10), "another one");
+        // A network of IPv6 is one customer.
+        assert!(takes(address("2001:db8::1"), 10) && !takes(address("2001:db8::2"), 1));
+        assert!(takes(address("2001:db8:0:1::1"), 1));
+        // What is larger than a second's share is allowed once nothing else was.
+        assert!(takes(address("10.0.0.3"), 5000) && !takes(address("10.0.0.3"), 1));
+        let four = |last: u8| address(&format!("::ffff:10.1.0.{last}"));
+        assert!(takes(four(1), 10) && takes(four(2), 10) && !takes(address("10.1.0.1"), 1));
+        // A request with its content, of which there may be more than a whole share.
+        let ten = address("10.2.0.1");
+        assert!(takes(ten, 1) && rates.take_content(&Access::open(), ten, 5000).is_ok());
+        assert!(!takes(ten, 1));
+        let none = Rates::new(None);
+        assert!((0..1000).all(|_| none.take(&Access::open(), one, 1000).is_ok()));
+    }
+}

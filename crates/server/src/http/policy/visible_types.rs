@@ -1,0 +1,86 @@
+//! The entity types, as far as a caller may know of them.
+//!
+//! Whatever names an entity type in a request finds it here. What a caller may not touch and what
+//! does not exist have one answer.
+
+use crate::http::protocol::Problem;
+use quokka_core::{CommandName, EntityId, EntityKey, EntityType};
+use quokka_handler::{HandlerSet, Handlers};
+use quokka_platform::access::{Access, Right};
+use std::sync::Arc;
+
+/// The entity types that a caller may know of.
+///
+/// To be let go soon: the handler processes of a set live as long as somebody holds it.
+pub struct Types<'a> {
+    handlers: Arc<HandlerSet>,
+    access: &'a Access,
+}
+
+impl Types<'_> {
+    /// Those of the handlers that the caller may know of.
+    pub fn new(handlers: Arc<HandlerSet>, access: &Access) -> Types<'_> {
+        Types { handlers, access }
+    }
+
+    /// The type of this name, where the caller has the right, on some of its entities at least.
+    pub fn find(
+        &self,
+        name: &str,
+        right: Right<'_>,
+    ) -> Result<(&EntityType, &Arc<dyn Handlers>), Problem> {
+        // First the right: who has none learns nothing.
+        if !self.access.allows(right) {
+            return Err(Problem::forbidden());
+        }
+        self.handlers
+            .get_key_value(name)
+            .ok_or_else(|| Problem::unknown_entity_type(name, self.all().map(EntityType::as_str)))
+    }
+
+    /// The entity of this type and id, where the caller has the right on it.
+    pub fn entity(&self, name: &str, id: &str, right: Right<'_>) -> Result<EntityKey, Problem> {
+        let (entity_type, handlers) = self.find(name, right)?;
+        if !self.access.allows_on(right, id) {
+            return Err(Problem::forbidden());
+        }
+        let entity_id = EntityId::new(id, handlers.entity_id_max())
+            .map_err(|error| Problem::invalid_entity_id(&error))?;
+        Ok(EntityKey { entity_type: entity_type.clone(), entity_id })
+    }
+
+    /// Refuses a command on an entity that it is not allowed on.
+    pub fn check(&self, right: Right<'_>, entity_id: &EntityId) -> Result<(), Problem> {
+        match self.access.allows_on(right, entity_id.as_str()) {
+            true => Ok(()),
+            false => Err(Problem::forbidden()),
+        }
+    }
+
+    /// All types that the caller may know of.
+    pub fn all(&self) -> impl Iterator<Item = &EntityType> {
+        self.handlers.keys().filter(|name| self.access.knows_type(name.as_str()))
+    }
+
+    /// The commands of a type that the caller may send; none where there is no such type.
+    pub fn commands(&self, entity_type: &EntityType) -> Option<Vec<&CommandName>> {
+        let commands = self.handlers.get(entity_type)?.commands().keys();
+        let may_send = |name: &&CommandName| {
+            self.access
+                .allows(Right::Command { entity_type: entity_type.as_str(), name: name.as_str() })
+        };
+        Some(commands.filter(may_send).collect())
+    }
+
+    /// Whether a command leaves no event.
+    pub fn only_reads(&self, entity_type: &EntityType, command: &CommandName) -> bool {
+        self.handlers
+            .get(entity_type)
+            .is_some_and(|found| found.description().reads.contains(command))
+    }
+
+    /// Whether the type takes no commands any more.
+    pub fn is_retired(&self, entity_type: &EntityType) -> bool {
+        self.handlers.get(entity_type).is_some_and(|handlers| handlers.is_retired())
+    }
+}

@@ -1,0 +1,344 @@
+//! Problems: every answer that is not a success, as RFC 9457 `application/problem+json`.
+//!
+//! Statuses are given here and nowhere else. [`Code`] is the table of the contract; [`Problem`] is
+//! one case of it. What a server error was caused by goes to the log under the request's id and
+//! never into the answer.
+
+mod cases;
+mod code;
+#[cfg(test)]
+mod tests;
+
+use super::body::{self, Body};
+use super::request_id::RequestId;
+pub use cases::{tls_expected, too_many_connections};
+pub use code::{Code, MOVED, NO_CONTENT, NOT_MODIFIED, NOT_READY};
+use hyper::Response;
+use hyper::header::{ALLOW, CONNECTION, CONTENT_TYPE, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
+use quokka_core::json::write_string;
+use quokka_core::{CommandId, EntityId, EntityType};
+use serde::Serialize;
+use std::borrow::Cow;
+use std::fmt::Write;
+use std::time::Duration;
+
+/// One problem, ready to be answered.
+#[derive(Debug)]
+pub struct Problem(Box<Content>);
+
+#[derive(Debug)]
+struct Content {
+    code: Code,
+    detail: Cow<'static, str>,
+    /// Further members as JSON text, each with a comma before it.
+    members: String,
+    allow: Option<HeaderValue>,
+    retry_after: Option<Duration>,
+    /// Why a token was refused; a 401 has it in `WWW-Authenticate`.
+    token_refusal: Option<&'static str>,
+    /// For the log only.
+    cause: Option<String>,
+    /// The details of a handler's failure as JSON, shown only with `handlers.dev`.
+    handler: Option<String>,
+    /// `type/id`, and the command id, where the problem is about them: for the log.
+    entity: Option<String>,
+    command_id: Option<String>,
+}
+
+/// The most bytes of a cause that go to the log.
+const CAUSE_MAX: usize = 4096;
+/// The most names of what there is that a problem lists.
+const AVAILABLE_MAX: usize = 100;
+/// The most names that are compared with the one that was not found, and the longest one that is
+/// compared, in bytes.
+const COMPARED_MAX: usize = 1000;
+const NAME_MAX: usize = 100;
+/// How alike two names must be, from 0 to 1, for one to be taken for a misspelling of the other.
+const LIKENESS_MIN: f64 = 0.5;
+
+impl Problem {
+    /// A problem; the detail is for the caller.
+    pub fn new(code: Code, detail: impl Into<Cow<'static, str>>) -> Problem {
+        Problem(Box::new(Content {
+            code,
+            detail: detail.into(),
+            members: String::new(),
+            allow: None,
+            retry_after: None,
+            token_refusal: None,
+            cause: None,
+            handler: None,
+            entity: None,
+            command_id: None,
+        }))
+    }
+
+    /// Which problem.
+    #[cfg(test)]
+    pub fn code(&self) -> Code {
+        self.0.code
+    }
+
+    /// What the caller reads.
+    pub fn detail(&self) -> &str {
+        &self.0.detail
+    }
+
+    /// Adds a member holding a text.
+    pub fn with_text(mut self, key: &str, text: &str) -> Problem {
+        self.key(key);
+        write_string(&mut self.0.members, text);
+        self
+    }
+
+    /// Adds a member holding a number.
+    pub fn with_number(mut self, key: &str, number: u64) -> Problem {
+        self.key(key);
+        self.0.members.push_str(itoa::Buffer::new().format(number));
+        self
+    }
+
+    /// Adds a member holding a JSON document, which is given as its text.
+    pub fn with_json(mut self, key: &str, text: &str) -> Problem {
+        self.key(key);
+        self.0.members.push_str(text);
+        self
+    }
+
+    /// Adds a member holding a document.
+    pub fn with_document(self, key: &str, document: &impl Serialize) -> Problem {
+        self.with_json(key, &json(document))
+    }
+
+    fn key(&mut self, key: &str) {
+        self.0.members.push(',');
+        write_string(&mut self.0.members, key);
+        self.0.members.push(':');
+    }
+
+    /// Says when to try again.
+    pub fn with_retry_after(mut self, time: Duration) -> Problem {
+        self.0.retry_after = Some(time);
+        self
+    }
+
+    fn with_token_refusal(mut self, description: &'static str) -> Problem {
+        self.0.token_refusal = Some(description);
+        self
+    }
+
+    /// Keeps the details of a handler's failure, which are shown only with `handlers.dev`.
+    fn with_handler(mut self, details: &impl Serialize) -> Problem {
+        self.0.handler = Some(json(details));
+        self
+    }
+
+    /// Shows the details of a handler's failure, where there are any and `is_shown` says so.
+    pub fn with_causes(mut self, is_shown: bool) -> Problem {
+        match self.0.handler.take().filter(|_| is_shown) {
+            Some(text) => self.with_json("handler", &text),
+            None => self,
+        }
+    }
+
+    /// Keeps the cause, for the log.
+    pub fn with_cause(mut self, cause: impl Into<String>) -> Problem {
+        let mut cause = cause.into();
+        if cause.len() > CAUSE_MAX {
+            // Databases quote whole statements.
+            let end = (0..=CAUSE_MAX).rfind(|end| cause.is_char_boundary(*end)).unwrap_or_default();
+            cause.truncate(end);
+            cause.push('…');
+        }
+        self.0.cause = Some(cause);
+        self
+    }
+
+    /// Names the entity.
+    pub fn with_entity(mut self, entity_type: &EntityType, entity_id: &EntityId) -> Problem {
+        if self.is_server_error() {
+            self.0.entity = Some(format!("{entity_type}/{entity_id}"));
+        }
+        self.with_text("entity_type", entity_type.as_str())
+            .with_text("entity_id", entity_id.as_str())
+    }
+
+    /// Names the command.
+    pub fn with_command(mut self, command_id: &CommandId) -> Problem {
+        if self.is_server_error() {
+            self.0.command_id = Some(command_id.to_string());
+        }
+        self.with_text("command_id", command_id.as_str())
+    }
+
+    /// Lists what there is where a name was not found, and which of it is nearest to the name,
+    /// where one is near.
+    pub fn with_available<'n>(
+        self,
+        name: &str,
+        available: impl Iterator<Item = &'n str>,
+    ) -> Problem {
+        let mut available: Vec<&str> = available.take(COMPARED_MAX).collect();
+        // Comparing takes time by both lengths, and nothing that is longer is a misspelt name.
+        let comparable = available.iter().filter(|_| name.len() <= NAME_MAX);
+        let near =
+            comparable.map(|other| (strsim::normalized_damerau_levenshtein(name, other), *other));
+        let nearest = near
+            .filter(|(likeness, _)| *likeness >= LIKENESS_MIN)
+            .max_by(|(a, _), (b, _)| a.total_cmp(b));
+        available.truncate(AVAILABLE_MAX);
+        let problem = self.with_document("available", &available);
+        match nearest {
+            Some((_, nearest)) => problem.with_text("nearest", nearest),
+            None => problem,
+        }
+    }
+
+    /// The problem of a bundle, where this one is the problem of one of its commands. A server
+    /// error is logged here.
+    pub fn in_bundle(self, index: usize, request_id: &RequestId) -> Problem {
+        self.log(request_id);
+        let mut inner = String::from("{");
+        self.write_members(&mut inner, request_id, StatusPlace::AfterTitle);
+        inner.push('}');
+        let detail = format!("command {index} was refused, so this request did nothing");
+        Problem::new(Code::BundleRejected, detail)
+            .with_number("index", index as u64)
+            .with_json("problem", &inner)
+    }
+
+    fn is_server_error(&self) -> bool {
+        self.0.code.status().is_server_error()
+    }
+
+    /// Writes the cause of a server error to the log, once, where the problem is about to be
+    /// answered.
+    fn log(&self, request_id: &RequestId) {
+        let content = &*self.0;
+        let (code, cause) = (content.code.as_str(), content.cause.as_deref());
+        let (trace_id, request_id) = (request_id.trace_id(), request_id.as_str());
+        let (entity, command_id) = (content.entity.as_deref(), content.command_id.as_deref());
+        match content.code {
+            Code::Internal => tracing::error!(
+                code,
+                cause,
+                entity,
+                command_id,
+                request_id,
+                trace_id,
+                "request failed"
+            ),
+            // Expected under load, and many at once: every caller gets the problem, so the log can
+            // do without.
+            Code::Overloaded | Code::ShuttingDown | Code::BundleTimeout | Code::ViewBehind => {
+                tracing::debug!(code, request_id, trace_id, "request refused")
+            }
+            // Anybody can cause this, so `access` has logged it, at a limited rate.
+            _ if content.token_refusal.is_some() => {}
+            _ if self.is_server_error() => tracing::warn!(
+                code,
+                cause,
+                entity,
+                command_id,
+                request_id,
+                trace_id,
+                "request failed"
+            ),
+            _ => {}
+        }
+    }
+
+    /// The answer; server errors are logged here.
+    pub fn respond(self, request_id: &RequestId) -> Response<Body> {
+        self.log(request_id);
+        let mut out = String::with_capacity(192 + self.0.members.len() + self.0.detail.len());
+        out.push('{');
+        self.write_members(&mut out, request_id, StatusPlace::AfterTitle);
+        out.push('}');
+        let mut response = body::response(out.into_bytes());
+        *response.status_mut() = self.0.code.status();
+        let headers = response.headers_mut();
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
+        if let Some(allow) = self.0.allow {
+            headers.insert(ALLOW, allow);
+        }
+        if let Some(time) = self.0.retry_after {
+            headers.insert(RETRY_AFTER, HeaderValue::from(whole_seconds(time)));
+        }
+        if self.0.code == Code::Unauthenticated {
+            // RFC 6750, section 3.
+            let explained = self.0.token_refusal.and_then(|why| {
+                format!(r#"Bearer error="invalid_token", error_description="{why}""#).parse().ok()
+            });
+            headers
+                .insert(WWW_AUTHENTICATE, explained.unwrap_or(HeaderValue::from_static("Bearer")));
+        }
+        if self.0.code == Code::ShuttingDown {
+            headers.insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        response
+    }
+
+    /// The whole answer, as bytes of HTTP/1.1, to a connection that is closed after it.
+    pub fn whole_answer(&self, date: Option<&str>) -> String {
+        let mut content = String::from("{");
+        self.write_members(&mut content, &RequestId::fresh(), StatusPlace::AfterTitle);
+        content.push('}');
+        let status = self.0.code.status();
+        let mut out = format!(
+            "HTTP/1.1 {} {}\r\ncontent-type: application/problem+json\r\n",
+            status.as_u16(),
+            status.canonical_reason().unwrap_or_default()
+        );
+        if let Some(time) = self.0.retry_after {
+            let _ = write!(out, "retry-after: {}\r\n", whole_seconds(time));
+        }
+        if let Some(date) = date {
+            let _ = write!(out, "date: {date}\r\n");
+        }
+        let _ =
+            write!(out, "connection: close\r\ncontent-length: {}\r\n\r\n{content}", content.len());
+        out
+    }
+
+    /// Appends the problem as one line of an answer to many commands, without its closing brace and
+    /// newline.
+    pub fn write_line(&self, out: &mut String, request_id: &RequestId) {
+        self.log(request_id);
+        let _ = write!(out, "{{\"status\":{},", self.0.code.status().as_u16());
+        self.write_members(out, request_id, StatusPlace::Before);
+    }
+
+    fn write_members(&self, out: &mut String, request_id: &RequestId, status: StatusPlace) {
+        let (code, name, title) = self.0.code.entry();
+        let _ = write!(out, "\"type\":\"/problems/{name}\",\"title\":\"{title}\",");
+        if status == StatusPlace::AfterTitle {
+            let _ = write!(out, "\"status\":{},", code.as_u16());
+        }
+        let _ = write!(out, "\"code\":\"{name}\",\"detail\":");
+        write_string(out, &self.0.detail);
+        out.push_str(&self.0.members);
+        if self.is_server_error() {
+            out.push_str(",\"request_id\":");
+            write_string(out, request_id.as_str());
+        }
+    }
+}
+
+/// Where the status stands among the members.
+#[derive(PartialEq, Eq)]
+enum StatusPlace {
+    /// Written by the caller, before all else.
+    Before,
+    AfterTitle,
+}
+
+/// A document as JSON. All that problems show can be written.
+fn json(document: &impl Serialize) -> String {
+    serde_json::to_string(document).unwrap_or_else(|_| "null".to_owned())
+}
+
+/// Rounded up, and never 0.
+fn whole_seconds(time: Duration) -> u64 {
+    (time.as_secs() + u64::from(time.subsec_nanos() > 0)).max(1)
+}

@@ -1,0 +1,151 @@
+//! What requests are answered from.
+
+use super::coalesced::Coalesced;
+use super::disk_budget::Spill;
+use super::health::Health;
+use super::reload::{Reload, Reloaded};
+use super::subscriptions::Followed;
+use crate::http::options::Options;
+use crate::http::policy::{Rates, Singles, Types};
+use crate::http::protocol::{Problem, RequestBody, read_body};
+use bytes::Bytes;
+use hyper::header::HeaderValue;
+use hyper::http::request::Parts;
+use metrics_exporter_prometheus::PrometheusHandle;
+use quokka_core::LogIdentity;
+use quokka_engine::cluster::peer::FORWARDED;
+use quokka_engine::cluster::{Asker, Cluster};
+use quokka_engine::feed::Feed;
+use quokka_engine::partition::Partitions;
+use quokka_engine::rules::Reshaper;
+use quokka_engine::tasks::Tasks;
+use quokka_maintenance::archive::status::Job;
+use quokka_maintenance::archive::{Archiver, Stopped};
+use quokka_maintenance::erasure::Eraser;
+use quokka_platform::access::{Access, Callers};
+use quokka_platform::metrics::RequestMetrics;
+use quokka_storage::log::archive::Archive;
+use quokka_views::Views;
+use std::io;
+use std::sync::Arc;
+use tokio::net::TcpListener;
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+
+/// How many entities are erased at once; others wait, as long as their callers do.
+const ERASURES_MAX: usize = 64;
+
+/// What requests are answered from.
+pub struct App {
+    /// Who may ask, and what.
+    pub callers: Arc<Callers>,
+    /// The queues and workers.
+    pub partitions: Partitions,
+    /// The way to them, and to those of other nodes.
+    pub cluster: Cluster,
+    /// Settings.
+    pub options: Options,
+    /// The feed.
+    pub feed: Feed,
+    /// Documents derived from events.
+    pub views: Views,
+    /// Old events.
+    pub archive: Arc<Archive>,
+    /// Moves events there; none where the configuration names no place.
+    pub archiver: Option<Arc<Archiver>>,
+    /// Erases entities.
+    pub eraser: Arc<Eraser>,
+    /// Reads documents in the newest shape.
+    pub reshaper: Reshaper,
+    /// Timers and calls.
+    pub tasks: Tasks,
+    /// Whether the node should get requests.
+    pub health: Health,
+    /// Loads handlers again; none where they are part of the program.
+    pub reload: Option<Reload>,
+    /// Shows all metrics.
+    pub metrics: PrometheusHandle,
+    /// Makes tokens and entity ids.
+    pub identity: LogIdentity,
+    /// Where operators are answered, where that is not where clients are.
+    pub operators: Option<TcpListener>,
+}
+
+impl App {
+    /// The entity types, as far as the caller may know of them.
+    pub fn types<'a>(&self, access: &'a Access) -> Types<'a> {
+        Types::new(self.partitions.handlers(), access)
+    }
+
+    /// Whether a request comes from a client or was forwarded by another node.
+    ///
+    /// A forwarded request is handled here regardless of the shard map. The sender must therefore
+    /// prove that it is a node: two nodes that handle commands of one entity cause conflicts.
+    pub(crate) fn asker<'a>(&self, parts: &Parts, trace_id: Option<&'a str>) -> Asker<'a> {
+        if parts.headers.contains_key(FORWARDED) && self.cluster.is_of_this_cluster(parts) {
+            Asker::Node
+        } else {
+            Asker::Client { trace_id }
+        }
+    }
+}
+
+/// What all requests share: the app, and what only answering them needs.
+pub struct Shared {
+    pub app: App,
+    /// The name of this node, for `Quokka-Handled-By`.
+    pub node: HeaderValue,
+    pub requests: RequestMetrics,
+    pub spill: Arc<Spill>,
+    /// Whether others than streams send commands.
+    pub singles: Singles,
+    pub rates: Arc<Rates>,
+    pub followed: Followed,
+    /// By task.
+    pub archive_tasks: [Arc<Coalesced<Result<Job, Stopped>>>; 3],
+    /// Places for erasures that are under way.
+    pub erasures: Arc<Semaphore>,
+    pub reloads: Arc<Coalesced<Reloaded>>,
+    /// Cancelled when the node begins to stop.
+    pub stop: CancellationToken,
+    /// Cancelled a little later: bodies that are not complete by then are waited for no longer.
+    pub stop_reading: CancellationToken,
+}
+
+impl Shared {
+    /// Fails where the node's name is no header.
+    pub fn new(
+        app: App,
+        requests: RequestMetrics,
+        stop: CancellationToken,
+        stop_reading: CancellationToken,
+    ) -> io::Result<Shared> {
+        let options = &app.options;
+        let node = HeaderValue::try_from(&options.node).map_err(|error| {
+            io::Error::new(io::ErrorKind::InvalidInput, format!("the node's name: {error}"))
+        })?;
+        Ok(Shared {
+            node,
+            requests,
+            spill: Arc::new(Spill::new(options.bulk_spill_max)),
+            singles: Singles::default(),
+            rates: Arc::new(Rates::new(options.caller_rate)),
+            followed: Followed::new(options.unread_max),
+            archive_tasks: Default::default(),
+            erasures: Arc::new(Semaphore::new(ERASURES_MAX)),
+            reloads: Arc::default(),
+            stop,
+            stop_reading,
+            app,
+        })
+    }
+
+    /// Reads a whole body of at most `bytes_max` bytes.
+    pub async fn read_body(
+        &self,
+        body: impl RequestBody,
+        bytes_max: usize,
+    ) -> Result<Bytes, Problem> {
+        read_body(body, bytes_max, self.app.options.body_timeout, &self.stop_reading).await
+    }
+}

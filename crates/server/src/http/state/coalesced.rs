@@ -1,0 +1,66 @@
+//! Work that operators ask for, and that goes on where they leave: many who ask at once get it done
+//! once.
+
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, Shared};
+use parking_lot::Mutex;
+use std::sync::Arc;
+
+/// One kind of such work. At any time, one run is under way at most, and one waits.
+pub struct Coalesced<T: Clone> {
+    turn: tokio::sync::Mutex<()>,
+    /// The run that has not begun yet.
+    next: Mutex<Option<Shared<BoxFuture<'static, Option<T>>>>>,
+}
+
+impl<T: Clone> Default for Coalesced<T> {
+    fn default() -> Coalesced<T> {
+        Coalesced { turn: tokio::sync::Mutex::default(), next: Mutex::default() }
+    }
+}
+
+impl<T: Clone + Send + Sync + 'static> Coalesced<T> {
+    /// Has the work done, after what is under way. Whoever asks before it begins shares it: all
+    /// that they have done until then is seen by it. None where it broke down.
+    pub async fn run(
+        self: &Arc<Self>,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> Option<T> {
+        let begin = || {
+            let own = self.clone();
+            let done = tokio::spawn(async move {
+                let _turn = own.turn.lock().await;
+                own.next.lock().take();
+                work.await
+            });
+            done.map(Result::ok).boxed().shared()
+        };
+        let run = self.next.lock().get_or_insert_with(begin).clone();
+        run.await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::future::join_all;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::time::Duration;
+    use tokio::time::{sleep, timeout};
+
+    #[tokio::test(start_paused = true)]
+    async fn many_who_ask_at_once_get_it_done_once() {
+        let (coalesced, runs) = (Arc::new(Coalesced::default()), Arc::new(AtomicUsize::new(0)));
+        let run = || {
+            let runs = runs.clone();
+            coalesced.run(async move {
+                sleep(Duration::from_secs(1)).await;
+                runs.fetch_add(1, Ordering::Relaxed) + 1
+            })
+        };
+        // Nobody waits for the first one, which goes on, and the others come while it is under way.
+        assert!(timeout(Duration::from_millis(500), run()).await.is_err());
+        assert_eq!(join_all((0..60).map(|_| run())).await, [Some(2); 60]);
+        assert_eq!(run().await, Some(3));
+    }
+}

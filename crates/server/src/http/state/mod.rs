@@ -1,0 +1,17 @@
+//! The state that all requests of a node share.
+//!
+//! [`App`] holds the components that the server was built from. [`Shared`] adds the state that
+//! only HTTP needs.
+
+mod app;
+mod coalesced;
+mod disk_budget;
+mod health;
+mod reload;
+mod subscriptions;
+
+pub use app::{App, Shared};
+pub use disk_budget::Spill;
+pub use health::Health;
+pub use reload::{HandlerError, Reload, ReloadError};
+pub use subscriptions::{Answer, Task, Turn};

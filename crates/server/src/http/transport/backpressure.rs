@@ -1,0 +1,283 @@
+//! Large answers that wait for their clients to read them: counted, so that clients who ask for
+//! much and read nothing do not fill the memory.
+//!
+//! Of all connections together, only so much may wait that reads beyond it are refused. On one
+//! connection, reads that may have a large answer wait until the client has taken those before it
+//! ([`Outgoing::page_turn`]): a client that reads notices nothing of it.
+
+use crate::http::protocol::{Body, Code, HANDLED_BY, Problem, REQUEST_ID, RequestId};
+use bytes::Bytes;
+use hyper::http::request::Parts;
+use hyper::{Method, Response};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+/// Smaller answers are not counted: a socket holds them, and connections are counted already.
+const COUNTED_MIN: usize = 64 * 1024;
+/// Where so many bytes wait on one connection, no further pages are made for it.
+const CONNECTION_MAX: usize = 16 * 1024 * 1024;
+
+/// What an answer is to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AnswerTo {
+    /// A read, which may be refused and asked again.
+    Read,
+    /// A command, which may have happened: its answer is always given.
+    Command,
+}
+
+impl AnswerTo {
+    /// What a request with this method is.
+    pub fn of(method: &Method) -> AnswerTo {
+        if matches!(*method, Method::GET | Method::HEAD) {
+            AnswerTo::Read
+        } else {
+            AnswerTo::Command
+        }
+    }
+}
+
+/// How many bytes wait, of all connections together.
+pub struct Unread {
+    bytes: AtomicUsize,
+    max: usize,
+}
+
+impl Unread {
+    /// Nothing waits yet; reads whose answers would be more than `max` together are refused.
+    pub fn new(max: usize) -> Arc<Unread> {
+        Arc::new(Unread { bytes: AtomicUsize::new(0), max })
+    }
+}
+
+/// The large answers of one connection. A clone shares them.
+#[derive(Clone)]
+pub struct Outgoing(Arc<OfConnection>);
+
+struct OfConnection {
+    all: Arc<Unread>,
+    bytes: AtomicUsize,
+    is_freed: Notify,
+    /// One permit: pages are made one after another, so that each knows how much waits already.
+    pages: Arc<Semaphore>,
+    /// How long a page waits for its turn.
+    patience: Duration,
+    /// Called whenever the client has taken a part of an answer.
+    on_taken: Box<dyn Fn() + Send + Sync>,
+}
+
+/// The turn of a page, which goes with its answer until that is counted.
+#[derive(Debug, Clone)]
+pub struct PageTurn {
+    _permit: Option<Arc<OwnedSemaphorePermit>>,
+}
+
+impl PageTurn {
+    /// Keeps the turn until the answer is counted.
+    pub fn with(self, mut response: Response<Body>) -> Response<Body> {
+        response.extensions_mut().insert(self);
+        response
+    }
+}
+
+/// What is left of an answer that is being sent.
+struct Left {
+    bytes: usize,
+    outgoing: Outgoing,
+}
+
+/// A part of an answer, until it has been sent.
+struct Part {
+    content: Bytes,
+    outgoing: Outgoing,
+}
+
+impl AsRef<[u8]> for Part {
+    fn as_ref(&self) -> &[u8] {
+        &self.content
+    }
+}
+
+impl Drop for Part {
+    fn drop(&mut self) {
+        self.outgoing.free(self.content.len());
+        (self.outgoing.0.on_taken)();
+    }
+}
+
+impl Drop for Left {
+    fn drop(&mut self) {
+        self.outgoing.free(self.bytes);
+    }
+}
+
+impl Outgoing {
+    /// Of a new connection, on which pages wait for their turn no longer than `patience`;
+    /// `on_taken` is called whenever its client has taken a part of an answer.
+    pub fn new(
+        all: Arc<Unread>,
+        patience: Duration,
+        on_taken: impl Fn() + Send + Sync + 'static,
+    ) -> Outgoing {
+        let (bytes, is_freed) = Default::default();
+        Outgoing(Arc::new(OfConnection {
+            all,
+            bytes,
+            is_freed,
+            pages: Arc::new(Semaphore::new(1)),
+            patience,
+            on_taken: Box::new(on_taken),
+        }))
+    }
+
+    fn free(&self, bytes: usize) {
+        self.0.all.bytes.fetch_sub(bytes, Ordering::Relaxed);
+        self.0.bytes.fetch_sub(bytes, Ordering::Relaxed);
+        self.0.is_freed.notify_waiters();
+    }
+
+    /// Counts an answer until it is sent, or puts a refusal in its place.
+    pub fn count(&self, mut response: Response<Body>, to: AnswerTo) -> Response<Body> {
+        // Until here, no other page is made for the connection: it would not know of this one.
+        let _turn = response.extensions_mut().remove::<PageTurn>();
+        let Some(bytes) = response.body().len().filter(|length| *length >= COUNTED_MIN) else {
+            return response;
+        };
+        let before = self.0.all.bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.0.bytes.fetch_add(bytes, Ordering::Relaxed);
+        let mut left = Left { bytes, outgoing: self.clone() };
+        if to == AnswerTo::Read && before + bytes > self.0.all.max {
+            return refusal(&response);
+        }
+        let part = move |content: Bytes| {
+            left.bytes -= content.len();
+            Bytes::from_owner(Part { content, outgoing: left.outgoing.clone() })
+        };
+        response.map(|body| body.in_parts(COUNTED_MIN, part))
+    }
+
+    /// Waits until a page may be made for the connection of a request; until the turn is dropped,
+    /// no other is. It belongs to the answer ([`PageTurn::with`]).
+    pub async fn page_turn(parts: &Parts, stop: &CancellationToken) -> Result<PageTurn, Problem> {
+        let Some(Outgoing(own)) = parts.extensions.get::<Outgoing>() else {
+            return Ok(PageTurn { _permit: None });
+        };
+        let wait = async {
+            let permit = own.pages.clone().acquire_owned().await;
+            loop {
+                let is_freed = own.is_freed.notified();
+                if own.bytes.load(Ordering::Relaxed) < CONNECTION_MAX {
+                    return permit.ok();
+                }
+                is_freed.await;
+            }
+        };
+        tokio::select! {
+            biased;
+            permit = wait => Ok(PageTurn { _permit: permit.map(Arc::new) }),
+            () = stop.cancelled() => Err(Problem::shutting_down()),
+            () = sleep(own.patience) => {
+                let detail = "earlier answers on this connection wait to be read; read them first, or use another connection";
+                Err(Problem::new(Code::Overloaded, detail).with_retry_after(Duration::from_secs(1)))
+            }
+        }
+    }
+}
+
+fn refusal(refused: &Response<Body>) -> Response<Body> {
+    let problem = Problem::new(
+        Code::Overloaded,
+        "too many large answers wait to be read by others (limits.unread_max); ask again later, or for less",
+    );
+    let mut response =
+        problem.with_retry_after(Duration::from_secs(1)).respond(&RequestId::of(refused.headers()));
+    for name in [HANDLED_BY, REQUEST_ID] {
+        if let Some(value) = refused.headers().get(&name) {
+            response.headers_mut().insert(name, value.clone());
+        }
+    }
+    response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::http::protocol::body;
+    use http_body_util::BodyExt;
+
+    fn answer(length: usize) -> Response<Body> {
+        body::response(vec![b'1'; length])
+    }
+
+    #[tokio::test]
+    async fn answers_count_until_their_last_byte_is_sent() {
+        let all = Unread::new(5 * COUNTED_MIN);
+        let taken = Arc::new(AtomicUsize::new(0));
+        let outgoing = Outgoing::new(all.clone(), Duration::ZERO, {
+            let taken = taken.clone();
+            move || {
+                taken.fetch_add(1, Ordering::Relaxed);
+            }
+        });
+        let waiting = || all.bytes.load(Ordering::Relaxed);
+        drop(outgoing.count(answer(COUNTED_MIN - 1), AnswerTo::Read));
+        let small = outgoing.count(answer(COUNTED_MIN - 1), AnswerTo::Read);
+        assert_eq!((small.status().as_u16(), waiting()), (200, 0));
+        let first = outgoing.count(answer(3 * COUNTED_MIN), AnswerTo::Read);
+        assert_eq!(waiting(), 3 * COUNTED_MIN);
+        let refused = outgoing.count(answer(3 * COUNTED_MIN), AnswerTo::Read);
+        assert_eq!((refused.status().as_u16(), waiting()), (503, 3 * COUNTED_MIN));
+        assert!(refused.headers().contains_key("retry-after"));
+        let command = outgoing.count(answer(3 * COUNTED_MIN), AnswerTo::Command);
+        assert_eq!((command.status().as_u16(), waiting()), (200, 6 * COUNTED_MIN));
+        drop(command);
+        assert_eq!((waiting(), taken.load(Ordering::Relaxed)), (3 * COUNTED_MIN, 0));
+        let mut body = first.into_body();
+        assert_eq!(hyper::body::Body::size_hint(&body).exact(), Some(3 * COUNTED_MIN as u64));
+        let part = body.frame().await.unwrap().unwrap().into_data().unwrap();
+        assert_eq!((part.len(), waiting()), (COUNTED_MIN, 3 * COUNTED_MIN));
+        drop(part);
+        assert_eq!((waiting(), taken.load(Ordering::Relaxed)), (2 * COUNTED_MIN, 1));
+        assert_eq!(body.collect().await.unwrap().to_bytes().len(), 2 * COUNTED_MIN);
+        assert_eq!((waiting(), outgoing.0.bytes.load(Ordering::Relaxed)), (0, 0));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_page_waits_until_the_client_has_taken_what_came_before() {
+        let outgoing = Outgoing::new(Unread::new(usize::MAX), Duration::from_secs(20), || {});
+        let (mut parts, ()) = hyper::Request::new(()).into_parts();
+        parts.extensions.insert(outgoing.clone());
+        let stop = CancellationToken::new();
+        let turn = Outgoing::page_turn(&parts, &stop).await.unwrap();
+        let made = turn.clone().with(answer(COUNTED_MIN));
+        drop(turn);
+        // Nobody knows yet how much it adds.
+        assert!(
+            tokio::time::timeout(Duration::from_secs(10), Outgoing::page_turn(&parts, &stop))
+                .await
+                .is_err()
+        );
+        drop(outgoing.count(made, AnswerTo::Read));
+        let turn = Outgoing::page_turn(&parts, &stop).await.unwrap();
+        let large = outgoing.count(answer(CONNECTION_MAX), AnswerTo::Read);
+        drop(turn);
+        let mut next = std::pin::pin!(Outgoing::page_turn(&parts, &stop));
+        assert!(tokio::time::timeout(Duration::from_secs(10), next.as_mut()).await.is_err());
+        drop(large);
+        drop(next.await.unwrap());
+        let _large = outgoing.count(answer(CONNECTION_MAX), AnswerTo::Read);
+        assert_eq!(
+            Outgoing::page_turn(&parts, &stop).await.map_err(|problem| problem.code()).unwrap_err(),
+            Code::Overloaded
+        );
+        stop.cancel();
+        assert_eq!(
+            Outgoing::page_turn(&parts, &stop).await.map_err(|problem| problem.code()).unwrap_err(),
+            Code::ShuttingDown
+        );
+    }
+}

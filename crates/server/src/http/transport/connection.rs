@@ -1,0 +1,193 @@
+//! One connection: the time it may take, and ending it without losing an answer.
+//!
+//! Each connection is one task that drives hyper and watches a clock ([`Clock`]). Between requests
+//! a connection may be silent for `idle_timeout`; once a request's first byte has come its head
+//! must be complete within `header_timeout`, else it is answered with 408; while a request is being
+//! answered the request's own limits hold.
+//!
+//! A socket is closed only after the peer was given time to close its end: closing it with unread
+//! bytes would reset it, and the peer might never see its last answer.
+//!
+//! Where the server speaks TLS, a connection begins with its handshake ([`handshake`]).
+
+mod activity;
+mod handshake;
+mod requests;
+mod socket;
+#[cfg(test)]
+mod tests;
+mod timeouts;
+#[cfg(test)]
+mod tls_tests;
+
+use super::backpressure::{Outgoing, Unread};
+use super::command_order::CommandTurns;
+use super::disconnect::Client;
+use super::incoming_body::IncomingBody;
+use crate::http::options::Options;
+use crate::http::policy::Origin;
+use crate::http::protocol::Body;
+use activity::{Activity, Refusal};
+pub use handshake::answer_last;
+use hyper::service::service_fn;
+use hyper::{Request, Response};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::server::conn::auto::Builder;
+use quokka_platform::tls::{Acceptor, Shown, Stream};
+use requests::Requests;
+use socket::Socket;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::{Poll, ready};
+use std::time::Duration;
+use timeouts::{Act, Clock};
+use tokio::net::TcpStream;
+use tokio_util::sync::CancellationToken;
+
+/// The most fields of a request's head.
+const HEADER_FIELDS_MAX: usize = 64;
+/// The most requests that run at once on one HTTP/2 connection.
+const H2_STREAMS_MAX: u32 = 256;
+/// How many bytes of one HTTP/2 request, and of all requests of a connection, may be on their way
+/// unread.
+const H2_STREAM_WINDOW: u32 = 256 * 1024;
+const H2_CONNECTION_WINDOW: u32 = 1024 * 1024;
+/// The most HTTP/2 requests that a client may open and cancel before it is cut off.
+const H2_RESETS_MAX: usize = 20;
+/// How long a peer has to close its end after this one was closed.
+pub const LINGER: Duration = Duration::from_secs(1);
+/// After the stop began, how long an idle connection may still begin a request, and how long the
+/// rest of a body may still come.
+const STOP_LINGER: Duration = Duration::from_millis(500);
+
+/// [`STOP_LINGER`], or less where the whole stop may take little.
+pub fn stop_linger(grace: Duration) -> Duration {
+    STOP_LINGER.min(grace / 4)
+}
+
+/// What every connection may take.
+#[derive(Debug, Clone, Copy)]
+struct Limits {
+    header_timeout: Duration,
+    header_bytes_max: usize,
+    idle_timeout: Duration,
+    stop_linger: Duration,
+}
+
+/// What the connections of one listener have in common.
+pub struct Connections<S> {
+    builder: Builder<TokioExecutor>,
+    limits: Limits,
+    unread: Arc<Unread>,
+    service: S,
+    stop: CancellationToken,
+    /// Whether it matters where requests come from.
+    counts_origins: bool,
+    /// None where the server speaks without TLS.
+    tls: Option<Acceptor>,
+}
+
+impl<S, F> Connections<S>
+where
+    S: Fn(Request<IncomingBody>) -> F,
+    F: Future<Output = Response<Body>> + Send + 'static,
+{
+    /// Connections whose requests `service` answers; `stop` is cancelled when the node begins to
+    /// stop.
+    pub fn new(options: &Options, service: S, stop: CancellationToken) -> Connections<S> {
+        let limits = Limits {
+            header_timeout: options.header_timeout,
+            header_bytes_max: options.header_bytes_max,
+            idle_timeout: options.idle_timeout,
+            stop_linger: stop_linger(options.grace),
+        };
+        let (builder, unread) = (builder(options), Unread::new(options.unread_max));
+        Connections {
+            builder,
+            limits,
+            unread,
+            service,
+            stop,
+            counts_origins: options.caller_rate.is_some(),
+            tls: options.tls.clone(),
+        }
+    }
+
+    /// Whether clients have to speak TLS.
+    pub fn are_tls(&self) -> bool {
+        self.tls.is_some()
+    }
+
+    /// Serves one connection to its end.
+    pub async fn serve(&self, stream: TcpStream) {
+        let address = stream.peer_addr().ok().filter(|_| self.counts_origins);
+        let (stream, shown) = match &self.tls {
+            None => (Stream::Plain(stream), Shown::default()),
+            // Boxed, so that connections without TLS stay as small as they are.
+            Some(tls) => {
+                match Box::pin(handshake::begin(tls, stream, self.limits, &self.stop)).await {
+                    Some(begun) => begun,
+                    None => return,
+                }
+            }
+        };
+        let (activity, client) = (Arc::new(Activity::new()), Client::default());
+        let requests = Requests {
+            service: &self.service,
+            header_bytes_max: self.limits.header_bytes_max,
+            stop: &self.stop,
+            activity: &activity,
+            client: &client,
+            shown,
+            origin: address.map(|address| Origin(address.ip())),
+            outgoing: Outgoing::new(self.unread.clone(), self.limits.idle_timeout / 2, {
+                let activity = activity.clone();
+                move || activity.note_progress()
+            }),
+            turns: CommandTurns::default(),
+        };
+        let socket = TokioIo::new(Socket::new(stream, &activity, &client));
+        let service = service_fn(|request| requests.answer(request));
+        let mut connection = pin!(self.builder.serve_connection(socket, service));
+        let mut clock = Clock::new(&activity, self.limits, &self.stop);
+        std::future::poll_fn(|cx| {
+            loop {
+                if let Poll::Ready(ended) = connection.as_mut().poll(cx) {
+                    if let Err(error) = ended {
+                        tracing::debug!(%error, "connection ended");
+                    }
+                    return Poll::Ready(());
+                }
+                match ready!(clock.poll(cx)) {
+                    Act::Close => connection.as_mut().graceful_shutdown(),
+                    Act::Refuse(refusal) => activity.refuse_head(refusal),
+                    Act::Cut => return Poll::Ready(()),
+                }
+            }
+        })
+        .await;
+    }
+}
+
+fn builder(options: &Options) -> Builder<TokioExecutor> {
+    let mut builder = Builder::new(TokioExecutor::new());
+    builder
+        .http1()
+        // The clock of this module takes its place.
+        .header_read_timeout(None)
+        .max_buf_size(options.header_bytes_max.max(8192))
+        .max_headers(HEADER_FIELDS_MAX)
+        // A client that closes its end after its request still gets its answer.
+        .half_close(true);
+    builder
+        .http2()
+        .timer(TokioTimer::new())
+        .keep_alive_interval(Duration::from_secs(20))
+        .keep_alive_timeout(Duration::from_secs(10))
+        .max_concurrent_streams(H2_STREAMS_MAX)
+        .initial_stream_window_size(H2_STREAM_WINDOW)
+        .initial_connection_window_size(H2_CONNECTION_WINDOW)
+        .max_header_list_size(u32::try_from(options.header_bytes_max).unwrap_or(u32::MAX))
+        .max_pending_accept_reset_streams(H2_RESETS_MAX);
+    builder
+}

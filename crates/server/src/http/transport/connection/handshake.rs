@@ -1,0 +1,64 @@
+//! How a connection begins where the server speaks TLS: within the time of a request's head, in the
+//! connection's own task.
+//!
+//! Who speaks plain HTTP is told so. Everybody else who does not finish is just closed: scanners and
+//! clients that distrust the certificate are usual, so the log says it at level debug.
+
+use super::{LINGER, Limits};
+use crate::http::protocol::problem;
+use quokka_platform::tls::{Acceptor, Shown, Stream};
+use std::io;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+/// What the first record of every client begins with.
+const HANDSHAKE: u8 = 22;
+
+/// Agrees with the client on how to talk, and on who it is; none where that did not succeed in time.
+pub async fn begin(
+    tls: &Acceptor,
+    stream: TcpStream,
+    limits: Limits,
+    stop: &CancellationToken,
+) -> Option<(Stream, Shown)> {
+    let stopped = async {
+        stop.cancelled().await;
+        sleep(limits.stop_linger).await;
+    };
+    let begun = tokio::select! {
+        begun = timeout(limits.header_timeout, greet(tls, stream)) => begun,
+        () = stopped => return None,
+    };
+    match begun.unwrap_or_else(|late| Err(late.into())) {
+        Ok(begun) => begun,
+        Err(error) => {
+            tracing::debug!(%error, "a client did not finish its TLS handshake");
+            None
+        }
+    }
+}
+
+async fn greet(tls: &Acceptor, stream: TcpStream) -> io::Result<Option<(Stream, Shown)>> {
+    let mut first = [0];
+    match (stream.peek(&mut first).await?, first) {
+        (0, _) => Ok(None),
+        (_, [HANDSHAKE]) => tls.accept(stream).await.map(Some),
+        // As every method of HTTP does.
+        (_, [b'A'..=b'Z']) => {
+            let _ = timeout(LINGER, answer_last(stream, &problem::tls_expected())).await;
+            Ok(None)
+        }
+        _ => Err(io::ErrorKind::InvalidData.into()),
+    }
+}
+
+/// Gives the only answer of a connection, and waits until the peer has read it.
+pub async fn answer_last(mut stream: TcpStream, answer: &str) -> io::Result<()> {
+    stream.write_all(answer.as_bytes()).await?;
+    stream.shutdown().await?;
+    let mut scratch = [0; 1024];
+    while stream.read(&mut scratch).await? > 0 {}
+    Ok(())
+}

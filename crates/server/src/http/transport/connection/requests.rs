@@ -1,0 +1,108 @@
+//! The requests of one connection: what they are given on their way to the service, and what their
+//! answers are given on the way back.
+
+use super::activity::{Activity, InFlight};
+use crate::http::policy::{ClientCertificate, Origin};
+use crate::http::protocol::{Body, Problem, RequestId, request};
+use crate::http::transport::backpressure::{AnswerTo, Outgoing};
+use crate::http::transport::command_order::CommandTurns;
+use crate::http::transport::disconnect::Client;
+use crate::http::transport::incoming_body::IncomingBody;
+use hyper::body::Incoming;
+use hyper::header::{CONNECTION, HeaderValue};
+use hyper::{Request, Response, Version};
+use quokka_engine::cluster::peer::ShownByNode;
+use quokka_platform::tls::Shown;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use tokio_util::sync::CancellationToken;
+
+/// What the requests of one connection share.
+pub struct Requests<'a, S> {
+    pub service: &'a S,
+    pub header_bytes_max: usize,
+    /// Cancelled when the node begins to stop.
+    pub stop: &'a CancellationToken,
+    pub activity: &'a Arc<Activity>,
+    pub client: &'a Client,
+    /// What the client has shown of itself.
+    pub shown: Shown,
+    /// Where it is; none where that does not matter.
+    pub origin: Option<Origin>,
+    pub outgoing: Outgoing,
+    pub turns: CommandTurns,
+}
+
+impl<S, F> Requests<'_, S>
+where
+    S: Fn(Request<IncomingBody>) -> F,
+    F: Future<Output = Response<Body>> + Send + 'static,
+{
+    /// Answers a request; requests must be shown here in the order in which they came.
+    pub fn answer(
+        &self,
+        request: Request<Incoming>,
+    ) -> impl Future<Output = Result<Response<Body>, Infallible>> + Send + 'static + use<S, F> {
+        let mut in_flight = InFlight::new(self.activity);
+        let answer_to = AnswerTo::of(request.method());
+        let is_http1 = request.version() <= Version::HTTP_11;
+        let (request, was_left) = self.equip(request, answer_to);
+        let answering = match self.check(&request) {
+            // It takes kilobytes, and would be copied at each step on the way to its task.
+            Ok(()) => Ok(Box::pin((self.service)(request))),
+            Err(problem) => Err(problem.respond(&RequestId::of(request.headers()))),
+        };
+        let (stop, outgoing) = (self.stop.clone(), self.outgoing.clone());
+        async move {
+            let mut response = match answering {
+                Ok(answering) => outgoing.count(answering.await, answer_to),
+                Err(refused) => refused,
+            };
+            // What is left of a body stands in the way of the next request.
+            if is_http1 && (stop.is_cancelled() || was_left.load(Ordering::Relaxed)) {
+                response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+            }
+            if answer_to == AnswerTo::Read {
+                in_flight.owes_no_more();
+            }
+            response.body_mut().hold(in_flight);
+            Ok(response)
+        }
+    }
+
+    /// Adds what the request needs to know of its connection. The flag says later whether the end
+    /// of its body was not read.
+    fn equip(
+        &self,
+        request: Request<Incoming>,
+        answer_to: AnswerTo,
+    ) -> (Request<IncomingBody>, Arc<AtomicBool>) {
+        let version = request.version();
+        let (head, body) = request.into_parts();
+        let (body, was_left) = IncomingBody::new(body, version);
+        let mut request = Request::from_parts(head, body);
+        self.turns.take(&mut request);
+        if let Some(names) = &self.shown.names {
+            request.extensions_mut().insert(ClientCertificate { names: names.clone() });
+        }
+        if let Some(origin) = self.origin {
+            request.extensions_mut().insert(origin);
+        }
+        if self.shown.is_node {
+            request.extensions_mut().insert(ShownByNode);
+        }
+        if answer_to == AnswerTo::Read {
+            request.extensions_mut().insert(self.outgoing.clone());
+            if version <= Version::HTTP_11 {
+                request.extensions_mut().insert(self.client.clone());
+            }
+        }
+        (request, was_left)
+    }
+
+    fn check(&self, request: &Request<IncomingBody>) -> Result<(), Problem> {
+        request::check_size(request.uri(), request.headers(), self.header_bytes_max)?;
+        request::check_transfer(request.headers())
+    }
+}

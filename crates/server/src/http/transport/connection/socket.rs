@@ -1,0 +1,378 @@
+//! The socket of a connection: notes what happens on it for the connection's clock, looks out for
+//! the client's leaving, waits for the peer when it is closed, and says as a problem what hyper
+//! says without a body. All of that holds above TLS as it does without.
+//!
+//! hyper answers bytes that are no request with a status and nothing else, and has no way to be
+//! told that a head is refused for another reason. So the socket recognises those answers, which no
+//! other answer resembles ([`refusal_in`]), and writes a problem in their place. Where the
+//! connection refuses a head that is not complete, or the client ends inside one, the socket gives
+//! hyper bytes that no head may hold ([`POISON`]); hyper then refuses the request like any other
+//! that is none, and the socket tells the true reason.
+
+use super::{Activity, Client, LINGER, Refusal};
+use crate::http::protocol::{Code, Problem};
+use bytes::{Buf, Bytes, BytesMut};
+use hyper::StatusCode;
+use quokka_platform::tls::Stream;
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll, ready};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::{Sleep, sleep};
+
+/// What a client that speaks HTTP/2 sends first.
+const H2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+/// Ends every head, and is allowed nowhere in one.
+const POISON: &[u8] = b"\0\r\n\r\n";
+/// hyper's own answers are shorter than this.
+const REFUSAL_MAX: usize = 200;
+/// How much is read behind a request whose client is watched; where a client has sent more, its
+/// leaving is noticed later.
+const AHEAD_MAX: usize = 16 * 1024;
+/// Writes of up to so many bytes may be control frames of HTTP/2 alone.
+const CONTROL_BYTES_MAX: usize = 256;
+/// How much a peer may send after this end was closed.
+const LINGER_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+/// The first bytes of a connection, compared with [`H2_PREFACE`].
+#[derive(Default)]
+struct Preface {
+    matched: usize,
+    is_over: bool,
+}
+
+impl Preface {
+    /// True once, when the preface is complete.
+    fn completes(&mut self, bytes: &[u8]) -> bool {
+        if self.is_over {
+            return false;
+        }
+        let rest = &H2_PREFACE[self.matched..];
+        let length = rest.len().min(bytes.len());
+        self.matched += length;
+        let matches = rest[..length] == bytes[..length];
+        self.is_over = !matches || self.matched == H2_PREFACE.len();
+        matches && self.is_over
+    }
+}
+
+/// A socket that notes what happens on it and, when it is closed, waits for the peer.
+pub struct Socket {
+    stream: Stream,
+    activity: Arc<Activity>,
+    client: Client,
+    preface: Preface,
+    /// What hyper is given before anything else: bytes that were read to find out whether the
+    /// client is still there, and [`POISON`].
+    ahead: BytesMut,
+    /// Whether the client has closed its end, behind what was read.
+    is_at_end: bool,
+    is_poisoned: bool,
+    /// Whether the first line of the head that is being read has come to its end.
+    has_line: bool,
+    /// What is left of the problem that takes the place of hyper's own answer.
+    problem: Option<Bytes>,
+    linger: Option<Linger>,
+}
+
+struct Linger {
+    end: Pin<Box<Sleep>>,
+    bytes_left: usize,
+}
+
+impl Socket {
+    /// A socket that tells both what it sees.
+    pub fn new(stream: Stream, activity: &Arc<Activity>, client: &Client) -> Socket {
+        Socket {
+            stream,
+            activity: activity.clone(),
+            client: client.clone(),
+            preface: Preface::default(),
+            ahead: BytesMut::new(),
+            is_at_end: false,
+            is_poisoned: false,
+            has_line: false,
+            problem: None,
+            linger: None,
+        }
+    }
+
+    /// Makes hyper refuse the head that it is reading.
+    fn poison(&mut self) {
+        if !std::mem::replace(&mut self.is_poisoned, true) {
+            self.ahead.extend_from_slice(POISON);
+        }
+    }
+
+    /// Writes bytes of hyper's; a problem where they are hyper's own answer.
+    fn poll_write_or_tell(
+        &mut self,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let found = if self.activity.is_h2() { None } else { refusal_in(bytes) };
+        let Some(found) = found else { return Pin::new(&mut self.stream).poll_write(cx, bytes) };
+        if found.at > 0 {
+            // What stands before it goes first; hyper then comes back with the rest.
+            return Pin::new(&mut self.stream).poll_write(cx, &bytes[..found.at]);
+        }
+        let (activity, has_line) = (&self.activity, self.has_line);
+        let problem = self.problem.get_or_insert_with(|| {
+            reason(activity, found.status, has_line).whole_answer(Some(&found.date)).into()
+        });
+        while !problem.is_empty() {
+            match ready!(Pin::new(&mut self.stream).poll_write(cx, problem))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                written => problem.advance(written),
+            }
+        }
+        Poll::Ready(Ok(bytes.len()))
+    }
+
+    /// Reads what the client has sent behind the request that is being answered, to find the end of
+    /// it.
+    fn look_ahead(&mut self, cx: &mut Context<'_>) {
+        while !self.is_at_end && self.ahead.len() < AHEAD_MAX {
+            let mut scratch = [0; 1024];
+            let mut buffer = ReadBuf::new(&mut scratch);
+            match Pin::new(&mut self.stream).poll_read(cx, &mut buffer) {
+                Poll::Pending => return,
+                Poll::Ready(Ok(())) if !buffer.filled().is_empty() => {
+                    self.ahead.extend_from_slice(buffer.filled())
+                }
+                Poll::Ready(_) => {
+                    self.is_at_end = true;
+                    self.client.leaves();
+                }
+            }
+        }
+    }
+
+    fn note_read(&mut self, bytes: &[u8]) {
+        if bytes.is_empty() {
+            return;
+        }
+        if self.preface.completes(bytes) {
+            self.activity.is_h2.store(true, Ordering::Relaxed);
+        }
+        if !self.activity.is_busy() && self.activity.head_since.load(Ordering::Relaxed) == 0 {
+            self.activity.head_since.store(self.activity.now() + 1, Ordering::Relaxed);
+            self.has_line = false;
+        }
+        if !self.has_line {
+            self.has_line = memchr::memchr(b'\n', bytes).is_some();
+        }
+    }
+
+    fn note_write(&self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+        // Over HTTP/2, pings and the like are written to a client that reads nothing; parts of
+        // answers only to one that made room for them.
+        let says_nothing = if self.activity.is_h2() { CONTROL_BYTES_MAX } else { 0 };
+        if let Poll::Ready(Ok(count)) = &written
+            && *count > says_nothing
+        {
+            self.activity.note_progress();
+        }
+        written
+    }
+
+    /// Ready when the peer has closed its end, or was given enough time.
+    fn poll_linger(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let linger = self.linger.get_or_insert_with(|| Linger {
+            end: Box::pin(sleep(LINGER)),
+            bytes_left: LINGER_BYTES_MAX,
+        });
+        if linger.end.as_mut().poll(cx).is_ready() {
+            return Poll::Ready(());
+        }
+        let mut scratch = [0; 8192];
+        loop {
+            let mut buffer = ReadBuf::new(&mut scratch);
+            // Past TLS: nobody wants to know what still comes.
+            match ready!(Pin::new(self.stream.socket()).poll_read(cx, &mut buffer)) {
+                Ok(()) if !buffer.filled().is_empty() && linger.bytes_left > 0 => {
+                    linger.bytes_left = linger.bytes_left.saturating_sub(buffer.filled().len())
+                }
+                Ok(()) | Err(_) => return Poll::Ready(()),
+            }
+        }
+    }
+}
+
+impl AsyncRead for Socket {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if self.activity.refusal.get().is_some() {
+            self.poison();
+        }
+        if self.ahead.is_empty() && !self.is_at_end {
+            let before = buffer.filled().len();
+            let read = ready!(Pin::new(&mut self.stream).poll_read(cx, buffer));
+            let bytes = &buffer.filled()[before..];
+            self.note_read(bytes);
+            self.is_at_end = read.is_ok() && bytes.is_empty() && buffer.remaining() > 0;
+            if !self.is_at_end {
+                return Poll::Ready(read);
+            }
+        }
+        if self.ahead.is_empty() && self.activity.is_in_head() {
+            self.poison();
+        }
+        let length = self.ahead.len().min(buffer.remaining());
+        let bytes = self.ahead.split_to(length);
+        self.note_read(&bytes);
+        buffer.put_slice(&bytes);
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for Socket {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let written = self.poll_write_or_tell(cx, bytes);
+        self.note_write(written)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let written = match slices {
+            // A head alone, and with it every answer of hyper's own.
+            [slice] => self.poll_write_or_tell(cx, slice),
+            _ => Pin::new(&mut self.stream).poll_write_vectored(cx, slices),
+        };
+        self.note_write(written)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    /// hyper flushes whenever its task runs, also while a request is being answered and nothing is
+    /// read.
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.client.is_watched() {
+            self.look_ahead(cx);
+        }
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.linger.is_none() {
+            ready!(Pin::new(&mut self.stream).poll_shutdown(cx))?;
+        }
+        ready!(self.poll_linger(cx));
+        Poll::Ready(Ok(()))
+    }
+}
+
+/// An answer of hyper's own.
+#[derive(Debug, PartialEq)]
+struct Found {
+    /// Where in the bytes it begins.
+    at: usize,
+    status: StatusCode,
+    date: String,
+}
+
+/// Finds the answer that hyper gives to what is no request. It ends the bytes, since hyper closes
+/// the connection after it, and has a status, no content, and these headers only. The answers of
+/// this server have more.
+fn refusal_in(bytes: &[u8]) -> Option<Found> {
+    if !bytes.ends_with(b"\r\n\r\n") {
+        return None;
+    }
+    let from = bytes.len().saturating_sub(REFUSAL_MAX);
+    let at = from + memchr::memmem::rfind(&bytes[from..], b"HTTP/1.")?;
+    let mut headers = [httparse::EMPTY_HEADER; 3];
+    let mut answer = httparse::Response::new(&mut headers);
+    let is_whole = answer.parse(&bytes[at..]) == Ok(httparse::Status::Complete(bytes.len() - at));
+    let status =
+        answer.code.and_then(|code| StatusCode::from_u16(code).ok()).filter(|_| is_whole)?;
+    let value = |name: &str| {
+        answer
+            .headers
+            .iter()
+            .find(|header| header.name.eq_ignore_ascii_case(name))
+            .map(|header| header.value)
+    };
+    let is_bare = value("connection") == Some(b"close") && value("content-length") == Some(b"0");
+    let date = String::from_utf8(value("date").filter(|_| is_bare)?.to_vec()).ok()?;
+    Some(Found { at, status, date })
+}
+
+/// Why there was no request.
+fn reason(activity: &Activity, status: StatusCode, has_line: bool) -> Problem {
+    match activity.refusal.get() {
+        Some(Refusal::Late) => {
+            return Problem::new(
+                Code::RequestTimeout,
+                "the head of the request was not complete in time; nothing happened",
+            );
+        }
+        Some(Refusal::Stopping) => return Problem::shutting_down(),
+        None => {}
+    }
+    match status {
+        StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE if has_line => Problem::new(
+            Code::HeadersTooLarge,
+            "the head of the request is larger, or has more headers, than this server takes",
+        ),
+        StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE | StatusCode::URI_TOO_LONG => Problem::new(
+            Code::UriTooLong,
+            "the path and query of the request are longer than this server takes",
+        ),
+        _ => Problem::new(
+            Code::MalformedHttp,
+            "these bytes are no request of HTTP/1.1, or its head breaks a rule of HTTP; the connection is closed",
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_answers_of_hypers_own_are_taken_for_such() {
+        let own = "HTTP/1.1 431 Request Header Fields Too Large\r\nconnection: close\r\ncontent-length: 0\r\ndate: Wed, 09 Dec 2026 06:10:57 GMT\r\n\r\n";
+        let date = "Wed, 09 Dec 2026 06:10:57 GMT".to_owned();
+        assert_eq!(
+            refusal_in(own.as_bytes()),
+            Some(Found {
+                at: 0,
+                status: StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
+                date: date.clone()
+            })
+        );
+        let before = format!("HTTP/1.1 200 OK\r\ncontent-length: 3\r\n\r\n{{}}\n{own}");
+        assert_eq!(
+            refusal_in(before.as_bytes()).map(|found| found.at),
+            Some(before.len() - own.len())
+        );
+        for other in [
+            "",
+            "\r\n\r\n",
+            &own[1..],
+            &own[..own.len() - 1],
+            &format!("{own}x"),
+            &own.replace("content-length: 0", "content-length: 2"),
+            &own.replace("content-length: 0\r\n", ""),
+            &own.replace("date:", "request-id: a\r\ndate:"),
+            &own.replace("date:", "etag:"),
+            &own.replace("connection: close", "connection: keep-alive"),
+        ] {
+            assert_eq!(refusal_in(other.as_bytes()), None, "{other}");
+        }
+    }
+}

@@ -1,0 +1,196 @@
+//! Accepts the connections of one listener, and brings them to their end when the node stops.
+//!
+//! A connection beyond `connections_max` is answered with 503 and closed, or just closed where the
+//! server speaks TLS. When the listener cannot accept, it pauses instead of spinning. Both are
+//! logged at most once a second.
+//!
+//! To stop: connections that the system has taken already are still served, every answer from then
+//! on says `Connection: close`, idle connections are closed a little later, and bodies that have
+//! not come by then are waited for no longer. Connections on which nothing but answers to reads is
+//! left are cut soon, whether their clients take these or not; what remains at the end of the grace
+//! is cut as well.
+
+use super::connection::{Connections, LINGER, answer_last};
+use super::incoming_body::IncomingBody;
+use crate::http::options::Options;
+use crate::http::protocol::{Body, problem};
+use futures_util::FutureExt;
+use hyper::{Request, Response};
+use quokka_platform::metrics;
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+/// The most connections beyond the limit that get an answer (503) at the same time; further ones
+/// are closed without an answer.
+const REFUSED_MAX: usize = 64;
+/// How long to wait when no connection can be accepted.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// Serves all connections until `shutdown` ends and all that was begun is finished, or the grace is
+/// over. `stop` is cancelled when the stop begins.
+pub async fn serve<S, F>(
+    listener: TcpListener,
+    options: &Options,
+    service: S,
+    stop: CancellationToken,
+    shutdown: impl Future<Output = ()>,
+) where
+    S: Fn(Request<IncomingBody>) -> F + Send + Sync + 'static,
+    F: Future<Output = Response<Body>> + Send + 'static,
+{
+    let mut server = Server {
+        connections: Arc::new(Connections::new(options, service, stop.clone())),
+        connections_max: options.connections_max,
+        cut: CancellationToken::new(),
+        tasks: TaskTracker::new(),
+        open: Arc::default(),
+        refused: Arc::new(Semaphore::new(REFUSED_MAX)),
+        refused_log: LogGate::default(),
+        failed_log: LogGate::default(),
+    };
+    tokio::select! {
+        biased;
+        () = shutdown => {}
+        () = server.accept_all(&listener) => {}
+    }
+    stop.cancel();
+    // Those that the system has taken already may have sent a request, and closing the listener
+    // would reset them.
+    while let Some(Ok((stream, _))) = listener.accept().now_or_never() {
+        server.take(stream);
+    }
+    drop(listener);
+    server.finish(options.grace).await;
+}
+
+/// Lets a line through once a second.
+#[derive(Default)]
+struct LogGate(Option<Instant>);
+
+impl LogGate {
+    fn opens(&mut self) -> bool {
+        let opens = self.0.is_none_or(|last| last.elapsed() >= Duration::from_secs(1));
+        if opens {
+            self.0 = Some(Instant::now());
+        }
+        opens
+    }
+}
+
+struct Server<S> {
+    connections: Arc<Connections<S>>,
+    connections_max: usize,
+    /// Cancelled at the end of the grace.
+    cut: CancellationToken,
+    tasks: TaskTracker,
+    open: Arc<AtomicUsize>,
+    refused: Arc<Semaphore>,
+    refused_log: LogGate,
+    failed_log: LogGate,
+}
+
+/// Counts a connection as open until it is dropped.
+struct Open(Arc<AtomicUsize>);
+
+impl Open {
+    fn new(open: &Arc<AtomicUsize>) -> Open {
+        open.fetch_add(1, Ordering::Relaxed);
+        metrics::connections().increment(1.0);
+        Open(open.clone())
+    }
+}
+
+impl Drop for Open {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+        metrics::connections().decrement(1.0);
+    }
+}
+
+impl<S, F> Server<S>
+where
+    S: Fn(Request<IncomingBody>) -> F + Send + Sync + 'static,
+    F: Future<Output = Response<Body>> + Send + 'static,
+{
+    /// Accepts connections until it is dropped.
+    async fn accept_all(&mut self, listener: &TcpListener) {
+        loop {
+            match listener.accept().await {
+                Ok((stream, _)) => self.take(stream),
+                Err(error) if has_given_up(&error) => {}
+                Err(error) => {
+                    if self.failed_log.opens() {
+                        let open = self.open.load(Ordering::Relaxed);
+                        tracing::error!(%error, open, "cannot accept connections");
+                    }
+                    sleep(ACCEPT_PAUSE).await;
+                }
+            }
+        }
+    }
+
+    /// Serves a connection, or refuses it where there are too many.
+    fn take(&mut self, stream: TcpStream) {
+        if self.open.load(Ordering::Relaxed) >= self.connections_max {
+            return self.refuse(stream);
+        }
+        // Answers are written whole; waiting to fill a packet would only delay them.
+        let _ = stream.set_nodelay(true);
+        let open = Open::new(&self.open);
+        let (connections, cut) = (self.connections.clone(), self.cut.clone());
+        self.tasks.spawn(async move {
+            let _open = open;
+            cut.run_until_cancelled(connections.serve(stream)).await;
+        });
+    }
+
+    fn refuse(&mut self, stream: TcpStream) {
+        if self.refused_log.opens() {
+            tracing::warn!(
+                connections_max = self.connections_max,
+                "too many connections, refusing more"
+            );
+        }
+        // The answer would cost a handshake each, and clients try again where there is none.
+        if self.connections.are_tls() {
+            return;
+        }
+        if let Ok(permit) = self.refused.clone().try_acquire_owned() {
+            let cut = self.cut.clone();
+            self.tasks.spawn(async move {
+                let _permit = permit;
+                let answer = problem::too_many_connections();
+                let answered = timeout(LINGER, answer_last(stream, &answer));
+                let _ = cut.run_until_cancelled(answered).await;
+            });
+        }
+    }
+
+    /// Waits until all connections have ended; cuts what is left at the end of the grace.
+    async fn finish(self, grace: Duration) {
+        self.tasks.close();
+        if timeout(grace, self.tasks.wait()).await.is_err() {
+            tracing::warn!(
+                connections = self.open.load(Ordering::Relaxed),
+                "the grace is over, cutting connections"
+            );
+            self.cut.cancel();
+            self.tasks.wait().await;
+        }
+    }
+}
+
+/// Whether the peer gave up before it was accepted, so that nothing is wrong here.
+fn has_given_up(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        ErrorKind::ConnectionAborted | ErrorKind::ConnectionReset | ErrorKind::Interrupted
+    )
+}
