@@ -1,5 +1,5 @@
-//! Answers one request: leads it to what its path and method ask for, and adds what every answer
-//! carries.
+//! Takes a request through the policy checks to its endpoint, and adds the headers, metrics and
+//! traces that all responses share.
 
 #[cfg(test)]
 mod access_tests;
@@ -11,7 +11,7 @@ use crate::http::endpoints::{
     Target, bulk, bundles, commands, console, documents, erase, feed, openapi, problem_pages,
     read_view, reads,
 };
-use crate::http::policy::{Door, Needs, Origin, authorize};
+use crate::http::policy::{ClientAddress, ListenAddress, Needs, authorize};
 use crate::http::protocol::{
     Body, Code, Media, Problem, REQUEST_ID, RequestBody, RequestId, command_response, request,
 };
@@ -30,40 +30,40 @@ use std::sync::Arc;
 use std::time::Instant;
 use tracing::Instrument;
 
-/// Answers one request.
+/// Handles one request. This never fails: an error becomes a problem response.
 pub async fn answer(
     shared: &Arc<Shared>,
-    door: &Door,
+    address: &ListenAddress,
     request: Request<impl RequestBody>,
 ) -> Response<Body> {
     let (mut parts, body) = request.into_parts();
     let (began, found) = (Instant::now(), Match::find(&parts.method, parts.uri.path()));
     let route = found.as_ref().map(|found| found.route);
     let mut request_id = RequestId::of(&parts.headers);
-    let traced = Tracer::installed().and_then(|tracer| {
+    let request_span = Tracer::installed().and_then(|tracer| {
         let scheme = if shared.app.options.tls.is_some() { "https" } else { "http" };
         RequestSpan::begin(tracer, &parts, route, &mut request_id, scheme)
     });
-    if let Some(traced) = &traced {
-        parts.extensions.insert(traced.clone());
+    if let Some(request_span) = &request_span {
+        parts.extensions.insert(request_span.clone());
     }
     let (id, trace_id) = (request_id.as_str(), request_id.trace_id());
-    // A span costs time at every request, so there is one only where the request carries a trace or
-    // the log is at debug.
+    // A span costs time on every request, so there is one only if the request carries a trace or
+    // the log level is debug.
     let span = match trace_id {
         Some(_) => tracing::error_span!("request", request_id = id, trace_id),
         None => tracing::debug_span!("request", request_id = id),
     };
-    let (page, refused) = match door.browsers.check(&parts) {
+    let (page, refused) = match address.browsers.check(&parts) {
         Ok(page) => (page, None),
         Err(problem) => (None, Some(problem)),
     };
-    // Pinned here, or this future would have room for it twice.
+    // Pinned here, or this future would reserve space for it twice.
     let dispatched = pin!(async {
         match (refused, page.as_ref().and_then(|page| page.preflight(&parts))) {
             (Some(problem), _) => Err(problem),
             (None, Some(response)) => Ok(response),
-            (None, None) => dispatch(shared, door, found, &parts, body, &request_id).await,
+            (None, None) => dispatch(shared, address, found, &parts, body, &request_id).await,
         }
     });
     let dispatched =
@@ -93,15 +93,16 @@ pub async fn answer(
     if let Some(page) = &page {
         page.allow(headers);
     }
-    if let Some(traced) = &traced {
-        traced.answered(&response);
+    if let Some(request_span) = &request_span {
+        request_span.answered(&response);
     }
     response
 }
 
+/// Applies the policy to a request, and calls its endpoint if the request passes.
 async fn dispatch(
     shared: &Arc<Shared>,
-    door: &Door,
+    address: &ListenAddress,
     found: Option<Match<'_>>,
     parts: &Parts,
     body: impl RequestBody,
@@ -110,17 +111,18 @@ async fn dispatch(
     let path = parts.uri.path();
     let found = found.ok_or_else(|| Problem::not_found(path, &routes::resources()))?;
     let needs = found.needs();
-    let is_here = door.answers.leads_to(&needs);
+    let is_here = address.audience.serves(&needs);
     let is_audited = needs.is_audited(&parts.method);
     let is_counted = !matches!(needs, Needs::Nothing | Needs::Node);
     let admitted = authorize(&shared.app.callers, parts, needs).await;
     if is_counted {
         let by = admitted.as_ref().unwrap_or(&Access::Nobody);
-        shared.rates.take(by, Origin::of(parts), 1)?;
+        shared.rates.take(by, ClientAddress::of(parts), 1)?;
     }
     let access = admitted?;
     if is_counted {
-        door.browsers
+        address
+            .browsers
             .check_caller(parts, &access, || shared.app.cluster.is_of_this_cluster(parts))?;
     }
     if !is_here {
@@ -128,13 +130,13 @@ async fn dispatch(
         return Err(Problem::new(Code::NotFound, detail));
     }
     if is_audited {
-        // Before it is done: whoever goes away meanwhile has done it all the same.
+        // Logged first, because the action completes even if the client disconnects.
         tracing::info!(target: "quokka::audit", caller = access.name(), method = %parts.method, path, request_id = request_id.as_str(), "audit");
     }
     if found.endpoint != Endpoint::MethodNotAllowed && found.route.has(Flag::Json) {
         request::check_accept(&parts.headers, Media::Json)?;
     }
-    call(shared, door, &access, &found, parts, body, request_id).await
+    call(shared, address, &access, &found, parts, body, request_id).await
 }
 
 /// Calls the endpoint of an authorized request.
@@ -143,7 +145,7 @@ async fn dispatch(
 /// otherwise pay for the size of the largest.
 async fn call(
     shared: &Arc<Shared>,
-    door: &Door,
+    address: &ListenAddress,
     access: &Access,
     found: &Match<'_>,
     parts: &Parts,
@@ -208,7 +210,7 @@ async fn call(
         (ReadClock, _) => return clock::show(query),
         (MoveClock, _) => clock::change(shared, parts, body).boxed(),
         (Index, _) => return Ok(monitoring::index(access)),
-        (OpenApi, _) => openapi::openapi(app, door.answers, access, parts).boxed(),
+        (OpenApi, _) => openapi::openapi(app, address.audience, access, parts).boxed(),
         (Schemas, _) => return openapi::schemas(app, access, parts),
         (ProblemPage, [code, ..]) => return problem_pages::page(app, access, code, &parts.headers),
         (Console, _) => return console::file(app, None, parts),

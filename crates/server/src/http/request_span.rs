@@ -1,7 +1,8 @@
-//! The span of a request, by OpenTelemetry's conventions for HTTP servers.
+//! The trace span of a request, following OpenTelemetry's conventions for HTTP servers.
 //!
-//! Paths hold ids, and erasing an entity does not reach a collector: so a span tells the route, and
-//! the path only where the operator wants ids. It never tells a query, a body or who asks.
+//! Paths contain entity ids, and erasing an entity does not reach the trace collector. A span
+//! therefore records the route's template, and the path only if the operator opts in. It never
+//! records the query, the body or the caller.
 
 use super::routes::{Flag, Route};
 use crate::http::protocol::{HANDLED_BY, RequestId, traceparent};
@@ -12,19 +13,19 @@ use quokka_platform::traces::{Parent, Span, Tracer};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-/// Any other method is a caller's text.
+/// Any other method is arbitrary client input, and is not recorded.
 const METHODS: [&str; 9] =
     ["GET", "HEAD", "POST", "PUT", "DELETE", "CONNECT", "OPTIONS", "TRACE", "PATCH"];
 
-/// Ends when it is dropped, also where the client has gone. Held as an extension of the request, so
-/// it lasts as long as a task that keeps the request's head.
+/// Ends when it is dropped, even if the client has disconnected. It is a request extension, so it
+/// lasts as long as any task that keeps the request's head.
 pub struct RequestSpan {
     tracer: &'static Tracer,
     span: Mutex<Option<Span>>,
 }
 
 impl RequestSpan {
-    /// None where the request is not sampled. Else what `request_id` passes on names this span.
+    /// Returns `None` if the request is not sampled. Otherwise `request_id` propagates this span.
     pub fn begin(
         tracer: &'static Tracer,
         parts: &Parts,
@@ -64,7 +65,7 @@ impl RequestSpan {
         Some(Arc::new(RequestSpan { tracer, span: Mutex::new(Some(span)) }))
     }
 
-    /// Notes the head of the answer.
+    /// Records the status and headers of the response.
     pub fn answered<B>(&self, response: &Response<B>) {
         let mut span = self.span.lock();
         let Some(span) = span.as_mut() else { return };

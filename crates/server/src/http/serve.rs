@@ -1,11 +1,11 @@
-//! Serves the addresses of a server.
+//! Starts the listeners of a node and runs them until shutdown.
 
 #[cfg(test)]
 pub(super) mod tests;
 
 use super::options::Options;
 use super::{dispatch, routes};
-use crate::http::policy::{Answers, Door};
+use crate::http::policy::{Audience, ListenAddress};
 use crate::http::state::{App, Shared};
 use crate::http::transport::{connections_within, listener, raise_open_files, stop_linger};
 use quokka_platform::metrics;
@@ -41,27 +41,27 @@ pub async fn serve(
         stop_reading.clone(),
     )));
     let operators = app.operators.take();
-    let answers = if operators.is_some() { Answers::Clients } else { Answers::All };
-    let door = Arc::new(Door::new(&listener, &options, answers)?);
+    let audience = if operators.is_some() { Audience::Clients } else { Audience::All };
+    let address = Arc::new(ListenAddress::new(&listener, &options, audience)?);
     let requests = metrics::RequestMetrics::new(&routes::labels());
     let shared = Arc::new(Shared::new(app, requests, stop.clone(), stop_reading)?);
     let rates = shared.rates.clone();
     let _forgetting = AbortOnDropHandle::new(tokio::spawn(async move { rates.forget().await }));
-    let service = |door: Arc<Door>| {
+    let service = |address: Arc<ListenAddress>| {
         let shared = shared.clone();
         move |request| {
-            let (shared, door) = (shared.clone(), door.clone());
-            async move { dispatch::answer(&shared, &door, request).await }
+            let (shared, address) = (shared.clone(), address.clone());
+            async move { dispatch::answer(&shared, &address, request).await }
         }
     };
-    let clients = listener::serve(listener, &options, service(door), stop.clone(), shutdown);
+    let clients = listener::serve(listener, &options, service(address), stop.clone(), shutdown);
     match operators {
         None => clients.await,
         Some(listener) => {
-            let door = Arc::new(Door::new(&listener, &options, Answers::Operators)?);
+            let address = Arc::new(ListenAddress::new(&listener, &options, Audience::Operators)?);
             let few = Options { connections_max: OPERATORS_MAX, ..options.clone() };
             let stopped = stop.clone().cancelled_owned();
-            let operators = listener::serve(listener, &few, service(door), stop, stopped);
+            let operators = listener::serve(listener, &few, service(address), stop, stopped);
             tokio::join!(clients, operators);
         }
     }

@@ -1,4 +1,4 @@
-//! What several tests of this module need: handlers of one small entity type.
+//! Handlers of a small entity type, shared by the tests of this module.
 
 use async_trait::async_trait;
 use quokka_core::batch::{Call, Decision, Execute, HandlerFault, HandlerFaultKind, SchemaError};

@@ -1,4 +1,4 @@
-//! What operators ask about the archive, and the end of an entity.
+//! `/v1/admin/archive`: the status of the archive, and the jobs that write, verify and restore it.
 
 use crate::http::protocol::{Body, Code, Problem, json, request};
 use crate::http::state::{App, Shared};

@@ -1,4 +1,4 @@
-//! `/v1/admin/clock`: the time of a throw-away server, which tests move.
+//! `/v1/admin/clock`: reads and moves the clock of a test server.
 
 use crate::http::endpoints::reads;
 use crate::http::protocol::{Body, Code, Media, Problem, RequestBody, body, request, uncached};

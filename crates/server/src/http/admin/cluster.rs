@@ -1,7 +1,7 @@
-//! What nodes ask each other, and what operators ask about all of them.
+//! The status of the cluster, and the endpoints that nodes call on each other.
 //!
-//! Heartbeats and links are taken only from nodes of the same cluster, which prove that they know
-//! the database's secret or, where there is one, show a certificate of `cluster.ca`.
+//! The latter accept only nodes of the same cluster. A node proves that it knows the database's
+//! secret or, if `cluster.ca` is set, presents a certificate signed by it.
 
 use crate::http::protocol::{Body, Chunk, Code, Problem, RequestBody, json, request, streamed};
 use crate::http::state::{App, Shared};

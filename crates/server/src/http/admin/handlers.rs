@@ -1,4 +1,4 @@
-//! Reloading handlers.
+//! Reloads handlers, and reports or retries the migration of documents.
 
 use crate::http::protocol::{Body, Code, Problem, json, request};
 use crate::http::state::{App, ReloadError, Shared};

@@ -1,4 +1,4 @@
-//! What operators ask for: health, metrics, and loading handlers again.
+//! The index page, the health checks and the metrics.
 
 use crate::http::protocol::{Body, Code, NOT_READY, Problem, body, json};
 use crate::http::state::{App, Shared};

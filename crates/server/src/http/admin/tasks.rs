@@ -1,7 +1,7 @@
-//! Timers and calls that are pending: their lists, and what operators have done to them.
+//! Lists, runs and cancels pending timers and outgoing calls.
 //!
-//! Options hold requests and bodies, so they are for those who may read the entity's history.
-//! Reasons quote exceptions, so they are for operators.
+//! A task's options contain request bodies, so only callers who may read the entity's history see
+//! them. Failure reasons quote exceptions, so only operators see them.
 
 use crate::http::endpoints::reads;
 use crate::http::protocol::{Body, Code, Problem, RequestId, json, request, uncached};

@@ -1,4 +1,4 @@
-//! What operators see of views, and have done to them.
+//! Administration of views: status, dead letters and rebuilds.
 
 use crate::http::endpoints::{find_view, reads};
 use crate::http::protocol::{Body, Problem, body, json, request, uncached};

@@ -1,4 +1,4 @@
-//! Who may do what: every route, for every kind of caller.
+//! Tests of authorization: every route with every kind of caller.
 
 use crate::http::routes;
 use crate::http::serve::tests::{Server, start_for};

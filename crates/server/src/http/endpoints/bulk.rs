@@ -1,31 +1,29 @@
-//! Many commands in one request: lines in, lines out, in order, in bounded memory.
+//! `POST /v1/commands`: many commands as NDJSON, with one response line each, in order and in
+//! bounded memory.
 //!
-//! Three loops of one task share the work. The [`Reader`] takes lines from the body and submits
-//! them one after another, so that the commands of one entity keep their order. The [`Writer`]
-//! turns their outcomes into lines of text, in the order of the lines. [`outbox`] hands the text to
-//! the client. At most [`WINDOW`] commands of together [`WINDOW_BYTES`] wait for their answers;
-//! when that many wait, reading stops, and TCP (or the flow control of HTTP/2) tells the client.
-//! Answers that are ready together leave in one chunk; when the next one is not ready, those before
-//! it are sent at once, so that a client may wait for an answer before it sends more.
+//! One task runs three loops. The [`Reader`] submits the lines of the body one by one, which keeps
+//! the commands of an entity in order. The [`Writer`] renders their outcomes in the same order. The
+//! [`outbox`] sends the text to the client. At most [`WINDOW`] commands, of [`WINDOW_BYTES`] in
+//! total, are in flight; beyond that, reading stops and TCP or HTTP/2 flow control slows the
+//! client. Results that are ready together are sent as one chunk. Output is flushed whenever the
+//! next result is not ready, so a client may wait for a result before it sends more.
 //!
-//! Many HTTP clients send a whole body before they read anything. If answers that are not taken
-//! stopped the reading of such a body, both ends would wait for each other. So where the length of
-//! the body is known beforehand (`Content-Length`), answers are kept instead, in memory and then in
-//! a temporary file. When the file may not grow any more, the first line that was not run is
-//! answered with a problem, and the rest of the body is read and thrown away, so that the client
-//! comes to read its answers. A body of unknown length is sent by a client that makes it as it
-//! goes; it is slowed down instead, and answered the same way only when it has not read for
-//! `limits.idle_timeout`.
+//! Many HTTP clients send the whole body before they read anything, so backpressure would deadlock
+//! them. If the request has a `Content-Length`, results are therefore buffered, first in memory and
+//! then in a temporary file. When the file reaches its limit, the first line that was not run gets
+//! a problem, and the rest of the body is discarded so that the client starts reading. A body of
+//! unknown length comes from a streaming client. That client is slowed down instead, and gets the
+//! problem only if it has not read for `limits.idle_timeout`.
 //!
-//! A bad line fails alone. When the client goes away the body of the answer is dropped, and all
-//! three loops with it; commands that were submitted still run.
+//! An invalid line fails alone. If the client disconnects, the response body is dropped and the
+//! three loops with it; commands that were already submitted still run.
 
 mod idle;
 mod lines;
 pub mod outbox;
 
 use super::commands;
-use crate::http::policy::{Courtesy, Origin, Singles};
+use crate::http::policy::{BulkThrottle, ClientAddress, SingleCommands};
 use crate::http::protocol::{
     Body, Code, Media, Problem, RequestBody, RequestId, command_response, request, streamed,
 };
@@ -89,20 +87,20 @@ pub async fn run(
         let window = Window {
             places: Arc::new(Semaphore::new(WINDOW)),
             bytes: Arc::new(Semaphore::new(WINDOW_BYTES)),
-            courtesy: Courtesy::new(shared.app.options.bulk_window),
+            throttle: BulkThrottle::new(shared.app.options.bulk_window),
         };
-        let spill = body.size_hint().exact().is_some().then(|| shared.spill.clone());
+        let budget = body.size_hint().exact().is_some().then(|| shared.disk_budget.clone());
         let outbox = Outbox {
             chunks,
             seen: &seen,
             idle_timeout: shared.app.options.idle_timeout,
-            spill,
+            budget,
             is_full: &is_full,
         };
         let reader = Reader {
             shared: &shared,
             access: &access,
-            origin: Origin::of(&head),
+            client_address: ClientAddress::of(&head),
             request_id: &request_id,
             asker: shared.app.asker(&head, request_id.trace()),
             untraced: shared.app.asker(&head, request_id.trace_id()),
@@ -169,25 +167,25 @@ struct Waiting {
 struct Window {
     places: Arc<Semaphore>,
     bytes: Arc<Semaphore>,
-    courtesy: Courtesy,
+    throttle: BulkThrottle,
 }
 
 struct Share {
     _place: OwnedSemaphorePermit,
     _bytes: OwnedSemaphorePermit,
-    _courtesy: Option<OwnedSemaphorePermit>,
+    _throttle: Option<OwnedSemaphorePermit>,
 }
 
 impl Window {
     /// Waits for room for a line of this many bytes.
-    async fn share(&self, bytes: usize, singles: &Singles) -> Result<Share, Gone> {
+    async fn share(&self, bytes: usize, singles: &SingleCommands) -> Result<Share, Gone> {
         let bytes = u32::try_from(bytes.min(WINDOW_BYTES)).map_err(|_| Gone)?;
         // Neither is ever closed: what waits here goes on when earlier lines are answered, or is
         // dropped with the whole task.
         let _place = self.places.clone().acquire_owned().await.map_err(|_| Gone)?;
         let _bytes = self.bytes.clone().acquire_many_owned(bytes).await.map_err(|_| Gone)?;
-        let _courtesy = self.courtesy.place(singles).await;
-        Ok(Share { _place, _bytes, _courtesy })
+        let _throttle = self.throttle.place(singles).await;
+        Ok(Share { _place, _bytes, _throttle })
     }
 }
 
@@ -210,7 +208,7 @@ enum Next {
 struct Reader<'a> {
     shared: &'a Shared,
     access: &'a Access,
-    origin: Option<IpAddr>,
+    client_address: Option<IpAddr>,
     request_id: &'a RequestId,
     asker: Asker<'a>,
     /// The same for lines that get no spans.
@@ -302,7 +300,7 @@ impl Reader<'_> {
             share = self.window.share(bytes, &self.shared.singles) => share.map_err(|Gone| Halt::Gone)?,
         };
         tokio::select! {
-            () = self.shared.rates.pace(self.access, self.origin) => {}
+            () = self.shared.rates.pace(self.access, self.client_address) => {}
             // It is told so at once.
             () = self.shared.stop.cancelled() => {}
         }

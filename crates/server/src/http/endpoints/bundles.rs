@@ -1,8 +1,8 @@
-//! Bundles: several commands in one request that happen together or not at all.
+//! `POST /v1/bundles`: an atomic batch of commands.
 
 use super::bulk::{ParsedCommand, parse_command};
 use super::{commands, reads};
-use crate::http::policy::Origin;
+use crate::http::policy::ClientAddress;
 use crate::http::protocol::{
     Body, Code, Media, Problem, RequestBody, RequestId, body, command_response, request,
 };
@@ -47,7 +47,7 @@ pub async fn run(
     let text = shared.read_body(body, app.options.body_max).await?;
     let bundle = prepare(app, access, &text, &parts.headers, request_id)?;
     // The request itself is counted as one.
-    shared.rates.take_content(access, Origin::of(parts), bundle.len() - 1)?;
+    shared.rates.take_content(access, ClientAddress::of(parts), bundle.len() - 1)?;
     // Before it happens: where the log loses it, the token is worth nothing.
     let log = app.partitions.log().identity();
     let asker = app.asker(parts, request_id.trace());

@@ -1,5 +1,4 @@
-//! One command a request: from its path, headers and body to a place in a queue, and back to an
-//! answer.
+//! Single commands: parses and submits one, and looks up the recorded result of one.
 
 use crate::http::policy::Types;
 use crate::http::protocol::{

@@ -1,8 +1,7 @@
-//! The console: the files of the folder `console`, as they stand but for the comments that state
-//! types.
+//! Serves the files of the web console, unchanged except that type comments are removed.
 //!
-//! They hold no data, so anybody may read them. The page asks for all that it shows by the public
-//! routes, with the token of whoever looks.
+//! The files contain no data, so they are public. The page loads everything it shows through the
+//! ordinary API, with its user's token.
 
 use super::openapi::tagged;
 use crate::http::protocol::{Body, Code, MOVED, Problem};

@@ -1,8 +1,8 @@
-//! Documents as they are now, in the newest shape: one, many by their ids, or a page of a type.
+//! Reads current documents, migrated to the newest shape: one, several by id, or a page of a type.
 
 use super::reads::{self, PAGE_BYTES};
 use super::{listing, min_token};
-use crate::http::policy::Origin;
+use crate::http::policy::ClientAddress;
 use crate::http::protocol::{Body, Code, Media, Problem, RequestBody, body, request};
 use crate::http::state::{App, Shared};
 use crate::http::transport::Outgoing;
@@ -110,7 +110,7 @@ pub async fn many(
     request::check_content(&parts.headers, Media::Json)?;
     let wanted = parse(app, access, &shared.read_body(body, app.options.body_max).await?)?;
     // The request itself is counted as one.
-    shared.rates.take_content(access, Origin::of(parts), wanted.len().saturating_sub(1))?;
+    shared.rates.take_content(access, ClientAddress::of(parts), wanted.len().saturating_sub(1))?;
     let turn = Outgoing::page_turn(parts, &shared.stop).await?;
     let mut found: HashMap<&EntityKey, Option<StoredEvent>> = HashMap::new();
     let (mut out, mut bytes, mut next) = (String::from("{\"entities\":["), 0, None);

@@ -1,4 +1,4 @@
-//! Erasing an entity.
+//! Erases an entity permanently.
 
 use crate::http::protocol::{Body, Code, Problem, RequestId, json, request};
 use crate::http::state::Shared;

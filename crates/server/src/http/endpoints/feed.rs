@@ -1,11 +1,10 @@
 //! `GET /v1/feed`: pages, long polls and server-sent events.
 //!
-//! A long poll is answered when there is something, at its timeout, or when the node stops; a
-//! stream goes on until the client or the node goes. Both end as soon as the client closes its end
-//! of the connection, also where it closes only the half on which it sends. A client that reads a
-//! stream slowly holds up its own task only: what it has not taken is read again from where it
-//! stands, so nothing is left out. What goes wrong inside a stream ends it, without a last event,
-//! and the client comes back with the id of the last one it has.
+//! A long poll returns when there are events, at its timeout, or on shutdown. A stream continues
+//! until the client disconnects or the node stops. Both end as soon as the client closes its end of
+//! the connection, even if it only half-closes. A slow client blocks only its own task and misses
+//! nothing, because events are read from its position. An error ends a stream without a final
+//! event, and the client resumes from the last id it received.
 
 use super::reads;
 use crate::http::policy::Types;

@@ -1,4 +1,4 @@
-//! `GET /v1/entities/{type}`: which entities there are, in the order of their ids.
+//! Lists the entities of a type that a caller may read, ordered by id.
 
 use super::reads;
 use crate::http::policy::Types;

@@ -1,4 +1,5 @@
-//! The parameter `min`: a token before which an answer must not be.
+//! The query parameter `min`: a token that the response must be at least as recent as. It decides
+//! whether a replica may serve the read.
 
 use crate::http::protocol::{Code, Problem, request};
 use crate::http::state::App;

@@ -1,10 +1,10 @@
-//! What a server tells of its routes and modules: `/v1/openapi.json` and `/v1/schemas`.
+//! `GET /v1/openapi.json` and `GET /v1/schemas`: descriptions of the routes and the modules.
 //!
-//! Both are made for each request from the modules in force. OpenAPI has exactly the operations
-//! that its reader is let in to, by the rights that the routes themselves ask for, so it tells
-//! nobody of a type, command or view that is hidden elsewhere.
+//! Both are generated per request from the active modules. The OpenAPI document contains exactly
+//! the operations that the route table allows the caller, so it reveals no hidden type, command or
+//! view.
 
-use crate::http::policy::{Answers, Needs};
+use crate::http::policy::{Audience, Needs};
 use crate::http::protocol::{Body, Code, NOT_MODIFIED, Problem, body, request};
 use crate::http::routes::{Endpoint, Match};
 use crate::http::state::App;
@@ -26,16 +26,16 @@ const ANY: &str = "*";
 /// `GET /v1/openapi.json`.
 pub async fn openapi(
     app: &App,
-    address: Answers,
+    audience: Audience,
     access: &Access,
     parts: &Parts,
 ) -> Result<Response<Body>, Problem> {
     request::parameters(parts.uri.query(), [])?;
-    let (declared, access) = (in_force(app), access.clone());
+    let (declared, access) = (active_modules(app), access.clone());
     let has_console = app.options.has_console;
     // Hundreds of commands take longer than other requests should wait for this thread.
     let made = tokio::task::spawn_blocking(move || {
-        text(&describe(&declared, address, &access, has_console))
+        text(&describe(&declared, audience, &access, has_console))
     });
     let text = made.await.map_err(|error| Problem::internal(error.to_string()))??;
     Ok(tagged(text, parts))
@@ -48,7 +48,7 @@ pub fn schemas(app: &App, access: &Access, parts: &Parts) -> Result<Response<Bod
         return Err(Problem::new(Code::Forbidden, detail));
     }
     request::parameters(parts.uri.query(), [])?;
-    Ok(tagged(text(&in_force(app))?, parts))
+    Ok(tagged(text(&active_modules(app))?, parts))
 }
 
 fn knows_all(access: &Access) -> bool {
@@ -58,7 +58,7 @@ fn knows_all(access: &Access) -> bool {
 }
 
 /// The types, retired ones as such without commands, and the views as readers see them.
-fn in_force(app: &App) -> Declared {
+fn active_modules(app: &App) -> Declared {
     let (handlers, views) = (app.partitions.handlers(), app.views.live());
     let views = views.iter().map(|(name, view)| (name, &*view.definition));
     let mut declared = Declared::of(&handlers, views);
@@ -69,7 +69,7 @@ fn in_force(app: &App) -> Declared {
     declared
 }
 
-fn describe(declared: &Declared, address: Answers, access: &Access, has_console: bool) -> Value {
+fn describe(declared: &Declared, audience: Audience, access: &Access, has_console: bool) -> Value {
     let kind = |code: &Code| {
         let (status, code, title) = code.entry();
         ProblemKind { status: status.as_u16(), code, title }
@@ -79,7 +79,7 @@ fn describe(declared: &Declared, address: Answers, access: &Access, has_console:
         found.is_some_and(|found| match found.endpoint {
             Endpoint::Console | Endpoint::ConsoleFile if !has_console => false,
             Endpoint::Schemas if !knows_all(access) => false,
-            _ => may_ask(address, access, found.needs()),
+            _ => may_ask(audience, access, found.needs()),
         })
     };
     let reader = Reader { shows_token: access.caller().is_some(), may_ask: &may_ask };
@@ -87,8 +87,8 @@ fn describe(declared: &Declared, address: Answers, access: &Access, has_console:
 }
 
 /// Whether a caller is let in at a path with placeholders, for some values of them at least.
-fn may_ask(address: Answers, access: &Access, needs: Needs<'_>) -> bool {
-    address.leads_to(&needs)
+fn may_ask(audience: Audience, access: &Access, needs: Needs<'_>) -> bool {
+    audience.serves(&needs)
         && match needs {
             Needs::Node => false,
             Needs::Nothing | Needs::Caller | Needs::Reader => true,
@@ -124,16 +124,16 @@ mod tests {
     use serde_json::json;
 
     /// A type and a view whose names are the placeholders of the route table.
-    fn described(address: Answers) -> Value {
+    fn described(audience: Audience) -> Value {
         let command = json!({"is_for_new": true, "rejects": {"no": true}});
         let entity = json!({"commands": {"{command}": command, "events": {}}});
         let declared = json!({"entities": {"{type}": entity}, "views": {"{view}": {"a": "time"}}});
-        describe(&serde_json::from_value(declared).unwrap(), address, &Access::open(), true)
+        describe(&serde_json::from_value(declared).unwrap(), audience, &Access::open(), true)
     }
 
     #[test]
     fn every_public_route_is_described() {
-        let document = described(Answers::All);
+        let document = described(Audience::All);
         for (path, methods) in document["paths"].as_object().unwrap() {
             for method in methods.as_object().unwrap().keys().map(|name| name.to_uppercase()) {
                 assert!(routes::allow(path).contains(&method), "{method} {path} is not answered");
@@ -150,7 +150,7 @@ mod tests {
 
     #[test]
     fn every_reference_leads_somewhere() {
-        let document = described(Answers::All);
+        let document = described(Audience::All);
         let text = document.to_string();
         let references: Vec<&str> = text.split(r##""$ref":"#"##).skip(1).collect();
         assert!(references.len() > 100);
@@ -161,11 +161,11 @@ mod tests {
 
     #[test]
     fn each_address_describes_what_it_answers() {
-        let has = |address| {
-            let document = described(address);
+        let has = |audience| {
+            let document = described(audience);
             ["/v1/feed", "/metrics", "/v1/openapi.json"].map(|it| document["paths"][it].is_object())
         };
-        assert_eq!(has(Answers::Clients), [true, false, true]);
-        assert_eq!(has(Answers::Operators), [false, true, true]);
+        assert_eq!(has(Audience::Clients), [true, false, true]);
+        assert_eq!(has(Audience::Operators), [false, true, true]);
     }
 }

@@ -1,7 +1,7 @@
-//! What each code of problems means, and what to do: `GET /problems/{code}` and `quokka explain`.
+//! Explains error codes, for `GET /problems/{code}` and `quokka explain`.
 //!
-//! The text is that code's section of `docs/errors.md`, which is built in. Sections are paragraphs
-//! with code spans and links, and no other Markdown.
+//! The text is the code's section of `docs/errors.md`, which is compiled in. A section may contain
+//! paragraphs, code spans and links, but no other Markdown.
 
 use crate::http::protocol::{Body, Code, Problem, body, request};
 use crate::http::state::App;

@@ -1,6 +1,6 @@
-//! Reads: entities and their history.
+//! Reads entities as they were stored, at any version, and their history.
 //!
-//! Pages hold at most [`PAGE_BYTES`] of events (and one more), whatever `limit` says.
+//! A page ends with the event that reaches [`PAGE_BYTES`], regardless of `limit`.
 
 #[cfg(test)]
 mod tests;

@@ -1,4 +1,4 @@
-//! What a route requires of its caller.
+//! Authenticates the caller, and checks the access requirement of a route.
 
 use crate::http::protocol::Problem;
 use hyper::Method;

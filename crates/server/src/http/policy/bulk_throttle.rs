@@ -1,8 +1,8 @@
-//! Streams of commands leave room for others, who send one command at a time.
+//! Throttles bulk requests while other clients send single commands.
 //!
-//! A stream keeps thousands of commands under way, which make the largest batches: good for its own
-//! speed, and slow for whoever waits for a single answer beside it. So while there are such callers,
-//! each stream has few commands under way (`limits.bulk_window`).
+//! A bulk request keeps thousands of commands in flight. That gives the largest batches and the
+//! best throughput, but high latency for concurrent single commands. While those are arriving, each
+//! bulk request is limited to `limits.bulk_window` commands in flight.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,56 +10,56 @@ use std::time::{Duration, Instant};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
-/// How long somebody who has sent a single command counts as being there.
-const STAYS: Duration = Duration::from_secs(1);
+/// How long bulk requests stay throttled after a single command.
+const ACTIVE_FOR: Duration = Duration::from_secs(1);
 
-/// Notes that somebody sends single commands.
-pub struct Singles {
+/// Tracks whether the node has recently received single commands.
+pub struct SingleCommands {
     start: Instant,
-    /// When the last one came: milliseconds after the start, from 1; 0 where none has.
+    /// When the last one arrived, in milliseconds since the start plus one; 0 if none has.
     last: AtomicU64,
 }
 
-/// The part of one stream.
+/// The throttle of one bulk request.
 #[derive(Clone)]
-pub struct Courtesy(Arc<Semaphore>);
+pub struct BulkThrottle(Arc<Semaphore>);
 
-impl Default for Singles {
-    fn default() -> Singles {
-        Singles { start: Instant::now(), last: AtomicU64::new(0) }
+impl Default for SingleCommands {
+    fn default() -> SingleCommands {
+        SingleCommands { start: Instant::now(), last: AtomicU64::new(0) }
     }
 }
 
-impl Singles {
+impl SingleCommands {
     fn now(&self) -> u64 {
         self.start.elapsed().as_millis() as u64 + 1
     }
 
-    /// One has come.
+    /// Records the arrival of one.
     pub fn note(&self) {
         self.last.store(self.now(), Ordering::Relaxed);
     }
 
-    fn are_there(&self) -> bool {
+    fn are_active(&self) -> bool {
         let last = self.last.load(Ordering::Relaxed);
-        last > 0 && self.now() - last.min(self.now()) < STAYS.as_millis() as u64
+        last > 0 && self.now() - last.min(self.now()) < ACTIVE_FOR.as_millis() as u64
     }
 }
 
-impl Courtesy {
-    /// For a stream that has `window` commands under way while others send single ones.
-    pub fn new(window: usize) -> Courtesy {
-        Courtesy(Arc::new(Semaphore::new(window)))
+impl BulkThrottle {
+    /// Allows `window` commands in flight while single commands are arriving.
+    pub fn new(window: usize) -> BulkThrottle {
+        BulkThrottle(Arc::new(Semaphore::new(window)))
     }
 
-    /// Waits until the stream may have one more command under way, for as long as the place is held.
-    pub async fn place(&self, singles: &Singles) -> Option<OwnedSemaphorePermit> {
+    /// Waits until one more command may be in flight. Hold the permit until it completes.
+    pub async fn place(&self, singles: &SingleCommands) -> Option<OwnedSemaphorePermit> {
         loop {
             let place = self.0.clone().try_acquire_owned().ok();
-            if place.is_some() || !singles.are_there() {
+            if place.is_some() || !singles.are_active() {
                 return place;
             }
-            if let Ok(Ok(place)) = timeout(STAYS, self.0.clone().acquire_owned()).await {
+            if let Ok(Ok(place)) = timeout(ACTIVE_FOR, self.0.clone().acquire_owned()).await {
                 return Some(place);
             }
         }
@@ -75,8 +75,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_stream_steps_back_while_others_send_single_commands() {
-        let (singles, courtesy) = (Singles::default(), Courtesy::new(FEW));
-        let take = || courtesy.place(&singles).now_or_never();
+        let (singles, throttle) = (SingleCommands::default(), BulkThrottle::new(FEW));
+        let take = || throttle.place(&singles).now_or_never();
         let mut under_way: Vec<_> = (0..FEW + 9).map(|_| take().unwrap()).collect();
         assert_eq!(under_way.iter().flatten().count(), FEW, "nobody else is there");
         singles.note();

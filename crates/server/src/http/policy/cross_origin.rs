@@ -1,11 +1,11 @@
-//! What browsers may do here: they send whatever any page has them send, from inside the network of
-//! whoever looks at it.
+//! Protection against cross-site requests and DNS rebinding, and CORS. Any web page can make a
+//! browser send requests from inside its user's network.
 //!
-//! Where a request comes from stands in `Sec-Fetch-Site` and `Origin`, which pages cannot change;
-//! other clients send neither. A page whose own name leads to this machine (DNS rebinding) seems to
-//! be at home here, and gives itself away by `Host`: a server that listens on loopback only goes by
-//! names that nobody elsewhere can have, and so does one that has the console on and asks for no
-//! token. `http.origins` and `http.hosts` name exceptions.
+//! `Sec-Fetch-Site` and `Origin` identify the source of a request. Pages cannot change them, and
+//! other clients send neither. With DNS rebinding a page appears to be same-origin, but `Host`
+//! reveals it. A server therefore accepts only host names that an outsider cannot own if it listens
+//! on loopback only, or if it has the console enabled and requires no token. `http.origins` and
+//! `http.hosts` list exceptions.
 
 use crate::http::protocol::{Body, Code, NO_CONTENT, Problem};
 use hyper::header::{
@@ -33,14 +33,14 @@ pub struct Browsers {
     /// As `http.origins` and `http.hosts`.
     origins: Vec<String>,
     hosts: Vec<String>,
-    /// None where it goes by every name.
-    wary: Option<Wary>,
+    /// `None` if the server accepts every host name.
+    host_check: Option<HostCheck>,
     has_warned: AtomicBool,
 }
 
-/// Why a server does not go by every name.
+/// Why the server checks the `Host` header.
 #[derive(Clone, Copy, PartialEq)]
-pub enum Wary {
+pub enum HostCheck {
     /// Only this machine can connect.
     Loopback,
     /// The console brings browsers to where they reach it.
@@ -51,15 +51,19 @@ pub enum Wary {
 pub struct Page(HeaderValue);
 
 impl Browsers {
-    pub fn new(origins: Vec<String>, hosts: Vec<String>, wary: Option<Wary>) -> Browsers {
-        Browsers { origins, hosts, wary, has_warned: AtomicBool::new(false) }
+    pub fn new(
+        origins: Vec<String>,
+        hosts: Vec<String>,
+        host_check: Option<HostCheck>,
+    ) -> Browsers {
+        Browsers { origins, hosts, host_check, has_warned: AtomicBool::new(false) }
     }
 
     /// Refuses requests of pages that have no business here. Gives back the page that can read the
     /// answer only where its headers allow it ([`Page::allow`]).
     pub fn check(&self, parts: &Parts) -> Result<Option<Page>, Problem> {
-        if self.wary == Some(Wary::Loopback) {
-            self.check_name(parts, Wary::Loopback)?;
+        if self.host_check == Some(HostCheck::Loopback) {
+            self.check_name(parts, HostCheck::Loopback)?;
         }
         let host = host(parts);
         let text =
@@ -103,14 +107,17 @@ impl Browsers {
         access: &Access,
         is_node: impl FnOnce() -> bool,
     ) -> Result<(), Problem> {
-        if self.wary == Some(Wary::Console) && matches!(access, Access::Open(_)) && !is_node() {
-            return self.check_name(parts, Wary::Console);
+        if self.host_check == Some(HostCheck::Console)
+            && matches!(access, Access::Open(_))
+            && !is_node()
+        {
+            return self.check_name(parts, HostCheck::Console);
         }
         Ok(())
     }
 
     /// Refuses requests under a name that somebody elsewhere may have.
-    fn check_name(&self, parts: &Parts, why: Wary) -> Result<(), Problem> {
+    fn check_name(&self, parts: &Parts, why: HostCheck) -> Result<(), Problem> {
         match host(parts) {
             Some(host) if !self.is_own(host.host()) => Err(self.foreign_host(host.host(), why)),
             Some(_) | None => Ok(()),
@@ -127,12 +134,12 @@ impl Browsers {
             || self.hosts.iter().any(|known| known == ANY || known.eq_ignore_ascii_case(&name))
     }
 
-    fn foreign_host(&self, host: &str, why: Wary) -> Problem {
+    fn foreign_host(&self, host: &str, why: HostCheck) -> Problem {
         let detail = match why {
-            Wary::Loopback => {
+            HostCheck::Loopback => {
                 "this server listens on loopback and does not go by this name; name it in http.hosts where a proxy passes it on"
             }
-            Wary::Console => {
+            HostCheck::Console => {
                 "this server has the console on, asks for no token, and does not go by this name; name it in http.hosts"
             }
         };
@@ -192,8 +199,8 @@ mod tests {
     use super::*;
     use hyper::Request;
 
-    fn browsers(wary: Option<Wary>) -> Browsers {
-        Browsers::new(vec!["https://shop.example".into()], vec!["api.example".into()], wary)
+    fn browsers(host_check: Option<HostCheck>) -> Browsers {
+        Browsers::new(vec!["https://shop.example".into()], vec!["api.example".into()], host_check)
     }
 
     /// `POST http://HOST/`, with headers as text.
@@ -245,7 +252,7 @@ mod tests {
                 "allowed",
             ),
         ] {
-            let found = match browsers(Some(Wary::Loopback)).check(&asked(
+            let found = match browsers(Some(HostCheck::Loopback)).check(&asked(
                 method,
                 "127.0.0.1:9865",
                 headers,
@@ -271,13 +278,13 @@ mod tests {
             "API.example",
         ] {
             assert!(
-                browsers(Some(Wary::Loopback)).check(&asked("GET", host, &[])).is_ok(),
+                browsers(Some(HostCheck::Loopback)).check(&asked("GET", host, &[])).is_ok(),
                 "{host}"
             );
         }
         for host in ["evil.example:9865", "localhost.evil.example", "127.0.0.1.nip.io"] {
             assert!(
-                browsers(Some(Wary::Loopback)).check(&asked("GET", host, &[])).is_err(),
+                browsers(Some(HostCheck::Loopback)).check(&asked("GET", host, &[])).is_err(),
                 "{host}"
             );
             assert!(browsers(None).check(&asked("GET", host, &[])).is_ok(), "{host}");
@@ -286,14 +293,14 @@ mod tests {
 
     #[test]
     fn an_open_server_with_the_console_goes_by_no_other_name() {
-        for (wary, host, is_node, is_heard) in [
-            (Some(Wary::Console), "evil.example", false, false),
-            (Some(Wary::Console), "evil.example", true, true),
-            (Some(Wary::Console), "api.example", false, true),
-            (Some(Wary::Console), "10.0.0.7:9865", false, true),
+        for (host_check, host, is_node, is_heard) in [
+            (Some(HostCheck::Console), "evil.example", false, false),
+            (Some(HostCheck::Console), "evil.example", true, true),
+            (Some(HostCheck::Console), "api.example", false, true),
+            (Some(HostCheck::Console), "10.0.0.7:9865", false, true),
             (None, "evil.example", false, true),
         ] {
-            let (browsers, parts) = (browsers(wary), asked("GET", host, &[]));
+            let (browsers, parts) = (browsers(host_check), asked("GET", host, &[]));
             let checked = browsers.check_caller(&parts, &Access::open(), || is_node);
             assert_eq!(checked.is_ok(), is_heard, "{host} {is_node}");
             // With `[auth]`, tokens decide.
@@ -310,7 +317,7 @@ mod tests {
             ("access-control-request-headers", "idempotency-key"),
         ];
         let parts = asked("OPTIONS", "api.example", &wanted);
-        let page = browsers(Some(Wary::Loopback)).check(&parts).ok().flatten().unwrap();
+        let page = browsers(Some(HostCheck::Loopback)).check(&parts).ok().flatten().unwrap();
         let mut response = page.preflight(&parts).unwrap();
         page.allow(response.headers_mut());
         assert_eq!(response.headers()[ACCESS_CONTROL_ALLOW_HEADERS], "idempotency-key");

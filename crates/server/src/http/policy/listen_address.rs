@@ -1,49 +1,56 @@
-//! The addresses of a server: one for all, or one for clients and nodes, and one for operators, which
-//! another rule of a firewall can guard.
+//! Which routes each listen address serves.
+//!
+//! A server has either one address, or one for clients and nodes and another for operators
+//! (`admin.listen`), which a firewall can protect separately.
 
 use super::authorization::Needs;
-use super::cross_origin::{Browsers, Wary};
+use super::cross_origin::{Browsers, HostCheck};
 use crate::http::options::Options;
 use quokka_platform::access::Right;
 use std::io;
 use tokio::net::TcpListener;
 
-/// One address, and who is answered there.
-pub struct Door {
+/// The policy of one listen address.
+pub struct ListenAddress {
     pub browsers: Browsers,
-    pub answers: Answers,
+    pub audience: Audience,
 }
 
-/// Who is answered at an address.
+/// Whose requests an address serves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Answers {
-    /// Everybody: there is no other.
+pub enum Audience {
+    /// Everybody, because the server has only one address.
     All,
     /// Clients and nodes.
     Clients,
-    /// Operators, and whoever asks for the metrics.
+    /// Operators and metrics scrapers.
     Operators,
 }
 
-impl Door {
-    pub fn new(listener: &TcpListener, options: &Options, answers: Answers) -> io::Result<Door> {
+impl ListenAddress {
+    pub fn new(
+        listener: &TcpListener,
+        options: &Options,
+        audience: Audience,
+    ) -> io::Result<ListenAddress> {
         let is_local = listener.local_addr()?.ip().is_loopback();
-        let wary =
-            is_local.then_some(Wary::Loopback).or(options.has_console.then_some(Wary::Console));
-        let browsers = Browsers::new(options.origins.clone(), options.hosts.clone(), wary);
-        Ok(Door { browsers, answers })
+        let host_check = is_local
+            .then_some(HostCheck::Loopback)
+            .or(options.has_console.then_some(HostCheck::Console));
+        let browsers = Browsers::new(options.origins.clone(), options.hosts.clone(), host_check);
+        Ok(ListenAddress { browsers, audience })
     }
 }
 
-impl Answers {
-    /// Whether a request is answered here, by what it needs.
-    pub fn leads_to(self, needs: &Needs<'_>) -> bool {
+impl Audience {
+    /// Whether a route with this requirement is served here.
+    pub fn serves(self, needs: &Needs<'_>) -> bool {
         let is_for_operators = matches!(needs, Needs::Right(Right::Admin(_) | Right::Metrics));
         match self {
-            Answers::All => true,
+            Audience::All => true,
             _ if matches!(needs, Needs::Nothing | Needs::Reader) => true,
-            Answers::Clients => !is_for_operators,
-            Answers::Operators => is_for_operators,
+            Audience::Clients => !is_for_operators,
+            Audience::Operators => is_for_operators,
         }
     }
 }

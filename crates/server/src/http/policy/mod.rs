@@ -10,7 +10,7 @@ mod rate_limit;
 mod visible_types;
 
 pub use authorization::{ClientCertificate, Needs, authorize};
-pub use bulk_throttle::{Courtesy, Singles};
-pub use listen_address::{Answers, Door};
-pub use rate_limit::{Origin, Rates};
+pub use bulk_throttle::{BulkThrottle, SingleCommands};
+pub use listen_address::{Audience, ListenAddress};
+pub use rate_limit::{ClientAddress, Rates};
 pub use visible_types::Types;

@@ -1,7 +1,8 @@
-//! How much one caller may ask for in a second (`limits.caller_rate`).
+//! The rate limit per caller (`limits.caller_rate`).
 //!
-//! Each request counts as one, and each command of a stream or bundle. Who is not known is counted
-//! by the address that the requests come from. A stream is slowed down, all else refused.
+//! Each request counts as one, and so does each command of a bulk request or a bundle. Anonymous
+//! callers are counted by IP address. A bulk request over the limit is slowed down; other requests
+//! get 429.
 
 use crate::http::protocol::{Code, Problem};
 use compact_str::CompactString;
@@ -16,14 +17,14 @@ use std::time::Duration;
 /// How often those are forgotten who have asked for nothing lately.
 const FORGET_EVERY: Duration = Duration::from_secs(60);
 
-/// Where the requests of a connection come from. Held as their extension, where that counts.
+/// A request extension: the client's IP address. It is set only if there is a rate limit.
 #[derive(Debug, Clone, Copy)]
-pub struct Origin(pub IpAddr);
+pub struct ClientAddress(pub IpAddr);
 
-impl Origin {
+impl ClientAddress {
     /// That of a request.
     pub fn of(parts: &Parts) -> Option<IpAddr> {
-        parts.extensions.get::<Origin>().map(|Origin(address)| *address)
+        parts.extensions.get::<ClientAddress>().map(|ClientAddress(address)| *address)
     }
 }
 

@@ -1,7 +1,7 @@
-//! The entity types, as far as a caller may know of them.
+//! Looks up entity types on behalf of a caller.
 //!
-//! Whatever names an entity type in a request finds it here. What a caller may not touch and what
-//! does not exist have one answer.
+//! Every entity type that a request names is resolved here. A caller without the right gets the
+//! same response whether or not the type exists.
 
 use crate::http::protocol::Problem;
 use quokka_core::{CommandName, EntityId, EntityKey, EntityType};

@@ -1,4 +1,4 @@
-//! Bodies of answers: whole ones, and those that are made while they are sent.
+//! Response bodies, complete or streamed, and constructors for responses.
 
 use bytes::Bytes;
 use hyper::Response;

@@ -1,4 +1,4 @@
-//! Recorded answers as HTTP: the same bytes the first time and every later time.
+//! Renders the recorded result of a command. A replay gets the same body as the original response.
 
 use super::body::{self, Body};
 use super::problem::Problem;

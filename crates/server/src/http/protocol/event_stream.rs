@@ -1,4 +1,4 @@
-//! Answers that are server-sent events. A client that reads slowly holds up its own task only.
+//! Responses in the format of server-sent events. A slow client blocks only its own task.
 
 use super::body::{Body, Chunk, streamed, uncached};
 use bytes::Bytes;

@@ -1,5 +1,5 @@
-//! Answers that serde writes. Those that are many or large, and documents, are put together from
-//! the texts that are there.
+//! Responses serialized with serde. Frequent or large responses are instead assembled from JSON
+//! text that already exists.
 
 use super::body::{self, Body};
 use super::problem::Problem;

@@ -1,8 +1,7 @@
-//! Problems: every answer that is not a success, as RFC 9457 `application/problem+json`.
+//! Error responses, as RFC 9457 `application/problem+json`.
 //!
-//! Statuses are given here and nowhere else. [`Code`] is the table of the contract; [`Problem`] is
-//! one case of it. What a server error was caused by goes to the log under the request's id and
-//! never into the answer.
+//! [`Code`] defines the kinds of errors and their statuses. A [`Problem`] is one occurrence. The
+//! cause of a server error is logged under the request id and never appears in the response.
 
 mod cases;
 mod code;

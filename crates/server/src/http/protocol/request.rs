@@ -1,5 +1,4 @@
-//! What requests say in their headers and query, read by fixed rules: pure functions over
-//! [`HeaderMap`] and texts.
+//! Parses and validates request headers and query strings. All functions are pure.
 
 use super::problem::{Code, Problem};
 use hyper::Uri;

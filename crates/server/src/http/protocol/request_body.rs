@@ -1,4 +1,4 @@
-//! Reads whole bodies of requests, within limits.
+//! Reads a complete request body, within limits on size and time.
 
 use super::problem::{Code, Problem};
 use bytes::{Bytes, BytesMut};

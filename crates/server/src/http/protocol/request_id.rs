@@ -1,4 +1,4 @@
-//! The id of a request, and the trace that it belongs to, as its headers say.
+//! The request id and the trace context, taken from the request headers or generated.
 
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use quokka_platform::traces::Traceparent;

@@ -1,4 +1,4 @@
-//! The whole server in this process, on a store in memory.
+//! Tests of the whole HTTP server, in this process and on an in-memory store.
 
 use super::serve;
 use crate::http::options::Options;

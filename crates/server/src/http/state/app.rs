@@ -1,12 +1,12 @@
-//! What requests are answered from.
+//! The components and shared state that endpoints use.
 
 use super::coalesced::Coalesced;
-use super::disk_budget::Spill;
+use super::disk_budget::DiskBudget;
 use super::health::Health;
 use super::reload::{Reload, Reloaded};
-use super::subscriptions::Followed;
+use super::subscriptions::Subscriptions;
 use crate::http::options::Options;
-use crate::http::policy::{Rates, Singles, Types};
+use crate::http::policy::{Rates, SingleCommands, Types};
 use crate::http::protocol::{Problem, RequestBody, read_body};
 use bytes::Bytes;
 use hyper::header::HeaderValue;
@@ -96,11 +96,11 @@ pub struct Shared {
     /// The name of this node, for `Quokka-Handled-By`.
     pub node: HeaderValue,
     pub requests: RequestMetrics,
-    pub spill: Arc<Spill>,
+    pub disk_budget: Arc<DiskBudget>,
     /// Whether others than streams send commands.
-    pub singles: Singles,
+    pub singles: SingleCommands,
     pub rates: Arc<Rates>,
-    pub followed: Followed,
+    pub subscriptions: Subscriptions,
     /// By task.
     pub archive_tasks: [Arc<Coalesced<Result<Job, Stopped>>>; 3],
     /// Places for erasures that are under way.
@@ -127,10 +127,10 @@ impl Shared {
         Ok(Shared {
             node,
             requests,
-            spill: Arc::new(Spill::new(options.bulk_spill_max)),
-            singles: Singles::default(),
+            disk_budget: Arc::new(DiskBudget::new(options.bulk_spill_max)),
+            singles: SingleCommands::default(),
             rates: Arc::new(Rates::new(options.caller_rate)),
-            followed: Followed::new(options.unread_max),
+            subscriptions: Subscriptions::new(options.unread_max),
             archive_tasks: Default::default(),
             erasures: Arc::new(Semaphore::new(ERASURES_MAX)),
             reloads: Arc::default(),

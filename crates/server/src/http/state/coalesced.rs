@@ -1,5 +1,5 @@
-//! Work that operators ask for, and that goes on where they leave: many who ask at once get it done
-//! once.
+//! Coalesces concurrent requests for an administrative job into one run. The run continues if the
+//! clients disconnect.
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};

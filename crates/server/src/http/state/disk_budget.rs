@@ -1,17 +1,18 @@
-//! Room for answers on disk, which all requests of a node share.
+//! The disk space that all bulk requests of a node share for buffering responses
+//! (`limits.bulk_spill_max`).
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// How many bytes the files of a node may still grow by.
-pub struct Spill(pub AtomicU64);
+pub struct DiskBudget(pub(in crate::http) AtomicU64);
 
-impl Spill {
-    /// Nothing is taken yet.
-    pub fn new(max: u64) -> Spill {
-        Spill(AtomicU64::new(max))
+impl DiskBudget {
+    /// A budget of `max` bytes.
+    pub fn new(max: u64) -> DiskBudget {
+        DiskBudget(AtomicU64::new(max))
     }
 
-    /// Whether there is room for so many more, which are taken then.
+    /// Reserves the bytes, or returns false if they exceed the budget.
     pub fn take(&self, bytes: usize) -> bool {
         self.0
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
@@ -20,7 +21,7 @@ impl Spill {
             .is_ok()
     }
 
-    /// Gives back what was taken.
+    /// Releases reserved bytes.
     pub fn give_back(&self, bytes: u64) {
         self.0.fetch_add(bytes, Ordering::Relaxed);
     }

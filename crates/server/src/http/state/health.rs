@@ -1,4 +1,4 @@
-//! Whether a node should get requests.
+//! The readiness of a node: whether it is draining, and whether its database accepts writes.
 
 use quokka_platform::metrics::node;
 use quokka_storage::store::Store;

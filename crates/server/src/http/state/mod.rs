@@ -11,7 +11,7 @@ mod reload;
 mod subscriptions;
 
 pub use app::{App, Shared};
-pub use disk_budget::Spill;
+pub use disk_budget::DiskBudget;
 pub use health::Health;
 pub use reload::{HandlerError, Reload, ReloadError};
 pub use subscriptions::{Answer, Task, Turn};

@@ -1,4 +1,4 @@
-//! What loading handlers again comes to.
+//! The callback that reloads handlers, and its result.
 
 use futures_util::future::BoxFuture;
 use quokka_core::{EntityType, HandlerVersion};

@@ -1,5 +1,5 @@
-//! What those who follow views share: one task for each view and each question, however many ask
-//! it, and their part of the database and of the memory.
+//! The state that subscribers to views share: one task per view and per distinct query, and their
+//! limits on database load and memory.
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -12,8 +12,8 @@ use tokio::time::Instant;
 /// Smaller answers are not counted: followers are counted already.
 const COUNTED_MIN: usize = 64 * 1024;
 
-/// All that is followed on a node.
-pub struct Followed {
+/// The view subscriptions of a node.
+pub struct Subscriptions {
     /// That a view may have changed, by its name.
     pub views: Tasks<()>,
     /// The newest answer to each question.
@@ -46,10 +46,10 @@ impl AsRef<[u8]> for CountedEvent {
     }
 }
 
-impl Followed {
+impl Subscriptions {
     /// Large answers take at most so many bytes together.
-    pub fn new(bytes_max: usize) -> Followed {
-        Followed {
+    pub fn new(bytes_max: usize) -> Subscriptions {
+        Subscriptions {
             views: Tasks::default(),
             questions: Tasks::default(),
             turns: Mutex::default(),
@@ -144,12 +144,12 @@ mod tests {
 
     #[test]
     fn large_answers_are_bounded_and_keep_no_small_one_out() {
-        let (followed, large) = (Followed::new(2 * COUNTED_MIN), "x".repeat(COUNTED_MIN));
-        let kept = followed.event(&large).unwrap();
-        assert_eq!(followed.event(&large), None);
-        assert_eq!(followed.event("{}").unwrap(), "data: {}\n\n");
-        assert!(!followed.admits(&kept) && followed.admits(&Bytes::new()));
+        let (subscriptions, large) = (Subscriptions::new(2 * COUNTED_MIN), "x".repeat(COUNTED_MIN));
+        let kept = subscriptions.event(&large).unwrap();
+        assert_eq!(subscriptions.event(&large), None);
+        assert_eq!(subscriptions.event("{}").unwrap(), "data: {}\n\n");
+        assert!(!subscriptions.admits(&kept) && subscriptions.admits(&Bytes::new()));
         drop(kept);
-        assert!(followed.event(&large).is_some());
+        assert!(subscriptions.event(&large).is_some());
     }
 }

@@ -1,9 +1,9 @@
-//! Large answers that wait for their clients to read them: counted, so that clients who ask for
-//! much and read nothing do not fill the memory.
+//! Accounts for large responses until clients have read them, so that clients that request a lot
+//! and read nothing cannot exhaust memory.
 //!
-//! Of all connections together, only so much may wait that reads beyond it are refused. On one
-//! connection, reads that may have a large answer wait until the client has taken those before it
-//! ([`Outgoing::page_turn`]): a client that reads notices nothing of it.
+//! If the total over all connections exceeds `limits.unread_max`, reads are rejected. Within one
+//! connection, a read that may have a large response waits until the client has consumed the
+//! earlier ones ([`Outgoing::page_turn`]). A client that keeps reading does not notice this.
 
 use crate::http::protocol::{Body, Code, HANDLED_BY, Problem, REQUEST_ID, RequestId};
 use bytes::Bytes;

@@ -1,4 +1,4 @@
-//! Keeps the commands of a connection in order.
+//! Queues the commands that one HTTP/2 connection sends to an entity in their order of arrival.
 
 use hyper::{Method, Request, Version};
 use parking_lot::Mutex;

@@ -1,14 +1,13 @@
-//! One connection: the time it may take, and ending it without losing an answer.
+//! Serves one connection: enforces its timeouts, and closes it without losing a response.
 //!
-//! Each connection is one task that drives hyper and watches a clock ([`Clock`]). Between requests
-//! a connection may be silent for `idle_timeout`; once a request's first byte has come its head
-//! must be complete within `header_timeout`, else it is answered with 408; while a request is being
-//! answered the request's own limits hold.
+//! Each connection is one task that drives hyper and polls its [`Timeouts`]. It may be idle for
+//! `idle_timeout` between requests. A request head must be complete within `header_timeout` of its
+//! first byte, or it gets 408. While a request is being handled, that request's own limits apply.
 //!
-//! A socket is closed only after the peer was given time to close its end: closing it with unread
-//! bytes would reset it, and the peer might never see its last answer.
+//! The peer gets time to close its end before the socket is closed. Closing a socket with unread
+//! bytes resets it, and the peer could lose its last response.
 //!
-//! Where the server speaks TLS, a connection begins with its handshake ([`handshake`]).
+//! With TLS, a connection starts with a [`handshake`].
 
 mod activity;
 mod handshake;
@@ -25,7 +24,7 @@ use super::command_order::CommandTurns;
 use super::disconnect::Client;
 use super::incoming_body::IncomingBody;
 use crate::http::options::Options;
-use crate::http::policy::Origin;
+use crate::http::policy::ClientAddress;
 use crate::http::protocol::Body;
 use activity::{Activity, Refusal};
 pub use handshake::answer_last;
@@ -40,7 +39,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Poll, ready};
 use std::time::Duration;
-use timeouts::{Act, Clock};
+use timeouts::{Act, Timeouts};
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 
@@ -82,7 +81,7 @@ pub struct Connections<S> {
     service: S,
     stop: CancellationToken,
     /// Whether it matters where requests come from.
-    counts_origins: bool,
+    needs_addresses: bool,
     /// None where the server speaks without TLS.
     tls: Option<Acceptor>,
 }
@@ -108,7 +107,7 @@ where
             unread,
             service,
             stop,
-            counts_origins: options.caller_rate.is_some(),
+            needs_addresses: options.caller_rate.is_some(),
             tls: options.tls.clone(),
         }
     }
@@ -120,7 +119,7 @@ where
 
     /// Serves one connection to its end.
     pub async fn serve(&self, stream: TcpStream) {
-        let address = stream.peer_addr().ok().filter(|_| self.counts_origins);
+        let address = stream.peer_addr().ok().filter(|_| self.needs_addresses);
         let (stream, shown) = match &self.tls {
             None => (Stream::Plain(stream), Shown::default()),
             // Boxed, so that connections without TLS stay as small as they are.
@@ -139,7 +138,7 @@ where
             activity: &activity,
             client: &client,
             shown,
-            origin: address.map(|address| Origin(address.ip())),
+            client_address: address.map(|address| ClientAddress(address.ip())),
             outgoing: Outgoing::new(self.unread.clone(), self.limits.idle_timeout / 2, {
                 let activity = activity.clone();
                 move || activity.note_progress()
@@ -149,7 +148,7 @@ where
         let socket = TokioIo::new(Socket::new(stream, &activity, &client));
         let service = service_fn(|request| requests.answer(request));
         let mut connection = pin!(self.builder.serve_connection(socket, service));
-        let mut clock = Clock::new(&activity, self.limits, &self.stop);
+        let mut timeouts = Timeouts::new(&activity, self.limits, &self.stop);
         std::future::poll_fn(|cx| {
             loop {
                 if let Poll::Ready(ended) = connection.as_mut().poll(cx) {
@@ -158,7 +157,7 @@ where
                     }
                     return Poll::Ready(());
                 }
-                match ready!(clock.poll(cx)) {
+                match ready!(timeouts.poll(cx)) {
                     Act::Close => connection.as_mut().graceful_shutdown(),
                     Act::Refuse(refusal) => activity.refuse_head(refusal),
                     Act::Cut => return Poll::Ready(()),
@@ -173,7 +172,7 @@ fn builder(options: &Options) -> Builder<TokioExecutor> {
     let mut builder = Builder::new(TokioExecutor::new());
     builder
         .http1()
-        // The clock of this module takes its place.
+        // `Timeouts` replaces it.
         .header_read_timeout(None)
         .max_buf_size(options.header_bytes_max.max(8192))
         .max_headers(HEADER_FIELDS_MAX)

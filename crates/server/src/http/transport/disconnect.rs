@@ -1,4 +1,4 @@
-//! Detects that a client has disconnected.
+//! Detects that an HTTP/1 client has disconnected while its request is being handled.
 
 use hyper::http::request::Parts;
 use std::sync::Arc;

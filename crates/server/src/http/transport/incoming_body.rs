@@ -1,5 +1,4 @@
-//! What a connection adds to its requests: bodies that may be left unread without harm, turns that
-//! keep commands in order, whether the client is still there, and by which certificate it is known.
+//! A request body that can be dropped unread without breaking its connection.
 
 use bytes::Bytes;
 use http_body_util::BodyExt;

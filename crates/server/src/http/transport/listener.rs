@@ -1,14 +1,12 @@
-//! Accepts the connections of one listener, and brings them to their end when the node stops.
+//! Accepts the connections of one listener, and shuts them down gracefully.
 //!
-//! A connection beyond `connections_max` is answered with 503 and closed, or just closed where the
-//! server speaks TLS. When the listener cannot accept, it pauses instead of spinning. Both are
-//! logged at most once a second.
+//! A connection beyond `connections_max` gets 503 and is closed; with TLS it is just closed. If
+//! accepting fails, the listener pauses instead of spinning. Both are logged at most once a second.
 //!
-//! To stop: connections that the system has taken already are still served, every answer from then
-//! on says `Connection: close`, idle connections are closed a little later, and bodies that have
-//! not come by then are waited for no longer. Connections on which nothing but answers to reads is
-//! left are cut soon, whether their clients take these or not; what remains at the end of the grace
-//! is cut as well.
+//! On shutdown, connections in the kernel's backlog are still served and every response has
+//! `Connection: close`. Shortly afterwards, idle connections are closed and incomplete request
+//! bodies are abandoned. Connections that only have responses to reads left are dropped soon,
+//! whether or not the client reads them. The rest are dropped when the grace period ends.
 
 use super::connection::{Connections, LINGER, answer_last};
 use super::incoming_body::IncomingBody;

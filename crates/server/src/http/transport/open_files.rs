@@ -1,5 +1,4 @@
-//! How many files and sockets the operating system lets this process open, and what of them
-//! connections may take.
+//! The process's limit of open files, and the share of it that connections may use.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 

@@ -1,4 +1,4 @@
-//! How long a client has done nothing although it could have.
+//! Measures how long a client has been idle, excluding time in which the server kept it waiting.
 
 use parking_lot::Mutex;
 use std::time::Duration;

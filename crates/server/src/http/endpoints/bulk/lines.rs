@@ -1,4 +1,4 @@
-//! Lines of commands, taken apart.
+//! Splits a bulk request into lines, and parses the commands of bulk requests and bundles.
 
 use crate::http::endpoints::commands::{self, Target};
 use crate::http::protocol::{Code, IDEMPOTENCY_KEY, Problem, without_mark};

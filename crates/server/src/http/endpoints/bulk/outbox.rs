@@ -1,16 +1,15 @@
-//! Answers on their way to a client that may not read them yet.
+//! Sends the results of a bulk request, and buffers them if the client is not reading yet.
 //!
-//! An [`Outbox`] hands texts on as the client takes them. Of a client that is known to send all of
-//! its lines first, it keeps what is not taken: up to [`MEMORY_MAX`] bytes in memory, more in a
-//! temporary file that has no name and so is gone with the process. The files of all requests of a
-//! node together may hold `limits.bulk_spill_max` bytes ([`Spill`]). Where the file may not grow,
-//! or the disk is full, the outbox stops taking texts; if the client takes nothing for [`PATIENCE`]
-//! either, the outbox says that it is full, for then the client waits until somebody reads what it
-//! sends. Of other clients it keeps nothing, and says so after `limits.idle_timeout`.
+//! For a client that sends all its lines first, an [`Outbox`] buffers up to [`MEMORY_MAX`] bytes in
+//! memory and the rest in an unnamed temporary file. The files of all requests share the node's
+//! [`DiskBudget`]. When the budget or the disk is exhausted, the outbox stops accepting results. If
+//! the client then reads nothing for [`PATIENCE`], it must be blocked on sending, and the outbox
+//! reports that it is full. For other clients the outbox buffers nothing, and reports that after
+//! `limits.idle_timeout`.
 
 use super::idle::LastSeen;
 use crate::http::protocol::Chunk;
-use crate::http::state::Spill;
+use crate::http::state::DiskBudget;
 use bytes::Bytes;
 use std::fs::File;
 use std::io;
@@ -43,7 +42,7 @@ pub struct Outbox<'a> {
     pub idle_timeout: Duration,
     /// Where texts may be kept that the client does not take yet; where there is none, texts wait
     /// at the sender.
-    pub spill: Option<Arc<Spill>>,
+    pub budget: Option<Arc<DiskBudget>>,
     /// Cancelled when no more texts can be kept and the client takes none, or by the reader when it
     /// has come to its end and need not know.
     pub is_full: &'a CancellationToken,
@@ -59,9 +58,9 @@ impl Outbox<'_> {
     }
 
     async fn send_all(&self, mut texts: mpsc::Receiver<Bytes>) -> Result<(), Gone> {
-        let mut backlog = Backlog::new(self.spill.clone());
+        let mut backlog = Backlog::new(self.budget.clone());
         let mut is_open = true;
-        let patience = if self.spill.is_some() { PATIENCE } else { self.idle_timeout };
+        let patience = if self.budget.is_some() { PATIENCE } else { self.idle_timeout };
         while is_open || !backlog.is_empty() {
             let has_room = backlog.make_room().await;
             let is_full = self.is_full.is_cancelled();
@@ -78,7 +77,7 @@ impl Outbox<'_> {
                 },
                 () = sleep(patience), if is_open && !has_room && !is_full => self.is_full.cancel(),
                 () = self.is_full.cancelled(), if !is_full => {}
-                () = self.seen.silence(self.idle_timeout), if !backlog.is_empty() && (is_full || self.spill.is_some()) => return Err(Gone),
+                () = self.seen.silence(self.idle_timeout), if !backlog.is_empty() && (is_full || self.budget.is_some()) => return Err(Gone),
             }
         }
         Ok(())
@@ -87,7 +86,7 @@ impl Outbox<'_> {
 
 /// Texts in their order: those in the file are older than those in memory.
 struct Backlog {
-    spill: Option<Arc<Spill>>,
+    budget: Option<Arc<DiskBudget>>,
     file: Option<Arc<File>>,
     /// The file could not be made or written, so it is not tried again.
     is_broken: bool,
@@ -99,9 +98,9 @@ struct Backlog {
 }
 
 impl Backlog {
-    fn new(spill: Option<Arc<Spill>>) -> Backlog {
+    fn new(budget: Option<Arc<DiskBudget>>) -> Backlog {
         Backlog {
-            spill,
+            budget,
             file: None,
             is_broken: false,
             read: 0,
@@ -122,11 +121,11 @@ impl Backlog {
 
     /// Whether another text may be pushed; moves those in memory to the file where there are many.
     async fn make_room(&mut self) -> bool {
-        let Some(spill) = self.spill.clone() else { return self.is_empty() };
+        let Some(budget) = self.budget.clone() else { return self.is_empty() };
         if self.memory_bytes < MEMORY_MAX {
             return true;
         }
-        if self.is_broken || !spill.take(self.memory_bytes) {
+        if self.is_broken || !budget.take(self.memory_bytes) {
             return false;
         }
         match self.write().await {
@@ -138,7 +137,7 @@ impl Backlog {
             }
             Err(error) => {
                 tracing::warn!(%error, "answers to many commands cannot be kept in a temporary file");
-                spill.give_back(self.memory_bytes as u64);
+                budget.give_back(self.memory_bytes as u64);
                 self.is_broken = true;
                 false
             }
@@ -201,8 +200,8 @@ impl Backlog {
 
     /// The file is empty, or about to be closed.
     fn release(&mut self) {
-        if let Some(spill) = &self.spill {
-            spill.give_back(self.length);
+        if let Some(budget) = &self.budget {
+            budget.give_back(self.length);
         }
         (self.read, self.length) = (0, 0);
     }
@@ -226,8 +225,8 @@ mod tests {
     async fn what_is_kept_comes_out_in_order() {
         for seed in 0..20 {
             let mut random = rand_xoshiro::Xoshiro256PlusPlus::seed_from_u64(seed);
-            let spill = Arc::new(Spill::new(1 << 20));
-            let mut backlog = Backlog::new(Some(spill.clone()));
+            let budget = Arc::new(DiskBudget::new(1 << 20));
+            let mut backlog = Backlog::new(Some(budget.clone()));
             let (mut pushed, mut popped, mut refused) = (Vec::new(), Vec::new(), 0);
             for _ in 0..300 {
                 if random.random_bool(0.85) {
@@ -254,18 +253,18 @@ mod tests {
                 pushed.len(),
                 popped.len()
             );
-            assert_eq!(spill.0.load(Ordering::Relaxed), 1 << 20, "seed {seed}");
+            assert_eq!(budget.0.load(Ordering::Relaxed), 1 << 20, "seed {seed}");
         }
     }
 
     #[tokio::test]
     async fn a_backlog_that_is_thrown_away_frees_its_part_of_the_disk() {
-        let spill = Arc::new(Spill::new(1 << 20));
-        let mut backlog = Backlog::new(Some(spill.clone()));
+        let budget = Arc::new(DiskBudget::new(1 << 20));
+        let mut backlog = Backlog::new(Some(budget.clone()));
         backlog.push(vec![0; MEMORY_MAX].into());
         assert!(backlog.make_room().await);
-        assert_eq!(spill.0.load(Ordering::Relaxed), (1 << 20) - MEMORY_MAX as u64);
+        assert_eq!(budget.0.load(Ordering::Relaxed), (1 << 20) - MEMORY_MAX as u64);
         drop(backlog);
-        assert_eq!(spill.0.load(Ordering::Relaxed), 1 << 20);
+        assert_eq!(budget.0.load(Ordering::Relaxed), 1 << 20);
     }
 }

@@ -1,4 +1,4 @@
-//! Reads, on a store in memory.
+//! Tests of reads on an in-memory store.
 
 use crate::http::endpoints::{listing, reads};
 use crate::http::policy::Types;

@@ -1,4 +1,4 @@
-//! Cursors: where a page ended, for its query only.
+//! Pagination cursors. A cursor is valid only for a query with the same sort order.
 
 use crate::http::protocol::Problem;
 use quokka_core::LogIdentity;

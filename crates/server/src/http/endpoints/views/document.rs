@@ -1,7 +1,7 @@
-//! One document of a view, by its key.
+//! Reads one row of a view by its key.
 
 use super::page::write_columns;
-use super::row_filter::Own;
+use super::row_filter::RowFilter;
 use super::wait::{Wait, find_view};
 use crate::http::protocol::{Body, Code, Problem, body, request, uncached};
 use crate::http::state::App;
@@ -53,7 +53,7 @@ pub(super) async fn find(
     access: &Access,
     key: &str,
 ) -> Result<Option<Document>, Problem> {
-    let own = Own::of(access, view.name.as_str(), &view.definition)?;
+    let own = RowFilter::of(access, view.name.as_str(), &view.definition)?;
     if change::check_key(key).is_err() {
         return Ok(None);
     }

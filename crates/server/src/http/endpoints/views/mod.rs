@@ -1,4 +1,4 @@
-//! Views: their documents, questions about them, and what operators ask for.
+//! Reading views: rows by key, queries, aggregates and subscriptions.
 
 mod cursor;
 mod document;

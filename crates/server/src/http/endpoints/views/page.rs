@@ -1,8 +1,8 @@
-//! The documents of a view that a query finds, or figures of them.
+//! Runs a query on a view, and renders a page of rows or aggregates.
 
 use super::cursor::{cursor, of_documents, of_groups, read_cursor};
 use super::parameters::Parameters;
-use super::row_filter::Own;
+use super::row_filter::RowFilter;
 use super::wait::{Wait, find_view};
 use crate::http::protocol::{Body, Code, Problem, body, request, uncached};
 use crate::http::state::{App, Shared};
@@ -81,7 +81,7 @@ impl Page {
         let name = view.name.as_str();
         let mut parameters =
             Parameters { token: None, wait: None, ..Parameters::read(&view.definition, query)? };
-        let own = Own::of(access, name, &view.definition)?;
+        let own = RowFilter::of(access, name, &view.definition)?;
         if !view.sink.answers_queries() {
             let detail = format!(
                 "the documents of this view are in {:?}, where they are read by their keys: /v1/views/{name}/KEY",

@@ -1,4 +1,4 @@
-//! What a query asks for, as its parameters say it.
+//! Parses the query string of a view query.
 
 use crate::http::protocol::{Problem, request};
 use quokka_views::definition::{Definition, KEY};

@@ -1,8 +1,8 @@
-//! The documents of a view that a caller may see, where those are not all.
+//! Restricts a view to the rows that a caller may see.
 //!
-//! A role that is bound to entities says which column of the view holds the entity's id, or means
-//! the key. Where several roles allow a view to the same caller, the first one counts, with
-//! all the bounds that its list claims yield.
+//! A role that is bound to entities names the column that holds the entity id; the default is the
+//! key. If several of a caller's roles allow a view, the first one applies, with all the bounds
+//! that its list claims yield.
 
 use crate::http::protocol::Problem;
 use quokka_platform::access::bound::Bound;
@@ -16,19 +16,19 @@ use std::sync::Arc;
 
 /// What all documents that the caller may see have in common.
 #[derive(Debug, PartialEq)]
-pub(super) struct Own {
+pub(super) struct RowFilter {
     field: Field,
     /// Never empty. They come from one template, so all are ids or all are prefixes.
     bounds: Vec<Bound>,
 }
 
-impl Own {
+impl RowFilter {
     /// None where the caller may see all documents.
     pub(super) fn of(
         access: &Access,
         view: &str,
         definition: &Definition,
-    ) -> Result<Option<Own>, Problem> {
+    ) -> Result<Option<RowFilter>, Problem> {
         let grants = match access.reach(Right::View(view)) {
             Reach::Everything => return Ok(None),
             Reach::Nothing => Vec::new(),
@@ -41,7 +41,7 @@ impl Own {
         let bounds = bounds.ok_or_else(Problem::forbidden)?;
         let column = rule.column().unwrap_or(KEY);
         match Field::find(column, definition) {
-            Some((field, Kind::String)) => Ok(Some(Own { field, bounds })),
+            Some((field, Kind::String)) => Ok(Some(RowFilter { field, bounds })),
             _ => {
                 tracing::warn!(
                     view,

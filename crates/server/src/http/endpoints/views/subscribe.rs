@@ -1,12 +1,12 @@
-//! A query or a document as server-sent events: the answer as it is, then whenever it is another.
+//! Subscriptions to a query or a row, as server-sent events: the current result, then each change.
 //!
-//! The question is asked again when the view may have changed, once for all who follow it, and each
-//! event is a whole answer. So order, limits, groups and rights are those of any query, a slow
-//! client skips what is outdated, and one that comes back needs no token.
+//! When the view may have changed, the query runs again, once for all its subscribers, and each
+//! event holds the complete result. Order, limits, aggregates and rights therefore work as in any
+//! query, a slow client skips outdated results, and a client needs no token to reconnect.
 
 use super::document::{self, view_for_document};
 use super::page::{Page, view_for_query};
-use super::row_filter::Own;
+use super::row_filter::RowFilter;
 use super::wait::find_view;
 use crate::http::protocol::{Body, Code, EventStream, Gone, HEARTBEAT, Problem};
 use crate::http::state::{Answer, Shared, Task, Turn};
@@ -60,7 +60,7 @@ pub async fn follow(
         (view.clone(), Some(Page::new(view, access, query)?))
     };
     // All that its answers depend on. Columns are named by their places in this generation.
-    let own = Own::of(access, name, &view.definition)?;
+    let own = RowFilter::of(access, name, &view.definition)?;
     let parameters = page.as_ref().map(|page| &page.parameters);
     let signature = format!("{:?}", (name, view.generation, own, key, parameters));
     let reads = page.map_or(Reads::Page, |page| page.reads());
@@ -70,11 +70,11 @@ pub async fn follow(
         view: view.name.clone(),
         key: key.map(str::to_owned),
         query: query.map(str::to_owned),
-        turn: shared.followed.turn(&view.definition.sink, reads),
+        turn: shared.subscriptions.turn(&view.definition.sink, reads),
     };
     let _turn = Outgoing::page_turn(parts, &shared.stop).await?;
     let first = question.ask(view).await?;
-    if !shared.followed.admits(&first) {
+    if !shared.subscriptions.admits(&first) {
         return Err(no_room());
     }
     let follower = Follower {
@@ -83,7 +83,7 @@ pub async fn follow(
         watch: Client::of(parts).watch(),
         since: Instant::now(),
         question: shared
-            .followed
+            .subscriptions
             .questions
             .join(signature, |answers, joined| question.ask_again(answers, joined)),
     };
@@ -111,15 +111,15 @@ impl Question {
                 Page::new(view, &self.access, self.query.as_deref())?.read(&self.shared.app).await?
             }
         };
-        self.shared.followed.event(&answer).ok_or_else(no_room)
+        self.shared.subscriptions.event(&answer).ok_or_else(no_room)
     }
 
     /// Asks whenever there are news or somebody joins, until nobody follows or it fails for long.
     async fn ask_again(self, answers: watch::Sender<Option<Answer>>, joined: Arc<Notify>) {
-        let Shared { app, followed, .. } = &*self.shared;
+        let Shared { app, subscriptions, .. } = &*self.shared;
         let (views, name) = (app.views.clone(), self.view.clone());
         let tell_news = |news, _| async move { views.tell_news(&name, &news).await };
-        let view = followed.views.join(self.view.to_string(), tell_news);
+        let view = subscriptions.views.join(self.view.to_string(), tell_news);
         let (mut news, mut failing_since) = (view.values.clone(), None);
         loop {
             let waits_since = Instant::now();

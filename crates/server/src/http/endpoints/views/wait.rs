@@ -1,4 +1,4 @@
-//! Finds views, and waits until they hold what a reader has seen elsewhere.
+//! Looks up a view, and waits until it has caught up with a token.
 
 use crate::http::endpoints::min_token;
 use crate::http::protocol::{Code, Problem};

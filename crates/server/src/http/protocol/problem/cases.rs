@@ -1,4 +1,4 @@
-//! What becomes a problem: the failures of other rooms, and what requests get wrong.
+//! Constructors of problems: for invalid requests, and for the errors of other crates.
 
 use super::code::RETRY_SOON;
 use super::{Code, Problem};

@@ -1,4 +1,4 @@
-//! The codes of problems, and their statuses.
+//! The error codes of the API, with their statuses and titles.
 
 use hyper::StatusCode;
 use std::time::Duration;

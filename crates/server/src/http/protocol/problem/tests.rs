@@ -1,4 +1,4 @@
-//! Tables of problems: each cause, its status, and every byte of its answer.
+//! Table tests of problems: each cause, its status and the exact response.
 
 use super::Problem;
 use crate::http::protocol::body::Body;

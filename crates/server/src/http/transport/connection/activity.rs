@@ -1,4 +1,4 @@
-//! What a connection is doing, as its socket and its requests note it.
+//! The current state of a connection, updated by its socket and its requests.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};

@@ -1,8 +1,8 @@
-//! How a connection begins where the server speaks TLS: within the time of a request's head, in the
-//! connection's own task.
+//! The TLS handshake. It runs in the connection's task and must finish within `header_timeout`.
 //!
-//! Who speaks plain HTTP is told so. Everybody else who does not finish is just closed: scanners and
-//! clients that distrust the certificate are usual, so the log says it at level debug.
+//! A client that sends plain HTTP gets an error response. Any other failed handshake just closes
+//! the connection. Scanners and clients that distrust the certificate are common, so failures are
+//! logged at level debug.
 
 use super::{LINGER, Limits};
 use crate::http::protocol::problem;

@@ -1,8 +1,8 @@
-//! The requests of one connection: what they are given on their way to the service, and what their
-//! answers are given on the way back.
+//! Passes the requests of one connection to the service. It adds the connection's state to each
+//! request as extensions, and accounts for each response.
 
 use super::activity::{Activity, InFlight};
-use crate::http::policy::{ClientCertificate, Origin};
+use crate::http::policy::{ClientAddress, ClientCertificate};
 use crate::http::protocol::{Body, Problem, RequestId, request};
 use crate::http::transport::backpressure::{AnswerTo, Outgoing};
 use crate::http::transport::command_order::CommandTurns;
@@ -29,7 +29,7 @@ pub struct Requests<'a, S> {
     /// What the client has shown of itself.
     pub shown: Shown,
     /// Where it is; none where that does not matter.
-    pub origin: Option<Origin>,
+    pub client_address: Option<ClientAddress>,
     pub outgoing: Outgoing,
     pub turns: CommandTurns,
 }
@@ -86,8 +86,8 @@ where
         if let Some(names) = &self.shown.names {
             request.extensions_mut().insert(ClientCertificate { names: names.clone() });
         }
-        if let Some(origin) = self.origin {
-            request.extensions_mut().insert(origin);
+        if let Some(client_address) = self.client_address {
+            request.extensions_mut().insert(client_address);
         }
         if self.shown.is_node {
             request.extensions_mut().insert(ShownByNode);

@@ -1,13 +1,12 @@
-//! The socket of a connection: notes what happens on it for the connection's clock, looks out for
-//! the client's leaving, waits for the peer when it is closed, and says as a problem what hyper
-//! says without a body. All of that holds above TLS as it does without.
+//! Wraps the socket of a connection, with or without TLS. It records activity for the timeouts,
+//! detects disconnects, lingers on close, and replaces hyper's empty error responses by problems.
 //!
-//! hyper answers bytes that are no request with a status and nothing else, and has no way to be
-//! told that a head is refused for another reason. So the socket recognises those answers, which no
-//! other answer resembles ([`refusal_in`]), and writes a problem in their place. Where the
-//! connection refuses a head that is not complete, or the client ends inside one, the socket gives
-//! hyper bytes that no head may hold ([`POISON`]); hyper then refuses the request like any other
-//! that is none, and the socket tells the true reason.
+//! hyper responds to malformed requests with a bare status, and cannot be made to reject a head for
+//! another reason. The socket recognizes those responses, which resemble no others
+//! ([`refusal_in`]), and writes a problem instead. If the connection rejects an incomplete head, or
+//! the client closes inside one, the socket feeds hyper bytes that are illegal in a head
+//! ([`POISON`]). hyper then rejects the request as malformed, and the socket substitutes the real
+//! reason.
 
 use super::{Activity, Client, LINGER, Refusal};
 use crate::http::protocol::{Code, Problem};

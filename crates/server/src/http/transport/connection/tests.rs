@@ -1,4 +1,4 @@
-//! Rules of connections, over real sockets: a small service stands in for the routes.
+//! Tests of connections over real sockets. A small service replaces the routes.
 
 use crate::http::options::Options;
 use crate::http::policy::ClientCertificate;

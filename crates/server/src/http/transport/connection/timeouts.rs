@@ -1,7 +1,7 @@
-//! The clock of a connection: how long it may go on as it is, and what is done then.
+//! Computes a connection's next deadline, and what to do when it passes.
 //!
-//! hyper's own timer starts when a connection falls idle and knows nothing of the time before it
-//! sees which version of HTTP is spoken.
+//! hyper's own timer is not enough: it starts when a connection becomes idle, and does not cover
+//! the time before the HTTP version is detected.
 
 use super::activity::{Activity, Refusal};
 use super::{LINGER, Limits};
@@ -33,7 +33,7 @@ enum Ending {
 }
 
 /// Watches one connection.
-pub struct Clock<'a> {
+pub struct Timeouts<'a> {
     activity: &'a Activity,
     limits: Limits,
     stop: &'a CancellationToken,
@@ -44,10 +44,14 @@ pub struct Clock<'a> {
     was_needed: bool,
 }
 
-impl<'a> Clock<'a> {
+impl<'a> Timeouts<'a> {
     /// Of a connection that was just opened; `stop` is cancelled when the node begins to stop.
-    pub fn new(activity: &'a Activity, limits: Limits, stop: &'a CancellationToken) -> Clock<'a> {
-        Clock {
+    pub fn new(
+        activity: &'a Activity,
+        limits: Limits,
+        stop: &'a CancellationToken,
+    ) -> Timeouts<'a> {
+        Timeouts {
             activity,
             limits,
             stop,

@@ -1,4 +1,4 @@
-//! Connections over TLS: they begin with a handshake, and keep the rules of all others.
+//! Tests of TLS connections: the handshake, and that the rules for plain connections still apply.
 
 use super::tests::{GET, Running, check_problem, options, read_to_end, read_until, send, start};
 use crate::http::options::Options;
