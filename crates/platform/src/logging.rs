@@ -7,7 +7,6 @@ use repeats::Repeats;
 use serde::{Deserialize, Serialize};
 use std::io::IsTerminal;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use tracing::level_filters::LevelFilter;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::fmt::writer::OptionalWriter;
@@ -71,8 +70,7 @@ where
     W: for<'w> MakeWriter<'w> + Send + Sync + 'static,
 {
     let filter = EnvFilter::builder().parse(targets::expand(&options.level))?;
-    // Who asks for the level debug wants every line.
-    let repeats = (filter.max_level_hint() < Some(LevelFilter::DEBUG)).then_some(repeats);
+    let repeats = repeats.at_level(filter.max_level_hint());
     let lines = tracing_subscriber::fmt().with_env_filter(filter).with_writer(writer);
     Ok(match options.format {
         Format::Human => Box::new(lines.with_ansi(is_terminal).finish().with(repeats)),
@@ -162,6 +160,52 @@ mod tests {
         assert!(count == 1 && text.contains(r#"times=50 line="failed cause=away""#), "{text}");
         assert_eq!(minute(&[]).0, 0);
         assert!(minute(&["away"]).1.contains("ERROR"));
+    }
+
+    #[test]
+    fn each_key_gets_one_line_per_interval() {
+        for level in ["info", "debug"] {
+            let (lines, repeats) = (Lines::default(), Repeats::default());
+            let (writer, options) =
+                (lines.clone(), Options { format: Format::Human, level: level.into() });
+            let subscriber = subscriber(&options, repeats.clone(), move || writer.clone(), false);
+            let _active = tracing::subscriber::set_default(subscriber.unwrap());
+            let flood = || {
+                for (number, reason) in ["a", "a", "b"].repeat(500).into_iter().enumerate() {
+                    let (found, throttled) = (number.to_string(), tracing::field::Empty);
+                    tracing::info!(reason, found, throttled, "refused");
+                }
+                repeats.sum_up();
+                String::from_utf8(std::mem::take(&mut lines.0.lock().unwrap())).unwrap()
+            };
+            for text in [flood(), flood()] {
+                assert_eq!(text.lines().count(), 4, "{text}");
+                assert!(!text.contains("WARN") && !text.contains("throttled"), "{text}");
+                assert!(text.contains(r#"times=999 line="refused reason=a""#), "{text}");
+                assert!(text.contains(r#"times=499 line="refused reason=b""#), "{text}");
+            }
+        }
+    }
+
+    #[test]
+    fn unmarked_lines_are_limited_only_from_warn_up_and_not_at_level_debug() {
+        for (level, warnings) in [("info", 3), ("debug", 10)] {
+            let lines = Lines::default();
+            let (writer, options) =
+                (lines.clone(), Options { format: Format::Human, level: level.into() });
+            let subscriber =
+                subscriber(&options, Repeats::default(), move || writer.clone(), false);
+            let _active = tracing::subscriber::set_default(subscriber.unwrap());
+            for _ in 0..10 {
+                tracing::info!("audit");
+                tracing::warn!("slow");
+            }
+            let text = String::from_utf8(lines.0.lock().unwrap().clone()).unwrap();
+            assert_eq!(
+                (text.matches("audit").count(), text.matches("slow").count()),
+                (10, warnings)
+            );
+        }
     }
 
     #[test]

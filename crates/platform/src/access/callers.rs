@@ -5,11 +5,11 @@ use super::jwt::JwtCallers;
 use super::refusal::{Reason, Refusal};
 use super::role::Roles;
 use super::settings::{Auth, Certificate, Token};
-use super::throttle::Throttle;
 use super::token::{self, Hash};
 use arc_swap::ArcSwap;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use tracing::field::Empty;
 
 /// How every JWT starts: `{"` and a letter, in Base64.
 const JWT_START: &[u8] = b"eyJ";
@@ -36,7 +36,6 @@ pub enum Unrecognised {
 #[derive(Debug)]
 pub struct Callers {
     book: ArcSwap<Book>,
-    refusals: Throttle<Reason>,
 }
 
 /// Whom one state of the configuration names.
@@ -57,7 +56,7 @@ struct Named {
 impl Callers {
     /// Those of the configuration. The error names a key, and says what is wrong with it.
     pub fn new(auth: &Auth) -> Result<Callers, (String, String)> {
-        Ok(Callers { book: ArcSwap::from_pointee(Book::new(auth)?), refusals: Throttle::new() })
+        Ok(Callers { book: ArcSwap::from_pointee(Book::new(auth)?) })
     }
 
     /// Puts others in force. Who may do the same as before goes on undisturbed; what the others
@@ -114,10 +113,8 @@ impl Callers {
             None => Err(refusal),
         };
         result.map_err(|Refusal { reason, found }| {
-            if let Some(suppressed) = self.refusals.admit(reason) {
-                let reason = reason.description();
-                tracing::info!(reason, found, suppressed, "a JWT was refused");
-            }
+            let text = reason.description();
+            tracing::info!(reason = text, found, throttled = Empty, "a JWT was refused");
             reason
         })
     }

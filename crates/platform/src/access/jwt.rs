@@ -17,7 +17,6 @@ use super::claims::{self, Claim, Claims};
 use super::refusal::{Reason, Refusal};
 use super::role::Roles;
 use super::settings::Jwt;
-use super::throttle::Throttle;
 use super::token::{self, Hash};
 use key::{Identity, Key};
 use keys::{Change, Keys};
@@ -30,6 +29,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use tokio_util::sync::CancellationToken;
+use tracing::field::Empty;
 use validate::{CLIENT_ID, Payload};
 
 /// How many tokens are remembered, and the bytes that each may take on average.
@@ -58,8 +58,6 @@ pub struct JwtCallers {
     retired: CancellationToken,
     /// For each key in use, what ends the callers whose tokens it signed.
     ended_by_key: Mutex<HashMap<Identity, CancellationToken>>,
-    /// Keyed by the text of the warning, which is made from the configuration alone.
-    warnings: Throttle<String>,
 }
 
 impl JwtCallers {
@@ -83,7 +81,6 @@ impl JwtCallers {
             is_followed: AtomicBool::new(false),
             retired: CancellationToken::new(),
             ended_by_key: Mutex::default(),
-            warnings: Throttle::new(),
         })
     }
 
@@ -177,10 +174,8 @@ impl JwtCallers {
         let mut claims: Claims =
             wanted.filter_map(|name| Some((name.to_owned(), read(name)?))).collect();
         let warn = |problem: String| {
-            if let Some(suppressed) = self.warnings.admit(problem.clone()) {
-                let caller = payload.get(SUBJECT).and_then(Value::as_str);
-                tracing::warn!(caller, suppressed, "auth.jwt: {problem}");
-            }
+            let caller = payload.get(SUBJECT).and_then(Value::as_str);
+            tracing::warn!(caller, throttled = Empty, "auth.jwt: {problem}");
         };
         let mut roles = self.settings.roles.clone();
         let listed =

@@ -9,7 +9,7 @@
 //! - [`token`]: secrets that callers show
 //! - [`settings`]: `[auth]` of the configuration
 //! - `claims`: what is known about a caller
-//! - `refusal`, `warnings`, `throttle`: why a caller is refused or a role reaches nothing
+//! - `refusal`, `warnings`: why a caller is refused or a role reaches nothing
 
 pub mod bound;
 pub mod caller;
@@ -20,7 +20,6 @@ mod refusal;
 pub mod role;
 pub mod rule;
 pub mod settings;
-mod throttle;
 pub mod token;
 mod warnings;
 

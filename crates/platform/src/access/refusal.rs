@@ -7,7 +7,7 @@
 const FOUND_MAX: usize = 200;
 
 /// The reason for a 401, or for a 503 in the case of [`Reason::KeysUnavailable`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[allow(missing_docs, reason = "each has its message below")]
 pub enum Reason {
     /// No credentials, or ones that are neither configured nor a JWT.

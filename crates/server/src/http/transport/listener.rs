@@ -1,7 +1,7 @@
 //! Accepts the connections of one listener, and shuts them down gracefully.
 //!
 //! A connection beyond `connections_max` gets 503 and is closed; with TLS it is just closed. If
-//! accepting fails, the listener pauses instead of spinning. Both are logged at most once a second.
+//! accepting fails, the listener pauses instead of spinning. Both log lines are throttled.
 //!
 //! On shutdown, connections in the kernel's backlog are still served and every response has
 //! `Connection: close`. Shortly afterwards, idle connections are closed and incomplete request
@@ -21,9 +21,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use tracing::field::Empty;
 
 /// The most connections beyond the limit that get an answer (503) at the same time; further ones
 /// are closed without an answer.
@@ -43,15 +44,13 @@ pub async fn serve<S, F>(
     S: Fn(Request<IncomingBody>) -> F + Send + Sync + 'static,
     F: Future<Output = Response<Body>> + Send + 'static,
 {
-    let mut server = Server {
+    let server = Server {
         connections: Arc::new(Connections::new(options, service, stop.clone())),
         connections_max: options.connections_max,
         cut: CancellationToken::new(),
         tasks: TaskTracker::new(),
         open: Arc::default(),
         refused: Arc::new(Semaphore::new(REFUSED_MAX)),
-        refused_log: LogGate::default(),
-        failed_log: LogGate::default(),
     };
     tokio::select! {
         biased;
@@ -68,20 +67,6 @@ pub async fn serve<S, F>(
     server.finish(options.grace).await;
 }
 
-/// Lets a line through once a second.
-#[derive(Default)]
-struct LogGate(Option<Instant>);
-
-impl LogGate {
-    fn opens(&mut self) -> bool {
-        let opens = self.0.is_none_or(|last| last.elapsed() >= Duration::from_secs(1));
-        if opens {
-            self.0 = Some(Instant::now());
-        }
-        opens
-    }
-}
-
 struct Server<S> {
     connections: Arc<Connections<S>>,
     connections_max: usize,
@@ -90,8 +75,6 @@ struct Server<S> {
     tasks: TaskTracker,
     open: Arc<AtomicUsize>,
     refused: Arc<Semaphore>,
-    refused_log: LogGate,
-    failed_log: LogGate,
 }
 
 /// Counts a connection as open until it is dropped.
@@ -118,16 +101,14 @@ where
     F: Future<Output = Response<Body>> + Send + 'static,
 {
     /// Accepts connections until it is dropped.
-    async fn accept_all(&mut self, listener: &TcpListener) {
+    async fn accept_all(&self, listener: &TcpListener) {
         loop {
             match listener.accept().await {
                 Ok((stream, _)) => self.take(stream),
                 Err(error) if has_given_up(&error) => {}
                 Err(error) => {
-                    if self.failed_log.opens() {
-                        let open = self.open.load(Ordering::Relaxed);
-                        tracing::error!(%error, open, "cannot accept connections");
-                    }
+                    let open = self.open.load(Ordering::Relaxed);
+                    tracing::error!(%error, open, throttled = Empty, "cannot accept connections");
                     sleep(ACCEPT_PAUSE).await;
                 }
             }
@@ -135,7 +116,7 @@ where
     }
 
     /// Serves a connection, or refuses it where there are too many.
-    fn take(&mut self, stream: TcpStream) {
+    fn take(&self, stream: TcpStream) {
         if self.open.load(Ordering::Relaxed) >= self.connections_max {
             return self.refuse(stream);
         }
@@ -149,13 +130,9 @@ where
         });
     }
 
-    fn refuse(&mut self, stream: TcpStream) {
-        if self.refused_log.opens() {
-            tracing::warn!(
-                connections_max = self.connections_max,
-                "too many connections, refusing more"
-            );
-        }
+    fn refuse(&self, stream: TcpStream) {
+        let connections_max = self.connections_max;
+        tracing::warn!(connections_max, throttled = Empty, "too many connections, refusing more");
         // The answer would cost a handshake each, and clients try again where there is none.
         if self.connections.are_tls() {
             return;
