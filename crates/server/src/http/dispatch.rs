@@ -13,7 +13,8 @@ use crate::http::endpoints::{
 };
 use crate::http::policy::{ClientAddress, ListenAddress, Needs, authorize};
 use crate::http::protocol::{
-    Body, Code, Media, Problem, REQUEST_ID, RequestBody, RequestId, command_response, request,
+    Body, Code, HttpResult, Media, Problem, REQUEST_ID, RequestBody, RequestId, command_response,
+    request,
 };
 use crate::http::state::Shared;
 use futures_util::FutureExt;
@@ -107,7 +108,7 @@ async fn dispatch(
     parts: &Parts,
     body: impl RequestBody,
     request_id: &RequestId,
-) -> Result<Response<Body>, Problem> {
+) -> HttpResult {
     let path = parts.uri.path();
     let found = found.ok_or_else(|| Problem::not_found(path, &routes::resources()))?;
     let needs = found.needs();
@@ -151,7 +152,7 @@ async fn call(
     parts: &Parts,
     body: impl RequestBody,
     request_id: &RequestId,
-) -> Result<Response<Body>, Problem> {
+) -> HttpResult {
     use Endpoint::*;
     let (app, query) = (&shared.app, parts.uri.query());
     let parameters @ [entity_type, id, _] = found.parameters();

@@ -1,14 +1,13 @@
 //! `/v1/admin/archive`: the status of the archive, and the jobs that write, verify and restore it.
 
-use crate::http::protocol::{Body, Code, Problem, json, request};
+use crate::http::protocol::{Code, HttpResult, Problem, json, request};
 use crate::http::state::{App, Shared};
-use hyper::Response;
 use quokka_maintenance::archive::status::{ArchiveStatus, Files, Task};
 use quokka_maintenance::archive::{Archiver, Stopped};
 use std::sync::Arc;
 
 /// `GET /v1/admin/archive`.
-pub async fn status(app: &App, query: Option<&str>) -> Result<Response<Body>, Problem> {
+pub async fn status(app: &App, query: Option<&str>) -> HttpResult {
     request::parameters(query, [])?;
     let known = app.archive.refresh().await.map_err(Problem::store)?;
     let job = app.archiver.as_ref().map(|archiver| archiver.job()).unwrap_or_default();
@@ -16,18 +15,14 @@ pub async fn status(app: &App, query: Option<&str>) -> Result<Response<Body>, Pr
 }
 
 /// `GET /v1/admin/archive/files`.
-pub async fn files(app: &App, query: Option<&str>) -> Result<Response<Body>, Problem> {
+pub async fn files(app: &App, query: Option<&str>) -> HttpResult {
     request::parameters(query, [])?;
     json::respond(&Files::new(&*app.archive.refresh().await.map_err(Problem::store)?))
 }
 
 /// `POST /v1/admin/archive/run`, `/verify` and `/restore`: does it, however long that takes, also
 /// where the caller goes away; once for all who ask before it begins.
-pub async fn act(
-    shared: &Shared,
-    task: Task,
-    query: Option<&str>,
-) -> Result<Response<Body>, Problem> {
+pub async fn act(shared: &Shared, task: Task, query: Option<&str>) -> HttpResult {
     request::parameters(query, [])?;
     let lacking = || Problem::new(Code::NotFound, "this server has no archive; set archive.url");
     let archiver: Arc<Archiver> = shared.app.archiver.clone().ok_or_else(lacking)?;

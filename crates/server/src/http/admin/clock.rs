@@ -1,10 +1,9 @@
 //! `/v1/admin/clock`: reads and moves the clock of a test server.
 
 use crate::http::endpoints::reads;
-use crate::http::protocol::{Body, Code, Media, Problem, RequestBody, body, request, uncached};
+use crate::http::protocol::{HttpResult, Media, Problem, RequestBody, body, request, uncached};
 use crate::http::state::{App, Shared};
 use humantime_serde::re::humantime::parse_duration;
-use hyper::Response;
 use hyper::http::request::Parts;
 use quokka_core::Json;
 use quokka_core::event_json::write_time;
@@ -26,31 +25,27 @@ enum Move {
 }
 
 /// `GET /v1/admin/clock`.
-pub fn show(query: Option<&str>) -> Result<Response<Body>, Problem> {
+pub fn show(query: Option<&str>) -> HttpResult {
     request::parameters(query, [])?;
     Ok(uncached(body::response(format!(r#"{{"now":"{}"}}"#, shown(clock::now_micros())))))
 }
 
 /// `POST /v1/admin/clock`.
-pub async fn change(
-    shared: &Shared,
-    parts: &Parts,
-    body: impl RequestBody,
-) -> Result<Response<Body>, Problem> {
+pub async fn change(shared: &Shared, parts: &Parts, body: impl RequestBody) -> HttpResult {
     request::parameters(parts.uri.query(), [])?;
     request::check_content(&parts.headers, Media::Json)?;
     let text = shared.read_body(body, shared.app.options.body_max).await?;
     let text = Json::canonical(&text).map_err(|error| Problem::malformed_json(&error))?;
     let form = r#"the body should be {"now":"2027-01-01T00:00:00Z"} or {"advance":"10m"}"#;
-    match text.parse().map_err(|_| refused(form))? {
+    match text.parse().map_err(|_| Problem::invalid_request(form))? {
         Move::Now(time) => {
             let form =
                 "now must be a time of RFC 3339 with its offset, such as 2027-01-01T00:00:00Z";
-            let time = reads::microseconds(&time).ok_or_else(|| refused(form))?;
+            let time = reads::microseconds(&time).ok_or_else(|| Problem::invalid_request(form))?;
             check_range(time)?;
             if let Some(newest) = newest_event(&shared.app).await?.filter(|newest| time <= *newest)
             {
-                return Err(refused(format!(
+                return Err(Problem::invalid_request(format!(
                     "the clock cannot be set back behind the newest event, of {}: ?at= and views \
                      rely on later events having later times; name a later time, or advance it",
                     shown(newest)
@@ -61,7 +56,7 @@ pub async fn change(
         }
         Move::Advance(by) => {
             let form = "advance must be a time forwards, such as 10m or 30days";
-            let by = parse_duration(&by).map_err(|_| refused(form))?;
+            let by = parse_duration(&by).map_err(|_| Problem::invalid_request(form))?;
             let by = i64::try_from(by.as_micros()).unwrap_or(i64::MAX);
             check_range(clock::now_micros().saturating_add(by))?;
             shared.app.tasks.advance_clock(by).await.map_err(Problem::store)?;
@@ -73,7 +68,7 @@ pub async fn change(
 fn check_range(time: i64) -> Result<(), Problem> {
     match TIMES.contains(&time) {
         true => Ok(()),
-        false => Err(refused("the clock stays within the years 1971 to 2261")),
+        false => Err(Problem::invalid_request("the clock stays within the years 1971 to 2261")),
     }
 }
 
@@ -89,8 +84,4 @@ fn shown(time: i64) -> String {
     let mut out = String::new();
     write_time(&mut out, time);
     out
-}
-
-fn refused(detail: impl Into<String>) -> Problem {
-    Problem::new(Code::InvalidRequest, detail.into())
 }

@@ -3,11 +3,12 @@
 //! The latter accept only nodes of the same cluster. A node proves that it knows the database's
 //! secret or, if `cluster.ca` is set, presents a certificate signed by it.
 
-use crate::http::protocol::{Body, Chunk, Code, Problem, RequestBody, json, request, streamed};
+use crate::http::protocol::{
+    Chunk, Code, HttpResult, Problem, RequestBody, json, request, streamed,
+};
 use crate::http::state::{App, Shared};
 use bytes::Bytes;
 use http_body_util::BodyExt;
-use hyper::Response;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::http::request::Parts;
 use quokka_engine::cluster;
@@ -22,7 +23,7 @@ const QUESTION_BYTES_MAX: usize = 1 << 20;
 const CHUNKS: usize = 4;
 
 /// `GET /v1/cluster`.
-pub async fn status(app: &App, query: Option<&str>) -> Result<Response<Body>, Problem> {
+pub async fn status(app: &App, query: Option<&str>) -> HttpResult {
     request::parameters(query, [])?;
     json::respond(&app.cluster.status_with_programs().await)
 }
@@ -46,15 +47,11 @@ async fn question<T: DeserializeOwned>(
     check_peer(&shared.app, parts)?;
     let text = shared.read_body(body, QUESTION_BYTES_MAX).await?;
     serde_json::from_slice(&text)
-        .map_err(|error| Problem::new(Code::InvalidRequest, format!("no node asks this: {error}")))
+        .map_err(|error| Problem::invalid_request(format!("no node asks this: {error}")))
 }
 
 /// `POST /v1/cluster/heartbeat`: a heartbeat, or which process this is.
-pub async fn heartbeat(
-    shared: &Shared,
-    parts: &Parts,
-    body: impl RequestBody,
-) -> Result<Response<Body>, Problem> {
+pub async fn heartbeat(shared: &Shared, parts: &Parts, body: impl RequestBody) -> HttpResult {
     let cluster = &shared.app.cluster;
     match question(shared, parts, body).await? {
         // A refusal is an answer, too: the node has to know which one it is.
@@ -73,7 +70,7 @@ pub async fn answer_view_question(
     shared: &Shared,
     parts: &Parts,
     body: impl RequestBody,
-) -> Result<Response<Body>, Problem> {
+) -> HttpResult {
     let question: Question = question(shared, parts, body).await?;
     json::respond(&shared.app.views.answer(&question).await)
 }
@@ -83,7 +80,7 @@ pub async fn answer_archive_question(
     shared: &Shared,
     parts: &Parts,
     body: impl RequestBody,
-) -> Result<Response<Body>, Problem> {
+) -> HttpResult {
     let probe = question(shared, parts, body).await?;
     match &shared.app.archiver {
         Some(archiver) => json::respond(&archiver.sees(probe).await),
@@ -93,11 +90,7 @@ pub async fn answer_archive_question(
 
 /// `POST /v1/cluster/link`: frames come in the body and go out in the answer, until either end
 /// closes it.
-pub async fn link(
-    app: &App,
-    parts: &Parts,
-    body: impl RequestBody,
-) -> Result<Response<Body>, Problem> {
+pub async fn link(app: &App, parts: &Parts, body: impl RequestBody) -> HttpResult {
     check_peer(app, parts)?;
     if parts.headers.get(CONTENT_TYPE).is_none_or(|given| given.as_bytes() != MEDIA_TYPE.as_bytes())
         || !app.cluster.is_understood_by(parts).await

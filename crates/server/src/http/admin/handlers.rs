@@ -1,8 +1,7 @@
 //! Reloads handlers, and reports or retries the migration of documents.
 
-use crate::http::protocol::{Body, Code, Problem, json, request};
+use crate::http::protocol::{Code, HttpResult, Problem, json, request};
 use crate::http::state::{App, ReloadError, Shared};
-use hyper::Response;
 use hyper::http::request::Parts;
 use quokka_core::{EntityType, HandlerVersion};
 use serde::Serialize;
@@ -21,7 +20,7 @@ struct LoadedType {
 }
 
 /// `GET` and `POST /v1/admin/reshape`.
-pub async fn reshape(app: &App, parts: &Parts) -> Result<Response<Body>, Problem> {
+pub async fn reshape(app: &App, parts: &Parts) -> HttpResult {
     request::parameters(parts.uri.query(), [])?;
     if parts.method == hyper::Method::POST {
         app.reshaper.try_again().await.map_err(Problem::store)?;
@@ -30,7 +29,7 @@ pub async fn reshape(app: &App, parts: &Parts) -> Result<Response<Body>, Problem
 }
 
 /// `POST /v1/admin/handlers/reload`.
-pub async fn reload(shared: &Shared, query: Option<&str>) -> Result<Response<Body>, Problem> {
+pub async fn reload(shared: &Shared, query: Option<&str>) -> HttpResult {
     request::parameters(query, [])?;
     let Some(reload) = &shared.app.reload else {
         return Err(Problem::new(

@@ -1,9 +1,9 @@
 //! The index page, the health checks and the metrics.
 
-use crate::http::protocol::{Body, Code, NOT_READY, Problem, body, json};
+use crate::http::protocol::{Body, Code, HttpResult, NOT_READY, body, json, with_headers};
 use crate::http::state::{App, Shared};
 use hyper::Response;
-use hyper::header::{CONTENT_TYPE, HeaderValue};
+use hyper::header::CONTENT_TYPE;
 use quokka_core::EntityType;
 use quokka_platform::access::{Access, Area, Right};
 use quokka_platform::metrics;
@@ -55,7 +55,7 @@ pub fn live() -> Response<Body> {
 }
 
 /// `GET /health/ready`.
-pub async fn ready(shared: &Shared, access: &Access) -> Result<Response<Body>, Problem> {
+pub async fn ready(shared: &Shared, access: &Access) -> HttpResult {
     let mut reasons = Vec::new();
     let mut add = |code: Code, detail| reasons.push(Reason { code: code.as_str(), detail });
     if shared.stop.is_cancelled() || shared.app.health.is_draining() {
@@ -85,7 +85,7 @@ fn readiness(
     reasons: Vec<Reason>,
     stopped_views: Vec<StoppedView>,
     warning: Option<Reason>,
-) -> Result<Response<Body>, Problem> {
+) -> HttpResult {
     let warnings = Vec::from_iter(warning);
     if reasons.is_empty() {
         return json::respond(&Readiness { status: "ready", reasons, stopped_views, warnings });
@@ -104,11 +104,8 @@ pub async fn metrics(app: &App) -> Response<Body> {
     metrics::node::QUEUE_LONGEST.set(app.partitions.longest_queue() as f64);
     metrics::queue_depth().set(app.partitions.queue_depth() as f64);
     metrics::oldest_append().set(app.partitions.oldest_append().as_secs_f64());
-    let mut response = body::response(metrics::render(&app.metrics));
-    response
-        .headers_mut()
-        .insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8"));
-    response
+    let response = body::response(metrics::render(&app.metrics));
+    with_headers(response, [(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")])
 }
 
 #[cfg(test)]

@@ -4,10 +4,9 @@
 //! them. Failure reasons quote exceptions, so only operators see them.
 
 use crate::http::endpoints::reads;
-use crate::http::protocol::{Body, Code, Problem, RequestId, json, request, uncached};
+use crate::http::protocol::{Code, HttpResult, Problem, RequestId, json, request, uncached};
 use crate::http::state::{App, Shared};
 use crate::http::transport::Outgoing;
-use hyper::Response;
 use hyper::http::request::Parts;
 use quokka_core::EntityKey;
 use quokka_core::tasks::{TaskKey, task_name};
@@ -26,7 +25,7 @@ pub async fn of_entity(
     access: &Access,
     entity: EntityKey,
     parts: &Parts,
-) -> Result<Response<Body>, Problem> {
+) -> HttpResult {
     let turn = Outgoing::page_turn(parts, &shared.stop).await?;
     let [cursor, limit] = request::parameters(parts.uri.query(), ["cursor", "limit"])?;
     let filter = Filter { entity: Some(entity), ..Filter::default() };
@@ -34,11 +33,7 @@ pub async fn of_entity(
 }
 
 /// `GET /v1/tasks`.
-pub async fn list(
-    app: &App,
-    access: &Access,
-    query: Option<&str>,
-) -> Result<Response<Body>, Problem> {
+pub async fn list(app: &App, access: &Access, query: Option<&str>) -> HttpResult {
     let [state, entity_type, entity, before, cursor, limit] =
         request::parameters(query, ["state", "type", "entity", "before", "cursor", "limit"])?;
     let mut filter = Filter::default();
@@ -72,7 +67,7 @@ async fn page(
     filter: &Filter,
     cursor: Option<&str>,
     limit: Option<&str>,
-) -> Result<Response<Body>, Problem> {
+) -> HttpResult {
     let refused = || Problem::invalid_query("cursor", "cursor must be `next` of the page before");
     let after = cursor.map(|cursor| Place::parse(cursor).ok_or_else(refused)).transpose()?;
     let limit = request::limit(limit)?;
@@ -112,7 +107,7 @@ pub async fn cancel(
     task: [&str; 3],
     query: Option<&str>,
     request_id: &RequestId,
-) -> Result<Response<Body>, Problem> {
+) -> HttpResult {
     let task = named(app, access, task, query)?;
     let asker = Asker::Client { trace_id: request_id.trace() };
     let cancelled = app.tasks.cancel(&task, access.caller(), asker).await;
@@ -122,12 +117,7 @@ pub async fn cancel(
 }
 
 /// `POST /v1/entities/{type}/{id}/tasks/{name}/run`.
-pub async fn run(
-    app: &App,
-    access: &Access,
-    task: [&str; 3],
-    query: Option<&str>,
-) -> Result<Response<Body>, Problem> {
+pub async fn run(app: &App, access: &Access, task: [&str; 3], query: Option<&str>) -> HttpResult {
     let task = named(app, access, task, query)?;
     // First, so that nothing fails once it is done.
     let are_calls_held = app.tasks.are_calls_held().await.map_err(Problem::store)?;
@@ -138,14 +128,14 @@ pub async fn run(
 }
 
 /// `POST /v1/admin/tasks/release`.
-pub async fn release(app: &App, query: Option<&str>) -> Result<Response<Body>, Problem> {
+pub async fn release(app: &App, query: Option<&str>) -> HttpResult {
     request::parameters(query, [])?;
     let were_held = app.tasks.release_calls().await.map_err(Problem::store)?;
     json::respond(&json!({ "released": were_held })).map(uncached)
 }
 
 /// An answer that names a task, with one member more.
-fn done(task: &TaskKey, member: &str, value: Value) -> Result<Response<Body>, Problem> {
+fn done(task: &TaskKey, member: &str, value: Value) -> HttpResult {
     let TaskKey { entity: EntityKey { entity_type, entity_id }, name } = task;
     let shown =
         json!({ "entity_type": entity_type, "entity_id": entity_id, "name": name, member: value });

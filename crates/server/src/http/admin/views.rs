@@ -1,9 +1,8 @@
 //! Administration of views: status, dead letters and rebuilds.
 
 use crate::http::endpoints::{find_view, reads};
-use crate::http::protocol::{Body, Problem, body, json, request, uncached};
+use crate::http::protocol::{HttpResult, Problem, body, json, request, uncached};
 use crate::http::state::App;
-use hyper::Response;
 use quokka_core::{EntityId, EntityType, Version};
 use quokka_platform::access::{Access, Area, Right};
 use quokka_views::Settle;
@@ -14,7 +13,7 @@ use serde::Serialize;
 const LETTERS_MAX: usize = 1000;
 
 /// `GET /v1/views`.
-pub async fn list(app: &App, query: Option<&str>) -> Result<Response<Body>, Problem> {
+pub async fn list(app: &App, query: Option<&str>) -> HttpResult {
     request::parameters(query, [])?;
     let views = app.views.status().await.map_err(Problem::store)?;
     json::respond(&ViewsStatus { views }).map(uncached)
@@ -40,7 +39,7 @@ pub async fn dead_letters(
     access: &Access,
     name: &str,
     query: Option<&str>,
-) -> Result<Response<Body>, Problem> {
+) -> HttpResult {
     let view = find_view(app, access, name).await?;
     request::parameters(query, [])?;
     let letters = app.views.dead_letters(&view, LETTERS_MAX).await.map_err(Problem::store)?;
@@ -62,7 +61,7 @@ pub async fn settle(
     name: &str,
     how: Settle,
     query: Option<&str>,
-) -> Result<Response<Body>, Problem> {
+) -> HttpResult {
     let view = find_view(app, access, name).await?;
     let [entity] = request::parameters(query, ["entity"])?;
     let entity = entity
@@ -78,12 +77,7 @@ pub async fn settle(
 }
 
 /// `POST /v1/admin/views/{view}/rebuild`.
-pub async fn rebuild(
-    app: &App,
-    access: &Access,
-    name: &str,
-    query: Option<&str>,
-) -> Result<Response<Body>, Problem> {
+pub async fn rebuild(app: &App, access: &Access, name: &str, query: Option<&str>) -> HttpResult {
     let view = find_view(app, access, name).await?;
     request::parameters(query, [])?;
     let generation = app.views.rebuild(&view).await.map_err(Problem::store)?;

@@ -25,19 +25,20 @@ pub mod outbox;
 use super::commands;
 use crate::http::policy::{BulkThrottle, ClientAddress, SingleCommands};
 use crate::http::protocol::{
-    Body, Code, Media, Problem, RequestBody, RequestId, command_response, request, streamed,
+    Code, Gone, HttpResult, Media, Problem, RequestBody, RequestId, command_response, request,
+    streamed,
 };
 use crate::http::state::{App, Shared};
 use bytes::Bytes;
 use futures_util::future::poll_immediate;
 use http_body_util::BodyExt;
+use hyper::Version as HttpVersion;
 use hyper::header::{EXPECT, HeaderMap};
 use hyper::http::request::Parts;
-use hyper::{Response, Version as HttpVersion};
 use idle::LastSeen;
 use lines::{Lines, parse_line};
 pub use lines::{ParsedCommand, parse_command};
-use outbox::{Gone, Outbox};
+use outbox::Outbox;
 use quokka_core::{CommandId, CommandName, EntityId, EntityType};
 use quokka_engine::cluster::{Asker, Pending};
 use quokka_engine::partition::WhenFull;
@@ -67,7 +68,7 @@ pub async fn run(
     body: impl RequestBody,
     request_id: RequestId,
     parts: &Parts,
-) -> Result<Response<Body>, Problem> {
+) -> HttpResult {
     request::check_accept(&parts.headers, Media::Lines)?;
     if !body.is_end_stream() {
         request::check_content(&parts.headers, Media::Lines)?;

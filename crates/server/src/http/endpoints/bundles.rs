@@ -4,10 +4,9 @@ use super::bulk::{ParsedCommand, parse_command};
 use super::{commands, reads};
 use crate::http::policy::ClientAddress;
 use crate::http::protocol::{
-    Body, Code, Media, Problem, RequestBody, RequestId, body, command_response, request,
+    Code, HttpResult, Media, Problem, RequestBody, RequestId, body, command_response, request,
 };
 use crate::http::state::{App, Shared};
-use hyper::Response;
 use hyper::header::HeaderMap;
 use hyper::http::request::Parts;
 use quokka_core::feed_token::TypesCut;
@@ -40,7 +39,7 @@ pub async fn run(
     parts: &Parts,
     body: impl RequestBody,
     request_id: &RequestId,
-) -> Result<Response<Body>, Problem> {
+) -> HttpResult {
     let app = &shared.app;
     request::parameters(parts.uri.query(), [])?;
     request::check_content(&parts.headers, Media::Json)?;
@@ -144,8 +143,7 @@ fn check_command_ids(bundle: &[(usize, &Bundled)]) -> Result<(), Problem> {
     if let Some(&(index, bundled)) = bundle.iter().find(|(_, bundled)| bundled.command.is_fresh_id)
         && bundle.iter().any(|(_, bundled)| !bundled.command.is_fresh_id)
     {
-        let problem = Problem::new(
-            Code::InvalidRequest,
+        let problem = Problem::invalid_request(
             "this command has no command_id and others of the bundle have one: give all of them one, or none",
         );
         let Bundled { entity_type, command, .. } = bundled;
@@ -156,10 +154,8 @@ fn check_command_ids(bundle: &[(usize, &Bundled)]) -> Result<(), Problem> {
     let mut seen = HashSet::with_capacity(bundle.len());
     for &(index, Bundled { entity_type, command, .. }) in bundle {
         if !seen.insert((entity_type, &command.entity_id, &command.command_id)) {
-            let problem = Problem::new(
-                Code::InvalidRequest,
-                "the entity gets this command id twice in the bundle",
-            );
+            let problem =
+                Problem::invalid_request("the entity gets this command id twice in the bundle");
             return Err(problem
                 .with_entity(entity_type, &command.entity_id)
                 .with_command(&command.command_id)
@@ -171,19 +167,15 @@ fn check_command_ids(bundle: &[(usize, &Bundled)]) -> Result<(), Problem> {
 
 /// Takes a body apart; a command that cannot be read has its problem in its place.
 fn parse(text: &Json, commands_max: usize) -> Result<Vec<Result<ParsedCommand, Problem>>, Problem> {
-    let invalid = |detail: String| Problem::new(Code::InvalidRequest, detail);
     if !text.as_str().starts_with('{') {
-        return Err(invalid("the body is no JSON object; it should be {\"commands\":[…]}".into()));
+        return Err(Problem::invalid_request(
+            "the body is no JSON object; it should be {\"commands\":[…]}",
+        ));
     }
-    let members: Members<'_> = serde_json::from_str(text.as_str()).map_err(|error| {
-        let text = error.to_string();
-        invalid(format!(
-            "the body is no bundle: {}",
-            text.split(" at line ").next().unwrap_or_default()
-        ))
-    })?;
+    let members: Members<'_> = serde_json::from_str(text.as_str())
+        .map_err(|error| Problem::wrong_fields("the body is no bundle", &error))?;
     match members.commands.len() {
-        0 => Err(invalid("the bundle holds no commands".into())),
+        0 => Err(Problem::invalid_request("the bundle holds no commands")),
         count if count > commands_max => {
             let problem = Problem::new(
                 Code::RequestTooLarge,
@@ -197,15 +189,14 @@ fn parse(text: &Json, commands_max: usize) -> Result<Vec<Result<ParsedCommand, P
 
 /// Refuses references that no answer can fill.
 fn check_references(index: usize, request: &Json, from: &[Reference]) -> Result<(), Problem> {
-    let invalid = |detail: String| Problem::new(Code::InvalidRequest, detail);
     for Reference { to, command, at } in from {
         if *command >= index {
-            return Err(invalid(format!(
+            return Err(Problem::invalid_request(format!(
                 "`from` has {to:?} from command {command}, which does not come before this one, command {index}: the first one is 0"
             )));
         }
         if let Some(wrong) = [to, at].into_iter().find(|place| pointer::names(place).is_none()) {
-            return Err(invalid(format!(
+            return Err(Problem::invalid_request(format!(
                 "`from` has {to:?} from {at:?}, and {wrong:?} is no JSON pointer, such as \"/amount\""
             )));
         }
@@ -213,9 +204,9 @@ fn check_references(index: usize, request: &Json, from: &[Reference]) -> Result<
     let any = Json::null();
     let whole: Vec<Reference> =
         from.iter().map(|reference| Reference { at: String::new(), ..reference.clone() }).collect();
-    fill(request, &whole, |_| Some(&any))
-        .map(drop)
-        .map_err(|error| invalid(format!("`from` does not fit the request: {}", error.message)))
+    fill(request, &whole, |_| Some(&any)).map(drop).map_err(|error| {
+        Problem::invalid_request(format!("`from` does not fit the request: {}", error.message))
+    })
 }
 
 fn failed(

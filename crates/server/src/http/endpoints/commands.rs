@@ -2,11 +2,10 @@
 
 use crate::http::policy::Types;
 use crate::http::protocol::{
-    Body, Code, Media, Problem, RequestBody, RequestId, command_response, request,
+    Code, HttpResult, Media, Problem, RequestBody, RequestId, command_response, request,
 };
 use crate::http::state::{App, Shared};
 use crate::http::transport::CommandTurn;
-use hyper::Response;
 use hyper::header::{HeaderValue, LOCATION};
 use hyper::http::request::Parts;
 use quokka_core::{
@@ -103,7 +102,7 @@ pub async fn run(
     parts: &Parts,
     body: impl RequestBody,
     request_id: &RequestId,
-) -> Result<Response<Body>, Problem> {
+) -> HttpResult {
     let app = &shared.app;
     request::parameters(parts.uri.query(), [])?;
     let command_id = request::command_id(&parts.headers)?;
@@ -181,7 +180,7 @@ pub async fn look_up(
     command_id: &str,
     parts: &Parts,
     request_id: &RequestId,
-) -> Result<Response<Body>, Problem> {
+) -> HttpResult {
     let entity @ EntityKey { entity_type, entity_id } = &entity;
     let command_id =
         CommandId::new(command_id).map_err(|error| Problem::invalid_command_id(&error))?;

@@ -4,12 +4,10 @@
 //! ordinary API, with its user's token.
 
 use super::openapi::tagged;
-use crate::http::protocol::{Body, Code, MOVED, Problem};
+use crate::http::protocol::{Code, HttpResult, MOVED, Problem, status_only, with_headers};
 use crate::http::state::App;
-use hyper::Response;
 use hyper::header::{
-    CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderValue, LOCATION, REFERRER_POLICY,
-    X_CONTENT_TYPE_OPTIONS,
+    CONTENT_SECURITY_POLICY, CONTENT_TYPE, LOCATION, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
 };
 use hyper::http::request::Parts;
 
@@ -63,7 +61,7 @@ fn without_types(script: &str) -> String {
 }
 
 /// `GET /console` and `GET /console/{file}`.
-pub fn file(app: &App, name: Option<&str>, parts: &Parts) -> Result<Response<Body>, Problem> {
+pub fn file(app: &App, name: Option<&str>, parts: &Parts) -> HttpResult {
     if !app.options.has_console {
         let detail = "the console is off; console.enabled = true turns it on";
         return Err(Problem::new(Code::NotFound, detail));
@@ -71,10 +69,7 @@ pub fn file(app: &App, name: Option<&str>, parts: &Parts) -> Result<Response<Bod
     // The page's addresses are relative, so that a proxy may put it under a prefix: they lead to
     // the right places from `/console` only.
     if matches!(name, Some("" | PAGE)) {
-        let mut response = Response::new(Body::empty());
-        *response.status_mut() = MOVED;
-        response.headers_mut().insert(LOCATION, HeaderValue::from_static("../console"));
-        return Ok(response);
+        return Ok(with_headers(status_only(MOVED), [(LOCATION, "../console")]));
     }
     let name = name.unwrap_or(PAGE);
     let found = FILES.iter().find(|(known, _)| *known == name);
@@ -87,16 +82,13 @@ pub fn file(app: &App, name: Option<&str>, parts: &Parts) -> Result<Response<Bod
         _ => "text/html; charset=utf-8",
     };
     let text = if name.ends_with(".js") { without_types(text) } else { (*text).to_owned() };
-    let mut response = tagged(text.into_bytes(), parts);
-    for (name, value) in [
+    let headers = [
         (CONTENT_TYPE, media),
         (CONTENT_SECURITY_POLICY, POLICY),
         (X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (REFERRER_POLICY, "no-referrer"),
-    ] {
-        response.headers_mut().insert(name, HeaderValue::from_static(value));
-    }
-    Ok(response)
+    ];
+    Ok(with_headers(tagged(text.into_bytes(), parts), headers))
 }
 
 #[cfg(test)]

@@ -3,10 +3,9 @@
 use super::reads::{self, PAGE_BYTES};
 use super::{listing, min_token};
 use crate::http::policy::ClientAddress;
-use crate::http::protocol::{Body, Code, Media, Problem, RequestBody, body, request};
+use crate::http::protocol::{Code, HttpResult, Media, Problem, RequestBody, body, request};
 use crate::http::state::{App, Shared};
 use crate::http::transport::Outgoing;
-use hyper::Response;
 use hyper::http::request::Parts;
 use quokka_core::{EntityId, EntityKey, EntityType, Json, StoredEvent};
 use quokka_platform::access::{Access, Right};
@@ -46,7 +45,7 @@ async fn newest(
 }
 
 /// `GET /v1/entities/{type}/{id}`.
-pub async fn one(app: &App, entity: EntityKey, parts: &Parts) -> Result<Response<Body>, Problem> {
+pub async fn one(app: &App, entity: EntityKey, parts: &Parts) -> HttpResult {
     let (entity @ EntityKey { entity_type, entity_id }, query) = (&entity, parts.uri.query());
     let source = min_token::source(app, query, reads::OF_ENTITY)?;
     if shape_of(app, entity_type) == 0 || reads::when(query)? != When::Now {
@@ -71,7 +70,7 @@ pub async fn list(
     access: &Access,
     entity_type: &str,
     parts: &Parts,
-) -> Result<Response<Body>, Problem> {
+) -> HttpResult {
     let (app, query) = (&shared.app, parts.uri.query());
     let types = app.types(access);
     // An unknown type is reported before an invalid query.
@@ -104,7 +103,7 @@ pub async fn many(
     access: &Access,
     parts: &Parts,
     body: impl RequestBody,
-) -> Result<Response<Body>, Problem> {
+) -> HttpResult {
     let app = &shared.app;
     let source = min_token::source(app, parts.uri.query(), ["min"])?;
     request::check_content(&parts.headers, Media::Json)?;
@@ -156,8 +155,7 @@ fn write_found(out: &mut String, entity: &EntityKey, newest: Option<&StoredEvent
 
 /// The entities that a body names, where the caller may read all of them.
 fn parse(app: &App, access: &Access, body: &[u8]) -> Result<Vec<EntityKey>, Problem> {
-    let invalid =
-        || Problem::new(Code::InvalidRequest, r#"the body should be {"entities":["type/id", …]}"#);
+    let invalid = || Problem::invalid_request(r#"the body should be {"entities":["type/id", …]}"#);
     let text = Json::canonical(body).map_err(|error| Problem::malformed_json(&error))?;
     let wanted = text.parse().ok().filter(|_| text.as_str().starts_with('{'));
     let Wanted { entities } = wanted.ok_or_else(invalid)?;

@@ -1,8 +1,8 @@
 //! Erases an entity permanently.
 
-use crate::http::protocol::{Body, Code, Problem, RequestId, json, request};
+use super::reads;
+use crate::http::protocol::{Code, HttpResult, Problem, RequestId, json, request};
 use crate::http::state::Shared;
-use hyper::Response;
 use quokka_core::EntityKey;
 use quokka_maintenance::erasure::EraseError;
 use quokka_platform::access::Access;
@@ -14,7 +14,7 @@ pub async fn run(
     entity: EntityKey,
     query: Option<&str>,
     request_id: &RequestId,
-) -> Result<Response<Body>, Problem> {
+) -> HttpResult {
     request::parameters(query, [])?;
     let (eraser, key) = (shared.app.eraser.clone(), entity.clone());
     let place = shared.erasures.clone().acquire_owned().await;
@@ -37,10 +37,7 @@ pub async fn run(
                 &serde_json::json!({ "entity_type": entity_type.as_str(), "entity_id": entity_id.as_str(), "version": version, "erased": true }),
             )
         }
-        Ok(None) => {
-            Err(Problem::new(Code::EntityNotFound, "there is no entity of that type and id")
-                .with_entity(&entity.entity_type, &entity.entity_id))
-        }
+        Ok(None) => Err(reads::entity_not_found(&entity)),
         Err(EraseError::Store(error)) => Err(Problem::store(error)),
         Err(error) => Err(Problem::new(
             Code::StorageUnavailable,

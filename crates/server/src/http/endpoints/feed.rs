@@ -9,8 +9,8 @@
 use super::reads;
 use crate::http::policy::Types;
 use crate::http::protocol::{
-    Body, CHUNK_BYTES, EventStream, Gone, HEARTBEAT, Media, Problem, RequestId, body, request,
-    uncached,
+    Body, CHUNK_BYTES, EventStream, Gone, HEARTBEAT, HttpResult, Media, Problem, RequestId, body,
+    request, uncached,
 };
 use crate::http::state::Shared;
 use crate::http::transport::{Client, Outgoing, Watch};
@@ -62,7 +62,7 @@ pub async fn run(
     access: &Access,
     parts: &Parts,
     request_id: &RequestId,
-) -> Result<Response<Body>, Problem> {
+) -> HttpResult {
     let feed = &shared.app.feed;
     let mut query = query(&shared.app.types(access), access, parts.uri.query())?;
     if let Some(own) = only_entity(access, &query.scope) {
@@ -160,17 +160,11 @@ fn query(types: &Types<'_>, access: &Access, text: Option<&str>) -> Result<Query
             return Err(Problem::invalid_query("rejected", "rejected must be true or false"));
         }
     };
-    let order = match order.as_deref() {
-        None | Some("asc") => Order::Ascending,
-        Some("desc") if timeout.is_some() => {
-            return Err(Problem::invalid_query(
-                "timeout",
-                "with order=desc there is nothing to wait for",
-            ));
-        }
-        Some("desc") => Order::Descending,
-        Some(_) => return Err(Problem::invalid_query("order", "order must be asc or desc")),
-    };
+    let order = reads::parse_order(order.as_deref())?;
+    if order == Order::Descending && timeout.is_some() {
+        let detail = "with order=desc there is nothing to wait for";
+        return Err(Problem::invalid_query("timeout", detail));
+    }
     let timeout = match timeout.as_deref().map(parse_duration) {
         None => Duration::ZERO,
         Some(Ok(time)) if time <= TIMEOUT_MAX => time,
@@ -208,7 +202,7 @@ async fn page(
     selection: Selection,
     parts: &Parts,
     watch: &Watch,
-) -> Result<Response<Body>, Problem> {
+) -> HttpResult {
     let deadline = Instant::now() + query.timeout;
     let fresh = if query.timeout.is_zero() { Freshness::Now } else { Freshness::Cached };
     let feed = &shared.app.feed;
@@ -267,11 +261,7 @@ async fn page(
 }
 
 /// One page backwards.
-async fn page_back(
-    feed: &Feed,
-    query: Query,
-    selection: Selection,
-) -> Result<Response<Body>, Problem> {
+async fn page_back(feed: &Feed, query: Query, selection: Selection) -> HttpResult {
     let page = feed
         .back(query.scope, &query.since, selection, query.limit)
         .await

@@ -2,8 +2,7 @@
 
 use super::reads;
 use crate::http::policy::Types;
-use crate::http::protocol::{Body, Problem, json, request};
-use hyper::Response;
+use crate::http::protocol::{HttpResult, Problem, json, request};
 use quokka_core::ids::ENTITY_ID_LIMIT;
 use quokka_core::{EntityId, EntityKey, EntityType, Version};
 use quokka_platform::access::bound::Bound;
@@ -50,7 +49,7 @@ pub async fn find(
 }
 
 /// A page without states.
-pub fn respond(listing: &Listing) -> Result<Response<Body>, Problem> {
+pub fn respond(listing: &Listing) -> HttpResult {
     let entities = listing.entities.iter();
     json::respond(&Page {
         entities: entities.map(|(entity_id, version)| Listed { entity_id, version }).collect(),

@@ -5,7 +5,7 @@
 //! view.
 
 use crate::http::policy::{Audience, Needs};
-use crate::http::protocol::{Body, Code, NOT_MODIFIED, Problem, body, request};
+use crate::http::protocol::{Body, Code, HttpResult, NOT_MODIFIED, Problem, body, request};
 use crate::http::routes::{Endpoint, Match};
 use crate::http::state::App;
 use data_encoding::HEXLOWER;
@@ -24,12 +24,7 @@ use sha2::{Digest, Sha256};
 const ANY: &str = "*";
 
 /// `GET /v1/openapi.json`.
-pub async fn openapi(
-    app: &App,
-    audience: Audience,
-    access: &Access,
-    parts: &Parts,
-) -> Result<Response<Body>, Problem> {
+pub async fn openapi(app: &App, audience: Audience, access: &Access, parts: &Parts) -> HttpResult {
     request::parameters(parts.uri.query(), [])?;
     let (declared, access) = (active_modules(app), access.clone());
     let has_console = app.options.has_console;
@@ -42,7 +37,7 @@ pub async fn openapi(
 }
 
 /// `GET /v1/schemas`. All or nothing: compared with a part, what is hidden would pass for new.
-pub fn schemas(app: &App, access: &Access, parts: &Parts) -> Result<Response<Body>, Problem> {
+pub fn schemas(app: &App, access: &Access, parts: &Parts) -> HttpResult {
     if !knows_all(access) {
         let detail = "this tells of all modules, so it takes command:*, read:* and view:*";
         return Err(Problem::new(Code::Forbidden, detail));
@@ -107,8 +102,7 @@ pub fn tagged(text: Vec<u8>, parts: &Parts) -> Response<Body> {
     let tag = HEXLOWER.encode(&Sha256::digest(&text)[..16]);
     let mut response = body::response(text);
     if request::has_tag(&parts.headers, &tag) {
-        response = Response::new(Body::empty());
-        *response.status_mut() = NOT_MODIFIED;
+        response = body::status_only(NOT_MODIFIED);
     }
     let headers = response.headers_mut();
     headers.extend(HeaderValue::try_from(format!("\"{tag}\"")).map(|tag| (ETAG, tag)));

@@ -3,12 +3,9 @@
 //! The text is the code's section of `docs/errors.md`, which is compiled in. A section may contain
 //! paragraphs, code spans and links, but no other Markdown.
 
-use crate::http::protocol::{Body, Code, Problem, body, request};
+use crate::http::protocol::{Code, HttpResult, Problem, body, request, with_headers};
 use crate::http::state::App;
-use hyper::Response;
-use hyper::header::{
-    CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderMap, HeaderValue, VARY,
-};
+use hyper::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderMap, VARY};
 use quokka_codegen::Declared;
 use quokka_platform::access::{Access, Right};
 
@@ -42,12 +39,7 @@ pub fn explain(code: Option<&str>) -> Result<String, String> {
 }
 
 /// `GET /problems/{code}`.
-pub fn page(
-    app: &App,
-    access: &Access,
-    name: &str,
-    headers: &HeaderMap,
-) -> Result<Response<Body>, Problem> {
+pub fn page(app: &App, access: &Access, name: &str, headers: &HeaderMap) -> HttpResult {
     let code = find(name).ok_or_else(|| {
         Problem::new(Code::NotFound, "no problem has this code")
             .with_available(name, Code::ALL.iter().map(|code| code.as_str()))
@@ -60,16 +52,13 @@ pub fn page(
         true => (page.html(), "text/html; charset=utf-8"),
         false => (page.text() + "\n", "text/plain; charset=utf-8"),
     };
-    let mut response = body::response(text);
-    for (name, value) in [
+    let headers = [
         (CONTENT_TYPE, media),
         (VARY, "accept"),
         (CACHE_CONTROL, "private, no-cache"),
         (CONTENT_SECURITY_POLICY, "default-src 'none'; style-src 'unsafe-inline'"),
-    ] {
-        response.headers_mut().insert(name, HeaderValue::from_static(value));
-    }
-    Ok(response)
+    ];
+    Ok(with_headers(body::response(text), headers))
 }
 
 fn find(name: &str) -> Option<Code> {

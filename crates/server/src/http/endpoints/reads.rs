@@ -7,7 +7,7 @@ mod tests;
 
 use super::min_token;
 use crate::http::policy::Types;
-use crate::http::protocol::{Body, Code, NOT_MODIFIED, Problem, body, etag, request};
+use crate::http::protocol::{Body, Code, HttpResult, NOT_MODIFIED, Problem, body, etag, request};
 use crate::http::state::Shared;
 use crate::http::transport::Outgoing;
 use hyper::Response;
@@ -86,7 +86,7 @@ pub async fn entity(
     entity: &EntityKey,
     query: Option<&str>,
     headers: &HeaderMap,
-) -> Result<Response<Body>, Problem> {
+) -> HttpResult {
     let when = when(query)?;
     let stored = match source.entity(entity, when).await.map_err(Problem::store)? {
         Found::Event(stored) => stored,
@@ -115,9 +115,7 @@ pub fn respond(
 ) -> Response<Body> {
     let version = stored.event.version;
     let mut response = if request::has_already(headers, version) {
-        let mut response = Response::new(Body::empty());
-        *response.status_mut() = NOT_MODIFIED;
-        response
+        body::status_only(NOT_MODIFIED)
     } else {
         let mut out = String::new();
         write_entity(&mut out, entity_type, stored);
@@ -168,13 +166,18 @@ pub fn includes_state(include: Option<&str>) -> Result<bool, Problem> {
     }
 }
 
+/// Reads the parameter `order`.
+pub fn parse_order(order: Option<&str>) -> Result<Order, Problem> {
+    match order {
+        None | Some("asc") => Ok(Order::Ascending),
+        Some("desc") => Ok(Order::Descending),
+        Some(_) => Err(Problem::invalid_query("order", "order must be asc or desc")),
+    }
+}
+
 fn page(query: Option<&str>) -> Result<Page, Problem> {
     let [after, limit, order, include, _] = request::parameters(query, OF_HISTORY)?;
-    let order = match order.as_deref() {
-        None | Some("asc") => Order::Ascending,
-        Some("desc") => Order::Descending,
-        Some(_) => return Err(Problem::invalid_query("order", "order must be asc or desc")),
-    };
+    let order = parse_order(order.as_deref())?;
     let shows_state = includes_state(include.as_deref())?;
     let after = after.as_deref().map(|after| {
         request::version(after).ok_or_else(|| {
@@ -190,22 +193,14 @@ fn page(query: Option<&str>) -> Result<Page, Problem> {
 }
 
 /// `GET /v1/entities/{type}/{id}/events`.
-pub async fn events(
-    shared: &Shared,
-    entity: EntityKey,
-    parts: &Parts,
-) -> Result<Response<Body>, Problem> {
+pub async fn events(shared: &Shared, entity: EntityKey, parts: &Parts) -> HttpResult {
     let source = min_token::source(&shared.app, parts.uri.query(), OF_HISTORY)?;
     let turn = Outgoing::page_turn(parts, &shared.stop).await?;
     Ok(turn.with(history(&source, &entity, parts.uri.query()).await?))
 }
 
 /// One page of an entity's history.
-pub async fn history(
-    source: &Source,
-    entity: &EntityKey,
-    query: Option<&str>,
-) -> Result<Response<Body>, Problem> {
+pub async fn history(source: &Source, entity: &EntityKey, query: Option<&str>) -> HttpResult {
     let Page { order, after, limit, shows_state } = page(query)?;
     let content = if shows_state { Content::Whole } else { Content::WithoutState };
     let found = source
@@ -224,11 +219,7 @@ pub async fn history(
         }
         write_event(&mut out, &stored, shows_state);
     }
-    out.push_str("],\"next\":");
-    match next {
-        Some(next) => drop(write!(out, "{next}}}")),
-        None => out.push_str("null}"),
-    }
+    let _ = write!(out, "],\"next\":{}}}", serde_json::json!(next));
     Ok(body::response(out.into_bytes()))
 }
 

@@ -7,7 +7,7 @@
 //! on loopback only, or if it has the console enabled and requires no token. `http.origins` and
 //! `http.hosts` list exceptions.
 
-use crate::http::protocol::{Body, Code, NO_CONTENT, Problem};
+use crate::http::protocol::{Body, Code, NO_CONTENT, Problem, status_only, with_headers};
 use hyper::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
     ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE, ACCESS_CONTROL_REQUEST_HEADERS,
@@ -172,16 +172,11 @@ impl Page {
         {
             return None;
         }
-        let mut response = Response::new(Body::empty());
-        *response.status_mut() = NO_CONTENT;
-        let headers = response.headers_mut();
-        headers.insert(
-            ACCESS_CONTROL_ALLOW_METHODS,
-            HeaderValue::from_static("GET, HEAD, POST, DELETE"),
-        );
-        headers.insert(ACCESS_CONTROL_MAX_AGE, HeaderValue::from_static("600"));
+        let methods = (ACCESS_CONTROL_ALLOW_METHODS, "GET, HEAD, POST, DELETE");
+        let mut response =
+            with_headers(status_only(NO_CONTENT), [methods, (ACCESS_CONTROL_MAX_AGE, "600")]);
         if let Some(wanted) = parts.headers.get(ACCESS_CONTROL_REQUEST_HEADERS) {
-            headers.insert(ACCESS_CONTROL_ALLOW_HEADERS, wanted.clone());
+            response.headers_mut().insert(ACCESS_CONTROL_ALLOW_HEADERS, wanted.clone());
         }
         Some(response)
     }

@@ -1,9 +1,9 @@
 //! Response bodies, complete or streamed, and constructors for responses.
 
 use bytes::Bytes;
-use hyper::Response;
 use hyper::body::{Frame, SizeHint};
 use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName, HeaderValue};
+use hyper::{Response, StatusCode};
 use std::any::Any;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -132,16 +132,31 @@ pub fn streamed(
     chunks: mpsc::Receiver<Chunk>,
     task: tokio::task::JoinHandle<()>,
 ) -> Response<Body> {
-    let mut response = Response::new(Body::made(chunks, task));
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
-    response.headers_mut().insert(ACCEL_BUFFERING, HeaderValue::from_static("no"));
+    let response = Response::new(Body::made(chunks, task));
+    with_headers(response, [(CONTENT_TYPE, content_type), (ACCEL_BUFFERING, "no")])
+}
+
+/// A response without a body.
+pub fn status_only(status: StatusCode) -> Response<Body> {
+    let mut response = Response::new(Body::empty());
+    *response.status_mut() = status;
     response
 }
 
-/// Has no cache keep the answer: the same request is answered otherwise a moment later.
-pub fn uncached(mut response: Response<Body>) -> Response<Body> {
-    response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+/// Sets headers with fixed values.
+pub fn with_headers<const N: usize>(
+    mut response: Response<Body>,
+    headers: [(HeaderName, &'static str); N],
+) -> Response<Body> {
+    for (name, value) in headers {
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
+    }
     response
+}
+
+/// Forbids caching, for a response that may be outdated a moment later.
+pub fn uncached(response: Response<Body>) -> Response<Body> {
+    with_headers(response, [(CACHE_CONTROL, "no-store")])
 }
 
 impl hyper::body::Body for Body {

@@ -23,6 +23,7 @@ pub struct EventStream {
 }
 
 /// The client reads no more, or takes too long.
+#[derive(Debug)]
 pub struct Gone;
 
 impl EventStream {

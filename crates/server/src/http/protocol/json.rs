@@ -1,13 +1,12 @@
 //! Responses serialized with serde. Frequent or large responses are instead assembled from JSON
 //! text that already exists.
 
-use super::body::{self, Body};
-use super::problem::Problem;
-use hyper::Response;
+use super::body;
+use super::problem::{HttpResult, Problem};
 use serde::Serialize;
 
 /// A success that shows a document.
-pub fn respond(document: &impl Serialize) -> Result<Response<Body>, Problem> {
+pub fn respond(document: &impl Serialize) -> HttpResult {
     serde_json::to_vec(document)
         .map(body::response)
         .map_err(|error| Problem::internal(error.to_string()))

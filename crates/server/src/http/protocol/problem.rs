@@ -21,6 +21,9 @@ use std::borrow::Cow;
 use std::fmt::Write;
 use std::time::Duration;
 
+/// What an endpoint returns.
+pub type HttpResult = Result<Response<Body>, Problem>;
+
 /// One problem, ready to be answered.
 #[derive(Debug)]
 pub struct Problem(Box<Content>);
@@ -197,13 +200,10 @@ impl Problem {
     /// error is logged here.
     pub fn in_bundle(self, index: usize, request_id: &RequestId) -> Problem {
         self.log(request_id);
-        let mut inner = String::from("{");
-        self.write_members(&mut inner, request_id, StatusPlace::AfterTitle);
-        inner.push('}');
         let detail = format!("command {index} was refused, so this request did nothing");
         Problem::new(Code::BundleRejected, detail)
             .with_number("index", index as u64)
-            .with_json("problem", &inner)
+            .with_json("problem", &self.to_json(request_id))
     }
 
     fn is_server_error(&self) -> bool {
@@ -250,11 +250,7 @@ impl Problem {
     /// The answer; server errors are logged here.
     pub fn respond(self, request_id: &RequestId) -> Response<Body> {
         self.log(request_id);
-        let mut out = String::with_capacity(192 + self.0.members.len() + self.0.detail.len());
-        out.push('{');
-        self.write_members(&mut out, request_id, StatusPlace::AfterTitle);
-        out.push('}');
-        let mut response = body::response(out.into_bytes());
+        let mut response = body::response(self.to_json(request_id));
         *response.status_mut() = self.0.code.status();
         let headers = response.headers_mut();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
@@ -280,9 +276,7 @@ impl Problem {
 
     /// The whole answer, as bytes of HTTP/1.1, to a connection that is closed after it.
     pub fn whole_answer(&self, date: Option<&str>) -> String {
-        let mut content = String::from("{");
-        self.write_members(&mut content, &RequestId::fresh(), StatusPlace::AfterTitle);
-        content.push('}');
+        let content = self.to_json(&RequestId::fresh());
         let status = self.0.code.status();
         let mut out = format!(
             "HTTP/1.1 {} {}\r\ncontent-type: application/problem+json\r\n",
@@ -306,6 +300,13 @@ impl Problem {
         self.log(request_id);
         let _ = write!(out, "{{\"status\":{},", self.0.code.status().as_u16());
         self.write_members(out, request_id, StatusPlace::Before);
+    }
+
+    fn to_json(&self, request_id: &RequestId) -> String {
+        let mut out = String::with_capacity(192 + self.0.members.len() + self.0.detail.len());
+        out.push('{');
+        self.write_members(&mut out, request_id, StatusPlace::AfterTitle);
+        out + "}"
     }
 
     fn write_members(&self, out: &mut String, request_id: &RequestId, status: StatusPlace) {

@@ -5,7 +5,7 @@
 //! connection, a read that may have a large response waits until the client has consumed the
 //! earlier ones ([`Outgoing::page_turn`]). A client that keeps reading does not notice this.
 
-use crate::http::protocol::{Body, Code, HANDLED_BY, Problem, REQUEST_ID, RequestId};
+use crate::http::protocol::{Body, HANDLED_BY, Problem, REQUEST_ID, RequestId};
 use bytes::Bytes;
 use hyper::http::request::Parts;
 use hyper::{Method, Response};
@@ -182,19 +182,17 @@ impl Outgoing {
             () = stop.cancelled() => Err(Problem::shutting_down()),
             () = sleep(own.patience) => {
                 let detail = "earlier answers on this connection wait to be read; read them first, or use another connection";
-                Err(Problem::new(Code::Overloaded, detail).with_retry_after(Duration::from_secs(1)))
+                Err(Problem::overloaded(detail))
             }
         }
     }
 }
 
 fn refusal(refused: &Response<Body>) -> Response<Body> {
-    let problem = Problem::new(
-        Code::Overloaded,
+    let problem = Problem::overloaded(
         "too many large answers wait to be read by others (limits.unread_max); ask again later, or for less",
     );
-    let mut response =
-        problem.with_retry_after(Duration::from_secs(1)).respond(&RequestId::of(refused.headers()));
+    let mut response = problem.respond(&RequestId::of(refused.headers()));
     for name in [HANDLED_BY, REQUEST_ID] {
         if let Some(value) = refused.headers().get(&name) {
             response.headers_mut().insert(name, value.clone());
@@ -206,6 +204,7 @@ fn refusal(refused: &Response<Body>) -> Response<Body> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::http::protocol::Code;
     use crate::http::protocol::body;
     use http_body_util::BodyExt;
 

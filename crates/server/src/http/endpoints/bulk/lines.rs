@@ -106,7 +106,7 @@ impl ParsedCommand {
             // Whoever sends that header means to send the request again safely, and without ids all
             // of it would happen twice.
             let detail = "an Idempotency-Key header counts for a request with one command; here each command has a command_id of its own, and this one has none";
-            return Err(Problem::new(Code::InvalidRequest, detail));
+            return Err(Problem::invalid_request(detail));
         }
         let target = Target {
             entity_type: &self.entity_type,
@@ -156,8 +156,7 @@ pub(super) fn parse_line(line: &[u8]) -> Result<ParsedCommand, Problem> {
     if line.from.is_empty() {
         Ok(line)
     } else {
-        Err(Problem::new(
-            Code::InvalidRequest,
+        Err(Problem::invalid_request(
             "here each command stands alone: only in a bundle can one take something `from` others",
         ))
     }
@@ -167,14 +166,10 @@ pub(super) fn parse_line(line: &[u8]) -> Result<ParsedCommand, Problem> {
 pub fn parse_command(text: &str) -> Result<ParsedCommand, Problem> {
     // An array would pass for the members in their order.
     if !text.starts_with('{') {
-        return Err(Problem::new(Code::InvalidRequest, "the command is no JSON object"));
+        return Err(Problem::invalid_request("the command is no JSON object"));
     }
-    let members: Members<'_> = serde_json::from_str(text).map_err(|error| {
-        // The position is one in the canonical text, which the caller never saw.
-        let text = error.to_string();
-        let reason = text.split(" at line ").next().unwrap_or_default();
-        Problem::new(Code::InvalidRequest, format!("this is no command: {reason}"))
-    })?;
+    let members: Members<'_> = serde_json::from_str(text)
+        .map_err(|error| Problem::wrong_fields("this is no command", &error))?;
     Ok(ParsedCommand {
         entity_type: members.entity_type,
         entity_id: members.entity_id,

@@ -8,7 +8,7 @@
 //! `limits.idle_timeout`.
 
 use super::idle::LastSeen;
-use crate::http::protocol::Chunk;
+use crate::http::protocol::{Chunk, Gone};
 use crate::http::state::DiskBudget;
 use bytes::Bytes;
 use std::fs::File;
@@ -27,10 +27,6 @@ const MEMORY_MAX: usize = 256 * 1024;
 const READ_BYTES: usize = 64 * 1024;
 /// How long the client may take nothing before a full outbox says so.
 const PATIENCE: Duration = Duration::from_secs(2);
-
-/// The client reads no more, or takes too long.
-#[derive(Debug)]
-pub struct Gone;
 
 /// Takes texts and hands them to the body of the answer.
 pub struct Outbox<'a> {

@@ -2,9 +2,8 @@
 
 use crate::http::endpoints::{listing, reads};
 use crate::http::policy::Types;
-use crate::http::protocol::{Body, Problem};
+use crate::http::protocol::HttpResult;
 use crate::http::test_support::handlers;
-use hyper::Response;
 use hyper::header::HeaderMap;
 use quokka_core::event::EventOutcome;
 use quokka_core::{
@@ -62,7 +61,7 @@ fn key(id: &str) -> EntityKey {
     EntityKey { entity_type: EntityType::trusted("account"), entity_id: EntityId::trusted(id) }
 }
 
-fn shown(answered: Result<Response<Body>, Problem>) -> String {
+fn shown(answered: HttpResult) -> String {
     match answered {
         Ok(response) => format!(
             "{} {}",

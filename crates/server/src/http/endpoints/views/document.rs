@@ -3,9 +3,8 @@
 use super::page::write_columns;
 use super::row_filter::RowFilter;
 use super::wait::{Wait, find_view};
-use crate::http::protocol::{Body, Code, Problem, body, request, uncached};
+use crate::http::protocol::{Code, HttpResult, Problem, body, request, uncached};
 use crate::http::state::App;
-use hyper::Response;
 use quokka_core::feed_token::TypesCut;
 use quokka_core::json::write_string;
 use quokka_platform::access::Access;
@@ -21,7 +20,7 @@ pub async fn document(
     name: &str,
     key: &str,
     query: Option<&str>,
-) -> Result<Response<Body>, Problem> {
+) -> HttpResult {
     let view = view_for_document(app, access, name, query).await?;
     // Read before the document, which then holds at least as much.
     let reached = app.views.position(&view).await.map_err(Problem::sink)?;

@@ -4,10 +4,9 @@ use super::cursor::{cursor, of_documents, of_groups, read_cursor};
 use super::parameters::Parameters;
 use super::row_filter::RowFilter;
 use super::wait::{Wait, find_view};
-use crate::http::protocol::{Body, Code, Problem, body, request, uncached};
+use crate::http::protocol::{Code, HttpResult, Problem, body, request, uncached};
 use crate::http::state::{App, Shared};
 use crate::http::transport::Outgoing;
-use hyper::Response;
 use hyper::http::request::Parts;
 use quokka_core::LogIdentity;
 use quokka_core::json::write_string;
@@ -18,15 +17,9 @@ use quokka_views::value::Value;
 use quokka_views::{LiveView, Reads};
 use std::fmt::Write;
 use std::sync::Arc;
-use std::time::Duration;
 
 /// `GET /v1/views/{view}`.
-pub async fn query(
-    shared: &Shared,
-    access: &Access,
-    name: &str,
-    parts: &Parts,
-) -> Result<Response<Body>, Problem> {
+pub async fn query(shared: &Shared, access: &Access, name: &str, parts: &Parts) -> HttpResult {
     let (app, text) = (&shared.app, parts.uri.query());
     let page = Page::new(view_for_query(app, access, name, text).await?, access, text)?;
     // First the turn: whoever does not read its answers keeps no place from others.
@@ -113,7 +106,7 @@ impl Page {
     pub async fn read(self, app: &App) -> Result<String, Problem> {
         let busy = || {
             let detail = "more queries wait than this server answers in time; try again later";
-            Problem::new(Code::Overloaded, detail).with_retry_after(Duration::from_secs(1))
+            Problem::overloaded(detail)
         };
         let limit = request::limit(self.parameters.limit.as_deref())?;
         let _place = app.views.query_place(self.reads()).await.ok_or_else(busy)?;

@@ -1,10 +1,10 @@
 //! Content negotiation for reads of a view: one JSON response, or a subscription.
 
 use super::{document, page, subscribe};
-use crate::http::protocol::{Body, Media, Problem, request};
+use crate::http::protocol::{HttpResult, Media, request};
 use crate::http::state::Shared;
+use hyper::Method;
 use hyper::http::request::Parts;
-use hyper::{Method, Response};
 use quokka_platform::access::Access;
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ pub async fn read_view(
     name: &str,
     key: Option<&str>,
     parts: &Parts,
-) -> Result<Response<Body>, Problem> {
+) -> HttpResult {
     if parts.method == Method::GET && request::prefers_events(&parts.headers) {
         return subscribe::follow(shared, access, name, key, parts).await;
     }

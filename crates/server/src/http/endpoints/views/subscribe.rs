@@ -8,11 +8,10 @@ use super::document::{self, view_for_document};
 use super::page::{Page, view_for_query};
 use super::row_filter::RowFilter;
 use super::wait::find_view;
-use crate::http::protocol::{Body, Code, EventStream, Gone, HEARTBEAT, Problem};
+use crate::http::protocol::{EventStream, Gone, HEARTBEAT, HttpResult, Problem};
 use crate::http::state::{Answer, Shared, Task, Turn};
 use crate::http::transport::{Client, Outgoing, Watch};
 use bytes::Bytes;
-use hyper::Response;
 use hyper::http::request::Parts;
 use quokka_core::EntityType;
 use quokka_platform::access::Access;
@@ -50,7 +49,7 @@ pub async fn follow(
     name: &str,
     key: Option<&str>,
     parts: &Parts,
-) -> Result<Response<Body>, Problem> {
+) -> HttpResult {
     let (app, query) = (&shared.app, parts.uri.query());
     let place = app.feed.place().map_err(Problem::feed)?;
     let (view, page) = if key.is_some() {
@@ -97,7 +96,7 @@ pub async fn follow(
 
 fn no_room() -> Problem {
     let detail = "too many large answers are followed (limits.unread_max); ask for less";
-    Problem::new(Code::Overloaded, detail).with_retry_after(Duration::from_secs(1))
+    Problem::overloaded(detail)
 }
 
 impl Question {

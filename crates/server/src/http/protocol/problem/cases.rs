@@ -46,6 +46,24 @@ impl Problem {
         Problem::new(Code::InvalidQuery, detail).with_text("parameter", parameter)
     }
 
+    /// A request body that cannot be used.
+    pub fn invalid_request(detail: impl Into<Cow<'static, str>>) -> Problem {
+        Problem::new(Code::InvalidRequest, detail)
+    }
+
+    /// A request body that does not have the fields of `what`.
+    pub fn wrong_fields(what: &str, error: &serde_json::Error) -> Problem {
+        // The position refers to the canonical text, which the caller never saw.
+        let text = error.to_string();
+        let reason = text.split(" at line ").next().unwrap_or_default();
+        Problem::invalid_request(format!("{what}: {reason}"))
+    }
+
+    /// A limit is reached, and the client should retry soon.
+    pub fn overloaded(detail: &'static str) -> Problem {
+        Problem::new(Code::Overloaded, detail).with_retry_after(RETRY_SOON)
+    }
+
     /// The request has no valid credentials.
     pub(crate) fn unauthenticated(reason: Reason) -> Problem {
         let detail = reason.description();
@@ -256,11 +274,9 @@ impl Problem {
                 let detail = "the token is ahead of the log: it was given out before the database was restored, or by a database that lost commits; start anew";
                 Problem::new(Code::InvalidToken, detail)
             }
-            FeedError::TooMany => Problem::new(
-                Code::Overloaded,
+            FeedError::TooMany => Problem::overloaded(
                 "as many follow the feed and the views of this server as it takes; try again later",
-            )
-            .with_retry_after(RETRY_SOON),
+            ),
             FeedError::Store(error) => Problem::store(error),
         }
     }
@@ -282,12 +298,8 @@ impl Problem {
 
 /// The whole answer, as bytes of HTTP/1.1, to a connection that is one too many.
 pub fn too_many_connections() -> String {
-    Problem::new(
-        Code::Overloaded,
-        "the server has as many connections as it takes; try again later",
-    )
-    .with_retry_after(RETRY_SOON)
-    .whole_answer(None)
+    Problem::overloaded("the server has as many connections as it takes; try again later")
+        .whole_answer(None)
 }
 
 /// The whole answer, as bytes of HTTP/1.1, to a client that speaks without TLS where it has to.

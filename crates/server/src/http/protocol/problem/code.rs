@@ -17,306 +17,131 @@ pub const NOT_READY: StatusCode = StatusCode::SERVICE_UNAVAILABLE;
 /// When to try again where nothing better is known.
 pub(super) const RETRY_SOON: Duration = Duration::from_secs(1);
 
-/// All kinds of problems.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Code {
+macro_rules! codes {
+    ($($(#[$doc:meta])* $name:ident: $status:expr, $code:literal, $title:literal;)*) => {
+        /// The kind of a problem.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        pub enum Code { $($(#[$doc])* $name),* }
+
+        impl Code {
+            /// All codes. A test compares them with the sections of `docs/errors.md`.
+            pub const ALL: &[Code] = &[$(Code::$name),*];
+
+            /// The status, the code as a string, and the title.
+            pub fn entry(self) -> (StatusCode, &'static str, &'static str) {
+                match self { $(Code::$name => ($status, $code, $title)),* }
+            }
+        }
+    };
+}
+
+codes! {
     /// The body is no JSON that quokka accepts.
-    MalformedJson,
+    MalformedJson: StatusCode::BAD_REQUEST, "malformed-json", "The body is not acceptable JSON";
     /// The request breaks its schema, or a line of many commands has the wrong members.
-    InvalidRequest,
+    InvalidRequest: StatusCode::BAD_REQUEST, "invalid-request", "The request is not valid";
     /// The entity id breaks its rule.
-    InvalidEntityId,
+    InvalidEntityId: StatusCode::BAD_REQUEST, "invalid-entity-id", "The entity id is not valid";
     /// The command id breaks its rule.
-    InvalidCommandId,
+    InvalidCommandId: StatusCode::BAD_REQUEST, "invalid-command-id", "The command id is not valid";
     /// The token is of another log, ahead of this one, or of no use here.
-    InvalidToken,
+    InvalidToken: StatusCode::BAD_REQUEST, "invalid-token", "The token is not valid";
     /// A query parameter or a condition in a header cannot be used.
-    InvalidQuery,
+    InvalidQuery: StatusCode::BAD_REQUEST, "invalid-query", "A parameter is not valid";
     /// Nobody knows who asks.
-    Unauthenticated,
+    Unauthenticated: StatusCode::UNAUTHORIZED, "unauthenticated", "It is not known who asks";
     /// The caller may not ask this.
-    Forbidden,
+    Forbidden: StatusCode::FORBIDDEN, "forbidden", "This is not allowed";
     /// No such entity type.
-    UnknownEntityType,
+    UnknownEntityType: StatusCode::NOT_FOUND, "unknown-entity-type", "There is no such entity type";
     /// The entity type has no code any more; its entities can only be read.
-    EntityTypeRetired,
+    EntityTypeRetired: StatusCode::GONE, "entity-type-retired",
+        "The entity type takes no commands any more";
     /// The entity type has no such command.
-    UnknownCommand,
+    UnknownCommand: StatusCode::NOT_FOUND, "unknown-command", "There is no such command";
     /// The entity was erased.
-    Erased,
+    Erased: StatusCode::GONE, "erased", "The entity was erased";
     /// No such entity.
-    EntityNotFound,
+    EntityNotFound: StatusCode::NOT_FOUND, "entity-not-found", "There is no such entity";
     /// The entity exists but not at that version or time.
-    VersionNotFound,
+    VersionNotFound: StatusCode::NOT_FOUND, "version-not-found", "The entity has no such version";
     /// The entity never got that command.
-    CommandNotFound,
+    CommandNotFound: StatusCode::NOT_FOUND, "command-not-found",
+        "The entity never handled that command";
     /// The entity has no such task pending.
-    TaskNotFound,
+    TaskNotFound: StatusCode::NOT_FOUND, "task-not-found", "No such task is pending";
     /// No such view.
-    UnknownView,
+    UnknownView: StatusCode::NOT_FOUND, "unknown-view", "There is no such view";
     /// The view has no such document.
-    NotInView,
+    NotInView: StatusCode::NOT_FOUND, "not-in-view", "The view has no such document";
     /// No such path.
-    NotFound,
+    NotFound: StatusCode::NOT_FOUND, "not-found", "There is nothing here";
     /// The path knows other methods.
-    MethodNotAllowed,
+    MethodNotAllowed: StatusCode::METHOD_NOT_ALLOWED, "method-not-allowed",
+        "The method is not allowed here";
     /// The caller takes no answer of the kind there is.
-    NotAcceptable,
+    NotAcceptable: StatusCode::NOT_ACCEPTABLE, "not-acceptable",
+        "The answer would be of another media type";
     /// The head or the body did not arrive in time.
-    RequestTimeout,
+    RequestTimeout: StatusCode::REQUEST_TIMEOUT, "request-timeout",
+        "The request did not arrive in time";
     /// What came is no request.
-    MalformedHttp,
+    MalformedHttp: StatusCode::BAD_REQUEST, "malformed-http", "This is no request";
     /// The path and query are too long.
-    UriTooLong,
+    UriTooLong: StatusCode::URI_TOO_LONG, "uri-too-long", "The path and query are too long";
     /// The head is too large.
-    HeadersTooLarge,
+    HeadersTooLarge: StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, "headers-too-large",
+        "The head of the request is too large";
     /// The body is not of a kind that is read here.
-    UnsupportedMediaType,
+    UnsupportedMediaType: StatusCode::UNSUPPORTED_MEDIA_TYPE, "unsupported-media-type",
+        "The body is of the wrong media type";
     /// The command is for new entities only.
-    EntityExists,
+    EntityExists: StatusCode::CONFLICT, "entity-exists", "The entity exists already";
     /// The entity is at another version.
-    VersionMismatch,
+    VersionMismatch: StatusCode::PRECONDITION_FAILED, "version-mismatch",
+        "The entity is at another version";
     /// The body is too large.
-    RequestTooLarge,
+    RequestTooLarge: StatusCode::PAYLOAD_TOO_LARGE, "request-too-large", "The request is too large";
     /// The handler refused; recorded.
-    Rejected,
+    Rejected: StatusCode::UNPROCESSABLE_ENTITY, "rejected", "The command was rejected";
     /// The command id was used for something else.
-    CommandIdReused,
+    CommandIdReused: StatusCode::UNPROCESSABLE_ENTITY, "command-id-reused",
+        "The command id was used for something else";
     /// A command of a bundle is refused, and so all of it.
-    BundleRejected,
+    BundleRejected: StatusCode::UNPROCESSABLE_ENTITY, "bundle-rejected",
+        "A command of the bundle was refused";
     /// A bundle found no end within its time limit.
-    BundleTimeout,
+    BundleTimeout: StatusCode::SERVICE_UNAVAILABLE, "bundle-timeout", "The bundle took too long";
     /// Handlers that were to be loaded have faults.
-    InvalidHandlers,
+    InvalidHandlers: StatusCode::UNPROCESSABLE_ENTITY, "invalid-handlers",
+        "The handlers have faults";
     /// The handler broke.
-    HandlerFailed,
+    HandlerFailed: StatusCode::INTERNAL_SERVER_ERROR, "handler-failed", "The handler failed";
     /// The new state is not what its schema allows.
-    StateInvalid,
+    StateInvalid: StatusCode::INTERNAL_SERVER_ERROR, "state-invalid", "The new state is not valid";
     /// The response is not what its schema allows.
-    ResponseInvalid,
+    ResponseInvalid: StatusCode::INTERNAL_SERVER_ERROR, "response-invalid",
+        "The response is not valid";
     /// A fault of quokka.
-    Internal,
+    Internal: StatusCode::INTERNAL_SERVER_ERROR, "internal", "Something is wrong with the server";
     /// The caller asks for more than its share.
-    RateLimited,
+    RateLimited: StatusCode::TOO_MANY_REQUESTS, "rate-limited", "The caller asks for too much";
     /// More work than there is room for.
-    Overloaded,
+    Overloaded: StatusCode::SERVICE_UNAVAILABLE, "overloaded",
+        "The server has more work than it takes";
     /// The node is stopping.
-    ShuttingDown,
+    ShuttingDown: StatusCode::SERVICE_UNAVAILABLE, "shutting-down", "The server is stopping";
     /// The database, or what runs handlers, is away.
-    StorageUnavailable,
+    StorageUnavailable: StatusCode::SERVICE_UNAVAILABLE, "storage-unavailable",
+        "The server cannot do its work now";
     /// The command may have happened.
-    OutcomeUnknown,
+    OutcomeUnknown: StatusCode::GATEWAY_TIMEOUT, "outcome-unknown",
+        "It is not known whether the command happened";
     /// The view does not hold yet what the caller waits for.
-    ViewBehind,
+    ViewBehind: StatusCode::GATEWAY_TIMEOUT, "view-behind", "The view is not that far yet";
 }
 
 impl Code {
-    /// All of them. A test compares them with the sections of `docs/errors.md`.
-    pub const ALL: &[Code] = &[
-        Code::MalformedJson,
-        Code::InvalidRequest,
-        Code::InvalidEntityId,
-        Code::InvalidCommandId,
-        Code::InvalidToken,
-        Code::InvalidQuery,
-        Code::Unauthenticated,
-        Code::Forbidden,
-        Code::UnknownEntityType,
-        Code::EntityTypeRetired,
-        Code::UnknownCommand,
-        Code::Erased,
-        Code::EntityNotFound,
-        Code::VersionNotFound,
-        Code::CommandNotFound,
-        Code::TaskNotFound,
-        Code::UnknownView,
-        Code::NotInView,
-        Code::NotFound,
-        Code::MethodNotAllowed,
-        Code::NotAcceptable,
-        Code::RequestTimeout,
-        Code::MalformedHttp,
-        Code::UriTooLong,
-        Code::HeadersTooLarge,
-        Code::UnsupportedMediaType,
-        Code::EntityExists,
-        Code::VersionMismatch,
-        Code::RequestTooLarge,
-        Code::Rejected,
-        Code::CommandIdReused,
-        Code::BundleRejected,
-        Code::BundleTimeout,
-        Code::InvalidHandlers,
-        Code::HandlerFailed,
-        Code::StateInvalid,
-        Code::ResponseInvalid,
-        Code::Internal,
-        Code::RateLimited,
-        Code::Overloaded,
-        Code::ShuttingDown,
-        Code::StorageUnavailable,
-        Code::OutcomeUnknown,
-        Code::ViewBehind,
-    ];
-
-    /// The status, the code as text, and the title.
-    pub(in crate::http) fn entry(self) -> (StatusCode, &'static str, &'static str) {
-        match self {
-            Code::MalformedJson => {
-                (StatusCode::BAD_REQUEST, "malformed-json", "The body is not acceptable JSON")
-            }
-            Code::InvalidRequest => {
-                (StatusCode::BAD_REQUEST, "invalid-request", "The request is not valid")
-            }
-            Code::InvalidEntityId => {
-                (StatusCode::BAD_REQUEST, "invalid-entity-id", "The entity id is not valid")
-            }
-            Code::InvalidCommandId => {
-                (StatusCode::BAD_REQUEST, "invalid-command-id", "The command id is not valid")
-            }
-            Code::InvalidToken => {
-                (StatusCode::BAD_REQUEST, "invalid-token", "The token is not valid")
-            }
-            Code::InvalidQuery => {
-                (StatusCode::BAD_REQUEST, "invalid-query", "A parameter is not valid")
-            }
-            Code::Unauthenticated => {
-                (StatusCode::UNAUTHORIZED, "unauthenticated", "It is not known who asks")
-            }
-            Code::Forbidden => (StatusCode::FORBIDDEN, "forbidden", "This is not allowed"),
-            Code::Erased => (StatusCode::GONE, "erased", "The entity was erased"),
-            Code::EntityTypeRetired => (
-                StatusCode::GONE,
-                "entity-type-retired",
-                "The entity type takes no commands any more",
-            ),
-            Code::UnknownEntityType => {
-                (StatusCode::NOT_FOUND, "unknown-entity-type", "There is no such entity type")
-            }
-            Code::UnknownCommand => {
-                (StatusCode::NOT_FOUND, "unknown-command", "There is no such command")
-            }
-            Code::EntityNotFound => {
-                (StatusCode::NOT_FOUND, "entity-not-found", "There is no such entity")
-            }
-            Code::VersionNotFound => {
-                (StatusCode::NOT_FOUND, "version-not-found", "The entity has no such version")
-            }
-            Code::CommandNotFound => (
-                StatusCode::NOT_FOUND,
-                "command-not-found",
-                "The entity never handled that command",
-            ),
-            Code::TaskNotFound => {
-                (StatusCode::NOT_FOUND, "task-not-found", "No such task is pending")
-            }
-            Code::UnknownView => (StatusCode::NOT_FOUND, "unknown-view", "There is no such view"),
-            Code::NotInView => {
-                (StatusCode::NOT_FOUND, "not-in-view", "The view has no such document")
-            }
-            Code::NotFound => (StatusCode::NOT_FOUND, "not-found", "There is nothing here"),
-            Code::MethodNotAllowed => (
-                StatusCode::METHOD_NOT_ALLOWED,
-                "method-not-allowed",
-                "The method is not allowed here",
-            ),
-            Code::NotAcceptable => (
-                StatusCode::NOT_ACCEPTABLE,
-                "not-acceptable",
-                "The answer would be of another media type",
-            ),
-            Code::RequestTimeout => (
-                StatusCode::REQUEST_TIMEOUT,
-                "request-timeout",
-                "The request did not arrive in time",
-            ),
-            Code::MalformedHttp => {
-                (StatusCode::BAD_REQUEST, "malformed-http", "This is no request")
-            }
-            Code::UriTooLong => {
-                (StatusCode::URI_TOO_LONG, "uri-too-long", "The path and query are too long")
-            }
-            Code::HeadersTooLarge => (
-                StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
-                "headers-too-large",
-                "The head of the request is too large",
-            ),
-            Code::UnsupportedMediaType => (
-                StatusCode::UNSUPPORTED_MEDIA_TYPE,
-                "unsupported-media-type",
-                "The body is of the wrong media type",
-            ),
-            Code::EntityExists => {
-                (StatusCode::CONFLICT, "entity-exists", "The entity exists already")
-            }
-            Code::VersionMismatch => (
-                StatusCode::PRECONDITION_FAILED,
-                "version-mismatch",
-                "The entity is at another version",
-            ),
-            Code::RequestTooLarge => {
-                (StatusCode::PAYLOAD_TOO_LARGE, "request-too-large", "The request is too large")
-            }
-            Code::Rejected => {
-                (StatusCode::UNPROCESSABLE_ENTITY, "rejected", "The command was rejected")
-            }
-            Code::CommandIdReused => (
-                StatusCode::UNPROCESSABLE_ENTITY,
-                "command-id-reused",
-                "The command id was used for something else",
-            ),
-            Code::BundleTimeout => {
-                (StatusCode::SERVICE_UNAVAILABLE, "bundle-timeout", "The bundle took too long")
-            }
-            Code::BundleRejected => (
-                StatusCode::UNPROCESSABLE_ENTITY,
-                "bundle-rejected",
-                "A command of the bundle was refused",
-            ),
-            Code::InvalidHandlers => {
-                (StatusCode::UNPROCESSABLE_ENTITY, "invalid-handlers", "The handlers have faults")
-            }
-            Code::HandlerFailed => {
-                (StatusCode::INTERNAL_SERVER_ERROR, "handler-failed", "The handler failed")
-            }
-            Code::StateInvalid => {
-                (StatusCode::INTERNAL_SERVER_ERROR, "state-invalid", "The new state is not valid")
-            }
-            Code::ResponseInvalid => {
-                (StatusCode::INTERNAL_SERVER_ERROR, "response-invalid", "The response is not valid")
-            }
-            Code::Internal => (
-                StatusCode::INTERNAL_SERVER_ERROR,
-                "internal",
-                "Something is wrong with the server",
-            ),
-            Code::RateLimited => {
-                (StatusCode::TOO_MANY_REQUESTS, "rate-limited", "The caller asks for too much")
-            }
-            Code::Overloaded => (
-                StatusCode::SERVICE_UNAVAILABLE,
-                "overloaded",
-                "The server has more work than it takes",
-            ),
-            Code::ShuttingDown => {
-                (StatusCode::SERVICE_UNAVAILABLE, "shutting-down", "The server is stopping")
-            }
-            Code::StorageUnavailable => (
-                StatusCode::SERVICE_UNAVAILABLE,
-                "storage-unavailable",
-                "The server cannot do its work now",
-            ),
-            Code::OutcomeUnknown => (
-                StatusCode::GATEWAY_TIMEOUT,
-                "outcome-unknown",
-                "It is not known whether the command happened",
-            ),
-            Code::ViewBehind => {
-                (StatusCode::GATEWAY_TIMEOUT, "view-behind", "The view is not that far yet")
-            }
-        }
-    }
-
     /// The code as text.
     pub fn as_str(self) -> &'static str {
         self.entry().1
