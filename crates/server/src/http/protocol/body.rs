@@ -1,0 +1,198 @@
+//! Response bodies, complete or streamed, and constructors for responses.
+
+use bytes::Bytes;
+use hyper::body::{Frame, SizeHint};
+use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName, HeaderValue};
+use hyper::{Response, StatusCode};
+use std::any::Any;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use tokio::sync::mpsc;
+use tokio_util::task::AbortOnDropHandle;
+
+/// With the value `no`, makes nginx pass a response on as it arrives.
+const ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
+
+/// The body of an answer.
+pub struct Body {
+    content: Content,
+    /// Dropped once a body that is still being made has been sent, or is given up.
+    guard: Option<Box<dyn Any + Send + Sync>>,
+}
+
+enum Content {
+    /// Taken when sent.
+    Whole(Bytes),
+    InParts(InParts),
+    Made(Made),
+}
+
+/// A whole body that is sent part by part, so that it shows how far its client has read.
+struct InParts {
+    rest: Bytes,
+    bytes_max: usize,
+    part: Box<dyn FnMut(Bytes) -> Bytes + Send + Sync>,
+}
+
+/// A body that a task makes. Dropping it, as happens when the client goes away, stops the task.
+struct Made {
+    chunks: mpsc::Receiver<Chunk>,
+    _task: AbortOnDropHandle<()>,
+}
+
+/// What the task sends.
+pub enum Chunk {
+    /// More of the body.
+    Data(Bytes),
+    /// The end of the body. A body that ends without it is cut off, so that the client notices that
+    /// it is incomplete.
+    End,
+}
+
+/// The task that makes the body ended before the end of the body.
+#[derive(Debug, thiserror::Error)]
+#[error("the answer was cut short")]
+pub struct Truncated;
+
+impl Body {
+    /// A body made by `task`, which sends to the other end of `chunks`.
+    pub fn made(chunks: mpsc::Receiver<Chunk>, task: tokio::task::JoinHandle<()>) -> Body {
+        Body {
+            content: Content::Made(Made { chunks, _task: AbortOnDropHandle::new(task) }),
+            guard: None,
+        }
+    }
+
+    /// No bytes.
+    pub fn empty() -> Body {
+        Body::from(Bytes::new())
+    }
+
+    /// Keeps `guard` until a body that is still being made has been sent; for a whole body the
+    /// guard is dropped at once.
+    pub fn hold(&mut self, guard: impl Send + Sync + 'static) {
+        if let Content::Made(_) = self.content {
+            self.guard = Some(Box::new(guard));
+        }
+    }
+
+    /// Has a whole body sent in parts of at most `bytes_max` bytes, each as `part` gives it back.
+    pub fn in_parts(
+        mut self,
+        bytes_max: usize,
+        part: impl FnMut(Bytes) -> Bytes + Send + Sync + 'static,
+    ) -> Body {
+        if let Content::Whole(bytes) = &mut self.content {
+            self.content = Content::InParts(InParts {
+                rest: std::mem::take(bytes),
+                bytes_max,
+                part: Box::new(part),
+            });
+        }
+        self
+    }
+
+    /// How long a whole body is.
+    pub fn len(&self) -> Option<usize> {
+        match &self.content {
+            Content::Whole(bytes) => Some(bytes.len()),
+            Content::InParts(parts) => Some(parts.rest.len()),
+            Content::Made(_) => None,
+        }
+    }
+
+    /// The bytes of a whole body.
+    #[cfg(test)]
+    pub fn bytes(&self) -> &[u8] {
+        match &self.content {
+            Content::Whole(bytes) => bytes,
+            Content::InParts(parts) => &parts.rest,
+            Content::Made(_) => &[],
+        }
+    }
+}
+
+impl From<Bytes> for Body {
+    fn from(bytes: Bytes) -> Body {
+        Body { content: Content::Whole(bytes), guard: None }
+    }
+}
+
+/// A success with a JSON body.
+pub fn response(content: impl Into<Bytes>) -> Response<Body> {
+    let mut response = Response::new(Body::from(content.into()));
+    response.headers_mut().reserve(8);
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response
+}
+
+/// A success whose body `task` sends while the client reads it.
+pub fn streamed(
+    content_type: &'static str,
+    chunks: mpsc::Receiver<Chunk>,
+    task: tokio::task::JoinHandle<()>,
+) -> Response<Body> {
+    let response = Response::new(Body::made(chunks, task));
+    with_headers(response, [(CONTENT_TYPE, content_type), (ACCEL_BUFFERING, "no")])
+}
+
+/// A response without a body.
+pub fn status_only(status: StatusCode) -> Response<Body> {
+    let mut response = Response::new(Body::empty());
+    *response.status_mut() = status;
+    response
+}
+
+/// Sets headers with fixed values.
+pub fn with_headers<const N: usize>(
+    mut response: Response<Body>,
+    headers: [(HeaderName, &'static str); N],
+) -> Response<Body> {
+    for (name, value) in headers {
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
+    }
+    response
+}
+
+/// Forbids caching, for a response that may be outdated a moment later.
+pub fn uncached(response: Response<Body>) -> Response<Body> {
+    with_headers(response, [(CACHE_CONTROL, "no-store")])
+}
+
+impl hyper::body::Body for Body {
+    type Data = Bytes;
+    type Error = Truncated;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Truncated>>> {
+        match &mut self.content {
+            Content::Whole(bytes) if bytes.is_empty() => Poll::Ready(None),
+            Content::Whole(bytes) => Poll::Ready(Some(Ok(Frame::data(std::mem::take(bytes))))),
+            Content::InParts(InParts { rest, .. }) if rest.is_empty() => Poll::Ready(None),
+            Content::InParts(InParts { rest, bytes_max, part }) => {
+                let next = rest.split_to(rest.len().min(*bytes_max));
+                Poll::Ready(Some(Ok(Frame::data(part(next)))))
+            }
+            Content::Made(made) => {
+                let end = match ready!(made.chunks.poll_recv(cx)) {
+                    Some(Chunk::Data(bytes)) => return Poll::Ready(Some(Ok(Frame::data(bytes)))),
+                    Some(Chunk::End) => None,
+                    None => Some(Err(Truncated)),
+                };
+                self.content = Content::Whole(Bytes::new());
+                self.guard = None;
+                Poll::Ready(end)
+            }
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.len() == Some(0)
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.len().map_or_else(SizeHint::default, |length| SizeHint::with_exact(length as u64))
+    }
+}

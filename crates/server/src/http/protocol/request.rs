@@ -1,0 +1,599 @@
+//! Parses and validates request headers and query strings. All functions are pure.
+
+use super::problem::{Code, Problem};
+use hyper::Uri;
+use hyper::header::{
+    ACCEPT, CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderName, IF_MATCH, IF_NONE_MATCH,
+    TRANSFER_ENCODING,
+};
+use mediatype::{MediaTypeList, ReadParams, names};
+use percent_encoding::percent_decode_str;
+use quokka_core::{CommandId, IdError, Precondition, Version};
+use std::borrow::Cow;
+
+/// The header that carries command ids.
+pub const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
+
+/// The largest version that a database can hold.
+const VERSION_MAX: Version = i64::MAX as Version;
+
+/// The command id that the caller gave, if any.
+pub fn command_id(headers: &HeaderMap) -> Result<Option<CommandId>, Problem> {
+    let mut values = headers.get_all(IDEMPOTENCY_KEY).iter();
+    let Some(value) = values.next() else { return Ok(None) };
+    if values.next().is_some() {
+        return Err(Problem::new(
+            Code::InvalidCommandId,
+            "there is more than one Idempotency-Key header",
+        ));
+    }
+    // A text that is not UTF-8 fails the rule at its first odd character, like any other.
+    let text = String::from_utf8_lossy(value.as_bytes());
+    CommandId::new(&text).map(Some).map_err(|error: IdError| Problem::invalid_command_id(&error))
+}
+
+/// What the caller demands of the entity, if anything: `*` or one strong tag such as `"6"`.
+pub fn precondition(headers: &HeaderMap) -> Result<Option<Precondition>, Problem> {
+    if headers.contains_key(IF_NONE_MATCH) {
+        let detail = "If-None-Match is for reads; to run a command only on an entity that has no version yet, send If-Match: \"0\"";
+        return Err(Problem::new(Code::InvalidQuery, detail).with_text("header", "If-None-Match"));
+    }
+    let mut values = headers.get_all(IF_MATCH).iter();
+    let Some(value) = values.next() else { return Ok(None) };
+    let text = value.to_str().ok().filter(|_| values.next().is_none());
+    let parsed = match text {
+        Some("*") => Some(Precondition::Exists),
+        Some(text) => text
+            .strip_prefix('"')
+            .and_then(|text| text.strip_suffix('"'))
+            .and_then(version)
+            .map(Precondition::Version),
+        None => None,
+    };
+    let refused = || {
+        Problem::new(
+            Code::InvalidQuery,
+            "If-Match must be * or one entity version in double quotes, such as \"6\"",
+        )
+    };
+    parsed.map(Some).ok_or_else(|| refused().with_text("header", "If-Match"))
+}
+
+/// A version: decimal digits without leading zeros, in the range of databases.
+pub fn version(text: &str) -> Option<Version> {
+    let is_plain =
+        text.bytes().all(|byte| byte.is_ascii_digit()) && (text == "0" || !text.starts_with('0'));
+    text.parse().ok().filter(|version| is_plain && *version <= VERSION_MAX)
+}
+
+/// Whether `If-None-Match` names this version, so that the caller has it already. Weak comparison,
+/// as RFC 9110 has it.
+pub fn has_already(headers: &HeaderMap, version: Version) -> bool {
+    has_tag(headers, itoa::Buffer::new().format(version))
+}
+
+/// The same for any tag, given without its quotes.
+pub fn has_tag(headers: &HeaderMap, own: &str) -> bool {
+    headers
+        .get_all(IF_NONE_MATCH)
+        .iter()
+        .filter_map(|value| value.to_str().ok())
+        .flat_map(|value| value.split(','))
+        .map(str::trim)
+        .any(|tag| {
+            let opaque = tag.strip_prefix("W/").unwrap_or(tag);
+            tag == "*"
+                || opaque.strip_prefix('"').and_then(|tag| tag.strip_suffix('"')) == Some(own)
+        })
+}
+
+/// The kinds of bodies and answers that there are.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Media {
+    /// `application/json`.
+    Json,
+    /// `application/x-ndjson`, also known as `application/ndjson` and `application/jsonl`.
+    Lines,
+    /// `text/event-stream`.
+    Events,
+    /// `text/plain`.
+    Text,
+    /// `text/html`.
+    Html,
+}
+
+impl Media {
+    fn is(self, essence: &str) -> bool {
+        let names: &[&str] = match self {
+            Media::Lines => &["application/x-ndjson", "application/ndjson", "application/jsonl"],
+            Media::Json | Media::Events | Media::Text | Media::Html => &[self.name()],
+        };
+        names.iter().any(|name| essence.eq_ignore_ascii_case(name))
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Media::Json => "application/json",
+            Media::Lines => "application/x-ndjson",
+            Media::Events => "text/event-stream",
+            Media::Text => "text/plain",
+            Media::Html => "text/html",
+        }
+    }
+}
+
+/// Refuses a head of more than about `max` bytes. (Reading one ends at that size, or somewhat later
+/// where more of it comes at once.)
+pub fn check_size(uri: &Uri, headers: &HeaderMap, max: usize) -> Result<(), Problem> {
+    let uri = uri.path_and_query().map_or(0, |path| path.as_str().len());
+    if uri > max {
+        return Err(Problem::new(
+            Code::UriTooLong,
+            "the path and query of the request are longer than this server takes",
+        ));
+    }
+    let headers: usize = headers
+        .iter()
+        .map(|(name, value)| name.as_str().len() + value.len() + ": \r\n".len())
+        .sum();
+    if uri + headers > max {
+        return Err(Problem::new(
+            Code::HeadersTooLarge,
+            "the head of the request is larger than this server takes",
+        ));
+    }
+    Ok(())
+}
+
+/// Refuses a body whose `Transfer-Encoding` is anything but one `chunked`: proxies in between may
+/// read it in another way.
+pub fn check_transfer(headers: &HeaderMap) -> Result<(), Problem> {
+    let mut codings = headers.get_all(TRANSFER_ENCODING).iter();
+    let coding = codings.next();
+    if codings.next().is_some()
+        || coding
+            .is_some_and(|coding| !coding.as_bytes().trim_ascii().eq_ignore_ascii_case(b"chunked"))
+    {
+        return Err(Problem::new(
+            Code::UnsupportedMediaType,
+            "the only Transfer-Encoding that is read here is chunked, once",
+        ));
+    }
+    Ok(())
+}
+
+/// Refuses a body that is compressed or of another kind than `media`.
+pub fn check_content(headers: &HeaderMap, media: Media) -> Result<(), Problem> {
+    for encoding in headers.get_all(CONTENT_ENCODING) {
+        if !encoding.as_bytes().eq_ignore_ascii_case(b"identity") {
+            return Err(Problem::new(
+                Code::UnsupportedMediaType,
+                "compressed bodies are not read here; send it without Content-Encoding",
+            ));
+        }
+    }
+    let mut types = headers.get_all(CONTENT_TYPE).iter();
+    let given = match (types.next(), types.next()) {
+        (Some(value), None) => value.to_str().unwrap_or_default(),
+        (None, _) => "",
+        (Some(_), Some(_)) => {
+            return Err(Problem::new(
+                Code::UnsupportedMediaType,
+                "there is more than one Content-Type header",
+            ));
+        }
+    };
+    let mut parts = given.split(';').map(str::trim);
+    let is_media = media.is(parts.next().unwrap_or_default());
+    let is_utf8 = parts.all(|parameter| match parameter.split_once('=') {
+        Some((name, value)) if name.trim().eq_ignore_ascii_case("charset") => {
+            let name = value.trim().trim_matches('"');
+            name.eq_ignore_ascii_case("utf-8") || name.eq_ignore_ascii_case("utf8")
+        }
+        _ => true,
+    });
+    if is_media && is_utf8 {
+        return Ok(());
+    }
+    let found = if given.is_empty() { "it has none".to_owned() } else { format!("it is {given}") };
+    let detail = format!(
+        "a body here needs the header 'Content-Type: {}' (with curl: -H 'Content-Type: {}'); {found}",
+        media.name(),
+        media.name()
+    );
+    Err(Problem::new(Code::UnsupportedMediaType, detail))
+}
+
+/// What a caller thinks of one kind of answer, as its `Accept` header says.
+#[derive(Debug, Clone, Copy, PartialEq)]
+struct Acceptance {
+    /// From 0 (excluded) to 1.
+    weight: f32,
+    /// Whether the kind is named, and not only covered by a range such as `*/*`.
+    is_named: bool,
+}
+
+/// The most specific range that covers the kind decides, as in RFC 9110; without a header
+/// everything is welcome.
+fn acceptance(headers: &HeaderMap, media: Media) -> Acceptance {
+    let mut is_given = false;
+    let mut best = (0, 0.0);
+    for range in headers
+        .get_all(ACCEPT)
+        .iter()
+        .flat_map(|value| MediaTypeList::new(value.to_str().unwrap_or_default()))
+    {
+        is_given = true;
+        // What is no media range covers nothing.
+        let Ok(range) = range else { continue };
+        let (kind, subtype) = (range.ty.as_str(), range.subty.as_str());
+        let rank = match subtype {
+            "*" if kind == "*" => 1,
+            "*" if media
+                .name()
+                .split('/')
+                .next()
+                .is_some_and(|own| own.eq_ignore_ascii_case(kind)) =>
+            {
+                2
+            }
+            _ if media.is(&range.essence().to_string()) => 3,
+            _ => continue,
+        };
+        let weight = range
+            .get_param(names::Q)
+            .and_then(|weight| weight.as_str().parse::<f32>().ok())
+            .filter(|weight| (0.0..=1.0).contains(weight));
+        let found = (rank, weight.unwrap_or(1.0));
+        if found > best {
+            best = found;
+        }
+    }
+    match (is_given, best) {
+        (false, _) => Acceptance { weight: 1.0, is_named: false },
+        (true, (rank, weight)) => Acceptance { weight, is_named: rank == 3 },
+    }
+}
+
+/// Refuses callers that exclude answers of the kind `media`.
+pub fn check_accept(headers: &HeaderMap, media: Media) -> Result<(), Problem> {
+    if acceptance(headers, media).weight > 0.0 {
+        return Ok(());
+    }
+    Err(Problem::new(
+        Code::NotAcceptable,
+        format!("the answer here is {}, which the Accept header excludes", media.name()),
+    ))
+}
+
+/// Whether the caller wants server-sent events rather than JSON. Where both weigh the same, it has
+/// to name them.
+pub fn wants_events(headers: &HeaderMap) -> bool {
+    let (events, json) = (acceptance(headers, Media::Events), acceptance(headers, Media::Json));
+    events.weight > json.weight
+        || (events.weight > 0.0 && events.weight == json.weight && events.is_named)
+}
+
+/// Whether they are wanted rather than JSON. Who takes both alike has always got JSON from views.
+pub fn prefers_events(headers: &HeaderMap) -> bool {
+    acceptance(headers, Media::Events).weight > acceptance(headers, Media::Json).weight
+}
+
+/// Whether a page is wanted rather than plain text, as browsers do.
+pub fn prefers_html(headers: &HeaderMap) -> bool {
+    acceptance(headers, Media::Html).weight > acceptance(headers, Media::Text).weight
+}
+
+/// The parameters of a query, in the order of `known`. Unknown, repeated and undecodable ones are
+/// refused.
+///
+/// `+` means itself: nothing that is asked for here holds spaces, and times with an offset hold
+/// plus signs.
+pub fn parameters<'q, const N: usize>(
+    query: Option<&'q str>,
+    known: [&'static str; N],
+) -> Result<[Option<Cow<'q, str>>; N], Problem> {
+    let mut found = [const { None }; N];
+    for pair in query.unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {
+        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+        let name = percent_decode_str(name).decode_utf8_lossy();
+        let Some(index) = known.iter().position(|known| *known == name) else {
+            let detail = match known.len() {
+                0 => "there are no parameters here".to_owned(),
+                _ => format!("the parameters here are {}", known.join(", ")),
+            };
+            return Err(Problem::invalid_query(&name, detail));
+        };
+        let Ok(value) = percent_decode_str(value).decode_utf8() else {
+            return Err(Problem::invalid_query(
+                known[index],
+                format!("{} is not UTF-8", known[index]),
+            ));
+        };
+        if found[index].replace(value).is_some() {
+            return Err(Problem::invalid_query(
+                known[index],
+                format!("{} is given more than once", known[index]),
+            ));
+        }
+    }
+    Ok(found)
+}
+
+/// All parameters of a query whose names are not fixed, in their order.
+///
+/// They hold texts of people, in which forms and most libraries write a space as `+`.
+pub fn pairs(query: Option<&str>) -> Result<Vec<(String, String)>, Problem> {
+    let decoded = |text: &str| {
+        let spaced = text.replace('+', " ");
+        percent_decode_str(&spaced).decode_utf8().map(Cow::into_owned)
+    };
+    let pairs = query.unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
+    let pair = |pair: &str| {
+        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+        match (decoded(name), decoded(value)) {
+            (Ok(name), Ok(value)) => Ok((name, value)),
+            _ => Err(Problem::invalid_query(
+                &percent_decode_str(name).decode_utf8_lossy(),
+                "a parameter is not UTF-8",
+            )),
+        }
+    };
+    pairs.map(pair).collect()
+}
+
+/// The parameter `limit`: 1 to 1000, else 100.
+pub fn limit(value: Option<&str>) -> Result<usize, Problem> {
+    let Some(text) = value else { return Ok(100) };
+    let number = version(text).filter(|number| (1..=1000).contains(number));
+    number.map(|number| number as usize).ok_or_else(|| {
+        Problem::invalid_query("limit", "limit must be a whole number from 1 to 1000")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn headers(lines: &[&str]) -> HeaderMap {
+        let pair = |line: &&str| {
+            let (name, value) = line.split_once(": ").unwrap();
+            (
+                name.parse::<HeaderName>().unwrap(),
+                hyper::header::HeaderValue::from_bytes(value.as_bytes()).unwrap(),
+            )
+        };
+        let mut map = HeaderMap::new();
+        lines.iter().map(pair).for_each(|(name, value)| {
+            map.append(name, value);
+        });
+        map
+    }
+
+    fn shown<T: std::fmt::Debug>(result: Result<T, Problem>) -> String {
+        match result {
+            Ok(value) => format!("{value:?}"),
+            Err(problem) => format!("{}: {}", problem.code().as_str(), problem.detail()),
+        }
+    }
+
+    #[test]
+    fn command_ids_are_taken_byte_for_byte() {
+        let k256 = "k".repeat(256);
+        let k257 = "k".repeat(257);
+        for (lines, expected) in [
+            (vec![], "None".to_owned()),
+            (vec!["idempotency-key: pay-31".to_owned()], "Some(\"pay-31\")".to_owned()),
+            (vec![r#"idempotency-key: "q""#.to_owned()], r#"Some("\"q\"")"#.to_owned()),
+            (vec![format!("idempotency-key: {k256}")], format!("Some({k256:?})")),
+            (vec![format!("idempotency-key: {k257}")], "invalid-command-id: the command id is 257 characters long; at most 256 are allowed".to_owned()),
+            (vec!["idempotency-key: ".to_owned()], "invalid-command-id: the command id is empty".to_owned()),
+            (
+                vec!["idempotency-key: a b".to_owned()],
+                "invalid-command-id: the command id may hold only printable ASCII characters without spaces; character 2 is something else".to_owned(),
+            ),
+            (
+                vec!["idempotency-key: 🍣".to_owned()],
+                "invalid-command-id: the command id may hold only printable ASCII characters without spaces; character 1 is something else".to_owned(),
+            ),
+            (
+                vec!["idempotency-key: a".to_owned(), "idempotency-key: a".to_owned()],
+                "invalid-command-id: there is more than one Idempotency-Key header".to_owned(),
+            ),
+        ] {
+            let lines: Vec<&str> = lines.iter().map(String::as_str).collect();
+            assert_eq!(shown(command_id(&headers(&lines))), expected, "{lines:?}");
+        }
+    }
+
+    #[test]
+    fn preconditions_are_one_strong_tag_or_a_star() {
+        let refused = "invalid-query: If-Match must be * or one entity version in double quotes, such as \"6\"";
+        let for_reads = "invalid-query: If-None-Match is for reads; to run a command only on an entity that has no version yet, send If-Match: \"0\"";
+        for (lines, expected) in [
+            (&[][..], "None"),
+            (&["if-match: \"6\""], "Some(Version(6))"),
+            (&["if-match: \"0\""], "Some(Version(0))"),
+            (&["if-none-match: *"], for_reads),
+            (&["if-match: *"], "Some(Exists)"),
+            (&["if-match: 6"], refused),
+            (&["if-match: \"06\""], refused),
+            (&["if-match: \"+6\""], refused),
+            (&["if-match: \"\""], refused),
+            (&["if-match: \""], refused),
+            (&["if-match: W/\"6\""], refused),
+            (&["if-match: \"6\", \"7\""], refused),
+            (&["if-match: \"6\"", "if-match: \"6\""], refused),
+            (&["if-match: \"abc\""], refused),
+            (&["if-match: \"9223372036854775808\""], refused),
+        ] {
+            assert_eq!(shown(precondition(&headers(lines))), expected, "{lines:?}");
+        }
+    }
+
+    #[test]
+    fn if_none_match_compares_weakly_and_takes_lists() {
+        for (lines, expected) in [
+            (&[][..], false),
+            (&["if-none-match: \"7\""], true),
+            (&["if-none-match: W/\"7\""], true),
+            (&["if-none-match: *"], true),
+            (&["if-none-match: \"6\", \"7\""], true),
+            (&["if-none-match: \"6\"", "if-none-match: \"7\""], true),
+            (&["if-none-match: \"6\""], false),
+            (&["if-none-match: 7"], false),
+            (&["if-none-match: \"77\""], false),
+        ] {
+            assert_eq!(has_already(&headers(lines), 7), expected, "{lines:?}");
+        }
+    }
+
+    #[test]
+    fn bodies_are_json_in_utf8_and_not_compressed() {
+        for (lines, fine) in [
+            (&["content-type: application/json"][..], true),
+            (&["content-type: Application/JSON; charset=UTF-8"], true),
+            (&["content-type: application/json;charset=\"utf-8\"; v=1"], true),
+            (&["content-type: application/json", "content-encoding: identity"], true),
+            (&[], false),
+            (&["content-type: application/x-www-form-urlencoded"], false),
+            (&["content-type: application/json; charset=latin1"], false),
+            (&["content-type: application/json", "content-type: application/json"], false),
+            (&["content-type: application/json", "content-encoding: gzip"], false),
+            (
+                &[
+                    "content-type: application/json",
+                    "content-encoding: identity",
+                    "content-encoding: gzip",
+                ],
+                false,
+            ),
+            (&["content-type: application/x-ndjson"], false),
+        ] {
+            let checked =
+                check_content(&headers(lines), Media::Json).map_err(|problem| problem.code());
+            assert_eq!(
+                checked,
+                if fine { Ok(()) } else { Err(Code::UnsupportedMediaType) },
+                "{lines:?}"
+            );
+        }
+        assert!(
+            check_content(&headers(&["content-type: application/x-ndjson"]), Media::Lines).is_ok()
+        );
+        let form = check_content(
+            &headers(&["content-type: application/x-www-form-urlencoded"]),
+            Media::Json,
+        )
+        .unwrap_err();
+        assert!(form.detail().contains("-H 'Content-Type: application/json'"), "{}", form.detail());
+    }
+
+    #[test]
+    fn bodies_come_in_chunks_or_with_a_length() {
+        for (lines, fine) in [
+            (&[][..], true),
+            (&["transfer-encoding: Chunked "], true),
+            (&["transfer-encoding: gzip, chunked"], false),
+            (&["transfer-encoding: chunked, chunked"], false),
+            (&["transfer-encoding: chunked", "transfer-encoding: chunked"], false),
+        ] {
+            assert_eq!(check_transfer(&headers(lines)).is_ok(), fine, "{lines:?}");
+        }
+    }
+
+    #[test]
+    fn an_accept_header_may_exclude_json() {
+        for (lines, fine) in [
+            (&[][..], true),
+            (&["accept: "], true),
+            (&["accept: */*"], true),
+            (&["accept: application/*;q=0.1"], true),
+            (&["accept: text/html, application/json;q=0.9"], true),
+            (&["accept: text/html", "accept: application/JSON"], true),
+            (&["accept: text/html"], false),
+            (&["accept: application/json;q=0"], false),
+            (&["accept: */*, application/json;q=0.0"], false),
+            (&["accept: application/json, */*;q=0"], true),
+            (&["accept: application/xml, text/*"], false),
+            (&["accept: application/json;q=0, application/json;q=0.1"], true),
+            (&["accept: text/html;note=\"application/json,\""], false),
+        ] {
+            let checked =
+                check_accept(&headers(lines), Media::Json).map_err(|problem| problem.code());
+            assert_eq!(checked, if fine { Ok(()) } else { Err(Code::NotAcceptable) }, "{lines:?}");
+        }
+    }
+
+    #[test]
+    fn events_are_streamed_to_those_who_like_them_best() {
+        for (lines, expected) in [
+            (&[][..], false),
+            (&["accept: */*"], false),
+            (&["accept: application/json"], false),
+            (&["accept: text/event-stream"], true),
+            (&["accept: Text/Event-Stream; charset=\"a,b\""], true),
+            (&["accept: text/*"], true),
+            (&["accept: text/event-stream, */*;q=0.1"], true),
+            (&["accept: text/event-stream;q=0.5, application/json"], false),
+            (&["accept: text/event-stream;q=0.5", "accept: application/json;q=0.4"], true),
+            (&["accept: application/json;q=0.5, text/event-stream"], true),
+            (&["accept: application/json, text/event-stream"], true),
+            (&["accept: text/event-stream;q=0.5, */*"], false),
+            (&["accept: text/event-stream;q=0, */*"], false),
+            (&["accept: text/event-stream;q=0"], false),
+            (&["accept: application/*;q=0.2, text/*;q=0.3"], true),
+            (&["accept: text/html;level=\"text/event-stream, x\", application/json"], false),
+            (&["accept: oops, text/event-stream;q=.3"], true),
+        ] {
+            assert_eq!(wants_events(&headers(lines)), expected, "{lines:?}");
+        }
+    }
+
+    #[test]
+    fn parameters_are_known_decodable_and_given_once() {
+        let read = |query| {
+            parameters(query, ["after", "limit"])
+                .map(|found| found.map(|value| value.map(Cow::into_owned)))
+        };
+        let value = |text: &str| Some(text.to_owned());
+        for (query, expected) in [
+            (None, Ok([None, None])),
+            (Some(""), Ok([None, None])),
+            (Some("limit=5&after=a%62+c"), Ok([value("ab+c"), value("5")])),
+            (Some("&limit&"), Ok([None, value("")])),
+            (Some("%6Cimit=5"), Ok([None, value("5")])),
+            (Some("limit=5&limit=5"), Err("limit is given more than once")),
+            (Some("Limit=5"), Err("the parameters here are after, limit")),
+            (Some("limit=%ff"), Err("limit is not UTF-8")),
+            (Some("%ff=1"), Err("the parameters here are after, limit")),
+        ] {
+            let read = read(query);
+            assert_eq!(
+                read.as_ref().map_err(|problem| (problem.code(), problem.detail())),
+                expected.as_ref().map_err(|text| (Code::InvalidQuery, *text)),
+                "{query:?}"
+            );
+        }
+        assert_eq!(
+            shown(parameters(Some("a=1"), [])),
+            "invalid-query: there are no parameters here"
+        );
+    }
+
+    #[test]
+    fn limits_are_one_to_a_thousand() {
+        for (text, expected) in [
+            (None, Some(100)),
+            (Some("1"), Some(1)),
+            (Some("1000"), Some(1000)),
+            (Some("0"), None),
+            (Some("1001"), None),
+            (Some(""), None),
+            (Some("-1"), None),
+            (Some("1e2"), None),
+        ] {
+            assert_eq!(limit(text).ok(), expected, "{text:?}");
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! The request id and the trace context, taken from the request headers or generated.
+
+use hyper::header::{HeaderMap, HeaderName, HeaderValue};
+use quokka_platform::traces::Traceparent;
+
+/// The header that carries request ids.
+pub const REQUEST_ID: HeaderName = HeaderName::from_static("request-id");
+const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
+
+/// The longest request id that is taken over from a caller.
+const REQUEST_ID_MAX: usize = 128;
+
+/// Names one request in answers and in the log; with the trace it belongs to.
+#[derive(Debug, Clone)]
+pub struct RequestId {
+    id: HeaderValue,
+    /// The trace's id; once the request has a span, the `traceparent` that names that span.
+    trace: Option<String>,
+}
+
+impl RequestId {
+    /// The caller's `Request-Id` where it is fit to be shown and logged, else a fresh one; the
+    /// trace from `traceparent`.
+    pub fn of(headers: &HeaderMap) -> RequestId {
+        let given = headers.get(REQUEST_ID).filter(|value| {
+            let bytes = value.as_bytes();
+            (1..=REQUEST_ID_MAX).contains(&bytes.len())
+                && bytes
+                    .iter()
+                    .all(|byte| byte.is_ascii_alphanumeric() || b"._:+/=-".contains(byte))
+        });
+        let trace = traceparent(headers).map(|found| found.trace_id.to_owned());
+        match given {
+            Some(id) => RequestId { id: id.clone(), trace },
+            None => RequestId { trace, ..RequestId::fresh() },
+        }
+    }
+
+    /// A new one.
+    pub fn fresh() -> RequestId {
+        let id = xid::new().to_string();
+        RequestId {
+            id: HeaderValue::try_from(id).unwrap_or(HeaderValue::from_static("-")),
+            trace: None,
+        }
+    }
+
+    /// As text.
+    pub fn as_str(&self) -> &str {
+        self.id.to_str().unwrap_or_default()
+    }
+
+    /// As a header.
+    pub fn header(&self) -> HeaderValue {
+        self.id.clone()
+    }
+
+    /// The W3C trace id, where the caller sent one or the request has begun a trace.
+    pub fn trace_id(&self) -> Option<&str> {
+        self.trace().map(Traceparent::trace_id_in)
+    }
+
+    /// What commands take along: the `trace_id` of [`quokka_engine::cluster::Asker::Client`].
+    pub fn trace(&self) -> Option<&str> {
+        self.trace.as_deref()
+    }
+
+    /// Has its commands traced below this span.
+    pub fn sample(&mut self, traceparent: String) {
+        self.trace = Some(traceparent);
+    }
+}
+
+/// The caller's `traceparent`, where it has the right form.
+pub fn traceparent(headers: &HeaderMap) -> Option<Traceparent<'_>> {
+    Traceparent::parse(headers.get(TRACEPARENT)?.to_str().ok()?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn request_ids_are_echoed_where_they_are_fit_to_be_shown() {
+        for (given, echoed) in [
+            ("abc-1.2_3", true),
+            ("a b", false),
+            ("<script>", false),
+            ("é", false),
+            ("", false),
+            (&*"x".repeat(128), true),
+            (&*"x".repeat(129), false),
+        ] {
+            let id = RequestId::of(&HeaderMap::from_iter([(
+                REQUEST_ID,
+                HeaderValue::from_bytes(given.as_bytes()).unwrap(),
+            )]));
+            assert_eq!(id.as_str() == given, echoed, "{given}");
+            assert!(!id.as_str().is_empty());
+        }
+    }
+}

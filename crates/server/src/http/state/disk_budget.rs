@@ -1,0 +1,28 @@
+//! The disk space that all bulk requests of a node share for buffering responses
+//! (`limits.bulk_spill_max`).
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// How many bytes the files of a node may still grow by.
+pub struct DiskBudget(pub(in crate::http) AtomicU64);
+
+impl DiskBudget {
+    /// A budget of `max` bytes.
+    pub fn new(max: u64) -> DiskBudget {
+        DiskBudget(AtomicU64::new(max))
+    }
+
+    /// Reserves the bytes, or returns false if they exceed the budget.
+    pub fn take(&self, bytes: usize) -> bool {
+        self.0
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
+                left.checked_sub(bytes as u64)
+            })
+            .is_ok()
+    }
+
+    /// Releases reserved bytes.
+    pub fn give_back(&self, bytes: u64) {
+        self.0.fetch_add(bytes, Ordering::Relaxed);
+    }
+}
