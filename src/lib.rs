@@ -50,16 +50,9 @@
 //! documentation. Paths that an earlier release exported still compile.
 
 #[doc(hidden)]
-pub mod bench;
-#[doc(hidden)]
-pub mod cli;
+pub mod commands;
 mod compat;
-#[doc(hidden)]
-pub mod develop;
-#[doc(hidden)]
-pub mod send;
-#[doc(hidden)]
-pub mod transfer;
+mod tools;
 
 #[doc(hidden)]
 pub use compat::*;

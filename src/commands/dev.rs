@@ -1,13 +1,13 @@
-//! `quokka dev`: a server that takes each saved version which passes its tests.
+//! `quokka dev`: a local server that activates each saved version of the modules if its tests pass.
 
-use super::local::{self, Server};
-use super::project::{self, DATA};
-use super::show::say;
-use super::testing::{self, Report};
-use super::watch::{Watch, heading, time_of_day};
-use super::{generate, seeds};
-use crate::cli::DevArgs;
+use crate::tools::develop::local::{self, Server};
+use crate::tools::develop::testing::{self, Report};
+use crate::tools::develop::watch::{Watch, heading, time_of_day};
+use crate::tools::develop::{generate, project, seeds};
+use crate::tools::settings::{self, DATA, Folders};
+use crate::tools::terminal::say;
 use anyhow::{Context, anyhow, ensure};
+use clap::Args;
 use quokka_server::config::{Config, Overrides};
 use quokka_server::http::{HandlerError, ReloadError};
 use rustix::fs::{FlockOperation, flock};
@@ -15,24 +15,49 @@ use std::fs::File;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-const BEGIN_ANEW: &str = "mend the code, or the documents and then save again; \
+const ADVICE: &str = "mend the code, or the documents and then save again; \
                           `quokka dev --fresh` begins without the stored documents";
 
-/// Serves until the process is told to stop.
-pub async fn dev(args: &DevArgs) -> anyhow::Result<()> {
+pub(super) const EXAMPLES: &str = "\
+Keeps its data in ./.quokka, whatever database the configuration names, and sends ./seed.jsonl.
+Files that do not load, fail a test or do not fit the documents are not put in force.
+
+Examples:
+  quokka dev
+  quokka dev --fresh --listen 127.0.0.1:9000";
+
+/// The arguments of `quokka dev`.
+#[derive(Debug, Clone, Args)]
+pub struct DevArgs {
+    /// The modules
+    #[command(flatten)]
+    pub folders: Folders,
+    /// Where to listen [default: 127.0.0.1:9865]
+    #[arg(long, value_name = "ADDR")]
+    pub listen: Option<String>,
+    /// Throw the data in ./.quokka away first
+    #[arg(long)]
+    pub fresh: bool,
+    /// How long one test may take
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = humantime_serde::re::humantime::parse_duration)]
+    pub timeout: Duration,
+}
+
+/// Serves until the process gets a signal to stop.
+pub async fn run(args: &DevArgs) -> anyhow::Result<()> {
     let overrides = Overrides { listen: args.listen.clone(), ..Overrides::default() };
-    let mut config = project::find(&args.folders, overrides)?;
-    // That of the configuration may be for production.
+    let mut config = settings::find(&args.folders, overrides)?;
+    // The configured address may be meant for production.
     let is_local = config.listen.parse().is_ok_and(|listen: SocketAddr| listen.ip().is_loopback());
     if args.listen.is_none() && !is_local {
         config.listen = Config::default().listen;
     }
     config.console.enabled = true;
     project::entities(&config)?;
-    project::start_log_with(&config, ",quokka::fired=debug")?;
-    let _lock = take_data(args)?;
+    settings::start_quiet_log(&config, ",quokka::fired=debug")?;
+    let _lock = lock_data(args)?;
     let settings = args.folders.config.clone().unwrap_or("quokka.toml".into());
     let watch = Watch::new(&config, vec![seeds::FILE.into(), settings.clone()]);
     let mut dev = Dev { config: &config, args, settings, watch };
@@ -45,14 +70,14 @@ pub async fn dev(args: &DevArgs) -> anyhow::Result<()> {
     };
     let (server, serving) = local::start(&config, Path::new(DATA)).await.map_err(with_advice)?;
     let follow = async {
-        let is_sown = sow(&server).await;
+        let is_seeded = seed(&server).await;
         say(format!("quokka listens on {}", server.url));
         say(format!("the console is at {}/console", server.url));
         if let Some(token) = &server.token {
             say(format!("a token for everything, until it stops: {token}"));
         }
         say(format!("{}{}  data in ./{DATA}; {report}", report.failures(), time_of_day()));
-        dev.follow(&server, is_sown).await
+        dev.follow(&server, is_seeded).await
     };
     tokio::select! {
         ended = serving => Ok(ended?),
@@ -62,13 +87,13 @@ pub async fn dev(args: &DevArgs) -> anyhow::Result<()> {
 
 fn with_advice(error: anyhow::Error) -> anyhow::Error {
     match error.downcast_ref() {
-        Some(quokka_server::server::ServeError::Rules(_)) => anyhow!("{error:#}\n{BEGIN_ANEW}"),
+        Some(quokka_server::server::ServeError::Rules(_)) => anyhow!("{error:#}\n{ADVICE}"),
         _ => error,
     }
 }
 
-/// Makes sure that the data are this process's alone, for as long as the file is open.
-fn take_data(args: &DevArgs) -> anyhow::Result<File> {
+/// Locks the data directory for as long as the returned file is open. `--fresh` empties it.
+fn lock_data(args: &DevArgs) -> anyhow::Result<File> {
     let folder = std::fs::create_dir_all(DATA).and_then(|()| File::open(DATA)).context(DATA)?;
     let taken = flock(&folder, FlockOperation::NonBlockingLockExclusive);
     ensure!(
@@ -84,8 +109,8 @@ fn take_data(args: &DevArgs) -> anyhow::Result<File> {
     Ok(folder)
 }
 
-/// Sends the seeds where there are any; whether all were taken.
-async fn sow(server: &Server) -> bool {
+/// Sends the seeds, if there are any. Returns whether all were accepted.
+async fn seed(server: &Server) -> bool {
     if !Path::new(seeds::FILE).exists() {
         return true;
     }
@@ -108,7 +133,7 @@ impl Dev<'_> {
         Ok(report)
     }
 
-    async fn follow(&mut self, server: &Server, mut is_sown: bool) -> ! {
+    async fn follow(&mut self, server: &Server, mut is_seeded: bool) -> ! {
         let mut since = time_of_day();
         loop {
             let mut saved = self.watch.saved().await;
@@ -116,15 +141,15 @@ impl Dev<'_> {
             if saved.remove(&self.settings) {
                 say(format!("{} takes effect at the next start", self.settings.display()));
             }
-            is_sown &= !saved.remove(Path::new(seeds::FILE));
+            is_seeded &= !saved.remove(Path::new(seeds::FILE));
             if saved.is_empty() {
-                is_sown = is_sown || sow(server).await;
+                is_seeded = is_seeded || seed(server).await;
                 continue;
             }
-            match self.put_in_force(server).await {
+            match self.activate(server).await {
                 Ok(report) => {
                     since = time_of_day();
-                    is_sown = is_sown || sow(server).await;
+                    is_seeded = is_seeded || seed(server).await;
                     say(format!(
                         "{heading}: {report}, in force ({} ms)",
                         began.elapsed().as_millis()
@@ -137,10 +162,10 @@ impl Dev<'_> {
         }
     }
 
-    async fn put_in_force(&mut self, server: &Server) -> anyhow::Result<Report> {
+    async fn activate(&mut self, server: &Server) -> anyhow::Result<Report> {
         let report = self.test().await?;
         ensure!(report.failed() == 0, "{}{report}", report.failures());
-        // The server reads the files by itself.
+        // The server reads the files again, and must not get untested ones.
         ensure!(!self.watch.has_changed(), "files were saved again while these were tested");
         let (_, warnings) = (server.reload)().await.map_err(|error| match error {
             ReloadError::Unavailable(reason) => anyhow!(reason),
@@ -148,7 +173,7 @@ impl Dev<'_> {
                 let line = |HandlerError { file, message, .. }| {
                     format!("{}: {message}\n", file.unwrap_or_default())
                 };
-                anyhow!("{}{BEGIN_ANEW}", errors.into_iter().map(line).collect::<String>())
+                anyhow!("{}{ADVICE}", errors.into_iter().map(line).collect::<String>())
             }
         })?;
         warnings.iter().for_each(|warning| say(format!("warning: {warning}")));

@@ -1,28 +1,44 @@
-//! `quokka new`: a folder to begin with.
+//! `quokka new`: creates a project directory from a template.
 
-use super::generate;
-use super::project::{Code, DATA};
-use super::show::say;
-use crate::cli::NewArgs;
+use crate::tools::develop::generate;
+use crate::tools::develop::project::Code;
+use crate::tools::settings::DATA;
+use crate::tools::terminal::say;
 use anyhow::{Context, ensure};
+use clap::Args;
 use quokka_server::config::{self, Overrides};
 use quokka_server::examples::TEMPLATES;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 const SETTINGS: &str = "# `quokka dev` and `quokka test` read this by themselves; a server needs \
                         `--config quokka.toml`.\n# `quokka config` shows all settings.\n\n\
                         [entities]\npath = \"entities\"\n\n";
-const TSCONFIG: &str = include_str!("tsconfig.json");
-const GLOBALS: &str = include_str!("globals.d.ts");
+const TSCONFIG: &str = include_str!("new/tsconfig.json");
+const GLOBALS: &str = include_str!("new/globals.d.ts");
 
-/// Makes it from an example.
-pub async fn new(NewArgs { name: folder, template }: &NewArgs) -> anyhow::Result<()> {
+pub(super) const EXAMPLES: &str = "\
+Examples:
+  quokka new shop && cd shop && quokka dev
+  quokka new store --template stock             in TypeScript";
+
+/// The arguments of `quokka new`.
+#[derive(Debug, Clone, Args)]
+pub struct NewArgs {
+    /// The folder to make
+    pub name: PathBuf,
+    /// The example to begin with
+    #[arg(long, value_name = "NAME", default_value = "bank", value_parser = TEMPLATES.map(|(name, _)| name))]
+    pub template: String,
+}
+
+/// Creates the project. Writes nothing if any of its files exists.
+pub async fn run(NewArgs { name: folder, template }: &NewArgs) -> anyhow::Result<()> {
     let found = TEMPLATES.iter().find(|(name, _)| name == template);
     let mut files = found.context("there is no such template")?.1.to_vec();
     let has_views = files.iter().any(|(path, _)| path.starts_with("views/"));
     let comment = if has_views { "" } else { "# " };
     let settings = format!("{SETTINGS}{comment}[views]\n{comment}path = \"views\"\n");
-    // These leave the top of the folder to the service, whose code runs elsewhere.
+    // The top of the directory is left to the service, which has its own tsconfig.json.
     files.extend([("quokka.toml", settings.as_str()), ("entities/tsconfig.json", TSCONFIG)]);
     files.push(("entities/.globals.d.ts", GLOBALS));
     let of_views = "{ \"extends\": \"../entities/tsconfig.json\" }\n";

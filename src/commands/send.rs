@@ -1,6 +1,7 @@
-//! The arguments of `quokka send`.
+//! `quokka send`: sends the lines of a CSV or JSON file as idempotent commands.
 
-use super::Trust;
+use crate::tools::client::Trust;
+use crate::tools::send::{self, Input, Link};
 use clap::Args;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -15,7 +16,7 @@ Examples:
   quokka send paid.csv --command account.deposit --id-from account --command-id-from payment_no
   quokka send seed.jsonl                        whole commands and bundles, one a line";
 
-/// What to send.
+/// The arguments of `quokka send`.
 #[derive(Debug, Clone, Args)]
 pub struct SendArgs {
     /// CSV with the names of its columns in the first line, or one JSON object a line
@@ -45,7 +46,7 @@ pub struct SendArgs {
     /// The server
     #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:9865")]
     pub url: String,
-    /// Who asks, and whom to trust
+    /// Credentials
     #[command(flatten)]
     pub trust: Trust,
 }
@@ -53,4 +54,18 @@ pub struct SendArgs {
 fn batch(text: &str) -> Result<String, &'static str> {
     let fits = (1..=100).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic());
     fits.then(|| text.to_owned()).ok_or("allowed: 1 to 100 ASCII characters without spaces")
+}
+
+impl SendArgs {
+    pub(crate) fn input(&self) -> Input {
+        let SendArgs { file, encoding, command, id_from, command_id_from, batch, skip, .. } =
+            self.clone();
+        Input { file, encoding, command, id_from, command_id_from, batch, skip }
+    }
+}
+
+/// Sends the file and prints a summary. Fails unless every line was accepted.
+pub async fn run(args: &SendArgs) -> anyhow::Result<()> {
+    let link = Link::new(&args.url, args.trust.token.as_deref(), args.trust.ca.as_deref())?;
+    send::send_file(&args.input(), link, args.deadline).await
 }

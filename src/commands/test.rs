@@ -1,30 +1,67 @@
-//! The command: once, at each save, or around another program.
+//! `quokka test`: runs the tests of the modules, or another program against a temporary server.
 
-use super::runner;
-use crate::cli::TestArgs;
-use crate::develop::show::{counted, say};
-use crate::develop::watch::{Watch, heading};
-use crate::develop::{local, project, seeds};
+use crate::tools::develop::testing::{self, Report};
+use crate::tools::develop::watch::{Watch, heading};
+use crate::tools::develop::{local, project, seeds};
+use crate::tools::settings::{self, Folders};
+use crate::tools::terminal::{counted, say};
 use anyhow::{Context, ensure};
+use clap::Args;
 use quokka_server::config::{Config, Overrides};
 use rustix::process::{Pid, Signal, kill_process};
+use std::ffi::OsString;
 use std::os::unix::process::ExitStatusExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{ExitCode, ExitStatus};
 use std::time::{Duration, Instant};
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
-/// How long a program is given to end, before each stronger signal.
+/// How long the program may take to exit before it gets the next stronger signal.
 const GRACE: Duration = Duration::from_secs(3);
 
+pub(super) const EXAMPLES: &str = "\
+Runs the files in the folder `tests` among the entity modules (entities/tests), and exits with 1 where a test fails.
+
+Examples:
+  quokka test
+  quokka test order --watch                     at each save, those with `order` in file or name
+  quokka test --junit report.xml
+  quokka test -- pytest                         with a throw-away server at QUOKKA_URL";
+
+/// The arguments of `quokka test`.
+#[derive(Debug, Clone, Args)]
+pub struct TestArgs {
+    /// Only tests with one of these texts in their file's name or their own
+    #[arg(value_name = "FILTER")]
+    pub filters: Vec<String>,
+    /// The modules
+    #[command(flatten)]
+    pub folders: Folders,
+    /// Run them again whenever a file is saved
+    #[arg(long)]
+    pub watch: bool,
+    /// Also write the results to this file, as JUnit XML
+    #[arg(long, value_name = "FILE")]
+    pub junit: Option<PathBuf>,
+    /// How long one test may take
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = humantime_serde::re::humantime::parse_duration)]
+    pub timeout: Duration,
+    /// Send ./seed.jsonl to the throw-away server first
+    #[arg(long)]
+    pub seed: bool,
+    /// Run this instead, beside a throw-away server, and exit as it does
+    #[arg(last = true, value_name = "PROGRAM", conflicts_with_all = ["filters", "watch", "junit", "timeout"])]
+    pub program: Vec<OsString>,
+}
+
 /// Runs the tests, or the program.
-pub async fn test(args: &TestArgs) -> anyhow::Result<ExitCode> {
+pub async fn run(args: &TestArgs) -> anyhow::Result<ExitCode> {
     let overrides = Overrides { listen: Some("127.0.0.1:0".into()), ..Overrides::default() };
-    let config = project::find(&args.folders, overrides)?;
-    project::start_log(&config)?;
+    let config = settings::find(&args.folders, overrides)?;
+    settings::start_quiet_log(&config, "")?;
     if !args.program.is_empty() {
-        return beside_server(&config, args).await;
+        return with_server(&config, args).await;
     }
     ensure!(!args.seed, "--seed is for a program, which stands behind `--`");
     project::entities(&config)?;
@@ -42,31 +79,31 @@ pub async fn test(args: &TestArgs) -> anyhow::Result<ExitCode> {
 
 async fn once(config: &Config, args: &TestArgs) -> anyhow::Result<ExitCode> {
     let began = Instant::now();
-    let ran = runner::run(config, &args.filters, args.timeout).await;
+    let ran = testing::run(config, &args.filters, args.timeout).await;
     if let Some(file) = &args.junit {
         let text = match &ran {
             Ok((report, _)) => report.junit(),
-            Err(error) => super::report::Report::of_error(error).junit(),
+            Err(error) => Report::of_error(error).junit(),
         };
         let made = file.parent().map_or(Ok(()), std::fs::create_dir_all);
         let written = made.and_then(|()| std::fs::write(file, text));
         written.with_context(|| format!("{} cannot be written", file.display()))?;
     }
-    let ((report, _), folder) = (ran?, project::entities(config)?.join(runner::FOLDER));
+    let ((report, _), folder) = (ran?, project::entities(config)?.join(testing::FOLDER));
     ensure!(!report.cases.is_empty(), "there is no test in {}", folder.display());
     let (commands, time) = (counted(report.commands, "command"), began.elapsed().as_millis());
     say(format!("{}{report} ({commands}, {time} ms)", report.failures()));
     Ok(if report.failed() == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-async fn beside_server(config: &Config, args: &TestArgs) -> anyhow::Result<ExitCode> {
+async fn with_server(config: &Config, args: &TestArgs) -> anyhow::Result<ExitCode> {
     if config.entities.path.is_none() {
         eprintln!("no ./entities and no --entities: the server has the built-in example types");
     }
     let folder = tempfile::Builder::new().prefix("quokka-test-").tempdir()?;
     quokka_platform::clock::make_movable();
     let ended = run_program(config, args, folder.path()).await;
-    // What is left of the server would complain that its database goes.
+    // Remaining tasks of the server would log errors when its database is deleted.
     quokka_platform::logging::end();
     ended
 }
@@ -92,12 +129,12 @@ async fn run_program(config: &Config, args: &TestArgs, folder: &Path) -> anyhow:
             end(&mut child).await?
         }
     };
-    // As a shell tells it.
+    // Report a signal as a shell does.
     let code = status.code().or(status.signal().map(|signal| 128 + signal));
     Ok(code.and_then(|code| u8::try_from(code).ok()).map_or(ExitCode::FAILURE, ExitCode::from))
 }
 
-/// Ctrl-C has reached the program, too; a signal that was sent to this process has not.
+/// Waits before it sends a signal, because Ctrl-C has already reached the program.
 async fn end(child: &mut Child) -> std::io::Result<ExitStatus> {
     for signal in [Signal::TERM, Signal::KILL] {
         if timeout(GRACE, child.wait()).await.is_err()

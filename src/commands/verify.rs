@@ -1,27 +1,80 @@
-//! `quokka verify` on a terminal.
+//! `quokka verify`: checks the log and the data derived from it, and repairs them on request.
 
-use super::{load, print, start_log};
+use crate::tools::settings::{Settings, start_log};
+use crate::tools::terminal::{PROGRESS_EVERY, print, progress_bar};
 use anyhow::{Context, ensure};
-use quokka::cli::{Settings, VerifyArgs};
+use clap::{Arg, ArgAction, ArgMatches, Args};
 use quokka_maintenance::verify::{
     self, DerivedOptions, DerivedReport, Options, Plan, Report, Saved,
 };
+use quokka_server::server;
 use std::io::IsTerminal;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-const PROGRESS_EVERY: Duration = Duration::from_millis(200);
+pub(super) const EXAMPLES: &str = "\
+Checks the log, unique values and pending tasks. Reads the database and the archive directly, while
+servers run or from a backup. Exits with 1 if it finds a fault. Changes nothing without --mend.
 
-pub async fn run(args: &VerifyArgs, checks_views: bool) -> anyhow::Result<()> {
+Examples:
+  quokka verify --config quokka.toml
+  quokka verify --views
+  quokka verify --save monday.txt
+  quokka verify --against monday.txt --save tuesday.txt
+  quokka verify --mend";
+
+/// The arguments of `quokka verify`.
+#[derive(Debug, Clone, Args)]
+pub struct VerifyArgs {
+    /// The configuration file (TOML)
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    /// The database [default: sqlite:quokka-data/quokka.sqlite]
+    #[arg(long, value_name = "URL")]
+    pub storage: Option<String>,
+    /// Write hashes of the log to this file
+    #[arg(long, value_name = "FILE")]
+    pub save: Option<PathBuf>,
+    /// Prove that the log which was saved there is the beginning of today's
+    #[arg(long, value_name = "FILE")]
+    pub against: Option<PathBuf>,
+    /// Read only so many of the partitions, drawn at random: 1%
+    #[arg(long, value_name = "PERCENT", value_parser = share, conflicts_with_all = ["save", "mend"])]
+    pub sample: Option<f64>,
+    /// Close holes in the log, and repair unique values and pending tasks; asks first
+    #[arg(long, conflicts_with_all = ["save", "against"])]
+    pub mend: bool,
+    /// Do not ask
+    #[arg(long, requires = "mend")]
+    pub yes: bool,
+}
+
+/// `--views` is not a field of [`VerifyArgs`], so that code which constructs one still compiles.
+pub(super) fn views_flag() -> Arg {
+    let flag = Arg::new("views").long("views").action(ArgAction::SetTrue);
+    flag.conflicts_with("sample").help("Also compare the rows of each view with the log")
+}
+
+pub(super) fn has_views_flag(matches: &ArgMatches) -> bool {
+    matches.subcommand_matches("verify").is_some_and(|flags| flags.get_flag("views"))
+}
+
+fn share(text: &str) -> Result<f64, &'static str> {
+    let percent = text.strip_suffix('%').and_then(|number| number.parse::<f64>().ok());
+    let percent = percent.filter(|percent| *percent > 0.0 && *percent <= 100.0);
+    Ok(percent.ok_or("allowed: more than 0%, up to 100%")? / 100.0)
+}
+
+pub(super) async fn run(args: &VerifyArgs, checks_views: bool) -> anyhow::Result<()> {
     let (config, storage) = (args.config.clone(), args.storage.clone());
-    let config = load(&Settings { config, storage, ..Settings::default() })?;
+    let config = Settings { config, storage, ..Settings::default() }.load()?;
     start_log(&config)?;
     let earlier = |path: &Path| Saved::read(path).with_context(|| path.display().to_string());
-    let checks = quokka_server::server::derived_options(&config, checks_views)?;
+    let checks = server::derived_options(&config, checks_views)?;
     let options = Options {
-        store: quokka_server::server::store_options(&config)?,
+        store: server::store_options(&config)?,
         archive: config.archive.url,
         saves: args.save.is_some(),
         plans: args.mend,
@@ -43,7 +96,7 @@ pub async fn run(args: &VerifyArgs, checks_views: bool) -> anyhow::Result<()> {
         (report, derived) = read(&options, &checks).await?;
     }
     if let Some(path) = args.against.as_deref().map(Path::display) {
-        // Nothing is saved then: it could take the place of the proof.
+        // Fail before saving, because --save could overwrite the evidence.
         ensure!(
             report.differences.is_empty(),
             "the log of {path} is not the beginning of this one"
@@ -54,11 +107,11 @@ pub async fn run(args: &VerifyArgs, checks_views: bool) -> anyhow::Result<()> {
         );
         let is_all = report.not_comparable.is_empty() && args.sample.is_none();
         let limit = if is_all { "" } else { ", as far as it was compared" };
-        print(&format!("the log of {path} is the beginning of this one{limit}"))?;
+        print(format!("the log of {path} is the beginning of this one{limit}"))?;
     }
     if let Some(path) = &args.save {
         report.saved.write(path).with_context(|| format!("cannot write {}", path.display()))?;
-        print(&format!("saved to {}", path.display()))?;
+        print(format!("saved to {}", path.display()))?;
     }
     ensure!(report.faults.is_empty(), "the log is damaged; faults: {}", report.faults.len());
     ensure!(
@@ -69,13 +122,12 @@ pub async fn run(args: &VerifyArgs, checks_views: bool) -> anyhow::Result<()> {
     print("no faults")
 }
 
-/// Reads the log, and prints what is found.
+/// Reads the log and prints the findings.
 async fn read(
     options: &Options,
     checks: &DerivedOptions,
 ) -> anyhow::Result<(Report, DerivedReport)> {
-    let style = indicatif::ProgressStyle::with_template("{elapsed} {pos} events, {per_sec}")?;
-    let (bar, began) = (indicatif::ProgressBar::no_length().with_style(style), Instant::now());
+    let (bar, began) = (progress_bar(None, "{pos} events, {per_sec}"), Instant::now());
     options.progress.store(0, Ordering::Relaxed);
     let mut reading = pin!(verify::verify_all(options, checks));
     let (report, derived) = loop {
@@ -92,19 +144,19 @@ async fn read(
     {
         print(line)?;
     }
-    derived.notes.iter().try_for_each(|note| print(&format!("note: {note}")))?;
+    derived.notes.iter().try_for_each(|note| print(format!("note: {note}")))?;
     let (Report { events, partitions, .. }, seconds) = (&report, began.elapsed().as_secs_f64());
-    print(&format!("read {events} events of {partitions} partitions in {seconds:.1} s"))?;
+    print(format!("read {events} events of {partitions} partitions in {seconds:.1} s"))?;
     Ok((report, derived))
 }
 
-/// Shows what mending means; fails unless it is wanted.
+/// Explains the consequences of closing the holes, and fails unless the user confirms.
 fn confirm(plans: &[Plan], args: &VerifyArgs) -> anyhow::Result<()> {
     print("\nwhat cannot be recovered:")?;
-    plans.iter().flat_map(|plan| &plan.losses).try_for_each(|loss| print(&format!("  {loss}")))?;
+    plans.iter().flat_map(|plan| &plan.losses).try_for_each(|loss| print(format!("  {loss}")))?;
     let rows: usize = plans.iter().map(Plan::rows).sum();
     ensure!(rows > 0, "none of these holes can be closed; nothing was changed");
-    print(&format!(
+    print(format!(
         "\nA lost command that is sent again is handled anew, though later states may hold what it \
          did.\nWhere a backup or an earlier primary has the rows, copy them from there instead.\n\
          Rows to write, for good: {rows}. Tables of an earlier schema are upgraded, views are \
@@ -114,7 +166,7 @@ fn confirm(plans: &[Plan], args: &VerifyArgs) -> anyhow::Result<()> {
 }
 
 fn confirm_repairs(count: usize, args: &VerifyArgs) -> anyhow::Result<()> {
-    print(&format!(
+    print(format!(
         "\nRepairs to quokka_unique and quokka_tasks: {count}. Missing rows are restored, and stray \
          rows are deleted.\nA restored task that is overdue runs at once, and a restored call may \
          reach its receiver again.\nCommands of each affected type wait briefly during the repair."

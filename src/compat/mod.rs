@@ -3,8 +3,13 @@
 //! If you rename or move such an item, restore its old path here, so that the other crates need
 //! no aliases. A module gets a file of its own once it needs more than a plain re-export.
 
+pub mod cli;
+pub mod develop;
+pub mod send;
+pub mod transfer;
 pub mod view;
 
+pub use crate::tools::bench;
 pub use quokka_codegen as api;
 pub use quokka_core as core;
 pub use quokka_engine::{cluster, feed, partition, rules, tasks};

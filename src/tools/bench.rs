@@ -19,8 +19,8 @@ mod wire;
 pub use report::Report;
 pub use verify::Disagreement;
 
+use crate::tools::terminal::progress_bar;
 use report::Tally;
-use std::io::IsTerminal;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
@@ -265,7 +265,7 @@ fn drive(load: &Arc<Load>, options: &Options, started: Instant) -> Result<Tally,
         std::thread::Builder::new().name("bench".into()).spawn(work).map_err(BenchError::Start)?;
     }
     drop(send);
-    let progress = progress_bar(options.duration);
+    let progress = progress_bar(Some(options.duration.as_millis() as u64), "{msg}");
     let mut total = Tally::default();
     // Ends when the last thread has sent its part and is gone.
     loop {
@@ -285,17 +285,6 @@ fn drive(load: &Arc<Load>, options: &Options, started: Instant) -> Result<Tally,
     }
     progress.finish_and_clear();
     Ok(total)
-}
-
-fn progress_bar(duration: Duration) -> indicatif::ProgressBar {
-    if !std::io::stderr().is_terminal() {
-        return indicatif::ProgressBar::hidden();
-    }
-    let bar = indicatif::ProgressBar::new(duration.as_millis() as u64);
-    match indicatif::ProgressStyle::with_template("{elapsed} {bar:30} {msg}") {
-        Ok(style) => bar.with_style(style),
-        Err(_) => bar,
-    }
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
-//! Finds and opens the database for commands that read its events without a server.
+//! Finds and opens the database for subcommands that work on it without a server.
 
-use super::project::{self, DATA};
-use crate::cli::{Database, Folders};
+use super::settings::{self, DATA, Folders};
 use anyhow::{anyhow, ensure};
+use clap::Args;
 use quokka_core::EntityType;
 use quokka_server::config::{Config, Overrides, StorageUrl};
 use quokka_server::server::store_options;
@@ -11,14 +11,25 @@ use quokka_storage::log::archive::Archive;
 use quokka_storage::log::archive::folder::Folder;
 use quokka_storage::store::scan::Table;
 use quokka_storage::store::{self, OpenError, Store};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+/// The flags that select a database.
+#[derive(Debug, Clone, Args)]
+pub struct Database {
+    /// The configuration file (TOML) [default: ./quokka.toml, where it is there]
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    /// The database [default: that of the configuration]
+    #[arg(long, value_name = "URL")]
+    pub storage: Option<String>,
+}
+
 /// The configuration, and whether it or `storage` names a database.
-fn settings(folders: &Folders, storage: Option<String>) -> anyhow::Result<(Config, bool)> {
+fn load(folders: &Folders, storage: Option<String>) -> anyhow::Result<(Config, bool)> {
     quokka_platform::tls::install_provider();
     let is_named = storage.is_some();
-    let config = project::find(folders, Overrides { storage, ..Overrides::default() })?;
+    let config = settings::find(folders, Overrides { storage, ..Overrides::default() })?;
     let is_named = is_named || config.storage.url != Config::default().storage.url;
     Ok((config, is_named))
 }
@@ -29,25 +40,25 @@ fn of_dev(mut config: Config) -> Config {
     config
 }
 
-/// With the database of `quokka dev`, where there is one and no other is named.
+/// Loads the configuration. If it names no database, that of `quokka dev` is used if it exists.
 pub fn find_in(folders: &Folders, storage: Option<String>) -> anyhow::Result<Config> {
-    let (config, is_named) = settings(folders, storage)?;
+    let (config, is_named) = load(folders, storage)?;
     Ok(if !is_named && Path::new(DATA).exists() { of_dev(config) } else { config })
 }
 
-/// For a command that runs no modules; `--config` means the database that it means to a server.
-/// Where none is named, `guess` decides. What goes wrong beside the command's way is logged.
+/// Loads the configuration for a subcommand that runs no modules, and starts logging. `--config`
+/// selects the same database as for a server. If no database is named, `guess` decides.
 pub fn find(
     Database { config: file, storage }: &Database,
     guess: fn(Config) -> anyhow::Result<Config>,
 ) -> anyhow::Result<Config> {
     let folders = Folders { config: file.clone(), entities: None, views: None };
-    let (config, is_named) = settings(&folders, storage.clone())?;
-    project::start_log(&config)?;
+    let (config, is_named) = load(&folders, storage.clone())?;
+    settings::start_quiet_log(&config, "")?;
     if is_named || file.is_some() { Ok(config) } else { guess(config) }
 }
 
-/// That of `quokka dev` or of `quokka serve`, unless this folder has both.
+/// Selects the database of `quokka dev` or of `quokka serve`. Fails if this directory has both.
 pub fn the_one_here(config: Config) -> anyhow::Result<Config> {
     if !Path::new(DATA).exists() {
         return Ok(config);
@@ -61,7 +72,7 @@ pub fn the_one_here(config: Config) -> anyhow::Result<Config> {
     Ok(config)
 }
 
-/// With the number of shards that it has, which matters to writers only.
+/// Opens the database for reading, with its own number of shards instead of the configured one.
 pub async fn open(config: &mut Config) -> anyhow::Result<Arc<dyn Store>> {
     match store::open_as_it_is(&store_options(config)?).await {
         Err(OpenError::Shards { stored, .. }) => config.storage.shards = stored,
@@ -70,7 +81,7 @@ pub async fn open(config: &mut Config) -> anyhow::Result<Arc<dyn Store>> {
     Ok(store::open_as_it_is(&store_options(config)?).await?)
 }
 
-/// Its log with the archive, for reading these types.
+/// Opens the log and its archive for reading these types.
 pub async fn log(
     store: &Arc<dyn Store>,
     config: &Config,

@@ -1,24 +1,20 @@
-//! `quokka replay`: recorded commands, run through the files here. Only reads.
+//! Runs the recorded commands of one entity type again and compares the results. Only reads.
 
 use super::again::{self, Happened};
-use super::show::{counted, say, short};
-use super::{project, recorded};
-use crate::cli::ReplayArgs;
-use anyhow::{Context, ensure};
+use super::show::short;
+use crate::tools::terminal::{counted, progress_bar, say};
+use anyhow::Context;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use indicatif::{ProgressBar, ProgressStyle};
 use quokka_core::tasks::{CANCELLED, Firing};
 use quokka_core::{
     Chore, CommandName, EntityId, EntityKey, Event, EventOutcome, LoadedEntity, Partition, ShardId,
     State, Task,
 };
-use quokka_handler::{Handlers, RandomKey, chores, js};
-use quokka_server::server::code::js_options;
+use quokka_handler::{Handlers, chores};
 use quokka_storage::log::{Entry, Log, Sequence};
 use quokka_storage::store::{Content, StoreError};
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::ops::Range;
-use std::path::Path;
 use std::sync::Arc;
 
 /// How many events are read and run at once, and of how many bytes.
@@ -30,49 +26,17 @@ const READS_MAX: usize = 4;
 /// More than any server takes: its limit for events is not known here.
 const ROW_BYTES_MAX: usize = 64 << 20;
 
-/// Lists the commands whose answer, state or tasks would differ, and fails where there is one.
-pub async fn replay(args: &ReplayArgs) -> anyhow::Result<()> {
-    let mut config = recorded::find_in(&args.folders, args.storage.clone())?;
-    let store = recorded::open(&mut config).await?;
-    let options =
-        js::Options { dev: false, ..js_options(&config, RandomKey::of(store.identity())) };
-    let handlers = project::handlers(&config, &again::options(options.clone())).await?;
-    let patient = project::handlers(&config, &again::patient(options.clone())).await?;
-    let mut tables = store.tables().await?;
-    for name in &args.types {
-        ensure!(handlers.contains_key(name.as_str()), "there is no module of {name} here");
-    }
-    tables.retain(|name| args.types.is_empty() || args.types.contains(&name.to_string()));
-    let log = recorded::log(&store, &config, &tables).await?;
-    let code = config.entities.path.as_deref().unwrap_or(Path::new("the built-in types"));
-    say(format!("the commands of {}, through {}", config.storage.url, code.display()));
-    let (mut commands, mut differing) = (0, 0);
-    for name in tables {
-        let Some((handlers, patient)) = handlers.get(&name).zip(patient.get(&name)) else {
-            say(format!("{name}: left out, since it has no module here"));
-            continue;
-        };
-        let (handlers, patient, large) = (&**handlers, &**patient, options.resident_min);
-        let found = Replay { log: &log, handlers, patient, large, args }.run().await?;
-        say(format!("{name}: {found}"));
-        (commands, differing) = (commands + found.commands, differing + found.differing());
-    }
-    ensure!(commands > 0, "no command was found to run");
-    ensure!(differing == 0, "{} of {commands} would differ", counted(differing, "command"));
-    Ok(())
-}
-
 /// What was found among the events of a type.
 #[derive(Default)]
-struct Found {
-    commands: u64,
+pub struct Found {
+    pub commands: u64,
     /// Those that were erased, lost, or written by quokka itself.
     left_out: u64,
     by_command: BTreeMap<CommandName, u64>,
 }
 
 impl Found {
-    fn differing(&self) -> u64 {
+    pub fn differing(&self) -> u64 {
         self.by_command.values().sum()
     }
 }
@@ -93,13 +57,18 @@ impl std::fmt::Display for Found {
 /// The last event that was met of each entity.
 type Remembered = HashMap<EntityId, Arc<Entry>>;
 
-struct Replay<'r> {
-    log: &'r Log,
-    handlers: &'r dyn Handlers,
-    /// For states of `large` bytes and more, which a server would not read and write whole.
-    patient: &'r dyn Handlers,
-    large: usize,
-    args: &'r ReplayArgs,
+/// The replay of one entity type.
+pub struct Replay<'r> {
+    pub log: &'r Log,
+    pub handlers: &'r dyn Handlers,
+    /// With a longer time limit, for states of `large` bytes and more, which a server would not
+    /// read and write whole.
+    pub patient: &'r dyn Handlers,
+    pub large: usize,
+    /// Replays only this many of the newest events.
+    pub last: Option<u64>,
+    /// How many differences are printed.
+    pub show: u64,
 }
 
 /// Events that quokka itself writes have names that no command can have. An operator's cancelling
@@ -109,11 +78,11 @@ fn is_command(event: &Event) -> bool {
 }
 
 impl Replay<'_> {
-    async fn run(&self) -> anyhow::Result<Found> {
+    pub async fn run(&self) -> anyhow::Result<Found> {
         let parts = self.parts().await?;
-        let style = ProgressStyle::with_template("{elapsed} {bar:30} {pos} of {len}, {per_sec}")?;
-        let bar = ProgressBar::new(parts.iter().map(|(_, part)| part.end - part.start).sum());
-        let (bar, mut found) = (bar.with_style(style), Found::default());
+        let total = parts.iter().map(|(_, part)| part.end - part.start).sum();
+        let bar = progress_bar(Some(total), "{pos} of {len}, {per_sec}");
+        let mut found = Found::default();
         for (partition, Range { start: mut after, end }) in parts {
             let (sequence, mut remembered) = (Sequence::Partition(&partition), Remembered::new());
             let mut bytes = 0;
@@ -133,7 +102,7 @@ impl Replay<'_> {
                 let mut differing = again::run(self.handlers, &small, ROW_BYTES_MAX).await?;
                 differing.extend(again::run(self.patient, &large, ROW_BYTES_MAX).await?);
                 for (one, lines) in differing {
-                    if found.differing() < self.args.show {
+                    if found.differing() < self.show {
                         bar.suspend(|| say(self.heading(one) + &lines));
                     }
                     *found.by_command.entry(one.task.command.clone()).or_default() += 1;
@@ -142,7 +111,6 @@ impl Replay<'_> {
                 bar.inc(page.len() as u64);
             }
         }
-        bar.finish_and_clear();
         Ok(found)
     }
 
@@ -163,10 +131,10 @@ impl Replay<'_> {
             let partition = Partition { entity_type: self.handlers.entity_type().clone(), shard };
             let head =
                 self.log.head_seen(&partition).await?.max(self.log.archived().end(&partition));
-            parts.push((partition, self.args.last.map_or(0, |_| head)..head));
+            parts.push((partition, self.last.map_or(0, |_| head)..head));
         }
         // One event at a time, each part grows downwards where the newest of the rest is.
-        let last = self.args.last.unwrap_or(0);
+        let last = self.last.unwrap_or(0);
         let limit = (last as usize / parts.len()).clamp(8, EVENTS_MAX);
         let mut times = vec![VecDeque::new(); parts.len()];
         for _ in 0..last {

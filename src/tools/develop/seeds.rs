@@ -1,8 +1,8 @@
 //! Sends `seed.jsonl`: commands and bundles with ids, which happen once however often they are sent.
 
 use super::local::Server;
-use super::show::counted;
-use crate::send::{Heard, Link, RECORD_BYTES_MAX};
+use crate::tools::send::{Heard, Link, RECORD_BYTES_MAX};
+use crate::tools::terminal::counted;
 use anyhow::{Context, bail, ensure};
 use serde_json::Value;
 use std::path::Path;

@@ -5,22 +5,11 @@ use quokka_handler::js::Problem;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fmt::Display;
-use std::io::Write;
 use std::path::Path;
 
 /// How many differences of two documents are shown, and how many characters of a value or a line.
 const DIFFERENCES_MAX: usize = 5;
 const WIDTH_MAX: usize = 160;
-
-/// Prints a line. A reader that left early, such as `head`, is no error.
-pub fn say(text: impl Display) {
-    let _ = writeln!(std::io::stdout(), "{text}");
-}
-
-/// `1 test`, `2 tests`.
-pub fn counted(count: impl Display, noun: &str) -> String {
-    if count.to_string() == "1" { format!("1 {noun}") } else { format!("{count} {noun}s") }
-}
 
 pub fn problem(problem: &Problem) -> String {
     let lines = problem.place.and_then(|place| frame(Path::new(&problem.file), place));

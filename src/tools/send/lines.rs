@@ -6,12 +6,12 @@ use super::file::{Record, Records, parse_object};
 use super::ids::Ids;
 use super::screen::{Screen, check_id};
 use super::table::{Cell, Header};
-use crate::cli::SendArgs;
 use anyhow::{Context, anyhow, bail, ensure};
 use quokka_core::Json;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 use std::collections::HashMap;
+use std::path::PathBuf;
 
 /// The two columns that a file of refused lines has more: the id that stays with a line however it
 /// is mended, and what was wrong.
@@ -23,7 +23,18 @@ const NEEDS_BATCH: &str = "it has no command id, and nobody can see whether an e
     rent-2027-01: under one name, each happens once. Or name a column that tells commands apart by \
     --command-id-from";
 
-/// One that is ready to be sent.
+/// The file and how to read it. Each field is the argument of `quokka send` with the same name.
+pub struct Input {
+    pub file: PathBuf,
+    pub encoding: Option<String>,
+    pub command: Option<String>,
+    pub id_from: Option<String>,
+    pub command_id_from: Option<String>,
+    pub batch: Option<String>,
+    pub skip: Vec<String>,
+}
+
+/// A line that is ready to be sent.
 pub struct Line {
     pub number: u64,
     pub record: Record,
@@ -46,7 +57,7 @@ pub enum Target {
 }
 
 pub struct Lines<'a> {
-    args: &'a SendArgs,
+    input: &'a Input,
     described: &'a Described,
     records: Records,
     /// None where each line is a whole command.
@@ -66,16 +77,16 @@ struct Draft {
 }
 
 impl<'a> Lines<'a> {
-    pub fn open(args: &'a SendArgs, described: &'a Described) -> anyhow::Result<Lines<'a>> {
-        let records = Records::open(&args.file, args.encoding.as_deref())?;
-        let requests = match (&args.command, records.header()) {
-            (Some(command), header) => Some(Requests::new(args, described, command, header)?),
+    pub fn open(input: &'a Input, described: &'a Described) -> anyhow::Result<Lines<'a>> {
+        let records = Records::open(&input.file, input.encoding.as_deref())?;
+        let requests = match (&input.command, records.header()) {
+            (Some(command), header) => Some(Requests::new(input, described, command, header)?),
             (None, None) => None,
             (None, Some(_)) => bail!("say by --command TYPE.COMMAND what the lines of CSV are"),
         };
-        let ids = Ids::new(args.batch.as_deref())?;
+        let ids = Ids::new(input.batch.as_deref())?;
         let screen = requests.as_ref().and_then(Requests::screen);
-        Ok(Lines { args, described, records, requests, screen, ids, has_kept_ids: false })
+        Ok(Lines { input, described, records, requests, screen, ids, has_kept_ids: false })
     }
 
     pub fn header(&self) -> Option<Header> {
@@ -157,7 +168,7 @@ impl<'a> Lines<'a> {
         if is_id_wanted {
             // Counted here, it could get the id of an equal line in the file that these came from.
             ensure!(!self.has_kept_ids, "it has no {KEPT_ID}: add new lines to the first file");
-            ensure!(happens_once || self.args.batch.is_some(), NEEDS_BATCH);
+            ensure!(happens_once || self.input.batch.is_some(), NEEDS_BATCH);
         }
         Ok(Draft { body, id, is_id_wanted })
     }
@@ -226,7 +237,7 @@ struct IdSource<'a> {
 
 impl<'a> Requests<'a> {
     fn new(
-        args: &'a SendArgs,
+        input: &'a Input,
         described: &Described,
         command: &'a str,
         header: Option<&Header>,
@@ -241,19 +252,27 @@ impl<'a> Requests<'a> {
             IdSource { member, column, is_named: named.is_some(), is_in_request }
         };
         let sources =
-            [source("entity_id", &args.id_from), source("command_id", &args.command_id_from)];
+            [source("entity_id", &input.id_from), source("command_id", &input.command_id_from)];
         let mut header = header.cloned();
         let names = header.iter_mut().flat_map(|header| &mut header.names);
-        for name in names.filter(|name| !args.skip.contains(name)) {
+        for name in names.filter(|name| !input.skip.contains(name)) {
             match_case(name, &sources, described, schema);
         }
         let columns = header.as_ref().map(|header| {
-            let columns = columns(&header.names, &sources, &args.skip, described, schema);
+            let columns = columns(&header.names, &sources, &input.skip, described, schema);
             columns.with_context(|| format!("line {}", header.line))
         });
         let columns = columns.transpose()?.unwrap_or_default();
         let makes_ids = described.makes_ids(entity_type, command);
-        Ok(Requests { entity_type, command, sources, skip: &args.skip, makes_ids, header, columns })
+        Ok(Requests {
+            entity_type,
+            command,
+            sources,
+            skip: &input.skip,
+            makes_ids,
+            header,
+            columns,
+        })
     }
 
     fn screen(&self) -> Option<Screen> {

@@ -44,6 +44,8 @@ pub enum Heard {
 
 pub struct Link {
     url: Url,
+    /// The URL as the user wrote it.
+    shown: String,
     address: Address,
     connector: Connector,
     token: Option<String>,
@@ -62,7 +64,7 @@ impl Link {
         let parsed = Url::parse(url).ok().and_then(|url| Some((Address::of(&url)?, url)));
         let (address, parsed) = parsed.with_context(|| format!("{url:?} is no http URL"))?;
         let (connector, token) = (Connector::to_server(url, ca)?, token.map(str::to_owned));
-        Ok(Link { url: parsed, address, connector, token, connection: None })
+        Ok(Link { url: parsed, shown: url.to_owned(), address, connector, token, connection: None })
     }
 
     /// Sends commands in one request, and tells of each.
@@ -163,6 +165,12 @@ impl Link {
         // Ends with its sender and the last of its bodies.
         tokio::spawn(connection);
         Ok(sender)
+    }
+}
+
+impl std::fmt::Display for Link {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.shown)
     }
 }
 

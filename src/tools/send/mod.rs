@@ -1,7 +1,7 @@
-//! `quokka send`: the lines of a file as commands that happen once.
+//! Sends the lines of a file as idempotent commands, for `quokka send`.
 //!
-//! It keeps nothing between two runs. Each line has the same command id whenever it is sent, so
-//! the server knows what is there already, and whatever ends a run, the next one goes on.
+//! It keeps no state between runs. A line has the same command id whenever it is sent, so the
+//! server recognizes what it has already recorded, and any interrupted run can be repeated.
 //!
 //! `file` reads records from `text` and `table`, `screen` stops at those that are ambiguous,
 //! `columns` gives cells their types, `lines` makes commands of records with the help of `ids`,
@@ -24,6 +24,7 @@ mod table;
 mod tests;
 mod text;
 
-pub(crate) use link::{Heard, Link};
-pub use run::send;
-pub(crate) use text::RECORD_BYTES_MAX;
+pub use lines::Input;
+pub use link::{Heard, Link};
+pub use run::send_file;
+pub use text::RECORD_BYTES_MAX;

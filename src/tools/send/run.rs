@@ -1,16 +1,16 @@
-//! Reads a file once to see that it can be sent, and once more to send it, a part at a time.
+//! Reads a file twice: first to validate all of it, then to send it in parts.
 
 use super::deliver::{Courier, Outcome};
 use super::described::Described;
-use super::lines::{Line, Lines};
+use super::lines::{Input, Line, Lines};
 use super::link::Link;
 use super::printable::printable;
 use super::refused::Refused;
-use crate::cli::SendArgs;
+use crate::tools::terminal::{progress_bar, say};
 use anyhow::{Context, anyhow, bail};
-use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use std::fmt;
 use std::io::Write;
+use std::time::Duration;
 
 /// The most lines in memory, and their bytes but for the last one: proxies take a MiB by default.
 const PART_LINES: usize = 4000;
@@ -29,36 +29,30 @@ struct Tally {
     unknown: u64,
 }
 
-/// Sends a file, and prints what came of it. An error where not every line has happened.
-pub async fn send(args: &SendArgs) -> anyhow::Result<()> {
-    let file = printable(&args.file.to_string_lossy());
-    let mut link = Link::new(&args.url, args.trust.token.as_deref(), args.trust.ca.as_deref())?;
+/// Sends a file and prints a summary. Gives up if no line gets an outcome within `deadline`.
+pub async fn send_file(input: &Input, mut link: Link, deadline: Duration) -> anyhow::Result<()> {
+    let file = printable(&input.file.to_string_lossy());
     let described = link.get("/v1/openapi.json").await;
-    let described = Described(described.with_context(|| format!("cannot ask {}", args.url))?);
-    let bar = ProgressBar::no_length().with_finish(ProgressFinish::AndClear);
-    bar.set_style(ProgressStyle::with_template("{elapsed} {spinner} {pos} lines read")?);
-    let all = Lines::open(args, &described).and_then(|lines| lines.check(|| bar.inc(1)));
+    let described = Described(described.with_context(|| format!("cannot ask {link}"))?);
+    let bar = progress_bar(None, "{pos} lines read");
+    let all = Lines::open(input, &described).and_then(|lines| lines.check(|| bar.inc(1)));
     let all = all.map_err(for_terminal).with_context(|| format!("nothing of {file} was sent"))?;
-    bar.reset();
-    bar.set_length(all);
-    bar.set_style(ProgressStyle::with_template(
-        "{elapsed} {bar:30} {pos} of {len} lines, {eta} left {wide_msg}",
-    )?);
-    let lines = Lines::open(args, &described).map_err(for_terminal)?;
-    let mut refused = Refused::new(lines.header(), args.encoding.as_deref())?;
-    let mut courier = Courier { link, deadline: args.deadline, bar };
+    drop(bar);
+    let bar = progress_bar(Some(all), "{pos} of {len} lines, {eta} left {wide_msg}");
+    let lines = Lines::open(input, &described).map_err(for_terminal)?;
+    let mut refused = Refused::new(lines.header(), input.encoding.as_deref())?;
+    let mut courier = Courier { link, deadline, bar };
     let mut tally = Tally { all, ..Tally::default() };
     let sent = send_all(lines, &mut courier, &mut refused, &mut tally).await;
     drop(courier);
-    // A reader that left early is no error.
-    let _ = writeln!(std::io::stdout(), "{file}: {tally}");
+    say(format!("{file}: {tally}"));
     if let Err(error) = sent.map_err(for_terminal) {
         bail!(
             "{error:#}\nSend the file again as you did now: it goes on, and nothing happens twice"
         );
     }
     if tally.refused > 0 {
-        let path = refused.save(&args.file);
+        let path = refused.save(&input.file);
         let path = path.with_context(|| format!("{file}.refused cannot be written"))?;
         let path = printable(&path.to_string_lossy());
         bail!("what was refused is in {path}: fix it there, and send that file");

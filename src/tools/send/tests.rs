@@ -6,7 +6,7 @@ use super::lines::Lines;
 use super::printable::printable;
 use super::refused::Refused;
 use super::text::RECORD_BYTES_MAX;
-use crate::cli::{Cli, Command};
+use crate::commands::cli::{Cli, Command};
 use clap::Parser;
 use proptest::prelude::*;
 use serde_json::{Value, json};
@@ -34,9 +34,10 @@ fn read(bytes: impl AsRef<[u8]>, flags: &str) -> Result<Vec<Value>, String> {
     let words = ["quokka", "send", file.path().to_str().unwrap()];
     let cli = Cli::parse_from(words.into_iter().chain(flags.split_whitespace()));
     let Command::Send(args) = cli.command else { unreachable!() };
-    let checked = Lines::open(&args, &described).and_then(|lines| lines.check(|| ()));
+    let input = args.input();
+    let checked = Lines::open(&input, &described).and_then(|lines| lines.check(|| ()));
     checked.map_err(|error| format!("{error:#}"))?;
-    let mut lines = Lines::open(&args, &described).unwrap();
+    let mut lines = Lines::open(&input, &described).unwrap();
     let lines = std::iter::from_fn(|| lines.next().unwrap());
     Ok(lines.map(|line| serde_json::from_str(&line.text).unwrap()).collect())
 }

@@ -1,4 +1,4 @@
-//! `quokka export`: the log as it was at one moment, or the histories of some entities. Only reads.
+//! Exports a snapshot of the log, or the histories of some entities. Only reads.
 //!
 //! Events never move in their partitions, so the heads of one moment say what belongs to it,
 //! however long the reading takes.
@@ -6,28 +6,28 @@
 use super::format::{FORMAT, FORMAT_WITHOUT_TASKS, Header, Holds, RulesInForce, Tally, TypeLine};
 use super::output::{Output, Packing};
 use super::pending::Pending;
-use super::progress;
-use crate::cli::ExportArgs;
-use crate::develop::{counted, recorded};
+use crate::tools::database;
+use crate::tools::terminal::{counted, progress_bar};
 use anyhow::{Context, bail, ensure};
 use data_encoding::HEXLOWER;
-use quokka_core::ids::ENTITY_ID_LIMIT;
-use quokka_core::{EntityId, EntityKey, EntityType, Head, Partition, ShardId, Version};
+use quokka_core::{EntityKey, EntityType, Head, Partition, ShardId, Version};
 use quokka_platform::program::{IN_WORDS, SCHEMA};
+use quokka_server::config::Config;
 use quokka_storage::log::archive::file::write_line;
 use quokka_storage::log::{Log, Sequence};
 use quokka_storage::store::{
     Content, LogNow, Store, StoreError, imports, rules, scan, sources, tasks,
 };
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
-use std::time::Instant;
 
 /// How many events are read at once, and of how many bytes.
 const EVENTS_MAX: usize = 2000;
 const BYTES_MAX: usize = 4 << 20;
 /// How often the heads of several servers are read, to find them standing still.
 const LOOKS_MAX: usize = 10;
+const PROGRESS: &str = "{human_pos} of {human_len} events exported, {eta} left";
 
 struct Source {
     store: Arc<dyn Store>,
@@ -36,32 +36,36 @@ struct Source {
     then: LogNow,
 }
 
-/// Writes events to a file, or to the standard output.
-pub async fn export(args: &ExportArgs) -> anyhow::Result<()> {
-    let began = Instant::now();
-    let (types, entities) = wanted(&args.what)?;
-    let mut config = recorded::find(&args.database, recorded::the_one_here)?;
-    let store = recorded::open(&mut config).await?;
+/// Exports these types or these entities, or everything if both are empty, to a file or to standard
+/// output. Returns the number of events.
+pub async fn export(
+    config: &mut Config,
+    types: Vec<EntityType>,
+    entities: &[EntityKey],
+    to: Option<&Path>,
+) -> anyhow::Result<u64> {
+    let store = database::open(config).await?;
     let tables = store.tables().await?;
     for name in types.iter().chain(entities.iter().map(|entity| &entity.entity_type)) {
         ensure!(tables.contains(name), "{} has no entity type {name}", config.storage.url);
     }
+    let is_everything = types.is_empty() && entities.is_empty();
     let is_wanted = |name: &String| {
         let mut named = types.iter().chain(entities.iter().map(|entity| &entity.entity_type));
-        args.what.is_empty() || name == imports::WHOLE_LOG || named.any(|one| one.as_str() == name)
+        is_everything || name == imports::WHOLE_LOG || named.any(|one| one.as_str() == name)
     };
     ensure!(
         !imports::unfinished(&*store).await?.keys().any(is_wanted),
         "an import into this database has not ended, so events are missing there"
     );
-    let log = recorded::log(&store, &config, &tables).await?;
+    let log = database::log(&store, config, &tables).await?;
     ensure!(
         config.archive.url.is_some() || log.archived().all().next().is_none(),
         "this database has archived events: name a configuration with archive.url, by --config"
     );
     let source = Source { then: store.ends(&[]).await?.1, store, log };
-    let newest = source.newest_versions(&entities).await.context(config.storage.url.to_string())?;
-    let mut output = match &args.to {
+    let newest = source.newest_versions(entities).await.context(config.storage.url.to_string())?;
+    let mut output = match to {
         Some(path) => Output::to(path)?,
         None if entities.is_empty() => Output::standard(Packing::Compressed)?,
         None => Output::standard(Packing::Plain)?,
@@ -81,29 +85,9 @@ pub async fn export(args: &ExportArgs) -> anyhow::Result<()> {
         source.store.ends(&[]).await?.1.restored == source.then.restored,
         "the database has lost events meanwhile: export again"
     );
-    let events = counted(output.tally.events, "event");
+    let events = output.tally.events;
     output.finish()?;
-    let seconds = began.elapsed().as_secs_f64();
-    eprintln!("exported {events} of {} in {seconds:.1} s", config.storage.url);
-    Ok(())
-}
-
-fn wanted(names: &[String]) -> anyhow::Result<(Vec<EntityType>, Vec<EntityKey>)> {
-    let (mut names, mut types, mut entities) = (names.to_vec(), Vec::new(), Vec::new());
-    names.sort();
-    names.dedup();
-    for name in &names {
-        let unfit = || format!("{name} is neither TYPE nor TYPE/ID; --to names the file");
-        match name.split_once('/') {
-            None => types.push(EntityType::new(name).with_context(unfit)?),
-            Some((entity_type, id)) => entities.push(EntityKey {
-                entity_type: EntityType::new(entity_type).with_context(unfit)?,
-                entity_id: EntityId::new(id, ENTITY_ID_LIMIT).with_context(unfit)?,
-            }),
-        }
-    }
-    ensure!(types.is_empty() || entities.is_empty(), "name either types or entities");
-    Ok((types, entities))
+    Ok(events)
 }
 
 impl Source {
@@ -133,7 +117,7 @@ impl Source {
         }
         // Only now: an export that goes on ends with the log of today.
         let (types, heads) = self.moment(&header.holds).await?;
-        let bar = progress::of_events("exporting", Some(heads.values().sum()))?;
+        let bar = progress_bar(Some(heads.values().sum()), PROGRESS);
         bar.set_position(output.tally.events);
         bar.reset_eta();
         for (partition, head) in &heads {
@@ -239,7 +223,7 @@ impl Source {
         // The file goes to somebody else, whom the erasures of others do not concern.
         output.begin(&Header { erased: 0, ..self.header(Holds::Entities { entities }) })?;
         let total = newest.iter().map(|(_, version)| version).sum();
-        let bar = progress::of_events("exporting", Some(total))?;
+        let bar = progress_bar(Some(total), PROGRESS);
         for (entity, last) in newest {
             let (sequence, mut after) = (Sequence::Entity(entity, Content::Whole), 0);
             while after < *last {

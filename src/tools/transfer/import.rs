@@ -1,10 +1,8 @@
-//! `quokka import`: reads an export on a thread of its own, and hands its events to the database.
+//! Reads an export on a separate thread, and writes its events and tasks to the database.
 
-use super::progress;
 use super::reader::{Line, Reader};
 use super::target::Target;
-use crate::cli::ImportArgs;
-use crate::develop::{counted, recorded};
+use crate::tools::terminal::progress_bar;
 use anyhow::{Context, anyhow, bail};
 use quokka_core::event::ROW_OVERHEAD;
 use quokka_core::{Json, Partition, ShardCount, StoredEvent};
@@ -16,7 +14,6 @@ use quokka_storage::store::{self, OpenError, Store};
 use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Instant;
 use tokio::sync::mpsc;
 
 /// How many events one statement writes, and of how many bytes.
@@ -31,14 +28,21 @@ enum Batch {
     Tasks(Vec<Row>),
 }
 
-/// Writes the events of an export into a database that has none of their types.
-pub async fn import(args: &ImportArgs) -> anyhow::Result<()> {
-    let began = Instant::now();
-    let config = recorded::find(&args.database, |_| bail!("name the new database by --storage"))?;
-    let is_piped = args.file == Path::new("-");
-    let name = if is_piped { "the input".into() } else { args.file.display().to_string() };
-    let open = || File::open(&args.file).map_err(anyhow::Error::from);
-    let total = match !is_piped && args.file.is_file() {
+/// The result of an import.
+pub struct Imported {
+    pub events: u64,
+    pub types: usize,
+    /// How many of the events an earlier run had already written.
+    pub skipped: u64,
+    pub shards: ShardCount,
+}
+
+/// Imports a file, or standard input for `-`, into a database that has none of its types.
+pub async fn import(config: &Config, file: &Path) -> anyhow::Result<Imported> {
+    let is_piped = file == Path::new("-");
+    let name = if is_piped { "the input".into() } else { file.display().to_string() };
+    let open = || File::open(file).map_err(anyhow::Error::from);
+    let total = match !is_piped && file.is_file() {
         true => Some(open().and_then(check).context(name.clone())?),
         false => None,
     };
@@ -46,13 +50,17 @@ pub async fn import(args: &ImportArgs) -> anyhow::Result<()> {
         if is_piped { Reader::new(std::io::stdin()) } else { open().and_then(Reader::new) };
     let reader = reader.context(name.clone())?;
     let (url, shards) = (&config.storage.url, reader.shards);
-    let store = open_store(&config, shards).await?;
+    let store = open_store(config, shards).await?;
     let bytes_max = BYTES_MAX.min(store.write_bytes_max());
     // After a failover, a new run finds out how much of the import is still there.
     let pin = ServerPin::now();
     let mut target =
         pin.scope(Target::begin(store, &reader.header)).await.with_context(|| url.to_string())?;
-    let bar = progress::of_events("importing", total)?;
+    let details = match total {
+        Some(_) => "{human_pos} of {human_len} events imported, {eta} left",
+        None => "{human_pos} events imported",
+    };
+    let bar = progress_bar(total, details);
     let (batches, mut read) = mpsc::channel(AHEAD);
     // Not a task of the runtime, whose end would wait for a pipe that has nothing to say.
     let reading = std::thread::spawn(move || read_batches(reader, bytes_max, &batches));
@@ -69,24 +77,14 @@ pub async fn import(args: &ImportArgs) -> anyhow::Result<()> {
     }
     let reader = reading.join().map_err(|_| anyhow!("the reader of {name} has failed"))?;
     let reader = reader.context(name).context(unfinished)?;
-    let passed_over = target.passed_over;
+    let skipped = target.passed_over;
     pin.scope(target.finish(&reader.tally, &reader.types)).await?;
-    drop(bar);
-    let events = counted(reader.tally.events, "event");
-    let (types, seconds) = (counted(reader.types.len(), "type"), began.elapsed().as_secs_f64());
-    eprintln!("imported {events} of {types} into {url} in {seconds:.1} s");
-    if passed_over > 0 {
-        eprintln!("an earlier run had written {passed_over} of them");
-    }
-    if shards.get() != config.storage.shards {
-        eprintln!("its servers need storage.shards = {}", shards.get());
-    }
-    Ok(())
+    Ok(Imported { events: reader.tally.events, types: reader.types.len(), skipped, shards })
 }
 
 /// Reads a whole file before anything is written; how many events it has.
 fn check(file: File) -> anyhow::Result<u64> {
-    let bar = progress::of_bytes("checking", file.metadata()?.len())?;
+    let bar = progress_bar(Some(file.metadata()?.len()), "{bytes} of {total_bytes} checked");
     let mut reader = Reader::new(bar.wrap_read(file))?;
     while reader.next()?.is_some() {}
     Ok(reader.tally.events)

@@ -1,16 +1,14 @@
-//! `quokka export` and `quokka import`: a log as one file, and from there into another database.
+//! Writes a log to one file, and reads it into another database: `quokka export` and `import`.
 //!
-//! Both work on databases, without a server, and run no handler. Their errors are read by people
-//! only, so they are `anyhow`'s.
+//! Both work directly on the database, without a server, and run no handler.
 
 mod export;
 mod format;
 mod import;
 mod output;
 mod pending;
-mod progress;
 mod reader;
 mod target;
 
 pub use export::export;
-pub use import::import;
+pub use import::{Imported, import};

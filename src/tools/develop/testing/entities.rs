@@ -1,7 +1,7 @@
 //! What a database keeps of entities, for one test: states, answers, unique values, and a
 //! transaction for a bundle.
 
-use crate::develop::again::Happened;
+use crate::tools::develop::again::Happened;
 use quokka_core::unique::ValueHash;
 use quokka_core::{
     BundleId, BundlePart, CommandId, EntityKey, EntityType, Event, EventOutcome, LoadedEntity,

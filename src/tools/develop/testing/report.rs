@@ -1,6 +1,6 @@
 //! What came of tests, for people and as JUnit XML.
 
-use crate::develop::show::counted;
+use crate::tools::terminal::counted;
 use std::fmt;
 use std::time::Duration;
 

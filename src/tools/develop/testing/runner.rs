@@ -2,7 +2,7 @@
 
 use super::report::{Case, Report};
 use super::stage::World;
-use crate::develop::{project, show};
+use crate::tools::develop::{project, show};
 use anyhow::{Context, bail};
 use quokka_codegen::Declared;
 use quokka_handler::js::test_file::{Library, MODULE, TestFile, Thrown};

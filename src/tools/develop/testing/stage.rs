@@ -6,9 +6,10 @@ mod tasks;
 use super::agenda::Agenda;
 use super::entities::Entities;
 use super::views::Views;
-use crate::develop::again::{self, Happened};
-use crate::develop::project::{self, Code};
-use crate::develop::show;
+use crate::tools::develop::again::{self, Happened};
+use crate::tools::develop::project::{self, Code};
+use crate::tools::develop::show;
+use crate::tools::terminal;
 use anyhow::{Context, anyhow, bail, ensure};
 use quokka_codegen::Declared;
 use quokka_codegen::declared::document_schema;
@@ -152,7 +153,7 @@ impl World {
                 self.views.forget();
             }
             ("settle", []) => self.settle().await?,
-            ("log", [text]) => show::say(read::<String>(text, "a text")?),
+            ("log", [text]) => terminal::say(read::<String>(text, "a text")?),
             ("compare", [got, wanted]) => {
                 let lines = show::differences(["wanted", "got"], [wanted.as_ref(), got.as_ref()]);
                 return Ok(plain(lines.into()));

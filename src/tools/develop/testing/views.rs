@@ -1,7 +1,7 @@
 //! The views of one test. Changes are kept in memory; a query is answered as a server does it,
 //! from a table of SQLite that is filled for it.
 
-use crate::develop::local;
+use crate::tools::develop::local;
 use anyhow::{Context, anyhow, ensure};
 use quokka_core::{EntityKey, Event, EventOutcome, Json, Partition, ShardId, StoredEvent};
 use quokka_server::config::{Config, SinkKind};

@@ -4,7 +4,7 @@
 //! new. Spreadsheets do not quote numbers or dates, so a quoted id is exempt from the comparisons.
 
 use super::pattern::pattern;
-use crate::send::table::Cell;
+use crate::tools::send::table::Cell;
 use anyhow::{bail, ensure};
 use regex::Regex;
 use std::sync::LazyLock;

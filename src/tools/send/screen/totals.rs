@@ -3,7 +3,7 @@
 //! Neither a word nor a sum is enough in general: Suma is a name, and 100 + 200 = 300 happens. So a
 //! row is judged by its label, its place, its sums, and whether it looks like the rows above it.
 
-use crate::send::table::{Cell, Header};
+use crate::tools::send::table::{Cell, Header};
 use anyhow::bail;
 
 /// Labels that make a total of the last row, and of any row whose numbers add up.

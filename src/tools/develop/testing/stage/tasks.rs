@@ -2,7 +2,8 @@
 //! stand-in answer where that is a call, and has it fired. No request is ever sent.
 
 use super::{World, plain, read, refusal};
-use crate::develop::show;
+use crate::tools::develop::show;
+use crate::tools::terminal;
 use anyhow::Context;
 use humantime_serde::re::humantime::{format_duration, parse_duration};
 use quokka_core::tasks::{Cause, Firing, OutsideCall, Pending, TaskKey, Timer, Wanted};
@@ -73,7 +74,7 @@ impl World {
                 && self.unconfigured.insert(call.to.clone())
             {
                 let to = &call.to;
-                show::say(format!(
+                terminal::say(format!(
                     "warning: the configuration has no [calls.{to}]: on a server, {task} would be stuck"
                 ));
             }

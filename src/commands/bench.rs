@@ -1,0 +1,108 @@
+//! `quokka bench`: runs a load test against a server and verifies the final versions.
+
+use crate::tools::bench;
+use crate::tools::client::Trust;
+use crate::tools::terminal::print_response;
+use clap::Args;
+use std::time::Duration;
+
+pub(super) const EXAMPLES: &str = "\
+The commands go to fresh entities, so the command must create them where they are missing, as `deposit` of the example type `account` does. In the
+end each entity's version is compared with the number of answers; where they disagree, bench exits with 1.
+
+Examples:
+  quokka bench                                  the built-in account.deposit on a local server
+  quokka bench --entities 1 --connections 256   all load on one entity
+  quokka bench --bulk --duration 30s --json     streamed, with the figures as one line of JSON
+  quokka bench --type red_packet --command create --request '{\"amount\":100,\"count\":10}' --entities 1000000";
+
+/// The arguments of `quokka bench`.
+#[derive(Debug, Clone, Args)]
+pub struct BenchArgs {
+    /// The server
+    #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:9865")]
+    pub url: String,
+    /// Credentials
+    #[command(flatten)]
+    pub trust: Trust,
+    /// How many fresh entities the commands go to
+    #[arg(long, value_name = "N", default_value_t = 1000)]
+    pub entities: usize,
+    /// How many connections send at the same time
+    #[arg(long, value_name = "N", default_value_t = 64)]
+    pub connections: usize,
+    /// For how long
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = humantime_serde::re::humantime::parse_duration)]
+    pub duration: Duration,
+    /// The entity type
+    #[arg(long = "type", value_name = "TYPE", default_value = "account")]
+    pub entity_type: String,
+    /// The command
+    #[arg(long, value_name = "COMMAND", default_value = "deposit")]
+    pub command: String,
+    /// The request of every command
+    #[arg(long, value_name = "JSON", default_value = r#"{"amount":1}"#)]
+    pub request: String,
+    /// Stream the commands to POST /v1/commands instead of posting each
+    #[arg(long)]
+    pub bulk: bool,
+    /// Send each command in a bundle with the same one on a new entity: both happen, or neither
+    #[arg(long, conflicts_with = "bulk")]
+    pub bundle: bool,
+    /// Measure beside the load how long after its answer a command is in this view
+    #[arg(long, value_name = "NAME")]
+    pub view: Option<String>,
+    /// Print the figures as one line of JSON instead of a summary
+    #[arg(long)]
+    pub json: bool,
+}
+
+impl BenchArgs {
+    /// The options of the load generator.
+    pub fn options(&self) -> bench::Options {
+        let args = self.clone();
+        bench::Options {
+            url: args.url,
+            token: args.trust.token,
+            ca: args.trust.ca,
+            entities: args.entities,
+            connections: args.connections,
+            duration: args.duration,
+            entity_type: args.entity_type,
+            command: args.command,
+            request: args.request,
+            bulk: args.bulk,
+            bundle: args.bundle,
+            view: args.view,
+        }
+    }
+}
+
+pub(super) fn run(args: &BenchArgs) -> anyhow::Result<()> {
+    let outcome = bench::run(&args.options())?;
+    print_response(args.json, &outcome.report, &outcome)?;
+    outcome.failure().map_or(Ok(()), |failure| Err(anyhow::anyhow!(failure)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::commands::cli::{Cli, Command};
+    use clap::Parser;
+
+    #[test]
+    fn bench_works_on_the_built_in_account_by_default() {
+        let Command::Bench(bench) =
+            Cli::try_parse_from(["quokka", "bench", "--duration", "1m 30s"]).unwrap().command
+        else {
+            panic!()
+        };
+        let options = bench.options();
+        assert_eq!(
+            (options.entity_type.as_str(), options.command.as_str(), options.request.as_str()),
+            ("account", "deposit", r#"{"amount":1}"#)
+        );
+        assert_eq!(options.duration, Duration::from_secs(90));
+        assert!(quokka_server::examples::ENTITIES.iter().any(|(file, _)| *file == "account.js"));
+    }
+}

@@ -1,0 +1,94 @@
+//! `quokka check`: validates the configuration and the modules, or compares them with a server's.
+
+use crate::tools::client::{Client, QUICK_RESPONSE_WITHIN, Trust};
+use crate::tools::settings::{self, Folders, Settings};
+use crate::tools::terminal::print;
+use anyhow::{Context, anyhow, ensure};
+use clap::Args;
+use quokka_codegen::Declared;
+use quokka_codegen::changes::{self, Change, Verdict};
+use quokka_engine::cluster::peer::PeerError;
+use quokka_server::config::Config;
+use quokka_server::server;
+use std::process::ExitCode;
+use tokio::time::timeout;
+
+/// The exit code with `--url` if no change is known to break callers, but some may.
+const UNDECIDED: u8 = 3;
+
+pub(super) const EXAMPLES: &str = "\
+Exits with 1 and prints file and line where something is wrong. With --url, it exits with 1 where a change breaks callers, else
+with 3 where it cannot tell.
+
+Examples:
+  quokka check --entities ./entities
+  quokka check --config quokka.toml
+  quokka check --config quokka.toml --documents   before new modules are served
+  quokka check --url https://prod:9865            what would ./entities and ./views break for callers?";
+
+/// The arguments of `quokka check`.
+#[derive(Debug, Clone, Args)]
+pub struct CheckArgs {
+    /// The configuration
+    #[command(flatten)]
+    pub settings: Settings,
+    /// Try reshape, the schemas and unique on all stored documents; writes nothing
+    #[arg(long)]
+    pub documents: bool,
+    /// Compare the modules with those that this server has in force, for callers; needs no database
+    #[arg(long, value_name = "URL", conflicts_with = "documents")]
+    pub url: Option<String>,
+    /// Credentials for --url
+    #[command(flatten)]
+    pub trust: Trust,
+}
+
+pub(super) async fn run(args: &CheckArgs) -> anyhow::Result<ExitCode> {
+    if let Some(url) = &args.url {
+        let Settings { config, entities, views, .. } = args.settings.clone();
+        let config =
+            settings::find(&Folders { config, entities, views }, args.settings.overrides())?;
+        return compare(&config, &args.trust.client(url)?).await;
+    }
+    let config = args.settings.load()?;
+    print(server::check(config.clone()).await?)?;
+    if let Some(warning) = settings::ignored_entities_warning(&config) {
+        print(format!("warning: {warning}"))?;
+    }
+    if args.documents {
+        let (found, misfits) = server::check_documents(&config).await?;
+        print(found)?;
+        ensure!(misfits == 0, "documents that do not fit: {misfits}");
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Compares the local modules with those that a server runs, from the point of view of callers.
+async fn compare(config: &Config, client: &Client) -> anyhow::Result<ExitCode> {
+    let response = timeout(QUICK_RESPONSE_WITHIN, client.get::<Declared>("/v1/schemas")).await;
+    let served = response.context("the server gave no answer in time")?.map_err(|error| match error.cause {
+        PeerError::Refused { status, .. } if status == 404 => anyhow!(
+            "{client} has no /v1/schemas: it is quokka 0.3 or older, or the address of admin.listen"
+        ),
+        _ => error.into(),
+    })?;
+    let changes = changes::between(&served, &server::declared(config, &served).await?);
+    for Change { words, verdict } in &changes {
+        print(format!("{verdict:14}  {words}"))?;
+    }
+    let count = |wanted| changes.iter().filter(|change| change.verdict == wanted).count();
+    let [breaks, undecided, safe] = [Verdict::Breaks, Verdict::Undecided, Verdict::Safe].map(count);
+    let folder = config.entities.path.as_ref().map(|folder| folder.display().to_string());
+    let here = folder.unwrap_or_else(|| "the built-in examples".into());
+    print(match changes.len() {
+        0 => format!("from {client} to {here}, nothing changes that is declared"),
+        _ => format!(
+            "from {client} to {here}: {breaks} breaking, {undecided} undecided, {safe} safe"
+        ),
+    })?;
+    Ok(match (breaks, undecided) {
+        (0, 0) => ExitCode::SUCCESS,
+        (0, _) => ExitCode::from(UNDECIDED),
+        _ => ExitCode::FAILURE,
+    })
+}

@@ -1,0 +1,54 @@
+//! `quokka client`: generates a typed client from the schemas of the modules.
+
+use super::types::TypesArgs;
+use crate::tools::develop::generate;
+use crate::tools::develop::project::Code;
+use crate::tools::settings;
+use crate::tools::terminal::say;
+use clap::{Args, ValueEnum};
+use quokka_server::config::Overrides;
+use std::path::PathBuf;
+
+pub(super) const EXAMPLES: &str = "\
+Examples:
+  quokka client typescript --to src/quokka
+  quokka client python --to quokka --entities ../shop/entities --views ../shop/views
+  quokka client go --to internal/quokka --check";
+
+/// The arguments of `quokka client`.
+#[derive(Debug, Clone, Args)]
+pub struct ClientArgs {
+    /// Its language
+    pub language: Language,
+    /// The folder that gets its files
+    #[arg(long, value_name = "DIR")]
+    pub to: PathBuf,
+    /// The modules
+    #[command(flatten)]
+    pub types: TypesArgs,
+}
+
+/// The languages that have a client.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+#[allow(missing_docs, reason = "the names say it all, and the help stays short")]
+pub enum Language {
+    Typescript,
+    Python,
+    Go,
+    Rust,
+}
+
+/// Writes or checks the client.
+pub async fn run(args: &ClientArgs) -> anyhow::Result<()> {
+    let config = settings::find(&args.types.folders, Overrides::default())?;
+    if config.entities.path.is_none() {
+        say("no ./entities and no --entities: this client is for the built-in example types");
+    }
+    let print = match args.language {
+        Language::Typescript => quokka_codegen::typescript::files,
+        Language::Python => quokka_codegen::python::files,
+        Language::Go => quokka_codegen::go::files,
+        Language::Rust => quokka_codegen::rust::files,
+    };
+    generate::update(&args.to, print(&Code::load(&config).await?.declared()), args.types.check)
+}

@@ -1,0 +1,42 @@
+//! `quokka reshape`: waits until a server has migrated all documents, and retries failed ones.
+
+use super::cluster::ClusterArgs;
+use crate::tools::terminal::{PROGRESS_EVERY, print_response, progress_bar};
+use anyhow::ensure;
+use quokka_engine::rules::{Status, TypeStatus};
+
+const PATH: &str = "/v1/admin/reshape";
+
+pub(super) const EXAMPLES: &str = "\
+Servers reshape documents by themselves once a module has a longer list `reshape`, and go on where this command is ended.
+Exits with 1 where documents do not fit: `quokka check --documents` names them.
+
+Examples:
+  quokka reshape
+  quokka reshape --url http://10.0.0.2:9865 --json";
+
+pub(super) async fn run(args: &ClusterArgs) -> anyhow::Result<()> {
+    let client = args.trust.client(&args.url)?;
+    let mut status: Status = client.post(PATH, &()).await?;
+    let bar = progress_bar(None, "{pos} documents, {per_sec}");
+    while status.entity_types.iter().any(|one| !one.done) {
+        bar.set_position(status.entity_types.iter().map(|one| one.documents).sum());
+        tokio::time::sleep(PROGRESS_EVERY).await;
+        status = client.get(PATH).await?;
+    }
+    bar.finish_and_clear();
+    let line = |TypeStatus { name, shape, documents, misfits, .. }: &TypeStatus| {
+        format!("{name}: {} of {documents} documents have shape {shape}", documents - misfits)
+    };
+    let text = match status.entity_types.as_slice() {
+        [] => "no module in force exports `reshape`".into(),
+        types => types.iter().map(line).collect::<Vec<_>>().join("\n"),
+    };
+    print_response(args.json, &status, text)?;
+    let misfits: u64 = status.entity_types.iter().map(|one| one.misfits).sum();
+    ensure!(
+        misfits == 0,
+        "documents that do not fit: {misfits}; `quokka check --documents` names them"
+    );
+    Ok(())
+}

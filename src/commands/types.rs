@@ -1,0 +1,33 @@
+//! `quokka types`: writes TypeScript declarations for the modules and their tests.
+
+use crate::tools::develop::generate;
+use crate::tools::develop::project::{self, Code};
+use crate::tools::settings::{self, Folders};
+use clap::Args;
+use quokka_server::config::Overrides;
+
+pub(super) const EXAMPLES: &str = "\
+Writes quokka.d.ts and quokka-test.d.ts beside the entity modules.
+
+Examples:
+  quokka types && tsc -p entities
+  quokka types --check";
+
+/// The arguments of `quokka types`.
+#[derive(Debug, Clone, Args)]
+pub struct TypesArgs {
+    /// The modules
+    #[command(flatten)]
+    pub folders: Folders,
+    /// Write nothing, and exit with 1 where the files are old
+    #[arg(long)]
+    pub check: bool,
+}
+
+/// Writes or checks the declarations.
+pub async fn run(args: &TypesArgs) -> anyhow::Result<()> {
+    let config = settings::find(&args.folders, Overrides::default())?;
+    let folder = project::entities(&config)?;
+    let files = generate::declarations(&Code::load(&config).await?.declared());
+    generate::update(folder, files, args.check)
+}

@@ -1,0 +1,3 @@
+//! Former paths of `quokka::send`.
+
+pub use crate::commands::send::run as send;

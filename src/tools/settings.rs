@@ -1,0 +1,103 @@
+//! How subcommands find their configuration and start logging.
+//!
+//! [`Settings`] reads only what its flags name, as a server must. [`Folders`] also looks in the
+//! current directory, which is convenient during development.
+
+use clap::Args;
+use quokka_platform::logging;
+use quokka_server::config::{self, Config, ConfigError, Overrides};
+use std::path::{Path, PathBuf};
+
+/// The directory in which `quokka dev` keeps its data.
+pub const DATA: &str = ".quokka";
+
+/// The flags that configure a server.
+#[derive(Debug, Clone, Default, Args)]
+pub struct Settings {
+    /// The configuration file (TOML)
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    /// Where to listen [default: 127.0.0.1:9865]
+    #[arg(long, value_name = "ADDR")]
+    pub listen: Option<String>,
+    /// The database: mysql://user:password@host:port/database or sqlite:PATH [default:
+    /// sqlite:quokka-data/quokka.sqlite]
+    #[arg(long, value_name = "URL")]
+    pub storage: Option<String>,
+    /// The folder of entity modules [default: the built-in examples]
+    #[arg(long, value_name = "DIR")]
+    pub entities: Option<PathBuf>,
+    /// The folder of view modules [default: no views]
+    #[arg(long, value_name = "DIR")]
+    pub views: Option<PathBuf>,
+}
+
+impl Settings {
+    /// The settings that the flags override.
+    pub fn overrides(&self) -> Overrides {
+        Overrides {
+            listen: self.listen.clone(),
+            storage: self.storage.clone(),
+            entities: self.entities.clone(),
+            views: self.views.clone(),
+        }
+    }
+
+    pub(crate) fn load(&self) -> Result<Config, ConfigError> {
+        config::load(self.config.as_deref(), &self.overrides())
+    }
+}
+
+/// The flags that locate the modules of a project.
+#[derive(Debug, Clone, Default, Args)]
+pub struct Folders {
+    /// The configuration file (TOML) [default: ./quokka.toml, where there is one]
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    /// The folder of entity modules [default: ./entities]
+    #[arg(long, value_name = "DIR")]
+    pub entities: Option<PathBuf>,
+    /// The folder of view modules [default: ./views, beside ./entities]
+    #[arg(long, value_name = "DIR")]
+    pub views: Option<PathBuf>,
+}
+
+/// Loads the configuration. Whatever is not named is looked for in the current directory.
+pub fn find(folders: &Folders, overrides: Overrides) -> anyhow::Result<Config> {
+    let Folders { config, entities, views } = folders.clone();
+    let here = |name: &str| Some(PathBuf::from(name)).filter(|path| path.exists());
+    let file = config.or_else(|| here("quokka.toml"));
+    let mut config = config::load(file.as_deref(), &Overrides { entities, views, ..overrides })?;
+    if config.entities.path.is_none()
+        && let Some(entities) = here("entities")
+    {
+        config.entities.path = Some(entities);
+        config.views.path = config.views.path.or_else(|| here("views"));
+    }
+    Ok(config)
+}
+
+/// A warning if there is an `./entities` directory that the configuration does not use.
+pub fn ignored_entities_warning(config: &Config) -> Option<&'static str> {
+    let warning = "these are the built-in entity types: ./entities counts only where \
+                   --config quokka.toml or --entities names it";
+    (config.entities.path.is_none() && Path::new("entities").is_dir()).then_some(warning)
+}
+
+/// Starts logging as configured.
+pub fn start_log(config: &Config) -> anyhow::Result<()> {
+    let (format, level) = (config.log.format, config.log.level.clone());
+    Ok(logging::init(&logging::Options { format, level })?)
+}
+
+/// Logs only warnings, the output of handlers and what the filter `more` selects, unless the
+/// configuration sets a level.
+pub fn start_quiet_log(config: &Config, more: &str) -> anyhow::Result<()> {
+    let mut level = config.log.level.clone();
+    if level == Config::default().log.level {
+        // Modules are loaded several times, and their warnings are shown once.
+        let loaders = "quokka::handler::js::load=off,quokka::view::module=off";
+        level = format!("warn,quokka::handler::console=debug,{loaders}{more}");
+    }
+    Ok(logging::init(&logging::Options { format: config.log.format, level })?)
+}
