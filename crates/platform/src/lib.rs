@@ -3,11 +3,13 @@
 //! - [`access`]: authentication and authorization.
 //! - [`tls`]: certificates, and connections that use them.
 //! - [`calls`]: one attempt of an outgoing HTTP call.
+//! - [`backoff`]: delays between retries.
 //! - [`metrics`], [`logging`], [`traces`]: telemetry.
 //! - [`clock`], [`program`], [`proxy`], [`text_file`]: the time, the version of this build, proxy
 //!   settings, and decoding of text files.
 
 pub mod access;
+pub mod backoff;
 pub mod calls;
 pub mod clock;
 pub mod logging;

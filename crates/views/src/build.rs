@@ -10,6 +10,7 @@ use super::sink::Sink;
 use super::updater::{self, Stopped, Updater};
 use super::views::{LiveView, Views};
 use quokka_core::{EntityType, Partition};
+use quokka_platform::backoff::Backoff;
 use quokka_platform::metrics::ViewMetrics;
 use quokka_storage::store::ServerPin;
 use std::collections::HashMap;
@@ -93,7 +94,7 @@ struct Builder {
 impl Builder {
     async fn run(mut self, stop: CancellationToken) {
         let mut reason = self.generation.reason.clone();
-        let mut wait = RETRY_MIN;
+        let mut backoff = Backoff::between(RETRY_MIN, RETRY_MAX);
         while !stop.is_cancelled() {
             let started = Instant::now();
             let Err(stopped) = self.follow(&stop, &mut reason).await else { break };
@@ -106,7 +107,7 @@ impl Builder {
                 break;
             }
             if started.elapsed() > RETRY_MAX {
-                wait = RETRY_MIN;
+                backoff.reset();
             }
             self.set_reason(&mut reason, Some(one_line(&stopped.to_string()))).await;
             self.progress.send_modify(|progress| progress.is_paused = true);
@@ -117,11 +118,7 @@ impl Builder {
             if let Stopped::OtherLog(_) = stopped {
                 self.rebuild().await;
             }
-            tokio::select! {
-                () = sleep(wait) => {}
-                () = stop.cancelled() => {}
-            }
-            wait = (wait * 2).min(RETRY_MAX);
+            stop.run_until_cancelled(backoff.wait()).await;
         }
         // Another node may update it from now on, and report its lag.
         self.metrics.set(0, Duration::ZERO, 0);

@@ -6,6 +6,7 @@ use super::target::{ID_LENGTH, Template, fresh_id};
 use super::wire::{Head, Wire, timed_out};
 use super::{ANSWER_WITHIN, Load, PAUSE_MAX, PAUSE_MIN, Settled, single};
 use bytes::{Buf, BytesMut};
+use quokka_platform::backoff::Backoff;
 use quokka_platform::tls;
 use std::collections::VecDeque;
 use std::io::{Error, ErrorKind, Write};
@@ -59,14 +60,15 @@ pub(super) async fn connection(load: &Load, connection: usize) -> Tally {
         again,
         resume: Instant::now(),
     };
-    let mut pause = PAUSE_MIN;
+    let mut backoff = Backoff::between(PAUSE_MIN, PAUSE_MAX);
     while !stream.is_finished() {
         let recorded = stream.step;
         let Err(error) = stream.request().await else { continue };
-        // A request that moved on starts the pauses from the beginning.
-        pause = if stream.step > recorded { PAUSE_MIN } else { (pause * 2).min(PAUSE_MAX) };
+        if stream.step > recorded {
+            backoff.reset();
+        }
         stream.lose(&error);
-        tokio::time::sleep(pause).await;
+        backoff.wait().await;
     }
     stream.tally
 }

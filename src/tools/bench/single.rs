@@ -4,6 +4,7 @@ use super::report::Tally;
 use super::target::{ID_LENGTH, fresh_id};
 use super::wire::{Head, Wire};
 use super::{Load, PAUSE_MAX, PAUSE_MIN, Settled};
+use quokka_platform::backoff::Backoff;
 use std::time::{Duration, Instant};
 
 /// Sends commands until the run ends and all of its own are settled.
@@ -47,7 +48,7 @@ enum Try {
 /// Sends one request until it is known what became of it.
 async fn settle(load: &Load, wire: &mut Option<Wire>, request: &[u8]) -> Settled {
     let mut may_have_happened = false;
-    let mut pause = PAUSE_MIN;
+    let mut backoff = Backoff::between(PAUSE_MIN, PAUSE_MAX);
     loop {
         let (kind, asked) = match attempt(load, wire, request).await {
             Try::Settled(Settled::Failed(kind)) if may_have_happened => {
@@ -61,8 +62,7 @@ async fn settle(load: &Load, wire: &mut Option<Wire>, request: &[u8]) -> Settled
             }
             Try::Unconnected { kind } => (kind, None),
         };
-        let wait = asked.unwrap_or(pause).min(PAUSE_MAX);
-        pause = (pause * 2).min(PAUSE_MAX);
+        let wait = asked.unwrap_or(backoff.next_delay()).min(PAUSE_MAX);
         if Instant::now() + wait >= load.give_up(may_have_happened) {
             return if may_have_happened {
                 Settled::Unresolved(kind)

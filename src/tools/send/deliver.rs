@@ -7,6 +7,7 @@ use super::ids::next_try;
 use super::lines::{Line, Target};
 use super::link::{Heard, Link};
 use indicatif::ProgressBar;
+use quokka_platform::backoff::Backoff;
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
@@ -57,20 +58,21 @@ impl Courier {
         mut open: Vec<usize>,
         outcomes: &mut [Outcome],
     ) -> Result<(), String> {
-        let (mut since, mut wait_max, mut stop) = (Instant::now(), FIRST_WAIT, None);
+        let mut backoff = Backoff::between(FIRST_WAIT, WAIT_MAX);
+        let (mut since, mut stop) = (Instant::now(), None);
         loop {
             let texts: Vec<&str> = open.iter().map(|at| lines[*at].text.as_str()).collect();
             let answers = match lines[open[0]].to {
                 Target::Bundle => vec![self.link.bundle(texts[0]).await],
                 Target::Entity(_) | Target::New => self.link.commands(&texts).await,
             };
-            let (mut wait, mut last) = (wait_max.mul_f64(rand::random()), String::new());
+            let (mut retry_after, mut last) = (Duration::ZERO, String::new());
             for (at, heard) in std::mem::take(&mut open).into_iter().zip(answers) {
                 let is_in_doubt = matches!(outcomes[at], Outcome::Unknown);
                 let told = || format!("line {}: {}", lines[at].number, heard.reason());
                 match &heard {
-                    Heard::Busy { wait: wanted, .. } => {
-                        (wait, last) = (wait.max(*wanted), told());
+                    Heard::Busy { wait, .. } => {
+                        (retry_after, last) = (retry_after.max(*wait), told());
                         open.push(at);
                     }
                     Heard::Doubt(_) => {
@@ -83,7 +85,8 @@ impl Courier {
                     }
                     Heard::Refused { .. } | Heard::Recorded { .. } => {
                         outcomes[at] = self.judge(&lines[at], heard).await;
-                        (since, wait_max) = (Instant::now(), FIRST_WAIT);
+                        since = Instant::now();
+                        backoff.reset();
                         self.bar.inc(1);
                     }
                 }
@@ -92,12 +95,12 @@ impl Courier {
                 self.bar.set_message("");
                 return stop.map_or(Ok(()), Err);
             }
+            let wait = backoff.next_delay().max(retry_after);
             if since.elapsed().saturating_add(wait) > self.deadline {
                 return Err(last);
             }
             self.bar.set_message(format!("trying again: {last}"));
             tokio::time::sleep(wait).await;
-            wait_max = WAIT_MAX.min(wait_max * 2);
         }
     }
 

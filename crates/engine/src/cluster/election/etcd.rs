@@ -13,6 +13,7 @@ use etcd_client::{
     PutOptions, Txn, TxnOp, TxnOpResponse,
 };
 use quokka_core::{LogIdentity, Member, Term};
+use quokka_platform::backoff::Backoff;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -20,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 /// The shortest lease that etcd grants with its default settings.
 const TTL_MIN: Duration = Duration::from_secs(2);
-/// How many steps a node takes within the duration of a lease.
+/// A node takes at least this many steps within the duration of a lease.
 const STEPS: u32 = 8;
 /// The longest pause between steps that fail; pauses grow up to it.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
@@ -153,8 +154,9 @@ impl Election for EtcdElection {
             reported.send_if_modified(|before| std::mem::replace(before, now.clone()) != now)
         };
         let mut session: Option<Session> = None;
-        let (mut is_unreachable, mut confirmed, mut pause) =
-            (false, Instant::now(), self.ttl / STEPS);
+        let (mut is_unreachable, mut confirmed) = (false, Instant::now());
+        // Its first delay is the interval between steps that succeed.
+        let mut backoff = Backoff::between(self.ttl / STEPS, PAUSE_MAX);
         loop {
             let started = Instant::now();
             let candidacy = *candidacy.borrow();
@@ -166,7 +168,8 @@ impl Election for EtcdElection {
                         tracing::info!("etcd elects leaders again");
                     }
                     // The lease was renewed after this, not before.
-                    (is_unreachable, confirmed, pause) = (false, started, self.ttl / STEPS);
+                    (is_unreachable, confirmed) = (false, started);
+                    backoff.reset();
                     report(leadership);
                 }
                 Err(error) => {
@@ -180,16 +183,9 @@ impl Election for EtcdElection {
                     if confirmed.elapsed() >= self.ttl || !is_outage {
                         report(Leadership::Unknown);
                     }
-                    pause = (pause * 2).min(PAUSE_MAX);
                 }
             }
-            if stop
-                .run_until_cancelled(tokio::time::sleep(
-                    pause.mul_f64(rand::random_range(0.75..1.0)),
-                ))
-                .await
-                .is_none()
-            {
+            if stop.run_until_cancelled(backoff.wait()).await.is_none() {
                 break;
             }
         }

@@ -22,6 +22,7 @@ use bytes::Bytes;
 use hyper::Response;
 use hyper::body::Incoming;
 use quokka_core::Member;
+use quokka_platform::backoff::Backoff;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -97,7 +98,7 @@ struct Keeper {
 
 impl Keeper {
     async fn run(self, first: CancellationToken) {
-        let (mut pause, mut was_logged) = (PAUSE_MIN, false);
+        let (mut backoff, mut was_logged) = (Backoff::between(PAUSE_MIN, PAUSE_MAX), false);
         while !self.stop.is_cancelled() {
             let connecting = tokio::time::timeout(self.context.silence_max, self.open());
             let Some(connected) = self.stop.run_until_cancelled(connecting).await else { break };
@@ -110,7 +111,7 @@ impl Keeper {
                     let since = Instant::now();
                     let ended = self.run_session(out, answer, &first).await;
                     if since.elapsed() > PAUSE_MAX {
-                        pause = PAUSE_MIN;
+                        backoff.reset();
                     }
                     ended
                 }
@@ -123,9 +124,7 @@ impl Keeper {
                 tracing::warn!(node = %self.owner.id, url = self.owner.url, reason, "a node cannot be reached; its commands are handled here");
                 was_logged = true;
             }
-            let drawn = pause.mul_f64(rand::random_range(0.5..1.0));
-            let _ = self.stop.run_until_cancelled(tokio::time::sleep(drawn)).await;
-            pause = (pause * 2).min(PAUSE_MAX);
+            self.stop.run_until_cancelled(backoff.wait()).await;
         }
         self.state.store(Arc::new(State::Down));
         first.cancel();
