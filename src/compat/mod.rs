@@ -4,6 +4,7 @@
 //! no aliases. A module gets a file of its own once it needs more than a plain re-export.
 
 pub mod cli;
+pub mod cluster;
 pub mod develop;
 pub mod send;
 pub mod transfer;
@@ -12,7 +13,7 @@ pub mod view;
 pub use crate::tools::bench;
 pub use quokka_codegen as api;
 pub use quokka_core as core;
-pub use quokka_engine::{cluster, feed, partition, rules, tasks};
+pub use quokka_engine::{feed, partition, rules, tasks};
 pub use quokka_handler as handler;
 pub use quokka_maintenance::{archive, erasure, verify};
 pub use quokka_platform::{access, calls, metrics, program, tls};

@@ -1,13 +1,20 @@
 //! The HTTP client with which subcommands talk to a running server.
+//!
+//! It never retries and has no timeout, because some requests, such as `archive run`, take hours.
 
+use bytes::Bytes;
 use clap::Args;
-use quokka_engine::cluster::peer::{self, PeerError, Server};
-use quokka_platform::tls::FileError;
+use http_body_util::Full;
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
+use hyper::{Method, Request};
+use quokka_engine::cluster::peer::{self, PeerError};
+use quokka_platform::http_client::{Connection, Endpoint};
+use quokka_platform::tls::{Connector, FileError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// How long to wait for a response that a server gives from memory.
@@ -28,7 +35,11 @@ pub struct Trust {
 
 /// A client of one server. Displays as its URL.
 #[derive(Debug, Clone)]
-pub struct Client(Server);
+pub struct Client {
+    url: String,
+    connector: Connector,
+    authorization: Option<HeaderValue>,
+}
 
 /// A request that failed, or whose response was not 200.
 #[derive(Debug)]
@@ -39,13 +50,21 @@ pub struct RequestError {
 
 impl Trust {
     pub(crate) fn client(&self, url: &str) -> Result<Client, FileError> {
-        Server::new(url, self.token.as_deref(), self.ca.as_deref()).map(Client)
+        Client::new(url, self.token.as_deref(), self.ca.as_deref())
     }
 }
 
 impl Client {
+    /// For an `https` URL, the server's certificate must be from an authority in the file `ca`, or
+    /// by default from one that the system trusts.
+    pub fn new(url: &str, token: Option<&str>, ca: Option<&Path>) -> Result<Client, FileError> {
+        let header = |token| HeaderValue::from_str(&format!("Bearer {token}")).ok();
+        let connector = Connector::to_server(url, ca)?;
+        Ok(Client { url: url.to_owned(), connector, authorization: token.and_then(header) })
+    }
+
     pub(crate) async fn get<R: DeserializeOwned>(&self, path: &str) -> Result<R, RequestError> {
-        peer::get(&self.0, path).await.map_err(|cause| self.failed(cause))
+        self.call(Method::GET, path, None).await.map_err(|cause| self.failed(cause))
     }
 
     pub(crate) async fn post<R: DeserializeOwned>(
@@ -53,21 +72,61 @@ impl Client {
         path: &str,
         body: &impl Serialize,
     ) -> Result<R, RequestError> {
-        peer::post(&self.0, path, body).await.map_err(|cause| self.failed(cause))
+        let json = serde_json::to_string(body)
+            .map_err(|error| self.failed(PeerError::Unreadable(error.to_string())))?;
+        let body = Some(("application/json", json));
+        self.call(Method::POST, path, body).await.map_err(|cause| self.failed(cause))
     }
 
     pub(crate) async fn delete<R: DeserializeOwned>(&self, path: &str) -> Result<R, RequestError> {
-        peer::delete(&self.0, path).await.map_err(|cause| self.failed(cause))
+        self.call(Method::DELETE, path, None).await.map_err(|cause| self.failed(cause))
+    }
+
+    /// Builds a request. `body` is a media type and a text.
+    pub(crate) fn request(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<(&str, String)>,
+    ) -> Result<Request<Full<Bytes>>, PeerError> {
+        let mut request = self.endpoint()?.request(method, path);
+        if let Some(authorization) = &self.authorization {
+            request = request.header(AUTHORIZATION, authorization);
+        }
+        let request = match body {
+            Some((media_type, text)) => request.header(CONTENT_TYPE, media_type).body(text.into()),
+            None => request.body(Full::default()),
+        };
+        request.map_err(|_| PeerError::Url(self.url.clone()))
+    }
+
+    pub(crate) async fn connect(&self) -> Result<Connection<Full<Bytes>>, PeerError> {
+        Connection::open(&self.connector, &self.endpoint()?).await.map_err(PeerError::Connect)
+    }
+
+    /// Sends one request on a new connection, and reads its JSON response.
+    async fn call<R: DeserializeOwned>(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<(&str, String)>,
+    ) -> Result<R, PeerError> {
+        let request = self.request(method, path, body)?;
+        peer::read(self.connect().await?.send_last(request).await?).await
+    }
+
+    fn endpoint(&self) -> Result<Endpoint, PeerError> {
+        Endpoint::parse(&self.url).ok_or_else(|| PeerError::Url(self.url.clone()))
     }
 
     fn failed(&self, cause: PeerError) -> RequestError {
-        RequestError { url: self.to_string(), cause }
+        RequestError { url: self.url.clone(), cause }
     }
 }
 
 impl fmt::Display for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
+        f.write_str(&self.url)
     }
 }
 

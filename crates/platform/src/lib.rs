@@ -3,6 +3,7 @@
 //! - [`access`]: authentication and authorization.
 //! - [`tls`]: certificates, and connections that use them.
 //! - [`calls`]: one attempt of an outgoing HTTP call.
+//! - [`http_client`]: connections to a quokka server.
 //! - [`backoff`]: delays between retries.
 //! - [`metrics`], [`logging`], [`traces`]: telemetry.
 //! - [`clock`], [`program`], [`proxy`], [`text_file`]: the time, the version of this build, proxy
@@ -12,6 +13,7 @@ pub mod access;
 pub mod backoff;
 pub mod calls;
 pub mod clock;
+pub mod http_client;
 pub mod logging;
 pub mod metrics;
 pub mod program;

@@ -2,8 +2,8 @@
 
 use super::target::{ID_LENGTH, fresh_id};
 use super::{BenchError, Options};
+use crate::tools::client::{Client, RequestError};
 use hdrhistogram::Histogram;
-use quokka_engine::cluster::peer;
 use serde_json::Value;
 use std::time::{Duration, Instant};
 
@@ -20,12 +20,12 @@ pub(super) async fn sample(
     stop: Instant,
 ) -> Result<Histogram<u64>, BenchError> {
     let mut lag = Histogram::new(3).unwrap_or_else(|_| unreachable!("three digits are allowed"));
-    let failed = |error: peer::PeerError| {
-        BenchError::Argument(format!("--view {view} cannot be measured: {error}"))
+    let failed = |RequestError { cause, .. }| {
+        BenchError::Argument(format!("--view {view} cannot be measured: {cause}"))
     };
     let request: Value = serde_json::from_str(&options.request)
         .map_err(|error| BenchError::Argument(format!("--request is no JSON: {error}")))?;
-    let server = peer::Server::new(&options.url, options.token.as_deref(), options.ca.as_deref())
+    let client = Client::new(&options.url, options.token.as_deref(), options.ca.as_deref())
         .map_err(|error| BenchError::Argument(format!("--ca {error}")))?;
     while Instant::now() < stop {
         let mut id = [0; ID_LENGTH];
@@ -36,13 +36,13 @@ pub(super) async fn sample(
             String::from_utf8_lossy(&id),
             options.command
         );
-        let answer: Value = peer::post(&server, &path, &request).await.map_err(failed)?;
+        let answer: Value = client.post(&path, &request).await.map_err(failed)?;
         let answered = Instant::now();
         let token = answer["token"].as_str().unwrap_or_default();
-        let _: Value =
-            peer::get(&server, &format!("/v1/views/{view}?limit=1&min={token}&wait={WAIT}"))
-                .await
-                .map_err(failed)?;
+        let _: Value = client
+            .get(&format!("/v1/views/{view}?limit=1&min={token}&wait={WAIT}"))
+            .await
+            .map_err(failed)?;
         // Refused only where the histogram could not grow, at centuries.
         let _ = lag.record(answered.elapsed().as_micros().max(1) as u64);
         tokio::time::sleep(PAUSE).await;

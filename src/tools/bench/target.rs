@@ -2,6 +2,7 @@
 
 use super::{BenchError, CONNECTIONS_MAX, ENTITIES_MAX, Options};
 use quokka_core::{CommandName, EntityType, Json};
+use quokka_platform::http_client::Endpoint;
 use quokka_platform::tls::{Address, Connector};
 use std::io::Write;
 
@@ -42,7 +43,7 @@ impl Target {
         if options.duration.is_zero() {
             return Err(argument("--duration", "is 0; give a time such as 10s".into()));
         }
-        let url = url::Url::parse(&options.url).map_err(|error| {
+        url::Url::parse(&options.url).map_err(|error| {
             argument(
                 "--url",
                 format!(
@@ -51,7 +52,7 @@ impl Target {
                 ),
             )
         })?;
-        let Some((address, host)) = Address::of(&url).zip(url.host_str()) else {
+        let Some(Endpoint { address, authority, base }) = Endpoint::parse(&options.url) else {
             return Err(argument(
                 "--url",
                 format!("{:?} is no http URL; give one such as http://127.0.0.1:9865", options.url),
@@ -61,8 +62,6 @@ impl Target {
             .map_err(|error| argument("--ca", error.to_string()))?;
         let request = Json::canonical(options.request.as_bytes())
             .map_err(|error| argument("--request", format!("is no JSON: {error}")))?;
-        let authority =
-            url.port().map_or_else(|| host.to_string(), |port| format!("{host}:{port}"));
         let caller = match &options.token {
             None => String::new(),
             Some(token) if token.chars().all(|letter| letter.is_ascii_graphic()) => {
@@ -76,7 +75,7 @@ impl Target {
             address,
             connector,
             greeting: format!("Host: {authority}\r\n{caller}"),
-            base: url.path().trim_end_matches('/').to_string(),
+            base,
             entity_type: EntityType::new(&options.entity_type).map_err(|error| {
                 argument("--type", format!("{:?}: {error}", options.entity_type))
             })?,

@@ -1,7 +1,7 @@
 //! Sends `seed.jsonl`: commands and bundles with ids, which happen once however often they are sent.
 
 use super::local::Server;
-use crate::tools::send::{Heard, Link, RECORD_BYTES_MAX};
+use crate::tools::send::{Attempt, Link, RECORD_BYTES_MAX};
 use crate::tools::terminal::counted;
 use anyhow::{Context, bail, ensure};
 use serde_json::Value;
@@ -30,15 +30,15 @@ async fn send_line(link: &mut Link, line: &str) -> anyhow::Result<bool> {
     let commands = bundled.map_or(std::slice::from_ref(&seed), Vec::as_slice);
     let has_id = commands.iter().any(|command| command["command_id"].is_string());
     ensure!(has_id, "without a command_id it would happen at every start");
-    let heard = match bundled {
+    let attempt = match bundled {
         Some(_) => link.bundle(line).await,
         None => link.commands(&[line]).await.pop().context("it got no answer")?,
     };
-    match heard {
-        Heard::Recorded { is_mismatch: true, .. } => {
+    match attempt {
+        Attempt::Recorded { is_mismatch: true, .. } => {
             bail!("its command_id was used for another request: change it, or use --fresh")
         }
-        Heard::Recorded { is_replayed, rejection: None, .. } => Ok(!is_replayed),
+        Attempt::Recorded { is_replayed, rejection: None, .. } => Ok(!is_replayed),
         other => bail!("{}", other.reason()),
     }
 }

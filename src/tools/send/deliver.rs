@@ -5,7 +5,7 @@
 
 use super::ids::next_try;
 use super::lines::{Line, Target};
-use super::link::{Heard, Link};
+use super::link::{Attempt, Link};
 use indicatif::ProgressBar;
 use quokka_platform::backoff::Backoff;
 use std::collections::HashMap;
@@ -67,24 +67,24 @@ impl Courier {
                 Target::Entity(_) | Target::New => self.link.commands(&texts).await,
             };
             let (mut retry_after, mut last) = (Duration::ZERO, String::new());
-            for (at, heard) in std::mem::take(&mut open).into_iter().zip(answers) {
+            for (at, attempt) in std::mem::take(&mut open).into_iter().zip(answers) {
                 let is_in_doubt = matches!(outcomes[at], Outcome::Unknown);
-                let told = || format!("line {}: {}", lines[at].number, heard.reason());
-                match &heard {
-                    Heard::Busy { wait, .. } => {
+                let told = || format!("line {}: {}", lines[at].number, attempt.reason());
+                match &attempt {
+                    Attempt::Busy { wait, .. } => {
                         (retry_after, last) = (retry_after.max(*wait), told());
                         open.push(at);
                     }
-                    Heard::Doubt(_) => {
+                    Attempt::Unknown(_) => {
                         (outcomes[at], last) = (Outcome::Unknown, told());
                         open.push(at);
                     }
-                    Heard::Barred(_) => stop = stop.or(Some(told())),
-                    Heard::Refused { .. } if is_in_doubt => {
+                    Attempt::Barred(_) => stop = stop.or(Some(told())),
+                    Attempt::Refused { .. } if is_in_doubt => {
                         stop = stop.or(Some(format!("{}, after a try without an answer", told())));
                     }
-                    Heard::Refused { .. } | Heard::Recorded { .. } => {
-                        outcomes[at] = self.judge(&lines[at], heard).await;
+                    Attempt::Refused { .. } | Attempt::Recorded { .. } => {
+                        outcomes[at] = self.judge(&lines[at], attempt).await;
                         since = Instant::now();
                         backoff.reset();
                         self.bar.inc(1);
@@ -105,20 +105,22 @@ impl Courier {
     }
 
     /// What a last word of the server means for a line.
-    async fn judge(&mut self, line: &Line, heard: Heard) -> Outcome {
+    async fn judge(&mut self, line: &Line, attempt: Attempt) -> Outcome {
         let refused =
             |reason: &str| Outcome::Refused { reason: reason.into(), id: line.id.clone() };
         let reused = || refused(&format!("{REUSED}: {REUSED_ADVICE}"));
-        match (&heard, &line.id) {
-            (Heard::Recorded { is_mismatch: true, rejection: None, .. }, _) if !line.is_id_made => {
+        match (&attempt, &line.id) {
+            (Attempt::Recorded { is_mismatch: true, rejection: None, .. }, _)
+                if !line.is_id_made =>
+            {
                 reused()
             }
-            (Heard::Recorded { is_replayed: true, rejection: None, .. }, _) => Outcome::There,
-            (Heard::Recorded { rejection: None, .. }, _) => Outcome::New,
-            (Heard::Recorded { is_replayed: false, rejection: Some(reason), .. }, Some(id)) => {
+            (Attempt::Recorded { is_replayed: true, rejection: None, .. }, _) => Outcome::There,
+            (Attempt::Recorded { rejection: None, .. }, _) => Outcome::New,
+            (Attempt::Recorded { is_replayed: false, rejection: Some(reason), .. }, Some(id)) => {
                 Outcome::Refused { reason: reason.clone(), id: Some(next_try(id)) }
             }
-            (Heard::Recorded { is_mismatch, rejection: Some(reason), .. }, Some(id)) => {
+            (Attempt::Recorded { is_mismatch, rejection: Some(reason), .. }, Some(id)) => {
                 let is_other = *is_mismatch && !line.is_id_made;
                 match self.follow(line, next_try(id), reason).await {
                     Outcome::There if is_other => reused(),
@@ -129,12 +131,12 @@ impl Courier {
                 }
             }
             // With `commands.reuse = "refuse"`, this is all that is said of a line that was mended.
-            (Heard::Refused { code, reason }, Some(id))
+            (Attempt::Refused { code, reason }, Some(id))
                 if code == "command-id-reused" && line.is_id_made =>
             {
                 self.follow(line, id.clone(), reason).await
             }
-            _ => refused(heard.reason()),
+            _ => refused(attempt.reason()),
         }
     }
 
@@ -143,7 +145,7 @@ impl Courier {
     async fn follow(&mut self, line: &Line, mut id: String, reason: &str) -> Outcome {
         let mut reason = reason.to_owned();
         while let Target::Entity(entity) = &line.to
-            && let Heard::Recorded { rejection, .. } = self.link.look_up(entity, &id).await
+            && let Attempt::Recorded { rejection, .. } = self.link.look_up(entity, &id).await
         {
             let Some(newer) = rejection else { return Outcome::There };
             (reason, id) = (newer, next_try(&id));

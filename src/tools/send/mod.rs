@@ -25,6 +25,6 @@ mod tests;
 mod text;
 
 pub use lines::Input;
-pub use link::{Heard, Link};
+pub use link::{Attempt, Link};
 pub use run::send_file;
 pub use text::RECORD_BYTES_MAX;

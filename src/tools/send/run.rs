@@ -33,7 +33,7 @@ struct Tally {
 pub async fn send_file(input: &Input, mut link: Link, deadline: Duration) -> anyhow::Result<()> {
     let file = printable(&input.file.to_string_lossy());
     let described = link.get("/v1/openapi.json").await;
-    let described = Described(described.with_context(|| format!("cannot ask {link}"))?);
+    let described = Described(described.with_context(|| format!("cannot ask {}", link.client))?);
     let bar = progress_bar(None, "{pos} lines read");
     let all = Lines::open(input, &described).and_then(|lines| lines.check(|| bar.inc(1)));
     let all = all.map_err(for_terminal).with_context(|| format!("nothing of {file} was sent"))?;

@@ -1,28 +1,25 @@
-//! Requests to other nodes: HTTP/1.1, one connection each, every wait bounded by the caller.
+//! Requests to other nodes. Each has a connection of its own, and the caller sets the timeout.
 //!
-//! Requests that only nodes may send carry a proof that the sender knows the database: a value
-//! derived from a random secret that was stored in the database when it was first used. A node of
-//! another cluster, or a client that can merely reach the port, is refused.
+//! Requests that only nodes may send carry a proof that the sender can read the database: a value
+//! derived from a random secret that was stored there on first use. A node of another cluster, or a
+//! client that can merely reach the port, is refused.
 //!
-//! Where nodes have an authority (`cluster.ca`), that proves nothing any more: both ends have to show
-//! certificates. It only tells the nodes of two clusters apart that have one authority.
+//! If nodes have a certificate authority (`cluster.ca`), both ends must also present certificates.
+//! The proof then only separates two clusters that share an authority.
 
 use bytes::Bytes;
 use futures_util::stream;
 use http_body_util::{BodyExt, Either, Full, Limited, StreamBody};
 use hyper::body::{Frame, Incoming};
-use hyper::client::conn::http1;
-use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderName, HeaderValue};
+use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use hyper::http::request::Parts;
-use hyper::{Method, Request, Response, StatusCode};
-use hyper_util::rt::TokioIo;
+use hyper::{Method, Response, StatusCode};
 use quokka_core::{LogIdentity, NodeId};
-use quokka_platform::tls::{self, Address, Connector, FileError};
+use quokka_platform::http_client::{Connection, Endpoint};
+use quokka_platform::tls::{self, Address, Connector};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::convert::Infallible;
-use std::fmt;
-use std::path::Path;
 use tokio::sync::mpsc;
 use url::Url;
 
@@ -124,10 +121,7 @@ impl Peer {
         });
         let body =
             Either::Right(StreamBody::new(Box::pin(chunks) as stream::BoxStream<'static, _>));
-        let mut request = Request::new(body);
-        *request.method_mut() = Method::POST;
-        request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(media_type));
-        let response = self.send(url, path, request).await?;
+        let response = self.send(url, path, media_type, body).await?;
         if response.status() != StatusCode::OK {
             return Err(refused(response).await);
         }
@@ -141,131 +135,34 @@ impl Peer {
         path: &str,
         document: &T,
     ) -> Result<R, PeerError> {
-        read(self.send(url, path, posting(document)?).await?).await
+        let json = serde_json::to_vec(document)
+            .map_err(|error| PeerError::Unreadable(error.to_string()))?;
+        read(self.send(url, path, "application/json", Either::Left(json.into())).await?).await
     }
 
     async fn send(
         &self,
         url: &str,
         path: &str,
-        mut request: Request<Body>,
+        media_type: &'static str,
+        body: Body,
     ) -> Result<Response<Incoming>, PeerError> {
-        request.headers_mut().insert(PROOF, self.proof.clone());
-        request.headers_mut().insert(SCHEMA, quokka_platform::program::SCHEMA.into());
-        request.headers_mut().insert(FORWARDED, self.node.clone());
-        send(&self.connector, url, path, request).await
+        let invalid_url = || PeerError::Url(url.to_owned());
+        let endpoint = Endpoint::parse(url).ok_or_else(invalid_url)?;
+        let request = endpoint
+            .request(Method::POST, path)
+            .header(CONTENT_TYPE, media_type)
+            .header(PROOF, &self.proof)
+            .header(SCHEMA, quokka_platform::program::SCHEMA)
+            .header(FORWARDED, &self.node);
+        let request = request.body(body).map_err(|_| invalid_url())?;
+        let connection = Connection::open(&self.connector, &endpoint).await;
+        Ok(connection.map_err(PeerError::Connect)?.send_last(request).await?)
     }
 }
 
-/// A server, as any client may ask it. Shown as its URL.
-#[derive(Debug, Clone)]
-pub struct Server {
-    url: String,
-    connector: Connector,
-    /// Who asks; none where the server asks nobody.
-    authorization: Option<HeaderValue>,
-}
-
-impl Server {
-    /// The server at this URL, asked by whoever the token belongs to. Under an `https` URL it needs
-    /// a certificate of an authority that is in this file, else of one that the system trusts.
-    pub fn new(url: &str, token: Option<&str>, ca: Option<&Path>) -> Result<Server, FileError> {
-        let header = |token| HeaderValue::from_str(&format!("Bearer {token}")).ok();
-        Ok(Server {
-            url: url.to_owned(),
-            connector: Connector::to_server(url, ca)?,
-            authorization: token.and_then(header),
-        })
-    }
-
-    async fn send(
-        &self,
-        path: &str,
-        mut request: Request<Body>,
-    ) -> Result<Response<Incoming>, PeerError> {
-        if let Some(value) = &self.authorization {
-            request.headers_mut().insert(AUTHORIZATION, value.clone());
-        }
-        send(&self.connector, &self.url, path, request).await
-    }
-}
-
-impl fmt::Display for Server {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.url)
-    }
-}
-
-/// Asks a server for a document.
-pub async fn get<R: DeserializeOwned>(server: &Server, path: &str) -> Result<R, PeerError> {
-    read(server.send(path, Request::new(Either::Left(Full::default()))).await?).await
-}
-
-/// Posts a document to a server and reads the one that is answered.
-pub async fn post<T: Serialize, R: DeserializeOwned>(
-    server: &Server,
-    path: &str,
-    document: &T,
-) -> Result<R, PeerError> {
-    read(server.send(path, posting(document)?).await?).await
-}
-
-/// Has a server delete something, and reads the document that is answered.
-pub async fn delete<R: DeserializeOwned>(server: &Server, path: &str) -> Result<R, PeerError> {
-    let mut request = Request::new(Either::Left(Full::default()));
-    *request.method_mut() = Method::DELETE;
-    read(server.send(path, request).await?).await
-}
-
-fn posting<T: Serialize>(document: &T) -> Result<Request<Body>, PeerError> {
-    let text =
-        serde_json::to_vec(document).map_err(|error| PeerError::Unreadable(error.to_string()))?;
-    let mut request = Request::new(Either::Left(Full::new(Bytes::from(text))));
-    *request.method_mut() = Method::POST;
-    request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    Ok(request)
-}
-
-async fn send(
-    connector: &Connector,
-    url: &str,
-    path: &str,
-    mut request: Request<Body>,
-) -> Result<Response<Incoming>, PeerError> {
-    let (address, authority, path) =
-        target(url, path).ok_or_else(|| PeerError::Url(url.to_owned()))?;
-    request.headers_mut().insert(
-        HOST,
-        HeaderValue::from_str(&authority).map_err(|_| PeerError::Url(url.to_owned()))?,
-    );
-    *request.uri_mut() = path.parse().map_err(|_| PeerError::Url(url.to_owned()))?;
-    let stream = connector.connect(&address).await.map_err(PeerError::Connect)?;
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    // Ends with the last of its bodies.
-    let connection = tokio::spawn(connection);
-    let failed = match sender.send_request(request).await {
-        Ok(response) => return Ok(response),
-        Err(error) => error,
-    };
-    drop(sender);
-    // Where it broke before it had the request, only the connection knows why.
-    if (failed.is_canceled() || failed.is_closed())
-        && let Ok(Err(cause)) = connection.await
-    {
-        return Err(cause.into());
-    }
-    Err(failed.into())
-}
-
-/// Where to connect to, what stands in `Host`, and the path.
-fn target(url: &str, path: &str) -> Option<(Address, String, String)> {
-    let url = Url::parse(url).ok()?;
-    let (address, host) = (Address::of(&url)?, url.host_str()?);
-    let authority = url.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"));
-    Some((address, authority, format!("{}{path}", url.path().trim_end_matches('/'))))
-}
-
-async fn read<R: DeserializeOwned>(response: Response<Incoming>) -> Result<R, PeerError> {
+/// Reads the JSON body of a response. Any status but 200 is an error.
+pub async fn read<R: DeserializeOwned>(response: Response<Incoming>) -> Result<R, PeerError> {
     if response.status() != StatusCode::OK {
         return Err(refused(response).await);
     }
@@ -302,6 +199,7 @@ pub fn is_node_url(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use hyper::Request;
 
     #[test]
     fn addresses_are_read_with_port_and_path() {
@@ -314,9 +212,13 @@ mod tests {
             ("tcp://a:1", None),
             ("a:1", None),
         ] {
-            let found = target(url, "/p");
-            let found = found.as_ref().map(|(address, authority, path)| {
-                (address.host_and_port.as_str(), authority.as_str(), path.as_str())
+            let found = Endpoint::parse(url).map(|endpoint| {
+                let request = endpoint.request(Method::GET, "/p").body(()).unwrap();
+                (endpoint.address, request)
+            });
+            let found = found.as_ref().map(|(address, request)| {
+                let authority = request.headers()["host"].to_str().unwrap();
+                (address.host_and_port.as_str(), authority, request.uri().path())
             });
             assert_eq!(found, expected, "{url}");
         }
