@@ -17,6 +17,7 @@ pub mod patch;
 pub mod pointer;
 pub mod shard;
 pub mod shard_map;
+pub mod spelling;
 pub mod tasks;
 pub mod token;
 pub mod unique;

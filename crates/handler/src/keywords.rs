@@ -185,11 +185,8 @@ fn message(name: &str) -> String {
         return format!(r#"{name:?} holds a schema; does it belong into "properties"?"#);
     }
     let known = ONE.iter().chain(LIST).chain(NAMED).chain(OTHER).chain(DESCRIBING);
-    let near = known
-        .map(|known| (strsim::normalized_damerau_levenshtein(name, known), known))
-        .filter(|(likeness, _)| *likeness >= LIKENESS_MIN);
-    match near.max_by(|(a, _), (b, _)| a.total_cmp(b)) {
-        Some((_, nearest)) => {
+    match quokka_core::spelling::nearest(name, known.copied(), LIKENESS_MIN) {
+        Some(nearest) => {
             format!("JSON Schema has no keyword {name:?}; did you mean {nearest:?}?")
         }
         None => format!("JSON Schema has no keyword {name:?}; names that start with x- are free"),

@@ -4,6 +4,7 @@
 use super::search::Matching;
 use super::value::Kind;
 use quokka_core::EntityType;
+use quokka_core::spelling;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -214,15 +215,8 @@ impl Definition {
 
     /// Says that there is no such column, and which one may be meant.
     pub fn no_column(&self, name: &str) -> String {
-        let likeness = |column: &String| strsim::normalized_damerau_levenshtein(name, column);
-        // Comparing takes time by both lengths, and nothing that is longer is a misspelt name.
-        let columns = self.columns.keys().filter(|_| name.len() <= 2 * COLUMN_MAX);
-        let nearest = columns
-            .map(|column| (likeness(column), column))
-            .filter(|(likeness, _)| *likeness >= LIKENESS_MIN)
-            .max_by(|(a, _), (b, _)| a.total_cmp(b));
-        match nearest {
-            Some((_, nearest)) => {
+        match spelling::nearest(name, self.columns.keys().map(String::as_str), LIKENESS_MIN) {
+            Some(nearest) => {
                 format!("the view has no column {name:?}; did you mean {nearest:?}?")
             }
             None => format!("the view has no column {name:?}"),

@@ -368,16 +368,11 @@ fn nearest(key: &str) -> Option<&'static str> {
     let squeeze = |key: &str| key.replace(['_', '.', '-'], "");
     let name = key.rsplit('.').next().unwrap_or(key);
     let keys = || RULES.iter().map(|(key, _)| *key);
+    let within_two_edits = 1.0 - 2.0 / key.len().max(6) as f64;
     keys()
         .find(|known| squeeze(known) == squeeze(key))
         .or_else(|| keys().find(|known| known.rsplit('.').next() == Some(name)))
-        .or_else(|| {
-            keys()
-                .map(|known| (strsim::levenshtein(known, key), known))
-                .min()
-                .filter(|(distance, _)| *distance <= 2)
-                .map(|(_, known)| known)
-        })
+        .or_else(|| quokka_core::spelling::nearest(key, keys(), within_two_edits))
 }
 
 /// Whether a key may hold a secret, if only by mistake.

@@ -50,7 +50,6 @@ const AVAILABLE_MAX: usize = 100;
 /// The most names that are compared with the one that was not found, and the longest one that is
 /// compared, in bytes.
 const COMPARED_MAX: usize = 1000;
-const NAME_MAX: usize = 100;
 /// How alike two names must be, from 0 to 1, for one to be taken for a misspelling of the other.
 const LIKENESS_MIN: f64 = 0.5;
 
@@ -177,17 +176,11 @@ impl Problem {
         available: impl Iterator<Item = &'n str>,
     ) -> Problem {
         let mut available: Vec<&str> = available.take(COMPARED_MAX).collect();
-        // Comparing takes time by both lengths, and nothing that is longer is a misspelt name.
-        let comparable = available.iter().filter(|_| name.len() <= NAME_MAX);
-        let near =
-            comparable.map(|other| (strsim::normalized_damerau_levenshtein(name, other), *other));
-        let nearest = near
-            .filter(|(likeness, _)| *likeness >= LIKENESS_MIN)
-            .max_by(|(a, _), (b, _)| a.total_cmp(b));
+        let nearest = quokka_core::spelling::nearest(name, available.iter().copied(), LIKENESS_MIN);
         available.truncate(AVAILABLE_MAX);
         let problem = self.with_document("available", &available);
         match nearest {
-            Some((_, nearest)) => problem.with_text("nearest", nearest),
+            Some(nearest) => problem.with_text("nearest", nearest),
             None => problem,
         }
     }
