@@ -8,7 +8,7 @@ use anyhow::{Context, ensure};
 use clap::Args;
 use quokka_server::config::{self, Overrides};
 use quokka_server::examples::TEMPLATES;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 const SETTINGS: &str = "# `quokka dev` and `quokka test` read this by themselves; a server needs \
                         `--config quokka.toml`.\n# `quokka config` shows all settings.\n\n\
@@ -51,9 +51,7 @@ pub async fn run(NewArgs { name: folder, template }: &NewArgs) -> anyhow::Result
     }
     for (path, text) in files {
         let path = folder.join(path);
-        let made = std::fs::create_dir_all(path.parent().unwrap_or(Path::new(".")));
-        let written = made.and_then(|()| std::fs::write(&path, text));
-        written.with_context(|| format!("{} cannot be written", path.display()))?;
+        generate::write_file(&path, text)?;
         say(path.display());
     }
     let (entities, views) = (folder.join("entities"), has_views.then(|| folder.join("views")));

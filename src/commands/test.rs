@@ -2,7 +2,7 @@
 
 use crate::tools::develop::testing::{self, Report};
 use crate::tools::develop::watch::{Watch, heading};
-use crate::tools::develop::{local, project, seeds};
+use crate::tools::develop::{generate, local, project, seeds};
 use crate::tools::settings::{self, Folders};
 use crate::tools::terminal::{counted, say};
 use anyhow::{Context, ensure};
@@ -85,9 +85,7 @@ async fn once(config: &Config, args: &TestArgs) -> anyhow::Result<ExitCode> {
             Ok((report, _)) => report.junit(),
             Err(error) => Report::of_error(error).junit(),
         };
-        let made = file.parent().map_or(Ok(()), std::fs::create_dir_all);
-        let written = made.and_then(|()| std::fs::write(file, text));
-        written.with_context(|| format!("{} cannot be written", file.display()))?;
+        generate::write_file(file, &text)?;
     }
     let ((report, _), folder) = (ran?, project::entities(config)?.join(testing::FOLDER));
     ensure!(!report.cases.is_empty(), "there is no test in {}", folder.display());

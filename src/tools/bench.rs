@@ -210,13 +210,7 @@ pub fn run(options: &Options) -> Result<Outcome, BenchError> {
     });
     let sampling = options.view.clone().map(|view| {
         let (options, stop) = (options.clone(), load.stop);
-        std::thread::spawn(move || {
-            let runtime = tokio::runtime::Builder::new_current_thread()
-                .enable_all()
-                .build()
-                .map_err(BenchError::Start)?;
-            runtime.block_on(lag::sample(&options, &view, stop))
-        })
+        std::thread::spawn(move || runtime()?.block_on(lag::sample(&options, &view, stop)))
     });
     let tally = drive(&load, options, started)?;
     let lag = sampling
@@ -239,10 +233,7 @@ fn drive(load: &Arc<Load>, options: &Options, started: Instant) -> Result<Tally,
         .min(load.connections);
     let (send, receive) = mpsc::channel();
     for thread in 0..threads {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()
-            .map_err(BenchError::Start)?;
+        let runtime = runtime()?;
         let (load, send, is_bulk) = (load.clone(), send.clone(), options.bulk);
         let work = move || {
             let tally = runtime.block_on(async {
@@ -285,6 +276,10 @@ fn drive(load: &Arc<Load>, options: &Options, started: Instant) -> Result<Tally,
     }
     progress.finish_and_clear();
     Ok(total)
+}
+
+fn runtime() -> Result<tokio::runtime::Runtime, BenchError> {
+    tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(BenchError::Start)
 }
 
 #[cfg(test)]

@@ -93,15 +93,10 @@ impl Target {
         let Target { entity_type, command, request, .. } = self;
         if self.in_bundles {
             // The second entity is a new one, named like the command.
-            let one = |entity| {
-                format!(
-                    "{{\"entity_type\":\"{entity_type}\",\"entity_id\":\"{entity}\",\"command\":\"{command}\",\"command_id\":\"{COMMAND}\",\"request\":{request}}}"
-                )
-            };
             return self.post(
                 "bundles",
                 "",
-                &format!("{{\"commands\":[{},{}]}}", one(ENTITY), one(COMMAND)),
+                &format!("{{\"commands\":[{},{}]}}", self.json(ENTITY), self.json(COMMAND)),
             );
         }
         self.post(
@@ -121,10 +116,15 @@ impl Target {
 
     /// A line for one command of a bulk request.
     pub fn line_template(&self) -> Template {
+        Template::new(&(self.json(ENTITY) + "\n"))
+    }
+
+    /// The command as JSON, with placeholders for the two ids.
+    fn json(&self, entity: char) -> String {
         let Target { entity_type, command, request, .. } = self;
-        Template::new(&format!(
-            "{{\"entity_type\":\"{entity_type}\",\"entity_id\":\"{ENTITY}\",\"command\":\"{command}\",\"command_id\":\"{COMMAND}\",\"request\":{request}}}\n"
-        ))
+        format!(
+            "{{\"entity_type\":\"{entity_type}\",\"entity_id\":\"{entity}\",\"command\":\"{command}\",\"command_id\":\"{COMMAND}\",\"request\":{request}}}"
+        )
     }
 }
 

@@ -1,7 +1,7 @@
 //! Holding the server to its answers: an entity's version is the number of commands recorded on it.
 
 use super::wire::Wire;
-use super::{BenchError, Count, Load, PAUSE_MIN, Target, single};
+use super::{BenchError, Count, Load, PAUSE_MIN, Target, runtime, single};
 use std::fmt;
 use std::io::{Error, ErrorKind};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -46,10 +46,6 @@ impl fmt::Display for Disagreement {
 pub(super) struct Checked {
     pub checked: usize,
     pub disagreements: Vec<Disagreement>,
-}
-
-fn runtime() -> Result<tokio::runtime::Runtime, BenchError> {
-    tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(BenchError::Start)
 }
 
 fn get(target: &Target, path: &str) -> Vec<u8> {

@@ -1,4 +1,4 @@
-//! Writes generated files. A file that quokka did not generate is never overwritten.
+//! Writes generated files. Declarations and clients never replace a file that a person wrote.
 
 use crate::tools::terminal::say;
 use anyhow::{Context, ensure};
@@ -35,11 +35,15 @@ pub fn update(folder: &Path, files: Files, only_check: bool) -> anyhow::Result<(
 /// Writes the outdated files, and returns them.
 pub fn write(folder: &Path, files: Files) -> anyhow::Result<Vec<(PathBuf, String)>> {
     let changed = outdated(folder, files)?;
-    for (path, text) in &changed {
-        let written = std::fs::create_dir_all(folder).and_then(|()| std::fs::write(path, text));
-        written.with_context(|| format!("{} cannot be written", path.display()))?;
-    }
+    changed.iter().try_for_each(|(path, text)| write_file(path, text))?;
     Ok(changed)
+}
+
+/// Writes any file, and creates its directory if necessary.
+pub fn write_file(path: &Path, text: &str) -> anyhow::Result<()> {
+    let created = path.parent().map_or(Ok(()), std::fs::create_dir_all);
+    let written = created.and_then(|()| std::fs::write(path, text));
+    written.with_context(|| format!("{} cannot be written", path.display()))
 }
 
 fn outdated(folder: &Path, files: Files) -> anyhow::Result<Vec<(PathBuf, String)>> {

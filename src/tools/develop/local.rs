@@ -21,43 +21,29 @@ pub struct Server {
     pub reload: Reload,
 }
 
-/// What of a configuration decides answers, with the data in a folder. The rest may be that of
-/// production: its database, archive, cluster and certificates.
+/// Copies the settings that affect responses, and keeps the data in `folder`. The other settings
+/// (database, archive, cluster, certificates) may be those of production.
 pub fn config(wanted: &Config, folder: &Path) -> Config {
-    let Config {
-        listen,
-        auth,
-        sinks,
-        http,
-        console,
-        entities,
-        views,
-        commands,
-        handlers,
-        limits,
-        feed,
-        ..
-    } = wanted.clone();
     let mut config = Config {
-        listen,
-        auth,
-        sinks,
-        http,
-        console,
-        entities,
-        views,
-        commands,
-        handlers,
-        limits,
-        feed,
+        listen: wanted.listen.clone(),
+        auth: wanted.auth.clone(),
+        sinks: wanted.sinks.clone(),
+        http: wanted.http.clone(),
+        console: wanted.console.clone(),
+        entities: wanted.entities.clone(),
+        views: wanted.views.clone(),
+        commands: wanted.commands.clone(),
+        handlers: wanted.handlers.clone(),
+        limits: wanted.limits.clone(),
+        feed: wanted.feed.clone(),
+        tasks: wanted.tasks.clone(),
+        calls: wanted.calls.clone(),
         ..Config::default()
     };
     config.storage.url = StorageUrl::new(format!("sqlite:{}/quokka.sqlite", folder.display()));
     // So that other commands can be pointed at these data.
     config.storage.shards = wanted.storage.shards;
     config.handlers.dev = true;
-    config.tasks = wanted.tasks.clone();
-    config.calls = wanted.calls.clone();
     config.calls.retain(|_, call| is_on_this_machine(call));
     config
 }
