@@ -166,6 +166,13 @@ enum Settled {
     Unresolved(String),
 }
 
+impl Settled {
+    /// A command that is not retried any more.
+    fn given_up(kind: String, may_have_happened: bool) -> Settled {
+        if may_have_happened { Settled::Unresolved(kind) } else { Settled::Failed(kind) }
+    }
+}
+
 impl Load {
     fn give_up(&self, may_have_happened: bool) -> Instant {
         self.stop + if may_have_happened { RESOLVE_FOR } else { RETRY_FOR }

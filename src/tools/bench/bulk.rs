@@ -218,27 +218,19 @@ impl Stream<'_> {
         let status = status(answer)?;
         let code = single::code(answer);
         let kind = single::kind(status, &code);
-        match status {
-            200 => self.load.settle(&mut self.tally, line.entity, line.started, Settled::Accepted),
-            422 if code == "rejected" => {
-                self.load.settle(&mut self.tally, line.entity, line.started, Settled::Rejected)
-            }
+        let settled = match status {
+            200 => Settled::Accepted,
+            422 if code == "rejected" => Settled::Rejected,
             429 | 503 | 504 => {
                 line.may_have_happened |= status == 504;
                 line.last = kind;
                 self.retry(line);
                 self.resume = Instant::now() + PAUSE_MIN * 4;
+                return Ok(());
             }
-            _ if line.may_have_happened => self.load.settle(
-                &mut self.tally,
-                line.entity,
-                line.started,
-                Settled::Unresolved(kind),
-            ),
-            _ => {
-                self.load.settle(&mut self.tally, line.entity, line.started, Settled::Failed(kind))
-            }
-        }
+            _ => Settled::given_up(kind, line.may_have_happened),
+        };
+        self.load.settle(&mut self.tally, line.entity, line.started, settled);
         Ok(())
     }
 
@@ -247,11 +239,7 @@ impl Stream<'_> {
         if Instant::now() < self.load.give_up(line.may_have_happened) {
             return self.again.push_back(line);
         }
-        let settled = if line.may_have_happened {
-            Settled::Unresolved(line.last)
-        } else {
-            Settled::Failed(line.last)
-        };
+        let settled = Settled::given_up(line.last, line.may_have_happened);
         self.load.settle(&mut self.tally, line.entity, line.started, settled);
     }
 

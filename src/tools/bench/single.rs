@@ -64,11 +64,7 @@ async fn settle(load: &Load, wire: &mut Option<Wire>, request: &[u8]) -> Settled
         };
         let wait = asked.unwrap_or(backoff.next_delay()).min(PAUSE_MAX);
         if Instant::now() + wait >= load.give_up(may_have_happened) {
-            return if may_have_happened {
-                Settled::Unresolved(kind)
-            } else {
-                Settled::Failed(kind)
-            };
+            return Settled::given_up(kind, may_have_happened);
         }
         tokio::time::sleep(wait).await;
     }
