@@ -2,7 +2,28 @@
 
 pub use quokka_engine::cluster::*;
 
-/// Requests to other nodes, and to any server.
+pub mod leader {
+    pub use quokka_engine::cluster::leader::{
+        Process as Holder, RequiredCheck as Doubt, Timeouts as Times, *,
+    };
+}
+
+pub mod link {
+    pub use quokka_engine::cluster::link::*;
+
+    pub mod client {
+        pub use quokka_engine::cluster::link::client::*;
+        pub use quokka_engine::cluster::link::{
+            Handled, LinkContext as Shared, RemotePending as Waiting, Sent,
+            SessionHandle as Session,
+        };
+    }
+}
+
+pub mod member {
+    pub use quokka_engine::cluster::member::{ClusterState as View, *};
+}
+
 pub mod peer {
     pub use crate::tools::client::Client as Server;
     pub use quokka_engine::cluster::peer::*;
@@ -27,4 +48,8 @@ pub mod peer {
     pub async fn delete<R: DeserializeOwned>(server: &Server, path: &str) -> Result<R, PeerError> {
         server.delete(path).await.map_err(|error| error.cause)
     }
+}
+
+pub mod reach {
+    pub use quokka_engine::cluster::reach::{ProbeResult as Found, probe as find, *};
 }
