@@ -5,10 +5,16 @@
 #![allow(missing_docs, reason = "hidden from the documentation")]
 
 pub mod archive;
+pub mod cli;
 pub mod cluster;
+pub mod develop;
 pub mod log;
+pub mod send;
+pub mod store;
+pub mod transfer;
 pub mod view;
 
+pub use crate::tools::bench;
 pub use quokka_codegen as api;
 pub use quokka_core as core;
 pub use quokka_engine::{feed, partition, rules, tasks};
@@ -16,5 +22,5 @@ pub use quokka_handler as handler;
 pub use quokka_maintenance::{erasure, verify};
 pub use quokka_platform::{access, calls, metrics, program, tls};
 pub use quokka_server::{examples, http};
-pub use quokka_storage::{log_conformance, store, store_conformance};
+pub use quokka_storage::{log_conformance, store_conformance};
 pub use quokka_views::sink_conformance;

@@ -1,0 +1,179 @@
+//! Where commands go and what they say, checked once and kept as bytes.
+
+use super::{BenchError, CONNECTIONS_MAX, ENTITIES_MAX, Options};
+use quokka_core::{CommandName, EntityType, Json};
+use quokka_platform::http_client::Endpoint;
+use quokka_platform::tls::{Address, Connector};
+use std::io::Write;
+
+/// How long an xid is.
+pub(super) const ID_LENGTH: usize = 20;
+
+/// The server, the command and the entities.
+pub(super) struct Target {
+    /// Where to connect to, and how.
+    pub address: Address,
+    pub connector: Connector,
+    /// The headers that every request has: where it goes, and who sends it.
+    pub greeting: String,
+    /// The path before `/v1`; mostly empty.
+    pub base: String,
+    pub entity_type: EntityType,
+    pub command: CommandName,
+    pub request: Json,
+    /// Whether each command goes in a bundle, with the same one on a new entity.
+    pub in_bundles: bool,
+    /// Fresh ids.
+    pub entities: Vec<[u8; ID_LENGTH]>,
+}
+
+impl Target {
+    pub fn new(options: &Options) -> Result<Target, BenchError> {
+        let argument =
+            |name: &str, problem: String| BenchError::Argument(format!("{name} {problem}"));
+        let within = |name: &str, value: usize, max: usize| {
+            if (1..=max).contains(&value) {
+                Ok(())
+            } else {
+                Err(argument(name, format!("is {value}; allowed: 1 to {max}")))
+            }
+        };
+        within("--connections", options.connections, CONNECTIONS_MAX)?;
+        within("--entities", options.entities, ENTITIES_MAX)?;
+        if options.duration.is_zero() {
+            return Err(argument("--duration", "is 0; give a time such as 10s".into()));
+        }
+        url::Url::parse(&options.url).map_err(|error| {
+            argument(
+                "--url",
+                format!(
+                    "{:?} is no URL ({error}); give one such as http://127.0.0.1:9865",
+                    options.url
+                ),
+            )
+        })?;
+        let Some(Endpoint { address, authority, base }) = Endpoint::parse(&options.url) else {
+            return Err(argument(
+                "--url",
+                format!("{:?} is no http URL; give one such as http://127.0.0.1:9865", options.url),
+            ));
+        };
+        let connector = Connector::to_server(&options.url, options.ca.as_deref())
+            .map_err(|error| argument("--ca", error.to_string()))?;
+        let request = Json::canonical(options.request.as_bytes())
+            .map_err(|error| argument("--request", format!("is no JSON: {error}")))?;
+        let caller = match &options.token {
+            None => String::new(),
+            Some(token) if token.chars().all(|letter| letter.is_ascii_graphic()) => {
+                format!("Authorization: Bearer {token}\r\n")
+            }
+            Some(_) => return Err(argument("--token", "is no token".into())),
+        };
+        let mut entities = vec![[0; ID_LENGTH]; options.entities];
+        entities.iter_mut().for_each(fresh_id);
+        Ok(Target {
+            address,
+            connector,
+            greeting: format!("Host: {authority}\r\n{caller}"),
+            base,
+            entity_type: EntityType::new(&options.entity_type).map_err(|error| {
+                argument("--type", format!("{:?}: {error}", options.entity_type))
+            })?,
+            command: CommandName::new(&options.command).map_err(|error| {
+                argument("--command", format!("{:?}: {error}", options.command))
+            })?,
+            request,
+            in_bundles: options.bundle,
+            entities,
+        })
+    }
+
+    /// A request for one command, in which only the two ids change.
+    pub fn template(&self) -> Template {
+        let Target { entity_type, command, request, .. } = self;
+        if self.in_bundles {
+            // The second entity is a new one, named like the command.
+            return self.post(
+                "bundles",
+                "",
+                &format!("{{\"commands\":[{},{}]}}", self.json(ENTITY), self.json(COMMAND)),
+            );
+        }
+        self.post(
+            &format!("entities/{entity_type}/{ENTITY}/{command}"),
+            &format!("Idempotency-Key: {COMMAND}\r\n"),
+            request.as_str(),
+        )
+    }
+
+    fn post(&self, path: &str, headers: &str, body: &str) -> Template {
+        let Target { greeting, base, .. } = self;
+        let length = Template::new(body).len();
+        Template::new(&format!(
+            "POST {base}/v1/{path} HTTP/1.1\r\n{greeting}Content-Type: application/json\r\nContent-Length: {length}\r\n{headers}\r\n{body}"
+        ))
+    }
+
+    /// A line for one command of a bulk request.
+    pub fn line_template(&self) -> Template {
+        Template::new(&(self.json(ENTITY) + "\n"))
+    }
+
+    /// The command as JSON, with placeholders for the two ids.
+    fn json(&self, entity: char) -> String {
+        let Target { entity_type, command, request, .. } = self;
+        format!(
+            "{{\"entity_type\":\"{entity_type}\",\"entity_id\":\"{entity}\",\"command\":\"{command}\",\"command_id\":\"{COMMAND}\",\"request\":{request}}}"
+        )
+    }
+}
+
+/// Writes a new xid; allocates nothing.
+pub(super) fn fresh_id(id: &mut [u8; ID_LENGTH]) {
+    let written = write!(&mut id[..], "{}", xid::new());
+    debug_assert!(written.is_ok(), "an xid has {ID_LENGTH} characters");
+}
+
+/// Where ids go in the text of a template. Neither comes in any JSON or header.
+const ENTITY: char = '\u{1}';
+const COMMAND: char = '\u{2}';
+
+/// Bytes with places for an entity id and a command id.
+pub(super) struct Template {
+    bytes: Vec<u8>,
+    entity: Vec<usize>,
+    command: Vec<usize>,
+}
+
+impl Template {
+    fn new(text: &str) -> Template {
+        let mut template = Template { bytes: Vec::new(), entity: Vec::new(), command: Vec::new() };
+        for part in text.split_inclusive([ENTITY, COMMAND]) {
+            let fixed = part.trim_end_matches([ENTITY, COMMAND]);
+            template.bytes.extend_from_slice(fixed.as_bytes());
+            let places = match part.chars().last() {
+                Some(ENTITY) => &mut template.entity,
+                Some(COMMAND) => &mut template.command,
+                _ => continue,
+            };
+            places.push(template.bytes.len());
+            template.bytes.resize(template.bytes.len() + ID_LENGTH, b'_');
+        }
+        template
+    }
+
+    /// The bytes with these ids.
+    pub fn fill(&mut self, entity: &[u8; ID_LENGTH], command: &[u8; ID_LENGTH]) -> &[u8] {
+        for (places, id) in [(&self.entity, entity), (&self.command, command)] {
+            for place in places {
+                self.bytes[*place..place + ID_LENGTH].copy_from_slice(id);
+            }
+        }
+        &self.bytes
+    }
+
+    /// How many bytes that is.
+    pub fn len(&self) -> usize {
+        self.bytes.len()
+    }
+}

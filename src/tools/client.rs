@@ -1,0 +1,150 @@
+//! The HTTP client with which subcommands talk to a running server.
+//!
+//! It never retries and has no timeout, because some requests, such as `archive run`, take hours.
+
+use bytes::Bytes;
+use clap::Args;
+use http_body_util::Full;
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
+use hyper::{Method, Request};
+use quokka_engine::cluster::peer::{self, PeerError};
+use quokka_platform::http_client::{Connection, Endpoint};
+use quokka_platform::tls::{Connector, FileError};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// How long to wait for a response that a server gives from memory.
+pub const QUICK_RESPONSE_WITHIN: Duration = Duration::from_secs(5);
+
+/// The flags with which the client and the server authenticate each other.
+#[derive(Debug, Clone, Default, Args)]
+pub struct Trust {
+    /// The token that shows the server who asks. Better in QUOKKA_TOKEN: all users of the machine
+    /// see flags
+    #[arg(long, value_name = "TOKEN", env = "QUOKKA_TOKEN", hide_env_values = true, global = true)]
+    pub token: Option<String>,
+    /// Trust the servers of this authority alone, where the URL is https (a PEM file) [default:
+    /// those that the system trusts]
+    #[arg(long, value_name = "FILE", env = "QUOKKA_CA", hide_env_values = true, global = true)]
+    pub ca: Option<PathBuf>,
+}
+
+/// A client of one server. Displays as its URL.
+#[derive(Debug, Clone)]
+pub struct Client {
+    url: String,
+    connector: Connector,
+    authorization: Option<HeaderValue>,
+}
+
+/// A request that failed, or whose response was not 200.
+#[derive(Debug)]
+pub struct RequestError {
+    url: String,
+    pub cause: PeerError,
+}
+
+impl Trust {
+    pub(crate) fn client(&self, url: &str) -> Result<Client, FileError> {
+        Client::new(url, self.token.as_deref(), self.ca.as_deref())
+    }
+}
+
+impl Client {
+    /// For an `https` URL, the server's certificate must be from an authority in the file `ca`, or
+    /// by default from one that the system trusts.
+    pub fn new(url: &str, token: Option<&str>, ca: Option<&Path>) -> Result<Client, FileError> {
+        let header = |token| HeaderValue::from_str(&format!("Bearer {token}")).ok();
+        let connector = Connector::to_server(url, ca)?;
+        Ok(Client { url: url.to_owned(), connector, authorization: token.and_then(header) })
+    }
+
+    pub(crate) async fn get<R: DeserializeOwned>(&self, path: &str) -> Result<R, RequestError> {
+        self.call(Method::GET, path, None).await.map_err(|cause| self.failed(cause))
+    }
+
+    pub(crate) async fn post<R: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: &impl Serialize,
+    ) -> Result<R, RequestError> {
+        let json = serde_json::to_string(body)
+            .map_err(|error| self.failed(PeerError::Unreadable(error.to_string())))?;
+        let body = Some(("application/json", json));
+        self.call(Method::POST, path, body).await.map_err(|cause| self.failed(cause))
+    }
+
+    pub(crate) async fn delete<R: DeserializeOwned>(&self, path: &str) -> Result<R, RequestError> {
+        self.call(Method::DELETE, path, None).await.map_err(|cause| self.failed(cause))
+    }
+
+    /// Builds a request. `body` is a media type and a text.
+    pub(crate) fn request(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<(&str, String)>,
+    ) -> Result<Request<Full<Bytes>>, PeerError> {
+        let mut request = self.endpoint()?.request(method, path);
+        if let Some(authorization) = &self.authorization {
+            request = request.header(AUTHORIZATION, authorization);
+        }
+        let request = match body {
+            Some((media_type, text)) => request.header(CONTENT_TYPE, media_type).body(text.into()),
+            None => request.body(Full::default()),
+        };
+        request.map_err(|_| PeerError::Url(self.url.clone()))
+    }
+
+    pub(crate) async fn connect(&self) -> Result<Connection<Full<Bytes>>, PeerError> {
+        Connection::open(&self.connector, &self.endpoint()?).await.map_err(PeerError::Connect)
+    }
+
+    /// Sends one request on a new connection, and reads its JSON response.
+    async fn call<R: DeserializeOwned>(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<(&str, String)>,
+    ) -> Result<R, PeerError> {
+        let request = self.request(method, path, body)?;
+        peer::read(self.connect().await?.send_last(request).await?).await
+    }
+
+    fn endpoint(&self) -> Result<Endpoint, PeerError> {
+        Endpoint::parse(&self.url).ok_or_else(|| PeerError::Url(self.url.clone()))
+    }
+
+    fn failed(&self, cause: PeerError) -> RequestError {
+        RequestError { url: self.url.clone(), cause }
+    }
+}
+
+impl fmt::Display for Client {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.url)
+    }
+}
+
+impl std::error::Error for RequestError {}
+
+impl fmt::Display for RequestError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let RequestError { url, cause } = self;
+        if let PeerError::Refused { status, body } = cause
+            && let Ok(problem) = serde_json::from_str::<Value>(body)
+            && let (Some(code), Some(detail)) =
+                (problem["code"].as_str(), problem["detail"].as_str())
+        {
+            write!(f, "{url} answered {} {code}: {detail}", status.as_u16())?;
+            return problem["request_id"]
+                .as_str()
+                .map_or(Ok(()), |id| write!(f, " (request {id})"));
+        }
+        write!(f, "cannot ask {url}: {cause}")
+    }
+}

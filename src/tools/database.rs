@@ -1,0 +1,101 @@
+//! Finds and opens the database for subcommands that work on it without a server.
+
+use super::settings::{self, DATA, Folders};
+use anyhow::{anyhow, ensure};
+use clap::Args;
+use quokka_core::EntityType;
+use quokka_server::config::{Config, Overrides, StorageUrl};
+use quokka_server::server::store_options;
+use quokka_storage::log::Log;
+use quokka_storage::log::archive::Archive;
+use quokka_storage::log::archive::folder::Folder;
+use quokka_storage::store::scan::Table;
+use quokka_storage::store::{self, OpenError, Store};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// The flags that select a database.
+#[derive(Debug, Clone, Args)]
+pub struct Database {
+    /// The configuration file (TOML) [default: ./quokka.toml, where it is there]
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    /// The database [default: that of the configuration]
+    #[arg(long, value_name = "URL")]
+    pub storage: Option<String>,
+}
+
+/// The configuration, and whether it or `storage` names a database.
+fn load(folders: &Folders, storage: Option<String>) -> anyhow::Result<(Config, bool)> {
+    quokka_platform::tls::install_provider();
+    let is_named = storage.is_some();
+    let config = settings::find(folders, Overrides { storage, ..Overrides::default() })?;
+    let is_named = is_named || config.storage.url != Config::default().storage.url;
+    Ok((config, is_named))
+}
+
+fn of_dev(mut config: Config) -> Config {
+    config.storage.url = StorageUrl::new(format!("sqlite:{DATA}/quokka.sqlite"));
+    config.archive.url = None;
+    config
+}
+
+/// Loads the configuration. If it names no database, that of `quokka dev` is used if it exists.
+pub fn find_in(folders: &Folders, storage: Option<String>) -> anyhow::Result<Config> {
+    let (config, is_named) = load(folders, storage)?;
+    Ok(if !is_named && Path::new(DATA).exists() { of_dev(config) } else { config })
+}
+
+/// Loads the configuration for a subcommand that runs no modules, and starts logging. `--config`
+/// selects the same database as for a server. If no database is named, `guess` decides.
+pub fn find(
+    Database { config: file, storage }: &Database,
+    guess: fn(Config) -> anyhow::Result<Config>,
+) -> anyhow::Result<Config> {
+    let folders = Folders { config: file.clone(), entities: None, views: None };
+    let (config, is_named) = load(&folders, storage.clone())?;
+    settings::start_quiet_log(&config, "")?;
+    if is_named || file.is_some() { Ok(config) } else { guess(config) }
+}
+
+/// Selects the database of `quokka dev` or of `quokka serve`. Fails if this directory has both.
+pub fn the_one_here(config: Config) -> anyhow::Result<Config> {
+    if !Path::new(DATA).exists() {
+        return Ok(config);
+    }
+    let (served, config) = (config.storage.url.to_string(), of_dev(config));
+    ensure!(
+        !served.strip_prefix("sqlite:").is_some_and(|file| Path::new(file).exists()),
+        "there are two databases here: name {served} or {} by --storage",
+        config.storage.url
+    );
+    Ok(config)
+}
+
+/// Opens the database for reading, with its own number of shards instead of the configured one.
+pub async fn open(config: &mut Config) -> anyhow::Result<Arc<dyn Store>> {
+    match store::open_as_it_is(&store_options(config)?).await {
+        Err(OpenError::Shards { stored, .. }) => config.storage.shards = stored,
+        opened => return Ok(opened?),
+    }
+    Ok(store::open_as_it_is(&store_options(config)?).await?)
+}
+
+/// Opens the log and its archive for reading these types.
+pub async fn log(
+    store: &Arc<dyn Store>,
+    config: &Config,
+    types: &[EntityType],
+) -> anyhow::Result<Log> {
+    for name in types {
+        let is_outdated = Table::of(&**store, name).await?.is_outdated;
+        ensure!(
+            !is_outdated,
+            "the tables are of an earlier version: first serve them with this one"
+        );
+    }
+    let folder = config.archive.url.as_deref().map(Folder::as_it_is).transpose();
+    let archive = Archive::new(store.clone(), folder.map_err(|why| anyhow!("archive.url: {why}"))?);
+    archive.refresh_all().await?;
+    Ok(Log::with_archive(store.clone(), Arc::new(archive)))
+}

@@ -1,0 +1,94 @@
+//! A server on a database of its own, for `quokka dev` and `quokka test -- PROGRAM`.
+
+use futures_util::future::LocalBoxFuture;
+use quokka_platform::access::settings::Token;
+use quokka_platform::access::token;
+use quokka_platform::proxy;
+use quokka_server::config::{Call, Config, StorageUrl};
+use quokka_server::http::Reload;
+use quokka_server::server::{Ready, ServeError, serve_locally};
+use std::path::Path;
+use tokio::sync::oneshot;
+
+/// Serves for as long as it is awaited, and until the process is told to stop.
+pub type Serving = LocalBoxFuture<'static, Result<(), ServeError>>;
+
+/// One that is ready.
+pub struct Server {
+    pub url: String,
+    /// That of an administrator; none where the server asks nobody who they are.
+    pub token: Option<String>,
+    pub reload: Reload,
+}
+
+/// Copies the settings that affect responses, and keeps the data in `folder`. The other settings
+/// (database, archive, cluster, certificates) may be those of production.
+pub fn config(wanted: &Config, folder: &Path) -> Config {
+    let mut config = Config {
+        listen: wanted.listen.clone(),
+        auth: wanted.auth.clone(),
+        sinks: wanted.sinks.clone(),
+        http: wanted.http.clone(),
+        console: wanted.console.clone(),
+        entities: wanted.entities.clone(),
+        views: wanted.views.clone(),
+        commands: wanted.commands.clone(),
+        handlers: wanted.handlers.clone(),
+        limits: wanted.limits.clone(),
+        feed: wanted.feed.clone(),
+        tasks: wanted.tasks.clone(),
+        calls: wanted.calls.clone(),
+        ..Config::default()
+    };
+    config.storage.url = StorageUrl::new(format!("sqlite:{}/quokka.sqlite", folder.display()));
+    // So that other commands can be pointed at these data.
+    config.storage.shards = wanted.storage.shards;
+    config.handlers.dev = true;
+    config.calls.retain(|_, call| is_on_this_machine(call));
+    config
+}
+
+/// Others may be real providers, who charge and send mail to real people.
+fn is_on_this_machine(call: &Call) -> bool {
+    let url = call.url.as_ref().and_then(|url| url.expose().parse().ok());
+    url.is_some_and(|url| proxy::is_loopback(&url))
+}
+
+pub async fn start(wanted: &Config, folder: &Path) -> anyhow::Result<(Server, Serving)> {
+    let mut config = config(wanted, folder);
+    for name in wanted.calls.keys().filter(|name| !config.calls.contains_key(*name)) {
+        eprintln!("calls to {name} are not made: this server calls addresses on loopback only");
+    }
+    let token = (!config.auth.is_open()).then(token::make);
+    if let Some(token) = &token {
+        let sha256 = token::write_hash(&token::hash(token.as_bytes()));
+        let known = Token { sha256, roles: vec!["admin".into()], claims: Default::default() };
+        config.auth.tokens.insert("quokka-dev".into(), known);
+    }
+    let (tell, ready) = oneshot::channel();
+    let mut serving: Serving = Box::pin(serve_locally(config, tell));
+    tokio::select! {
+        Ok(Ready { url, reload }) = ready => Ok((Server { url, token, reload }, serving)),
+        ended = &mut serving => {
+            ended?;
+            anyhow::bail!("the server was stopped")
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_server_for_development_calls_nobody_outside() {
+        let to = |url: &str| Call { url: Some(StorageUrl::new(url)), ..Call::default() };
+        let calls = [
+            ("mock".into(), to("http://127.0.0.1:9000/pay")),
+            ("real".into(), to("https://pay.test")),
+            ("customers".into(), Call { any: true, ..Call::default() }),
+        ];
+        let wanted = Config { calls: calls.into(), ..Config::default() };
+        assert_eq!(Vec::from_iter(config(&wanted, Path::new("data")).calls.into_keys()), ["mock"]);
+    }
+}

@@ -1,0 +1,14 @@
+//! What `quokka new`, `dev`, `test`, `types`, `client` and `replay` are built from.
+//!
+//! Handlers run in the same worker processes as under a server. Nothing here writes to the
+//! database, the archive or the sinks that a configuration names.
+
+pub mod again;
+pub mod generate;
+pub mod local;
+pub mod project;
+pub mod replay;
+pub mod seeds;
+mod show;
+pub mod testing;
+pub mod watch;

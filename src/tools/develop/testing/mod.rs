@@ -1,0 +1,11 @@
+//! The test runner: runs test files against the real handlers, with states in memory.
+
+mod agenda;
+mod entities;
+mod report;
+mod runner;
+mod stage;
+mod views;
+
+pub use report::Report;
+pub use runner::{FOLDER, run};

@@ -1,0 +1,115 @@
+//! Finds the tests, and runs one after another.
+
+use super::report::{Case, Report};
+use super::stage::World;
+use crate::tools::develop::{project, show};
+use anyhow::{Context, bail};
+use quokka_codegen::Declared;
+use quokka_handler::js::test_file::{Library, MODULE, TestFile, Thrown};
+use quokka_handler::js::{LoadError, Sources};
+use quokka_server::config::Config;
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+/// Where tests are, below the folder of entity modules.
+pub const FOLDER: &str = "tests/";
+/// For JavaScript, and for the native code under it.
+const THREAD_STACK: usize = 16 << 20;
+/// How many of the calls that led to a failure are shown.
+const PLACES_MAX: usize = 4;
+
+/// Runs the tests that have one of the filters in their names; all where there is none. Fails
+/// where the modules cannot be loaded.
+pub async fn run(
+    config: &Config,
+    filters: &[String],
+    time_limit: Duration,
+) -> anyhow::Result<(Report, Declared)> {
+    let (config, filters) = (config.clone(), filters.to_vec());
+    let (tell, told) = tokio::sync::oneshot::channel();
+    let run = move || drop(tell.send(run_here(&config, &filters, time_limit)));
+    std::thread::Builder::new().name("tests".into()).stack_size(THREAD_STACK).spawn(run)?;
+    told.await.context("the tests were broken off")?
+}
+
+fn run_here(
+    config: &Config,
+    filters: &[String],
+    time_limit: Duration,
+) -> anyhow::Result<(Report, Declared)> {
+    stay_on_this_core();
+    let (world, declared) = World::load(config)?;
+    let (world, folder) = (Rc::new(RefCell::new(world)), project::entities(config)?);
+    let files = Sources::read(folder).map_err(LoadError::Sources)?.files;
+    let (library, mut report) = (Library::new(files.clone()), Report::default());
+    let mut unmet: BTreeSet<&String> = filters.iter().collect();
+    let mut is_wanted = |matches: &dyn Fn(&str) -> bool| {
+        unmet.retain(|filter| !matches(filter));
+        filters.is_empty() || filters.iter().any(|filter| matches(filter))
+    };
+    for (file, text) in &files {
+        let short = file.strip_prefix(FOLDER).unwrap_or(file);
+        let is_in_folder = file.starts_with(FOLDER) && !short.contains('/');
+        if !is_in_folder && !imports_tests(text) {
+            continue;
+        }
+        let path = folder.join(file).display().to_string();
+        // The folders above are in the path of every test.
+        let is_file_wanted = is_wanted(&|filter| {
+            let whole = filter.trim_start_matches("./");
+            short.contains(filter) || whole == file || whole == path.trim_start_matches("./")
+        });
+        let case = |name: &str, began: Instant, thrown: Option<Thrown>| Case {
+            file: path.clone(),
+            name: name.to_owned(),
+            time: began.elapsed(),
+            failure: thrown.map(|thrown| explained(folder, thrown)),
+        };
+        match TestFile::load(&library, file, world.clone(), time_limit) {
+            Err(thrown) => report.cases.push(case("loading", Instant::now(), Some(thrown))),
+            Ok(tests) => {
+                for (place, name) in tests.names.iter().enumerate() {
+                    if is_wanted(&|filter| name.contains(filter)) || is_file_wanted {
+                        report.cases.push(case(name, Instant::now(), tests.run(place).err()));
+                    }
+                }
+            }
+        }
+    }
+    if let Some(filter) = unmet.first().filter(|_| report.failed() == 0) {
+        bail!("there is no such test: {filter}. A program to run stands behind `--`");
+    }
+    report.commands = world.borrow().commands;
+    Ok((report, declared))
+}
+
+fn imports_tests(text: &str) -> bool {
+    text.split(['"', '\'']).any(|quoted| quoted == MODULE)
+}
+
+/// For this thread, and the processes that it starts. A test and its handlers take turns, and to
+/// wake another core for each command takes longer than the command. Where it fails, that is all.
+fn stay_on_this_core() {
+    #[cfg(target_os = "linux")]
+    {
+        use rustix::thread::{CpuSet, sched_getcpu, sched_setaffinity};
+        let (mut cores, core) = (CpuSet::new(), sched_getcpu());
+        if core < CpuSet::MAX_CPU {
+            cores.set(core);
+            let _ = sched_setaffinity(None, &cores);
+        }
+    }
+}
+
+fn explained(folder: &Path, Thrown { mut message, mut places }: Thrown) -> String {
+    places.dedup_by(|outer, inner| (&outer.0, outer.1) == (&inner.0, inner.1));
+    for (file, line, column) in places.into_iter().take(PLACES_MAX) {
+        let file = folder.join(file);
+        let frame = show::frame(&file, (line, column)).unwrap_or_default();
+        message += &format!("\n  at {}:{line}:{column}{frame}", file.display());
+    }
+    message
+}

@@ -1,0 +1,217 @@
+//! Runs the tasks of a test as a server would, one at a time. The test asks what is `due`, lets its
+//! stand-in answer where that is a call, and has it fired. No request is ever sent.
+
+use super::{World, plain, read, refusal};
+use crate::tools::develop::show;
+use crate::tools::terminal;
+use anyhow::Context;
+use humantime_serde::re::humantime::{format_duration, parse_duration};
+use quokka_core::tasks::{Cause, Firing, OutsideCall, Pending, TaskKey, Timer, Wanted};
+use quokka_core::{CommandName, Creates, EntityKey, Json, Task};
+use quokka_engine::tasks::replies::{self, is_outcome, is_success, whole_pause};
+use quokka_handler::js::test_file::Reply;
+use quokka_platform::calls::{self, BODY_BYTES_MAX, Body, Call, Destination, Options};
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+
+/// A hundred years.
+const MOVE_MAX: f64 = 36_525.0 * 86_400_000.0;
+
+/// By how many milliseconds the clock is moved.
+pub(super) fn duration(by: &Option<Json>) -> anyhow::Result<i64> {
+    let found = match read(by, "a time")? {
+        Value::String(text) => parse_duration(&text).ok().map(|time| time.as_millis() as f64),
+        other => other.as_f64(),
+    };
+    let found = found.filter(|time| (0.0..=MOVE_MAX).contains(time));
+    found.map(|time| time.ceil() as i64).with_context(|| {
+        let got = show::short(by.as_ref());
+        format!("the clock moves forwards, by milliseconds or a text such as \"10m\", not by {got}")
+    })
+}
+
+fn firing(task: &TaskKey, Pending { set, planned, .. }: &Pending) -> Firing {
+    let (task, version, planned) = (task.clone(), set.version, *planned);
+    Firing { task, version, planned, next: None, missed: 0, cause: Cause::Due, origin: set.origin }
+}
+
+/// What a server would read if a receiver responded as this stand-in has; none for no response.
+fn reply(answer: Option<&Json>) -> anyhow::Result<Option<calls::Reply>> {
+    #[derive(Deserialize)]
+    struct Answer {
+        status: u16,
+        body: Box<RawValue>,
+        bytes: Option<Vec<u8>>,
+    }
+    let Some(Answer { status, body, bytes }) = answer.map(Json::parse).transpose()?.flatten()
+    else {
+        return Ok(None);
+    };
+    let mut bytes = match (bytes, serde_json::from_str::<String>(body.get())) {
+        _ if matches!(status, 204 | 205) => Vec::new(),
+        (Some(bytes), _) => bytes,
+        (_, Ok(text)) if body.get().len() > BODY_BYTES_MAX => text.into_bytes(),
+        _ => body.get().into(),
+    };
+    let is_cut = bytes.len() > BODY_BYTES_MAX;
+    bytes.truncate(BODY_BYTES_MAX);
+    let body =
+        calls::decode(&Default::default(), if is_cut { Body::Cut } else { Body::Whole }(bytes));
+    Ok(Some(calls::Reply { status, retry_after: None, body }))
+}
+
+impl World {
+    /// The next task up to `end`: when it runs, and what a stand-in is to answer.
+    pub(super) fn due(&mut self, now: i64, end: i64) -> anyhow::Result<Reply> {
+        self.test.due = self.test.agenda.next(end)?;
+        let Some((task, pending)) = &self.test.due else { return Ok(Json::null().into()) };
+        let mut told = json!({"time": pending.due.max(now), "task": task.to_string()});
+        if let Wanted::Call(call) = wanted(task, pending)?
+            && self.why_not_sent(task, pending, &call, pending.due.max(now)).is_none()
+        {
+            if !self.config.calls.contains_key(&call.to)
+                && self.unconfigured.insert(call.to.clone())
+            {
+                let to = &call.to;
+                terminal::say(format!(
+                    "warning: the configuration has no [calls.{to}]: on a server, {task} would be stuck"
+                ));
+            }
+            told["to"] = call.to.into();
+            told["call"] = json!({
+                "id": pending.set.webhook_id,
+                "path": call.path,
+                "url": call.url,
+                "body": call.body.parse::<Value>()?,
+                "attempt": self.test.agenda.attempts(task) + 1,
+            });
+        }
+        Ok(plain(told))
+    }
+
+    /// Runs that task, unless the stand-in has ended it meanwhile. `answer` is that of the stand-in.
+    /// The refusal is that of a command which has failed.
+    pub(super) async fn fire(&mut self, now: i64, answer: Option<&Json>) -> anyhow::Result<Reply> {
+        let due = self.test.due.take().filter(|(task, seen)| self.test.agenda.has(task, seen));
+        let Some((task, pending)) = due else { return Ok(Json::null().into()) };
+        let (own, firing) = (&task.entity, firing(&task, &pending));
+        match wanted(&task, &pending)? {
+            Wanted::Timer(Timer { times, run, request, on }) => {
+                let firing = firing.by(&times, pending.first_at, now);
+                self.send(&firing, on.as_ref().unwrap_or(own), run, request, now).await
+            }
+            Wanted::Call(call) => {
+                let told = self.note_try(&task, &pending, &call, reply(answer)?, now);
+                match call.then.zip(told) {
+                    Some((then, request)) => self.send(&firing, own, then, request, now).await,
+                    None => Ok(Json::null().into()),
+                }
+            }
+        }
+    }
+
+    fn give_up_at(&self, pending: &Pending, call: &OutsideCall) -> i64 {
+        let settings = self.config.calls.get(&call.to).cloned().unwrap_or_default();
+        pending.planned + settings.give_up.as_millis() as i64
+    }
+
+    /// Why a call that is due is given up without a try.
+    fn why_not_sent(
+        &self,
+        task: &TaskKey,
+        pending: &Pending,
+        call: &OutsideCall,
+        now: i64,
+    ) -> Option<String> {
+        let settings = self.config.calls.get(&call.to);
+        let is_anywhere = settings.map_or(call.url.is_some(), |settings| settings.any);
+        let settings = settings.cloned().unwrap_or_default();
+        // It is only asked whether the call may go where it wants to.
+        let destination = Destination::new(Options {
+            url: "http://stand-in.invalid".parse().ok().filter(|_| !is_anywhere),
+            keys: None,
+            headers: Default::default(),
+            ca: None,
+            timeout: settings.timeout,
+            give_up: settings.give_up,
+            running_max: settings.running_max,
+        });
+        let (path, url) = (call.path.as_deref(), call.url.as_deref());
+        if let Err(reason) = destination.url_of(&Call { id: "", version: 0, path, url, body: "" }) {
+            return Some(reason.into());
+        }
+        let is_late = now >= self.give_up_at(pending, call) && call.then.is_some();
+        self.test.agenda.reason(task).filter(|_| is_late).map(str::to_owned)
+    }
+
+    /// Notes what came of a call that was due; the request of `then`, where it has ended.
+    fn note_try(
+        &mut self,
+        task: &TaskKey,
+        pending: &Pending,
+        call: &OutsideCall,
+        reply: Option<calls::Reply>,
+        now: i64,
+    ) -> Option<Json> {
+        let (not_sent, end) =
+            (self.why_not_sent(task, pending, call, now), self.give_up_at(pending, call));
+        let attempts = self.test.agenda.attempts(task) + u32::from(not_sent.is_none());
+        let has_ended = not_sent.is_some() || now >= end;
+        let reason = match (not_sent, reply, &call.then) {
+            (Some(reason), ..) => reason,
+            (_, Some(reply), None) if is_success(reply.status) => {
+                self.test.agenda.remove(task);
+                return None;
+            }
+            (_, Some(reply), Some(_)) if is_outcome(reply.status, attempts) => {
+                return replies::answered(&reply, attempts);
+            }
+            (_, Some(reply), _) => format!("status {}", reply.status),
+            (_, None, _) => {
+                let settings = self.config.calls.get(&call.to).cloned().unwrap_or_default();
+                format!("no answer within {}", format_duration(settings.timeout))
+            }
+        };
+        if has_ended && call.then.is_some() {
+            return Some(replies::failed(&reason, attempts));
+        }
+        let due = (!has_ended).then(|| end.min(now + whole_pause(attempts)));
+        self.test.agenda.retry(task, (attempts, reason), due);
+        None
+    }
+
+    async fn send(
+        &mut self,
+        firing: &Firing,
+        key: &EntityKey,
+        command: CommandName,
+        request: Json,
+        now: i64,
+    ) -> anyhow::Result<Reply> {
+        let EntityKey { entity_type, entity_id } = key;
+        let what = format!("the task {} runs {entity_type}/{entity_id} {command}", firing.task);
+        // `Targets` has checked the type and the command.
+        let creates = self.handlers[entity_type].commands()[&command];
+        if creates == Creates::Never && self.test.entities.is_deleted(key) {
+            self.test.agenda.remove(&firing.task);
+            return Ok(Json::null().into());
+        }
+        self.commands += 1;
+        let task = Task { now, ..Task::new(firing.command_id(), command, request) };
+        let reply = self.run(key, self.test.entities.get(key), task).await?;
+        // A rejection is recorded, and so an answer.
+        let is_recorded = self.test.entities.recorded(key, &firing.command_id()).is_some();
+        if let Some((code, message)) = reply.refusal.filter(|_| !is_recorded) {
+            let message = format!("{what}, which fails with {code}: {message}");
+            return Ok(refusal(&code, message, reply.document.parse()?));
+        }
+        self.commit(None);
+        self.settle_where_much_waits().await?;
+        Ok(Json::null().into())
+    }
+}
+
+fn wanted(task: &TaskKey, pending: &Pending) -> anyhow::Result<Wanted> {
+    Wanted::parse(&task.name, pending.set.options.as_str()).map_err(anyhow::Error::msg)
+}

@@ -1,0 +1,30 @@
+//! Sends the lines of a file as idempotent commands, for `quokka send`.
+//!
+//! It keeps no state between runs. A line has the same command id whenever it is sent, so the
+//! server recognizes what it has already recorded, and any interrupted run can be repeated.
+//!
+//! `file` reads records from `text` and `table`, `screen` stops at those that are ambiguous,
+//! `columns` gives cells their types, `lines` makes commands of records with the help of `ids`,
+//! `deliver` sends them over a `link` until each has its outcome, and `refused` writes the lines
+//! that have to be fixed.
+
+mod columns;
+mod deliver;
+mod described;
+mod file;
+mod ids;
+mod lines;
+mod link;
+mod printable;
+mod refused;
+mod run;
+mod screen;
+mod table;
+#[cfg(test)]
+mod tests;
+mod text;
+
+pub use lines::Input;
+pub use link::{Attempt, Link};
+pub use run::send_file;
+pub use text::RECORD_BYTES_MAX;

@@ -1,0 +1,120 @@
+//! Reads a file twice: first to validate all of it, then to send it in parts.
+
+use super::deliver::{Courier, Outcome};
+use super::described::Described;
+use super::lines::{Input, Line, Lines};
+use super::link::Link;
+use super::printable::printable;
+use super::refused::Refused;
+use crate::tools::terminal::{progress_bar, say};
+use anyhow::{Context, anyhow, bail};
+use std::fmt;
+use std::io::Write;
+use std::time::Duration;
+
+/// The most lines in memory, and their bytes but for the last one: proxies take a MiB by default.
+const PART_LINES: usize = 4000;
+const PART_BYTES: usize = 768 * 1024;
+/// The same for the records of those lines, which include the columns that are not sent.
+const PART_RECORD_BYTES: usize = 16 << 20;
+/// How many refusals are shown; the file has all.
+const SHOWN_MAX: u64 = 10;
+
+#[derive(Default)]
+struct Tally {
+    all: u64,
+    new: u64,
+    there: u64,
+    refused: u64,
+    unknown: u64,
+}
+
+/// Sends a file and prints a summary. Gives up if no line gets an outcome within `deadline`.
+pub async fn send_file(input: &Input, mut link: Link, deadline: Duration) -> anyhow::Result<()> {
+    let file = printable(&input.file.to_string_lossy());
+    let described = link.get("/v1/openapi.json").await;
+    let described = Described(described.with_context(|| format!("cannot ask {}", link.client))?);
+    let bar = progress_bar(None, "{pos} lines read");
+    let all = Lines::open(input, &described).and_then(|lines| lines.check(|| bar.inc(1)));
+    let all = all.map_err(for_terminal).with_context(|| format!("nothing of {file} was sent"))?;
+    drop(bar);
+    let bar = progress_bar(Some(all), "{pos} of {len} lines, {eta} left {wide_msg}");
+    let lines = Lines::open(input, &described).map_err(for_terminal)?;
+    let mut refused = Refused::new(lines.header(), input.encoding.as_deref())?;
+    let mut courier = Courier { link, deadline, bar };
+    let mut tally = Tally { all, ..Tally::default() };
+    let sent = send_all(lines, &mut courier, &mut refused, &mut tally).await;
+    drop(courier);
+    say(format!("{file}: {tally}"));
+    if let Err(error) = sent.map_err(for_terminal) {
+        bail!(
+            "{error:#}\nSend the file again as you did now: it goes on, and nothing happens twice"
+        );
+    }
+    if tally.refused > 0 {
+        let path = refused.save(&input.file);
+        let path = path.with_context(|| format!("{file}.refused cannot be written"))?;
+        let path = printable(&path.to_string_lossy());
+        bail!("what was refused is in {path}: fix it there, and send that file");
+    }
+    Ok(())
+}
+
+fn for_terminal(error: anyhow::Error) -> anyhow::Error {
+    anyhow!(printable(&format!("{error:#}")))
+}
+
+async fn send_all(
+    mut lines: Lines<'_>,
+    courier: &mut Courier,
+    refused: &mut Refused,
+    tally: &mut Tally,
+) -> anyhow::Result<()> {
+    loop {
+        let (mut part, mut bytes, mut record_bytes) = (Vec::<Line>::new(), 0, 0);
+        while part.len() < PART_LINES
+            && bytes < PART_BYTES
+            && record_bytes < PART_RECORD_BYTES
+            && let Some(line) = lines.next()?
+        {
+            bytes += line.text.len();
+            record_bytes += line.record.bytes();
+            part.push(line);
+        }
+        if part.is_empty() {
+            return Ok(());
+        }
+        let (outcomes, ended) = courier.deliver(&part).await;
+        for (line, outcome) in part.into_iter().zip(outcomes) {
+            match outcome {
+                Outcome::NotSent => {}
+                Outcome::Unknown => tally.unknown += 1,
+                Outcome::New => tally.new += 1,
+                Outcome::There => tally.there += 1,
+                Outcome::Refused { reason, id } => {
+                    tally.refused += 1;
+                    if tally.refused <= SHOWN_MAX {
+                        let show = || writeln!(std::io::stderr(), "line {}: {reason}", line.number);
+                        let _ = courier.bar.suspend(show);
+                    }
+                    refused.add(line.record, id.as_deref(), &reason)?;
+                }
+            }
+        }
+        ended.map_err(|reason| anyhow!(reason))?;
+    }
+}
+
+impl fmt::Display for Tally {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Tally { all, new, there, refused, unknown } = *self;
+        write!(f, "{new} new, {there} there already, {refused} refused")?;
+        let not_sent = all.saturating_sub(new + there + refused + unknown);
+        for (count, words) in [(unknown, "unknown"), (not_sent, "not sent")] {
+            if count > 0 {
+                write!(f, ", {count} {words}")?;
+            }
+        }
+        Ok(())
+    }
+}

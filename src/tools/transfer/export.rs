@@ -1,0 +1,244 @@
+//! Exports a snapshot of the log, or the histories of some entities. Only reads.
+//!
+//! Events never move in their partitions, so the heads of one moment say what belongs to it,
+//! however long the reading takes.
+
+use super::format::{FORMAT, FORMAT_WITHOUT_TASKS, Header, Holds, RulesInForce, Tally, TypeLine};
+use super::output::{Output, Packing};
+use super::pending::Pending;
+use crate::tools::database;
+use crate::tools::terminal::{counted, progress_bar};
+use anyhow::{Context, bail, ensure};
+use data_encoding::HEXLOWER;
+use quokka_core::{EntityKey, EntityType, Head, Partition, ShardId, Version};
+use quokka_platform::program::{IN_WORDS, SCHEMA};
+use quokka_server::config::Config;
+use quokka_storage::log::archive::file::write_line;
+use quokka_storage::log::{Log, Sequence};
+use quokka_storage::store::{
+    Content, LogNow, Store, StoreError, imports, rules, scan, sources, tasks,
+};
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+/// How many events are read at once, and of how many bytes.
+const EVENTS_MAX: usize = 2000;
+const BYTES_MAX: usize = 4 << 20;
+/// How often the heads of several servers are read, to find them standing still.
+const LOOKS_MAX: usize = 10;
+const PROGRESS: &str = "{human_pos} of {human_len} events exported, {eta} left";
+
+struct Source {
+    store: Arc<dyn Store>,
+    log: Log,
+    /// When the export began.
+    then: LogNow,
+}
+
+/// Exports these types or these entities, or everything if both are empty, to a file or to standard
+/// output. Returns the number of events.
+pub async fn export(
+    config: &mut Config,
+    types: Vec<EntityType>,
+    entities: &[EntityKey],
+    to: Option<&Path>,
+) -> anyhow::Result<u64> {
+    let store = database::open(config).await?;
+    let tables = store.tables().await?;
+    for name in types.iter().chain(entities.iter().map(|entity| &entity.entity_type)) {
+        ensure!(tables.contains(name), "{} has no entity type {name}", config.storage.url);
+    }
+    let is_everything = types.is_empty() && entities.is_empty();
+    let is_wanted = |name: &String| {
+        let mut named = types.iter().chain(entities.iter().map(|entity| &entity.entity_type));
+        is_everything || name == imports::WHOLE_LOG || named.any(|one| one.as_str() == name)
+    };
+    ensure!(
+        !imports::unfinished(&*store).await?.keys().any(is_wanted),
+        "an import into this database has not ended, so events are missing there"
+    );
+    let log = database::log(&store, config, &tables).await?;
+    ensure!(
+        config.archive.url.is_some() || log.catalog().all().next().is_none(),
+        "this database has archived events: name a configuration with archive.url, by --config"
+    );
+    let source = Source { then: store.ends(&[]).await?.1, store, log };
+    let newest = source.newest_versions(entities).await.context(config.storage.url.to_string())?;
+    let mut output = match to {
+        Some(path) => Output::to(path)?,
+        None if entities.is_empty() => Output::standard(Packing::Compressed)?,
+        None => Output::standard(Packing::Plain)?,
+    };
+    if !entities.is_empty() {
+        source.write_entities(&newest, &mut output).await?;
+    } else if types.is_empty() {
+        let secret = HEXLOWER.encode(source.store.identity().secret());
+        let store = &*source.store;
+        let calls_held = tasks::exists(store).await? && tasks::are_calls_held(store).await?;
+        let holds = Holds::Everything { secret, restored: source.then.restored, calls_held };
+        source.write_log(holds, &mut output).await?;
+    } else {
+        source.write_log(Holds::Types { types }, &mut output).await?;
+    }
+    ensure!(
+        source.store.ends(&[]).await?.1.restored == source.then.restored,
+        "the database has lost events meanwhile: export again"
+    );
+    let events = output.tally.events;
+    output.finish()?;
+    Ok(events)
+}
+
+impl Source {
+    fn header(&self, holds: Holds) -> Header {
+        let source = self.store.identity().derive("export", &[&self.then.restored.to_be_bytes()]);
+        Header {
+            quokka_export: FORMAT_WITHOUT_TASKS,
+            schema: SCHEMA,
+            made_by: IN_WORDS.clone(),
+            shards: self.store.shards().get(),
+            source: HEXLOWER.encode(&source[..16]),
+            erased: self.then.erased,
+            holds,
+        }
+    }
+
+    async fn write_log(&self, holds: Holds, output: &mut Output) -> anyhow::Result<()> {
+        let pending = Pending::read(&*self.store, &self.types(&holds).await?).await?;
+        let quokka_export = if pending.is_empty() { FORMAT_WITHOUT_TASKS } else { FORMAT };
+        let header = Header { quokka_export, ..self.header(holds) };
+        match output.left(&header)? {
+            Some(left) if left.0.events > 0 && self.still_has(&left.0).await => {
+                eprintln!("going on behind {}", counted(left.0.events, "event"));
+                output.go_on(left)?;
+            }
+            _ => output.begin(&header)?,
+        }
+        // Only now: an export that goes on ends with the log of today.
+        let (types, heads) = self.moment(&header.holds).await?;
+        let bar = progress_bar(Some(heads.values().sum()), PROGRESS);
+        bar.set_position(output.tally.events);
+        bar.reset_eta();
+        for (partition, head) in &heads {
+            while let left @ 1.. = head.saturating_sub(output.tally.end_of(partition)) {
+                let limit = left.min(EVENTS_MAX as u64) as usize;
+                let rows = self.log.rows_seen(partition, head - left, limit, BYTES_MAX).await?;
+                ensure!(!rows.is_empty(), "{partition} has lost events meanwhile: export again");
+                for stored in &rows {
+                    output.tally.count(partition, &stored.event)?;
+                    write_line(&mut output.lines, partition, stored);
+                }
+                output.end_full_piece()?;
+                bar.set_position(output.tally.events);
+            }
+        }
+        output.end_piece()?;
+        self.write_types(types, output).await?;
+        pending.write(&self.log, &heads, output).await
+    }
+
+    async fn types(&self, holds: &Holds) -> Result<Vec<EntityType>, StoreError> {
+        match holds {
+            Holds::Types { types } => Ok(types.clone()),
+            Holds::Everything { .. } | Holds::Entities { .. } => self.store.tables().await,
+        }
+    }
+
+    /// Whether the log has the events with which an earlier run ended. A backup may have been
+    /// restored without a word.
+    async fn still_has(&self, earlier: &Tally) -> bool {
+        for (partition, end) in &earlier.ends {
+            let rows = self.log.rows_seen(partition, end.event_id - 1, 1, BYTES_MAX).await;
+            let there = rows.ok().and_then(|rows| Some(Head::from(&rows.first()?.event)));
+            if there.as_ref() != Some(end) {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// The types, and heads that they all had at once: so no bundle is there in part, and no unique
+    /// value is held twice.
+    async fn moment(
+        &self,
+        holds: &Holds,
+    ) -> anyhow::Result<(Vec<EntityType>, BTreeMap<Partition, u64>)> {
+        let store = &*self.store;
+        let is_one_server = (0..store.shards().get()).all(|at| store.server_of(ShardId(at)) == 0);
+        for _ in 0..LOOKS_MAX {
+            let names = self.types(holds).await?;
+            let heads = match is_one_server {
+                true => scan::heads_at_once(store, &names, store.shards()).await?,
+                false => store.heads(&names).await?.partitions.into_iter().collect(),
+            };
+            let is_moment = is_one_server
+                || heads == store.heads(&names).await?.partitions.into_iter().collect();
+            if is_moment && names == self.types(holds).await? {
+                return Ok((names, heads));
+            }
+        }
+        bail!("the shards of this database have no moment in common while commands come: stop them")
+    }
+
+    /// Rules are read after the events, so that no document has a later shape.
+    async fn write_types(&self, types: Vec<EntityType>, output: &mut Output) -> anyhow::Result<()> {
+        let mut all = rules::read(&*self.store).await?;
+        for entity_type in types {
+            let mut line = TypeLine { entity_type, rules: None };
+            if let Some(rules) = all.remove(&line.entity_type).filter(|rules| rules.revision > 0) {
+                let version = &rules.handler_version;
+                let files = sources::files(&*self.store, &line.entity_type, version).await?;
+                let handler_version = version.to_string();
+                line.rules = Some(RulesInForce { shape: rules.shape, handler_version, files });
+            }
+            output.add(&line)?;
+        }
+        Ok(())
+    }
+
+    async fn newest_versions<'e>(
+        &self,
+        entities: &'e [EntityKey],
+    ) -> anyhow::Result<Vec<(&'e EntityKey, Version)>> {
+        let mut versions = Vec::new();
+        for entity in entities {
+            let id = std::slice::from_ref(&entity.entity_id);
+            let newest = self.log.entities_seen(&entity.entity_type, id, BYTES_MAX).await?;
+            let newest = newest.into_iter().flatten().next();
+            let event = newest.with_context(|| format!("{entity} has no events"))?.event;
+            ensure!(!event.is_erased(), "{entity} was erased");
+            versions.push((entity, event.version));
+        }
+        Ok(versions)
+    }
+
+    /// Each line has its whole state, so that people can read it.
+    async fn write_entities(
+        &self,
+        newest: &[(&EntityKey, Version)],
+        output: &mut Output,
+    ) -> anyhow::Result<()> {
+        let entities = newest.iter().map(|(entity, _)| entity.to_string()).collect();
+        // The file goes to somebody else, whom the erasures of others do not concern.
+        output.begin(&Header { erased: 0, ..self.header(Holds::Entities { entities }) })?;
+        let total = newest.iter().map(|(_, version)| version).sum();
+        let bar = progress_bar(Some(total), PROGRESS);
+        for (entity, last) in newest {
+            let (sequence, mut after) = (Sequence::Entity(entity, Content::Whole), 0);
+            while after < *last {
+                let reading =
+                    self.log.entries_after(&sequence, after, *last, EVENTS_MAX, BYTES_MAX);
+                for entry in reading.await? {
+                    entry.write(&mut output.lines);
+                    output.lines.push('\n');
+                    output.tally.events += 1;
+                    after = entry.event().version;
+                }
+                bar.suspend(|| output.end_full_piece())?;
+                bar.set_position(output.tally.events);
+            }
+        }
+        Ok(())
+    }
+}

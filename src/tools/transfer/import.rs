@@ -1,0 +1,139 @@
+//! Reads an export on a separate thread, and writes its events and tasks to the database.
+
+use super::reader::{Line, Reader};
+use super::target::Target;
+use crate::tools::terminal::progress_bar;
+use anyhow::{Context, anyhow, bail};
+use quokka_core::event::ROW_OVERHEAD;
+use quokka_core::{Json, Partition, ShardCount, StoredEvent};
+use quokka_server::config::Config;
+use quokka_server::server::store_options;
+use quokka_storage::store::ServerPin;
+use quokka_storage::store::tasks::Row;
+use quokka_storage::store::{self, OpenError, Store};
+use std::fs::File;
+use std::path::Path;
+use std::sync::Arc;
+use tokio::sync::mpsc;
+
+/// How many events one statement writes, and of how many bytes.
+const EVENTS_MAX: usize = 1000;
+const BYTES_MAX: usize = 1 << 20;
+/// How many statements' events are read ahead.
+const AHEAD: usize = 4;
+
+/// What is written at once.
+enum Batch {
+    Events(Partition, Vec<StoredEvent>),
+    Tasks(Vec<Row>),
+}
+
+/// The result of an import.
+pub struct Imported {
+    pub events: u64,
+    pub types: usize,
+    /// How many of the events an earlier run had already written.
+    pub skipped: u64,
+    pub shards: ShardCount,
+}
+
+/// Imports a file, or standard input for `-`, into a database that has none of its types.
+pub async fn import(config: &Config, file: &Path) -> anyhow::Result<Imported> {
+    let is_piped = file == Path::new("-");
+    let name = if is_piped { "the input".into() } else { file.display().to_string() };
+    let open = || File::open(file).map_err(anyhow::Error::from);
+    let total = match !is_piped && file.is_file() {
+        true => Some(open().and_then(check).context(name.clone())?),
+        false => None,
+    };
+    let reader =
+        if is_piped { Reader::new(std::io::stdin()) } else { open().and_then(Reader::new) };
+    let reader = reader.context(name.clone())?;
+    let (url, shards) = (&config.storage.url, reader.shards);
+    let store = open_store(config, shards).await?;
+    let bytes_max = BYTES_MAX.min(store.write_bytes_max());
+    // After a failover, a new run finds out how much of the import is still there.
+    let pin = ServerPin::now();
+    let mut target =
+        pin.scope(Target::begin(store, &reader.header)).await.with_context(|| url.to_string())?;
+    let details = match total {
+        Some(_) => "{human_pos} of {human_len} events imported, {eta} left",
+        None => "{human_pos} events imported",
+    };
+    let bar = progress_bar(total, details);
+    let (batches, mut read) = mpsc::channel(AHEAD);
+    // Not a task of the runtime, whose end would wait for a pipe that has nothing to say.
+    let reading = std::thread::spawn(move || read_batches(reader, bytes_max, &batches));
+    let unfinished =
+        "the import has not ended; where that can be mended, it goes on when run again";
+    while let Some(batch) = read.recv().await {
+        match batch {
+            Batch::Events(partition, events) => {
+                pin.scope(target.write(&partition, &events)).await.context(unfinished)?;
+                bar.inc(events.len() as u64);
+            }
+            Batch::Tasks(rows) => pin.scope(target.write_tasks(&rows)).await.context(unfinished)?,
+        }
+    }
+    let reader = reading.join().map_err(|_| anyhow!("the reader of {name} has failed"))?;
+    let reader = reader.context(name).context(unfinished)?;
+    let skipped = target.passed_over;
+    pin.scope(target.finish(&reader.tally, &reader.types)).await?;
+    Ok(Imported { events: reader.tally.events, types: reader.types.len(), skipped, shards })
+}
+
+/// Reads a whole file before anything is written; how many events it has.
+fn check(file: File) -> anyhow::Result<u64> {
+    let bar = progress_bar(Some(file.metadata()?.len()), "{bytes} of {total_bytes} checked");
+    let mut reader = Reader::new(bar.wrap_read(file))?;
+    while reader.next()?.is_some() {}
+    Ok(reader.tally.events)
+}
+
+/// Events keep their places, so the database has the shards of the export.
+async fn open_store(config: &Config, shards: ShardCount) -> anyhow::Result<Arc<dyn Store>> {
+    match store::open(&store::Options { shards, ..store_options(config)? }).await {
+        Err(OpenError::Shards { configured, stored }) => bail!(
+            "the export has {configured} shards, and {} has {stored}: import into a new database",
+            config.storage.url
+        ),
+        opened => Ok(opened?),
+    }
+}
+
+/// Gives the reader back, which knows what it has read.
+fn read_batches(
+    mut reader: Reader,
+    bytes_max: usize,
+    batches: &mpsc::Sender<Batch>,
+) -> anyhow::Result<Reader> {
+    let send = |batch| batches.blocking_send(batch).map_err(|_| anyhow!("nobody writes any more"));
+    let (mut batch, mut bytes) = (None::<Batch>, 0);
+    while let Some(line) = reader.next()? {
+        let weight = match &line {
+            Line::Event(_, stored) => stored.event.weight(),
+            Line::Task(row) => {
+                ROW_OVERHEAD + row.options.len() + row.answer.as_ref().map_or(0, Json::len)
+            }
+        };
+        bytes += weight;
+        let next = match (&mut batch, line) {
+            (Some(Batch::Events(of, events)), Line::Event(partition, stored))
+                if *of == partition && events.len() < EVENTS_MAX && bytes <= bytes_max =>
+            {
+                events.push(*stored);
+                continue;
+            }
+            (Some(Batch::Tasks(rows)), Line::Task(row)) if bytes <= bytes_max => {
+                rows.push(*row);
+                continue;
+            }
+            (_, Line::Event(partition, stored)) => Batch::Events(partition, vec![*stored]),
+            (_, Line::Task(row)) => Batch::Tasks(vec![*row]),
+        };
+        batch.replace(next).map_or(Ok(()), send)?;
+        bytes = weight;
+    }
+    batch.map_or(Ok(()), send)?;
+    Ok(reader)
+}

@@ -1,0 +1,14 @@
+//! Writes a log to one file, and reads it into another database: `quokka export` and `import`.
+//!
+//! Both work directly on the database, without a server, and run no handler.
+
+mod export;
+mod format;
+mod import;
+mod output;
+mod pending;
+mod reader;
+mod target;
+
+pub use export::export;
+pub use import::{Imported, import};
