@@ -5,8 +5,9 @@
 //! that succeeds or a key conflicts. They name the rows that they build on, so sending them again
 //! is safe even after a crash of the database.
 
-use super::shared::{Backoff, Shared};
+use super::shared::Shared;
 use super::under_way;
+use quokka_platform::backoff::Backoff;
 use quokka_platform::metrics::{BatchMetrics, Conflict};
 use quokka_storage::store::AppendError;
 use std::time::Duration;

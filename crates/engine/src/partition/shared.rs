@@ -11,6 +11,7 @@ use arc_swap::ArcSwapOption;
 use futures_util::future::{BoxFuture, FutureExt};
 use quokka_core::unique::{Holders, UniqueIndex, ValueHash};
 use quokka_core::{CommandId, EntityId, Head, LoadedEntity, Partition, StoredEvent};
+use quokka_platform::backoff::Backoff;
 use quokka_platform::metrics::BatchMetrics;
 use quokka_storage::log::{Catalog, Log, Newest};
 use quokka_storage::store::{EventStore, StoreError};
@@ -21,13 +22,6 @@ use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
-
-/// The first wait before something is tried again; each further one is twice as long, up to
-/// [`BACKOFF_MAX`].
-const BACKOFF_FIRST: Duration = Duration::from_millis(10);
-const BACKOFF_MAX: Duration = Duration::from_millis(500);
-/// The same against other writers, who are done soon.
-const BACKOFF_SHORT: Duration = Duration::from_millis(40);
 
 /// The most bytes of states that one batch reads, and that large batches of all partitions work on
 /// at the same time. One entity's state may be larger.
@@ -285,36 +279,5 @@ impl RetryBudget {
         self.waits_for_storage.set(true);
         self.backoff.wait().await;
         Ok(())
-    }
-}
-
-/// Growing waits with jitter.
-pub(super) struct Backoff {
-    next: Duration,
-    max: Duration,
-}
-
-impl Backoff {
-    pub fn new() -> Backoff {
-        Backoff { next: BACKOFF_FIRST, max: BACKOFF_MAX }
-    }
-
-    /// After so many failures.
-    pub fn after(failures: u32) -> Backoff {
-        Backoff {
-            next: BACKOFF_FIRST.saturating_mul(1 << failures.min(10)).min(BACKOFF_MAX),
-            max: BACKOFF_MAX,
-        }
-    }
-
-    /// For races with other writers.
-    pub fn short() -> Backoff {
-        Backoff { next: BACKOFF_FIRST, max: BACKOFF_SHORT }
-    }
-
-    pub async fn wait(&mut self) {
-        let wait = self.next.mul_f64(rand::random_range(0.5..1.5));
-        self.next = (self.next * 2).min(self.max);
-        tokio::time::sleep(wait).await;
     }
 }
