@@ -12,8 +12,8 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
     (
         "platform",
         &[
-            &["clock", "metrics", "logging", "program", "proxy", "text_file", "tls"],
-            &["access", "calls", "traces"],
+            &["backoff", "clock", "metrics", "logging", "program", "proxy", "text_file", "tls"],
+            &["access", "calls", "http_client", "traces"],
         ],
     ),
     ("storage", &[&["store"], &["log"]]),
@@ -200,11 +200,12 @@ impl UsedPaths<'_> {
     }
 }
 
-/// Whether `#[cfg(test)]` stands on an item.
+/// Whether an item is compiled only for tests.
 fn is_for_tests(attributes: &[syn::Attribute]) -> bool {
-    attributes.iter().any(|attribute| {
-        attribute.path().is_ident("cfg")
-            && attribute.parse_args::<syn::Ident>().is_ok_and(|what| what == "test")
+    let lists = attributes.iter().filter_map(|attribute| attribute.meta.require_list().ok());
+    lists.filter(|list| list.path.is_ident("cfg")).any(|list| {
+        let condition = list.tokens.to_string().replace(' ', "");
+        condition == "test" || condition == r#"any(test,feature="testing")"#
     })
 }
 

@@ -5,9 +5,10 @@
 //! less than before.
 
 use super::catalog::{Generation, GenerationStatus};
+use super::error::Stopped;
 use super::progress::{PauseGuard, Progress, UpdateTask};
 use super::sink::Sink;
-use super::updater::{self, Stopped, Updater};
+use super::updater::{self, Updater};
 use super::views::{LiveView, Views};
 use quokka_core::{EntityType, Partition};
 use quokka_platform::backoff::Backoff;

@@ -1,8 +1,8 @@
 //! The code of generations: that of this node, or what another node has recorded.
 
 use super::catalog::Generation;
+use super::error::Stopped;
 use super::module::{Module, load_sources};
-use super::updater::Stopped;
 use super::views::Views;
 use quokka_core::EntityType;
 use quokka_handler::js::Sources;

@@ -5,20 +5,16 @@
 //! documents it has changed.
 
 use super::catalog::{Generation, GenerationStatus};
-use super::document::Document;
-use super::fence::{self, Fence};
+use super::error::Stopped;
+use super::fence;
 use super::mapper::{Mapper, Since};
 use super::module::Module;
-use super::sink::Sink;
-use super::updater::Stopped;
+use super::remove_source::remove_source;
 use super::views::Views;
 use quokka_core::{EntityId, EntityKey, EntityType, Partition, Version};
+use quokka_storage::store::StoreError;
 use quokka_storage::store::erasures::StaleViews;
-use quokka_storage::store::{SqlStore, StoreError};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// How often a document is rebuilt because somebody else has changed it.
-const TRIES_MAX: usize = 20;
 
 /// Generations of views, each with the documents that an entity was taken out of.
 pub type Generations = BTreeMap<(EntityType, u32), BTreeSet<String>>;
@@ -215,68 +211,5 @@ impl Views {
 
     fn mapper<'m>(&'m self, module: &'m Module) -> Mapper<'m> {
         Mapper { module, partitions: &self.0.parts.partitions, skipped: None }
-    }
-}
-
-/// Rebuilds the documents with these keys without one of their sources.
-pub(super) async fn remove_source(
-    store: &dyn SqlStore,
-    mapper: Mapper<'_>,
-    sink: &dyn Sink,
-    keys: &BTreeSet<String>,
-    entity: &EntityKey,
-) -> Result<(), Stopped> {
-    let mut fence = Fence::load(store).await?;
-    for key in keys {
-        let mut tries = 0;
-        loop {
-            let fenced = sink.fenced(fence.number);
-            let sink = fenced.as_deref().unwrap_or(sink);
-            let outcome = rebuild_document(mapper, sink, key, entity, &fence).await;
-            if matches!(outcome, Ok(true)) {
-                break;
-            }
-            let before = std::mem::replace(&mut fence, Fence::load(store).await?);
-            if before.number == fence.number {
-                outcome?;
-            }
-            tries += 1;
-            if tries == TRIES_MAX {
-                return Err(Stopped::Unavailable(format!(
-                    "a document of the view {} is changed by others again and again",
-                    mapper.module.name
-                )));
-            }
-        }
-    }
-    Ok(sink.refresh().await?)
-}
-
-/// Returns false if somebody else has changed the document meanwhile.
-async fn rebuild_document(
-    mapper: Mapper<'_>,
-    sink: &dyn Sink,
-    key: &str,
-    without: &EntityKey,
-    fence: &Fence,
-) -> Result<bool, Stopped> {
-    let found = sink.read(&[key]).await?.documents.pop();
-    let has_it = |document: &Document| document.origin.sources.contains_key(&without.to_string());
-    let Some(before) = found.filter(has_it) else { return Ok(true) };
-    let mut sources = before.origin.sources.clone();
-    for entity in fence.erasing.iter().chain([without]) {
-        sources.remove(&entity.to_string());
-    }
-    let rebuilt = mapper.rebuild(&before, sources).await?;
-    // Its key may tell of the entity, and stays only for somebody who has left something.
-    if rebuilt.origin.sources.values().all(|(_, time)| *time == 0) {
-        return Ok(sink.forget(&before).await?);
-    }
-    let written = sink.write(&[rebuilt]).await?;
-    match written.refused.into_iter().next() {
-        Some((_, reason)) => {
-            Err(Stopped::Unavailable(format!("a document without the entity is refused: {reason}")))
-        }
-        None => Ok(!written.has_conflicts),
     }
 }

@@ -13,13 +13,13 @@ use super::catalog::{Catalog, DeadLetter};
 use super::definition::Definition;
 use super::deleted;
 use super::document::{CROWDED, Sourced};
+use super::error::{STUCK_MAX, Stopped};
 use super::fence::Fence;
 use super::mapper::{Mapper, sourced};
 use super::module::Module;
-use super::sink::{self, Offset, Sink, SinkError};
+use super::sink::{self, Offset, Sink};
 use quokka_core::{EntityKey, EntityType, EventOutcome, Partition, ShardId, StoredEvent, Version};
 use quokka_engine::partition::Partitions;
-use quokka_handler::HandlersUnavailable;
 use quokka_platform::clock::now_micros;
 use quokka_storage::log::{self, Entry, Tail};
 use quokka_storage::store::{Store, StoreError};
@@ -35,50 +35,11 @@ const EVENTS_MAX: usize = 1000;
 const BYTES_MAX: usize = 8 << 20;
 /// How often offsets are written at most, and dead letters tried again.
 const SAVE_EVERY: Duration = Duration::from_secs(1);
-/// How many entities may have dead letters before the view stops: then it is not single events that
-/// are at fault.
-const STUCK_MAX: usize = 10_000;
 /// The same with those whose only fault is that their document has no room for them. All of them
 /// are read at once when a server starts.
 const WAITING_MAX: usize = 250_000;
 /// A statement that meets a failover takes longer than this.
 const FAILOVER_MIN: Duration = Duration::from_millis(100);
-
-/// Why the updates of a view have stopped.
-#[derive(Debug, Clone, thiserror::Error)]
-pub enum Stopped {
-    /// The database, the sink or what runs handlers cannot be reached. The view recovers by itself.
-    #[error("{0}")]
-    Unavailable(String),
-    /// The log is not the one that the view was made of: a backup was restored.
-    #[error(
-        "the log has another event at {0} than the view was made of: the database was restored, and the view is built anew"
-    )]
-    OtherLog(String),
-    /// Too many entities have dead letters.
-    #[error(
-        "events of more than {STUCK_MAX} entities could not be taken; mend the view, or have them skipped"
-    )]
-    TooManyDeadLetters,
-}
-
-impl From<StoreError> for Stopped {
-    fn from(error: StoreError) -> Stopped {
-        Stopped::Unavailable(error.to_string())
-    }
-}
-
-impl From<SinkError> for Stopped {
-    fn from(error: SinkError) -> Stopped {
-        Stopped::Unavailable(error.to_string())
-    }
-}
-
-impl From<HandlersUnavailable> for Stopped {
-    fn from(error: HandlersUnavailable) -> Stopped {
-        Stopped::Unavailable(error.to_string())
-    }
-}
 
 /// What is updated, and from where.
 pub struct Parts {

@@ -27,7 +27,7 @@ impl Described {
             let mut known = Vec::new();
             for (path, methods) in self.0["paths"].as_object().into_iter().flatten() {
                 if let Some(rest) = path.strip_prefix("/v1/entities/")
-                    && rest.contains("/{id}/")
+                    && rest.split_once("/{id}/").is_some_and(|(_, name)| !name.contains('/'))
                     && methods.get("post").is_some()
                 {
                     known.push(rest.replace("/{id}/", "."));
@@ -57,5 +57,22 @@ impl Described {
             open.extend(["then", "else"].iter().filter_map(|keyword| part.get(keyword)));
         }
         parts
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn only_commands_are_listed_as_alternatives() {
+        let paths = json!({
+            "/v1/entities/account/{id}/deposit": {"post": {}},
+            "/v1/entities/account/{id}/events": {"get": {}},
+            "/v1/entities/{type}/{id}/tasks/{name}/run": {"post": {}},
+        });
+        let error = Described(json!({ "paths": paths })).request("account", "pay").unwrap_err();
+        assert!(error.to_string().ends_with("it has: account.deposit"), "{error}");
     }
 }

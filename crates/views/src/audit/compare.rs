@@ -3,10 +3,10 @@
 use super::progress::Progress;
 use super::replay::{Expected, Replay, Stored, contributors};
 use crate::document::Document;
+use crate::error::Stopped;
 use crate::module::Module;
 use crate::query::{Field, Filter, Index, Ordering, Plan, Query};
 use crate::sink::{Read, Sink};
-use crate::updater::Stopped;
 use crate::value::Value;
 use quokka_core::{Partition, ShardId};
 use quokka_handler::HandlerSet;

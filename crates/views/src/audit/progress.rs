@@ -1,7 +1,7 @@
 //! Which events a generation must contain.
 
+use crate::error::Stopped;
 use crate::sink::{Offset, Sink};
-use crate::updater::Stopped;
 use quokka_core::{EntityType, Partition, Version};
 use quokka_storage::log::Entry;
 use quokka_storage::store::table::{number, text};

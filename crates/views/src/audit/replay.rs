@@ -3,10 +3,10 @@
 use super::progress::Progress;
 use crate::change::Change;
 use crate::document::{Document, Sourced};
+use crate::error::Stopped;
 use crate::mapper::sourced;
 use crate::module::Mapped;
 use crate::module::Module;
-use crate::updater::Stopped;
 use quokka_core::{Chore, Event, EventOutcome, Partition, Version};
 use quokka_handler::{HandlerSet, chores};
 use quokka_storage::log::{Entry, Log, Sequence};

@@ -2,8 +2,8 @@
 
 use super::{Parts, Stopped, Updater, entity_of};
 use crate::document::Sourced;
-use crate::erase::remove_source;
 use crate::fence::{self, Fence};
+use crate::remove_source::remove_source;
 use quokka_core::{EntityId, EntityKey, Partition};
 use quokka_storage::log::Entry;
 use quokka_storage::store::prune;
