@@ -94,6 +94,8 @@ async fn nodes_speak_the_heartbeats_of_schema_2_and_tell_their_programs() {
     let (_front, leader, other) = behind_leader(&place, (400, refusal)).await;
     let shares = async || read(&other, "/v1/cluster").await.json()["nodes"][1]["shards"] == 32;
     until("both own shards", shares).await;
+    // The builder records the commit of this build.
+    let _ = quokka::Quokka::builder();
     let program = Program::this();
     let table = says(place.setup().run(&["cluster", "--url", &leader.base]), true, &[]);
     assert!(table.contains(&format!("{program}: a, b")), "{table}");
