@@ -10,6 +10,9 @@ stage_lint() {
   [ -z "$quick" ] || return 0
   # What users build: no etcd, and none of the features that only tests enable.
   cargo check -p quokka
+  cargo tree --workspace --prefix none >"$place/dependencies"
+  ! grep -q '^etcd-client ' "$place/dependencies" ||
+    fail "etcd-client needs protoc, so only the feature etcd may depend on it"
   python3 -m pip --version >/dev/null 2>&1 || tests/tools/packages pip3:python3-pip
   tests/lint-python
   if has cargo-deny; then
