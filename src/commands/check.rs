@@ -35,7 +35,7 @@ pub struct CheckArgs {
     /// Try reshape, the schemas and unique on all stored documents; writes nothing
     #[arg(long)]
     pub documents: bool,
-    /// Compare the modules with those that this server has in force, for callers; needs no database
+    /// Compare the modules with those that are active on this server, for callers; needs no database
     #[arg(long, value_name = "URL", conflicts_with = "documents")]
     pub url: Option<String>,
     /// Credentials for --url

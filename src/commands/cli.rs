@@ -67,7 +67,7 @@ pub enum Command {
     /// fit
     #[command(after_help = reshape::EXAMPLES)]
     Reshape(cluster::ClusterArgs),
-    /// Print the whole configuration in force, defaults included, without passwords
+    /// Print the effective configuration, defaults included, without passwords
     #[command(after_help = config::EXAMPLES)]
     Config(Settings),
     /// Send load to a running server, measure it, and check that it kept its word
@@ -96,7 +96,7 @@ pub enum Command {
     /// Make a token for a caller
     #[command(after_help = token::EXAMPLES)]
     Token(token::TokenArgs),
-    /// Show the views of a server, build one anew, or settle what it could not take
+    /// List or rebuild the views of a server, or retry or skip their dead letters
     #[command(after_help = view::EXAMPLES)]
     View(view::ViewArgs),
     /// Show pending timers and calls, run or cancel one, or let calls go after a restore

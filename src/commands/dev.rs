@@ -17,7 +17,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-const ADVICE: &str = "mend the code, or the documents and then save again; \
+const ADVICE: &str = "fix the code or the documents, and save again; \
                           `quokka dev --fresh` begins without the stored documents";
 
 pub(super) const EXAMPLES: &str = "\
@@ -64,7 +64,7 @@ pub async fn run(args: &DevArgs) -> anyhow::Result<()> {
     let report = loop {
         match dev.test().await {
             Ok(report) => break report,
-            Err(error) => say(format!("{error:#}\nnothing is served until that is mended")),
+            Err(error) => say(format!("{error:#}\nnothing is served until that is fixed")),
         }
         dev.watch.saved().await;
     };

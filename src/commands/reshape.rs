@@ -29,7 +29,7 @@ pub(super) async fn run(args: &ClusterArgs) -> anyhow::Result<()> {
         format!("{name}: {} of {documents} documents have shape {shape}", documents - misfits)
     };
     let text = match status.entity_types.as_slice() {
-        [] => "no module in force exports `reshape`".into(),
+        [] => "no active module exports `reshape`".into(),
         types => types.iter().map(line).collect::<Vec<_>>().join("\n"),
     };
     print_response(args.json, &status, text)?;

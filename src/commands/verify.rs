@@ -157,10 +157,10 @@ fn confirm(plans: &[Plan], args: &VerifyArgs) -> anyhow::Result<()> {
     let rows: usize = plans.iter().map(Plan::rows).sum();
     ensure!(rows > 0, "none of these holes can be closed; nothing was changed");
     print(format!(
-        "\nA lost command that is sent again is handled anew, though later states may hold what it \
+        "\nA lost command that is sent again runs again, though later states may hold what it \
          did.\nWhere a backup or an earlier primary has the rows, copy them from there instead.\n\
          Rows to write, for good: {rows}. Tables of an earlier schema are upgraded, views are \
-         built anew,\nand followers of the feed have to begin anew."
+         rebuilt,\nand followers of the feed have to start from the beginning."
     ))?;
     ask(args)
 }

@@ -16,7 +16,7 @@ pub(super) const EXAMPLES: &str = "\
 Examples:
   quokka view list                              how far each view is, and what stopped it
   quokka view rebuild account_by_owner          from the first event on, beside the one that readers see
-  quokka view retry account_by_owner            once the cause is mended: events that the view could not take
+  quokka view retry account_by_owner            once the cause is fixed: events that the view could not take
   quokka view skip account_by_owner --entity account/alice";
 
 /// The arguments of `quokka view`.
@@ -41,7 +41,7 @@ pub struct ViewArgs {
 pub enum ViewAction {
     /// Show all views
     List,
-    /// Build a view anew, and wait until readers see the new one
+    /// Rebuild a view, and wait until readers see the new generation
     Rebuild {
         /// The view
         name: String,
@@ -102,15 +102,15 @@ async fn rebuild(client: &Client, name: &str) -> anyhow::Result<(Value, String)>
         let view = views.into_iter().find(|view| view.view == name);
         let view = view.context("the server has lost the view")?;
         if Some(u64::from(view.generation)) >= response["generation"].as_u64() {
-            let text = format!("{name} was built anew; readers see generation {}", view.generation);
+            let text = format!("{name} was rebuilt; readers see generation {}", view.generation);
             return Ok((response, text));
         }
         match view.reason {
             None => stuck_since = None,
             Some(reason) => ensure!(
                 stuck_since.get_or_insert_with(Instant::now).elapsed() <= STUCK_MAX,
-                "the new version does not go on, and takes the place of the other one once that \
-                 is mended: {reason}"
+                "the new version has stopped, and replaces the current one once this is fixed: \
+                 {reason}"
             ),
         }
         if let Some(left) = view.building_lag_events {

@@ -88,7 +88,7 @@ async fn seeds_happen_once_and_data_stay_until_they_are_thrown_away() {
 fn a_start_waits_for_files_that_load() {
     let project = Project::with(&[("entities/thing.js", "export const commands = ;")]);
     let running = project.start(&["dev", "--listen", "127.0.0.1:0"]);
-    has(&running.until("until that is mended"), &["entities/thing.js:1:25"]);
+    has(&running.until("until that is fixed"), &["entities/thing.js:1:25"]);
     project.write("entities/thing.js", include_str!("thing.js"));
     running.until("quokka listens on");
 }

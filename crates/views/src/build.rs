@@ -309,7 +309,7 @@ impl Builder {
             let stuck = updater.waiting().difference(&before).count();
             if stuck > 0 {
                 let problem = format!(
-                    "it cannot take events of {stuck} entities that the version before it takes: mend the view, or have them skipped"
+                    "it cannot take events of {stuck} entities that the version before it takes: fix the view, or skip them"
                 );
                 self.set_reason(reason, Some(problem)).await;
                 switch.next_try = Instant::now() + IDLE;

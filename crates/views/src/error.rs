@@ -15,12 +15,12 @@ pub enum Stopped {
     Unavailable(String),
     /// The log is not the one that the view was made of: a backup was restored.
     #[error(
-        "the log has another event at {0} than the view was made of: the database was restored, and the view is built anew"
+        "the log has another event at {0} than the view was made of: the database was restored, and the view is being rebuilt"
     )]
     OtherLog(String),
     /// Too many entities have dead letters.
     #[error(
-        "events of more than {STUCK_MAX} entities could not be taken; mend the view, or have them skipped"
+        "events of more than {STUCK_MAX} entities could not be taken; fix the view, or skip them"
     )]
     TooManyDeadLetters,
 }

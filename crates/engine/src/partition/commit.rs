@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// How often an append that the database aborted (deadlock, lock time-out) is sent again before
-/// callers are told that it did not happen.
+/// its commands fail as unavailable.
 const INTERRUPTIONS_MAX: u32 = 5;
 /// How often an append that stays undecided is logged.
 const WARN_EVERY: Duration = Duration::from_secs(30);
@@ -46,9 +46,9 @@ impl Commit {
 }
 
 impl PartitionContext {
-    /// Appends the events; returns when the outcome is known, however long that takes. An append
-    /// that certainly did not happen is given up where another try would end after `deadline`, so
-    /// that callers are told while they still wait.
+    /// Appends the events, and returns once the outcome is known, however long that takes. An append
+    /// that definitely failed is not retried if the retry would end after `deadline`, so that
+    /// callers get the error before they time out.
     pub(super) async fn commit(&self, events: &[Event], deadline: Instant) -> Commit {
         let outcome = self.append_with_retries(events, deadline).await;
         if matches!(outcome, Commit::Taken { .. } | Commit::GaveUp(CommandError::OutcomeUnknown)) {

@@ -193,8 +193,8 @@ impl Partitions {
         Ok(())
     }
 
-    /// Runs a bundle, here, whoever owns its entities. No command id may be given twice for one
-    /// entity. Once it is tried, it goes on where the caller stops waiting.
+    /// Runs a bundle on this node, whichever nodes own its entities. No entity may get the same
+    /// command id twice. An attempt that has started continues if the caller stops waiting.
     pub async fn run_bundle(&self, commands: Vec<Bundled>) -> BundleResult {
         self.run_bundle_within(commands, self.bundle_timeout()).await
     }

@@ -84,7 +84,7 @@ impl Registry {
         queues.queues[usize::from(shard.0)].get_or_init(|| self.start(queues, shard))
     }
 
-    /// What whoever appends to the partition holds; none where the entity type was never there.
+    /// The lock that a writer holds while it appends to the partition. `None` for an unknown type.
     pub fn turn_of(&self, partition: &Partition) -> Option<Arc<Mutex<Turn>>> {
         let types = self.types.load();
         Some(self.queue_of(types.get(&partition.entity_type)?, partition.shard).turn.clone())

@@ -1,10 +1,10 @@
 //! The rules of an entity type: the shape of its documents, and which of their values are unique.
 //!
-//! Modules declare them (`reshape`, `unique`), and the database says which are in force, for all
-//! nodes at once ([`quokka_storage::store::rules`]). [`Keeper`] puts code in force: it compares it with that
-//! `in_force`, tries it on stored documents (`trial`), builds the `index` of its unique values, and
-//! makes the `switch`. On other nodes it then takes that code from the database. [`Reshaper`] brings
-//! documents into the shape.
+//! Modules declare them (`reshape`, `unique`), and the database records which are active on all
+//! nodes ([`quokka_storage::store::rules`]). [`Keeper`] activates new code: it compares it with the
+//! active code (`in_force`), tries it on stored documents (`trial`), builds the `index` of its
+//! unique values, and makes the `switch`. Other nodes then load that code from the database.
+//! [`Reshaper`] migrates the documents.
 
 mod error;
 pub mod in_force;

@@ -409,8 +409,8 @@ impl Log {
     }
 
     /// The newest events of entities, in the order asked, and how their states are kept. They were
-    /// only seen: whoever builds on them says so ([`quokka_core::Needs`]), or makes sure that they
-    /// are durable. Fails with [`StoreError::TooLarge`] where they take more than `bytes_max`
+    /// only seen: the caller must name them in its append ([`quokka_core::Needs`]), or check that
+    /// they are durable. Fails with [`StoreError::TooLarge`] if they take more than `bytes_max`
     /// together; one alone never does.
     pub async fn newest_seen(
         &self,
