@@ -51,27 +51,34 @@ invariant_modules() {
 choose_scenarios() {
   local invariants
   invariants=$(invariant_names | sed 's/|::bounded//')
-  awk -v quick="$quick" -v long="${TEST_LONG:-}" -v vitess="$has_vitess" -v keep="$invariants" '
+  awk -v quick="$quick" -v long="${TEST_LONG:-}" -v keep="$invariants" '
     sub(/: test$/, "") { names[++count] = $0; exists[$0] }
     END {
       for (i = 1; i <= count; i++) {
         name = twin = names[i]
         repeats = sub(/::(mariadb|on_vitess)$/, "::mysql", twin) && twin in exists
         if (quick) runs = name ~ /^(store|e2e|documents|view)::(.*::)?sqlite($|::)/ && name !~ /::bounded/
-        else runs = (vitess || name !~ /on_vitess/) && (long || !repeats || name ~ keep)
+        else runs = long || !repeats || name ~ keep
         if (runs) print name
       }
     }'
 }
 
-stage_scenarios() {
+# run_scenarios FILTER...: runs those of the chosen scenarios that `grep FILTER...` selects.
+run_scenarios() {
   local names
-  # These tests spend about half of their time waiting for servers.
-  export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) * 2))}
-  names=$(cargo_test --quiet --test main -- --list --format terse | choose_scenarios)
-  [ -n "$names" ] || fail "found no scenarios"
+  names=$(cargo_test --quiet --test main -- --list --format terse | choose_scenarios | grep "$@") ||
+    fail "found no scenarios"
   cargo_test --test main -- --color never --exact $names 2>&1 | tee "$place/output" || retry
 }
+
+stage_scenarios() {
+  # These tests spend about half of their time waiting for servers.
+  RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) * 2))} run_scenarios -v on_vitess
+}
+
+# These tests take turns on shared keyspaces, so further threads would only wait.
+stage_vitess() { [ -z "$has_vitess" ] || RUST_TEST_THREADS=1 run_scenarios on_vitess; }
 
 # Runs up to two failed tests once more, alone. A test that passes then is flaky: the run reports
 # it at the end, and it must be fixed. A test that guards an invariant gets no second attempt,

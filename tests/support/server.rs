@@ -46,6 +46,15 @@ const HOSTILE: [&str; 10] = [
     "--max-connections=400",
 ];
 
+/// MySQL spins while it waits, which takes CPU time from the other tests. The doublewrite buffer
+/// protects only against a loss of power.
+const LESS_CPU: [&str; 4] = [
+    "--innodb-log-writer-threads=OFF",
+    "--innodb-spin-wait-delay=0",
+    "--innodb-sync-spin-loops=0",
+    "--innodb-doublewrite=OFF",
+];
+
 /// The kinds of server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Engine {
@@ -324,6 +333,9 @@ impl Server {
         command.push("--bind-address=127.0.0.1".into());
         if settings == Settings::Hostile {
             command.extend(HOSTILE.map(str::to_owned));
+            if engine == Engine::MySql {
+                command.extend(LESS_CPU.map(str::to_owned));
+            }
         } else {
             command.extend(with_certificate(&dir));
         }
