@@ -343,7 +343,7 @@ async fn bytes_of_tables(url: &str) -> u64 {
     std::fs::metadata(path).unwrap().len()
 }
 
-/// Does what docs/archive.md says makes the tables small; their size after it.
+/// Does what docs/operations/archive.md says makes the tables small; their size after it.
 async fn shrink(url: &str) -> u64 {
     match url.strip_prefix("sqlite:") {
         Some(path) => rusqlite::Connection::open(path)

@@ -175,7 +175,7 @@ function requestEditor(offer, command, draft) {
 }
 
 /**
- * Says whether a command happened, as docs/http.md has it.
+ * Says whether a command happened, as docs/reference/http.md has it.
  * @type {(reply: Reply | undefined, wasInDoubt: boolean, command: Command) => Verdict}
  */
 function judge(reply, wasInDoubt, { reads }) {

@@ -515,7 +515,7 @@ fn documents() -> Vec<PathBuf> {
 fn every_problem_has_a_section_among_the_errors() {
     let (source, list) = (
         read(Path::new("crates/server/src/http/protocol/problem/code.rs")),
-        read(Path::new("docs/errors.md")),
+        read(Path::new("docs/reference/errors.md")),
     );
     // Each stands behind its status.
     let codes: Vec<&str> = source
@@ -529,7 +529,7 @@ fn every_problem_has_a_section_among_the_errors() {
         codes
             .into_iter()
             .filter(|code| !list.contains(&format!("\n### {code}\n")))
-            .map(|code| format!("docs/errors.md lacks a section for `{code}`"))
+            .map(|code| format!("docs/reference/errors.md lacks a section for `{code}`"))
             .collect(),
     );
 }

@@ -21,7 +21,7 @@ x-node: &node
     etcd: { condition: service_started }
 
 x-settings: &settings
-  # Only this machine reaches the ports below. Elsewhere, say who may ask: docs/access.md.
+  # Only this machine reaches the ports below. Elsewhere, say who may ask: docs/operations/access-control.md.
   QUOKKA_AUTH__ALLOW_OPEN: "true"
   QUOKKA_STORAGE__URL: mysql://quokka:change-me@mariadb:3306/quokka
   QUOKKA_CLUSTER__TOPOLOGY: elected

@@ -70,7 +70,7 @@ groups:
         expr: increase(quokka_log_went_back_total[1h]) > 0
         labels: { severity: critical }
         annotations:
-          summary: The database lost commits. See docs/operations.md on failovers.
+          summary: The database lost commits. See docs/operations/failover.md.
 
       - alert: QuokkaNodeOutOfCluster
         expr: quokka_map_age_seconds > 30 or quokka_shards_owned == 0
@@ -99,7 +99,7 @@ groups:
         for: 3m
         labels: { severity: critical }
         annotations:
-          summary: Timers or calls are over two minutes late, or calls are held. See docs/tasks.md.
+          summary: Timers or calls are over two minutes late, or calls are held. See docs/operations/tasks.md.
 
       # Pauses between tries double, so one task that always fails is enough for it.
       - alert: QuokkaTasksFail

@@ -7,7 +7,9 @@
 pub mod archive;
 pub mod cli;
 pub mod cluster;
+pub mod core;
 pub mod develop;
+pub mod handler;
 pub mod log;
 pub mod send;
 pub mod store;
@@ -16,9 +18,7 @@ pub mod view;
 
 pub use crate::tools::bench;
 pub use quokka_codegen as api;
-pub use quokka_core as core;
 pub use quokka_engine::{feed, partition, rules, tasks};
-pub use quokka_handler as handler;
 pub use quokka_maintenance::{erasure, verify};
 pub use quokka_platform::{access, calls, metrics, program, tls};
 pub use quokka_server::{examples, http};

@@ -175,7 +175,7 @@ async fn add(server: &Server, id: &str, command_id: &str, text: &str) -> Reply {
     .unwrap()
 }
 
-async fn nobody_notices(place: Place) {
+async fn transparent_archive(place: Place) {
     let (entities, folder) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     std::fs::write(entities.path().join("note.js"), NOTES).unwrap();
     std::fs::copy("examples/bank/entities/account.js", entities.path().join("account.js")).unwrap();
@@ -270,7 +270,7 @@ async fn nobody_notices(place: Place) {
     assert_eq!(get(&client(), &server.base, "/v1/entities/account/b3").await.unwrap().status, 404);
 }
 
-on_each_engine!(history, nobody_notices, on_vitess);
+on_each_engine!(history, transparent_archive, on_vitess);
 
 /// A node that has not heard of the archive knows heads and states whose rows are gone. It must
 /// neither take their places nor handle an old command again.

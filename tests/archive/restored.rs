@@ -1,4 +1,4 @@
-//! Databases that are put back to a backup, as docs/operations.md says, and go on from there.
+//! Databases that are put back to a backup, as docs/operations/database.md says, and go on from there.
 
 use super::{archive, execute, rows, run, with_archive};
 use crate::support::place::{Place, on_each_engine};

@@ -111,7 +111,7 @@ async fn each_says_mine(place: Place) {
     assert_eq!(nodes.metric(0, "quokka_forwarded_total").await, 0.0);
 }
 
-on_each_engine!(unique_truth_two_nodes_that_both_say_mine, each_says_mine);
+on_each_engine!(keys_decide_two_nodes_that_both_say_mine, each_says_mine);
 
 /// Two requests in a row through a balancer that alternates: no conflict is ever visible.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,11 +1,11 @@
-// Makes docs/console.png: an event of the tickets example, some versions ago.
+// Makes docs/images/console.png: an event of the tickets example, some versions ago.
 
 import assert from "node:assert/strict";
 import { statSync } from "node:fs";
 import { newProject, serve } from "./server.mjs";
 import { launch, openPage, seesVersion } from "./visit.mjs";
 
-const PATH = "docs/console.png";
+const PATH = "docs/images/console.png";
 const BYTES_MAX = 120_000;
 
 const server = await serve(newProject());

@@ -164,7 +164,11 @@ async fn reads(client: &Client, server: &Server) -> Vec<(String, String)> {
     all
 }
 
-on_each_engine!(first_answer_a_journey_reads_the_same_everywhere_and_for_ever, journey, on_vitess);
+on_each_engine!(
+    original_response_a_journey_reads_the_same_everywhere_and_for_ever,
+    journey,
+    on_vitess
+);
 
 /// Ids, keys, numbers and texts that stores are known to confuse.
 async fn odd_data(place: Place) {

@@ -24,7 +24,7 @@ async fn kill_the_server(place: Place) {
     check(&server.base, &deposits).await;
 }
 
-on_each_engine!(durable_before_answer_whenever_the_server_is_killed, kill_the_server);
+on_each_engine!(durable_before_response_whenever_the_server_is_killed, kill_the_server);
 
 /// The database is killed, comes back on its data, and the server finds it again by itself.
 async fn kill_the_database(database: Database) {
@@ -41,7 +41,7 @@ async fn kill_the_database(database: Database) {
     check(&server.base, &deposits).await;
 }
 
-alone_on_both! { durable_before_answer_whenever_the_database_is_killed: kill_the_database; }
+alone_on_both! { durable_before_response_whenever_the_database_is_killed: kill_the_database; }
 
 /// Its state is large from the first command on and grows with each, so that rows hold changes and
 /// the state stays in the handler process.

@@ -389,7 +389,7 @@ async fn a_hole_is_never_passed(database: Database) {
 }
 
 alone_on_both! {
-    durable_before_answer_in_the_feed_whenever_the_database_is_killed: kill_the_database;
+    durable_before_response_in_the_feed_whenever_the_database_is_killed: kill_the_database;
     dense_log_no_event_is_skipped_or_doubled_however_writers_are_disturbed: disturb;
     a_thousand_who_wait_cost_few_statements: an_idle_crowd;
     a_transaction_of_somebody_else_holds_up_one_partition: a_stranger_holds_a_partition;

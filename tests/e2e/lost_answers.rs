@@ -106,5 +106,5 @@ macro_rules! on_each_server {
     };
 }
 
-on_each_server!(durable_before_answer_whatever_is_cut, cut);
+on_each_server!(durable_before_response_whatever_is_cut, cut);
 on_each_server!(an_unknown_outcome_is_told_as_such, silent);

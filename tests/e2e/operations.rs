@@ -45,7 +45,7 @@ async fn stop_under_load(place: Place) {
     super::load::check(&server.base, &deposits).await;
 }
 
-on_each_engine!(durable_before_answer_when_the_server_is_told_to_stop, stop_under_load);
+on_each_engine!(durable_before_response_when_the_server_is_told_to_stop, stop_under_load);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn readiness_follows_the_database() {

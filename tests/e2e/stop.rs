@@ -180,7 +180,7 @@ async fn send_half_over_http2(server: &Server) -> tokio::task::JoinHandle<(u16, 
 /// A body that comes within a moment after the stop began is still taken, as is a command that
 /// takes its time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn durable_before_answer_a_stop_finishes_commands_that_take_long() {
+async fn durable_before_response_a_stop_finishes_commands_that_take_long() {
     let place = Place::sqlite().unwrap();
     let folder = tempfile::tempdir().unwrap();
     let module = r#"

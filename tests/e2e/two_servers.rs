@@ -33,5 +33,5 @@ async fn both_own_everything(place: Place, entities: usize) {
     assert!(conflicts > 0.0, "the cost of two owners shows in quokka_conflicts_total");
 }
 
-on_each_engine!(unique_truth_two_servers_write_one_entity_without_an_error, one_entity);
-on_each_engine!(unique_truth_two_servers_write_ten_entities_without_an_error, ten_entities);
+on_each_engine!(keys_decide_two_servers_write_one_entity_without_an_error, one_entity);
+on_each_engine!(keys_decide_two_servers_write_ten_entities_without_an_error, ten_entities);

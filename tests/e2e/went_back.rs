@@ -1,5 +1,5 @@
 //! The database goes on without its newest events, as after a failover to a copy that lagged, while
-//! servers live on. Guards shorter-but-whole.
+//! servers live on. Guards rollback-safe.
 
 use super::load::history;
 use crate::support::place::{Place, on_each_engine};
@@ -146,7 +146,7 @@ async fn lose_the_newest_events(place: Place) {
 }
 
 on_each_engine!(
-    shorter_but_whole_new_commands_go_on_from_what_is_there,
+    rollback_safe_new_commands_go_on_from_what_is_there,
     lose_the_newest_events,
     on_vitess
 );

@@ -437,7 +437,7 @@ async fn what_stays_is_bounded() {
             .collect();
         let task = on(&large(bytes, 0), &[COUNT_FIRST]).tasks.remove(0);
         work.tasks = (0..2 * entities)
-            .map(|number| Task { entity: number % entities, ..task.clone() })
+            .map(|number| Invocation { entity: number % entities, ..task.clone() })
             .collect();
         for round in 0..3 {
             let Ran { outcomes, states } = module.handlers.run(work.clone()).await.unwrap();

@@ -11,8 +11,8 @@ mod semantics;
 use quokka::core::batch::HandlerFaultKind;
 use quokka::core::patch::Draft;
 use quokka::core::{
-    Change, CommandId, CommandName, EntityId, EntityType, Failure, Json, LoadedEntity, LogIdentity,
-    Outcome, State, Task, Work,
+    Change, CommandId, CommandName, EntityId, EntityType, Failure, Invocation, Json, LoadedEntity,
+    LogIdentity, Outcome, State, Work,
 };
 use quokka::handler::js::{LoadError, Options, load};
 use quokka::handler::{HandlerSet, Handlers, Ran, RandomKey};
@@ -158,7 +158,7 @@ pub fn work(state: Option<&str>, commands: &[(&str, &str)]) -> Work {
         is_erased: false,
         rows: Default::default(),
     }];
-    let tasks = commands.iter().enumerate().map(|(number, (command, request))| Task {
+    let tasks = commands.iter().enumerate().map(|(number, (command, request))| Invocation {
         taken: Vec::new(),
         entity: 0,
         command_id: CommandId::new(&format!("c-{number}")).unwrap(),

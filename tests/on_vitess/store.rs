@@ -144,7 +144,7 @@ async fn what_decides_about_a_bundle_waits_for_the_second_half_of_a_commit() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nobody_notices_that_each_shard_has_its_own_copy_of_the_edition() {
+async fn transparent_archive_that_each_shard_has_its_own_copy_of_the_edition() {
     let Some(keyspace) = Keyspace::of_two_shards().await else { return };
     let (store, names) = (store(keyspace.url()).await, one_in_each());
     let append = async |name: &str, version, edition| {

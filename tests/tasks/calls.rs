@@ -1,4 +1,4 @@
-//! Calls of real servers to a provider of the test. docs/calls.md has the promises.
+//! Calls of real servers to a provider of the test. docs/guides/calls.md has the promises.
 
 use super::provider::Provider;
 use crate::store::until;

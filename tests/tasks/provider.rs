@@ -52,7 +52,7 @@ impl Request {
         self.headers[name].to_str().unwrap()
     }
 
-    /// As docs/calls.md tells receivers to.
+    /// As docs/guides/calls.md tells receivers to.
     pub fn is_signed_with(&self, secret: &str) -> bool {
         let key = BASE64.decode(secret.trim_start_matches("whsec_").as_bytes()).unwrap();
         let key = hmac::Key::new(hmac::HMAC_SHA256, &key);

@@ -120,7 +120,7 @@ async fn nodes_with_an_authority_hear_nobody_without_its_certificate() {
     }
 }
 
-/// As docs/operations.md says: first certificates everywhere, then the authority.
+/// As docs/operations/database.md says: first certificates everywhere, then the authority.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_that_runs_gets_certificates_one_node_after_another() {
     let Some(place) = Place::on(Engine::MariaDb).await else { return };

@@ -7,7 +7,7 @@ use crate::support::place::on_each_engine;
 use std::io::Write;
 use std::process::{Command, Stdio};
 
-on_each_engine!(whole_or_not_served_where_an_import_is_killed_and_goes_on, import_killed);
+on_each_engine!(complete_import_where_an_import_is_killed_and_goes_on, import_killed);
 
 fn importer(setup: &Setup) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quokka"));

@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-on_each_engine!(first_answer_holds_across_a_move_from_sqlite, moved, on_vitess);
+on_each_engine!(original_response_holds_across_a_move_from_sqlite, moved, on_vitess);
 on_each_engine!(an_export_beside_bundles_has_all_of_each_or_nothing, beside_bundles);
 
 /// Commands of every kind; what each is answered.

@@ -20,7 +20,7 @@ FENCED = re.compile(r"^ *```([^\n]*)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
 
 
 def blocks_of(language: Language) -> list[str]:
-    page = REPOSITORY / f"docs/clients/{language.name}.md"
+    page = REPOSITORY / f"docs/reference/clients/{language.name}.md"
     blocks = []
     for marks, code in FENCED.findall(page.read_text(encoding="utf-8") if page.exists() else ""):
         words = marks.split()
@@ -40,7 +40,7 @@ def write_blocks(language: Language, address: str) -> None:
 async def run_blocks(language: Language, node: Node) -> str:
     blocks = len(blocks_of(language))
     if not blocks:
-        raise Failure(f"docs/clients/{language.name}.md is missing, or has no code to run")
+        raise Failure(f"docs/reference/clients/{language.name}.md is missing, or has no code to run")
     output = await language.plug("docs")
     events = (await node.get("/v1/feed?limit=1000"))["events"]
     if not events:

@@ -15,7 +15,7 @@ CHUNK_BYTES = 23
 @cache
 def statuses() -> dict[str, int]:
     """The status of each code, from the headings that the server's own tests keep complete."""
-    parts = re.split(r"^## (\d{3}) ", (REPOSITORY / "docs/errors.md").read_text(), flags=re.M)
+    parts = re.split(r"^## (\d{3}) ", (REPOSITORY / "docs/reference/errors.md").read_text(), flags=re.M)
     return {
         code: int(status)
         for status, section in zip(parts[1::2], parts[2::2], strict=True)

@@ -5,11 +5,11 @@
 //! server runs it for handlers written in Rust, a handler process runs it for those in JavaScript.
 //! A command that fails changes nothing, so its neighbours never notice it.
 
-use super::chore::Chore;
 use super::event::{EventOutcome, LoadedEntity, ROW_OVERHEAD, State};
 use super::ids::{CommandId, CommandName, EntityId, Version};
 use super::json::Json;
 use super::origin::Origin;
+use super::system_command::SystemCommand;
 use super::tasks::{CANCELLED, cancellation};
 use super::unique::{UniqueChange, UniqueValue, ValueHash};
 use serde::{Deserialize, Serialize};
@@ -36,7 +36,7 @@ pub enum Precondition {
 
 /// One command of a batch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Task {
+pub struct Invocation {
     /// Index of its entity in [`Work::entities`].
     pub entity: usize,
     /// The command's id.
@@ -58,10 +58,10 @@ pub struct Task {
     pub taken: Vec<ValueHash>,
 }
 
-impl Task {
+impl Invocation {
     /// For the first entity of its batch, by nobody, at the time 0.
-    pub fn new(command_id: CommandId, command: CommandName, request: Json) -> Task {
-        Task {
+    pub fn new(command_id: CommandId, command: CommandName, request: Json) -> Invocation {
+        Invocation {
             entity: 0,
             command_id,
             command,
@@ -91,7 +91,7 @@ pub struct Work {
     /// The entities it touches, each once, as they are before the next task runs.
     pub entities: Vec<LoadedEntity>,
     /// The commands, in order.
-    pub tasks: Vec<Task>,
+    pub tasks: Vec<Invocation>,
     /// How many tasks have run.
     pub done: usize,
     /// How many bytes of rows the batch may still make.
@@ -385,7 +385,9 @@ impl Work {
         let outcome = match origin.system_command(&task.command) {
             // Older code must not say that there is nothing to do.
             Some((_, shape)) if shape > self.shape => Err(Failure::UnknownCommand),
-            Some((chore, _)) => do_chore(entity, chore, self.shape, handlers),
+            Some((system_command, _)) => {
+                run_system_command(entity, system_command, self.shape, handlers)
+            }
             None => decide(entity, task, &origin, self.shape, handlers),
         };
         Some(self.record(outcome.unwrap_or_else(Outcome::Failed)))
@@ -467,7 +469,7 @@ impl Work {
 
 fn decide(
     entity: &LoadedEntity,
-    task: &Task,
+    task: &Invocation,
     origin: &Origin,
     shape: u32,
     handlers: &mut (impl Execute + ?Sized),
@@ -552,13 +554,17 @@ fn reshape(
     Ok(Some(text))
 }
 
-fn do_chore(
+fn run_system_command(
     entity: &LoadedEntity,
-    chore: Chore,
+    system_command: SystemCommand,
     shape: u32,
     handlers: &mut (impl Execute + ?Sized),
 ) -> Result<Outcome, Failure> {
-    let stored = entity.state.as_ref().and_then(State::text).filter(|_| chore != Chore::Reshape);
+    let stored = entity
+        .state
+        .as_ref()
+        .and_then(State::text)
+        .filter(|_| system_command != SystemCommand::Reshape);
     let response = Json::null();
     let Some(state) = reshape(entity, shape, handlers)?.or_else(|| stored.cloned()) else {
         let outcome =
@@ -566,13 +572,15 @@ fn do_chore(
         return Ok(Outcome::Read { outcome, response, version: entity.version });
     };
     // A function that is mended for a misfit later could give it other values than the index has.
-    if chore == Chore::Check || (chore != Chore::Show && entity.shape < shape) {
+    if system_command == SystemCommand::Check
+        || (system_command != SystemCommand::Show && entity.shape < shape)
+    {
         handlers.check(&state)?;
     }
-    let unique = match chore {
+    let unique = match system_command {
         // The index has the values of the newest shape from the moment that is in force.
-        Chore::Reshape | Chore::Show => None,
-        Chore::Index | Chore::Check => {
+        SystemCommand::Reshape | SystemCommand::Show => None,
+        SystemCommand::Index | SystemCommand::Check => {
             Some(Box::new(UniqueChange { before: None, after: handlers.unique(&state)? }))
         }
     };

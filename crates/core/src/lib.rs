@@ -5,7 +5,6 @@
 
 pub mod answer;
 pub mod batch;
-pub mod chore;
 pub mod difference;
 pub mod event;
 pub mod event_json;
@@ -19,15 +18,15 @@ pub mod pointer;
 pub mod shard;
 pub mod shard_map;
 pub mod spelling;
+pub mod system_command;
 pub mod tasks;
 pub mod token;
 pub mod unique;
 
 pub use answer::{Answer, Replay};
 pub use batch::{
-    AfterRefusal, Change, Creates, Failure, HandlerFault, Outcome, Precondition, Task, Work,
+    AfterRefusal, Change, Creates, Failure, HandlerFault, Invocation, Outcome, Precondition, Work,
 };
-pub use chore::Chore;
 pub use event::{
     BundleId, BundlePart, Event, EventOutcome, Guards, HandlerVersion, Head, LoadedEntity, Needs,
     Place, State, StatePatch, StateRows, StoredEvent, Unchanged, erased_id,
@@ -37,4 +36,5 @@ pub use json::{Json, JsonError};
 pub use origin::Origin;
 pub use shard::{Partition, ShardCount, ShardId};
 pub use shard_map::{Epoch, Member, ShardMap, Term};
+pub use system_command::SystemCommand;
 pub use token::{LogIdentity, Position};

@@ -10,7 +10,7 @@
 //! between nodes, so their format must never change.
 
 use crate::tasks::{Cause, Firing, TaskKey};
-use crate::{Chore, CommandId, CommandName, EntityId, EntityKey, EntityType};
+use crate::{CommandId, CommandName, EntityId, EntityKey, EntityType, SystemCommand};
 
 /// Who sent a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,9 +34,9 @@ impl Origin {
     }
 
     /// For a system command of this name: which one it is, and the shape that it migrates to.
-    pub(crate) fn system_command(&self, name: &CommandName) -> Option<(Chore, u32)> {
+    pub(crate) fn system_command(&self, name: &CommandName) -> Option<(SystemCommand, u32)> {
         let Origin::System { shape: Some(shape) } = self else { return None };
-        Some((Chore::named(name)?, *shape))
+        Some((SystemCommand::named(name)?, *shape))
     }
 }
 
@@ -102,15 +102,15 @@ impl Firing {
     }
 }
 
-impl Chore {
+impl SystemCommand {
     /// The id of a system command that migrates to this shape.
     pub fn command_id(shape: u32) -> CommandId {
         CommandId::trusted(&format!(" shape {shape}"))
     }
 
     /// The system command with this id and name, if it is one.
-    pub fn of(command_id: &CommandId, name: &CommandName) -> Option<Chore> {
-        command_id.origin().system_command(name).map(|(chore, _)| chore)
+    pub fn of(command_id: &CommandId, name: &CommandName) -> Option<SystemCommand> {
+        command_id.origin().system_command(name).map(|(system_command, _)| system_command)
     }
 
     /// The shape that the system command with this id migrates to.

@@ -3,7 +3,6 @@
 //! [`js`] runs JavaScript and TypeScript in sandboxed child processes, and [`native`] runs Rust in
 //! the server. Both implement [`Handlers`], and neither touches the database.
 
-pub mod chores;
 mod contract;
 pub mod integers;
 pub mod js;
@@ -14,6 +13,7 @@ pub mod random;
 pub mod retired;
 mod schema;
 mod schema_errors;
+pub mod system_commands;
 mod targets;
 
 pub use contract::{

@@ -1,4 +1,4 @@
-//! Which program this is. docs/upgrade.md says what its numbers mean.
+//! Which program this is. docs/operations/upgrade.md says what its numbers mean.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;

@@ -4,9 +4,9 @@
 use super::change::Change;
 use super::document::{Document, Sourced};
 use super::module::{Mapped, Module};
-use quokka_core::{Chore, EntityId, EntityKey, EntityType, Event, EventOutcome, Version};
+use quokka_core::{EntityId, EntityKey, EntityType, Event, EventOutcome, SystemCommand, Version};
 use quokka_engine::partition::Partitions;
-use quokka_handler::{HandlersUnavailable, chores};
+use quokka_handler::{HandlersUnavailable, system_commands};
 use quokka_storage::log::{Entry, Sequence};
 use quokka_storage::store::{Content, StoreError};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -119,8 +119,9 @@ impl Mapper<'_> {
             };
             let events: Vec<&Event> = behind.iter().map(|at| entries[*at].event()).collect();
             let shape = handlers.description().shape.min(shape_max);
-            let made =
-                chores::run(&*handlers, Chore::Show, shape, &events).await.map_err(unavailable)?;
+            let made = system_commands::run(&*handlers, SystemCommand::Show, shape, &events)
+                .await
+                .map_err(unavailable)?;
             for (at, made) in behind.into_iter().zip(made) {
                 shaped[at] = made.map(|made| {
                     let mut stored = entries[at].stored.clone();
@@ -206,7 +207,7 @@ pub(super) fn sourced(source: &str, entry: &Entry, change: Change) -> Sourced {
         source: source.to_owned(),
         version: event.version,
         time: entry.stored.committed_at.saturating_mul(1000).saturating_add(place),
-        is_reshaping: Chore::of(&event.command_id, &event.command).is_some(),
+        is_reshaping: SystemCommand::of(&event.command_id, &event.command).is_some(),
         change,
     }
 }

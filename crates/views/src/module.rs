@@ -13,8 +13,8 @@ use super::{imports, members};
 use async_trait::async_trait;
 use futures_util::future::join_all;
 use quokka_core::{
-    AfterRefusal, CommandId, CommandName, EntityId, EntityType, Failure, Json, LoadedEntity,
-    Outcome, Task, Work,
+    AfterRefusal, CommandId, CommandName, EntityId, EntityType, Failure, Invocation, Json,
+    LoadedEntity, Outcome, Work,
 };
 use quokka_handler::js::{self, LoadError, Options, Problem, Sources};
 use quokka_handler::{HandlerSet, Handlers, HandlersUnavailable};
@@ -360,7 +360,7 @@ async fn run(
     command: &str,
     request: Json,
 ) -> Result<Result<Json, String>, HandlersUnavailable> {
-    let task = Task::new(CommandId::trusted("view"), CommandName::trusted(command), request);
+    let task = Invocation::new(CommandId::trusted("view"), CommandName::trusted(command), request);
     let work = Work {
         entities: vec![LoadedEntity::new(EntityId::trusted("view"))],
         tasks: vec![task],

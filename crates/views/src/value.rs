@@ -3,7 +3,7 @@
 //! A new kind of column begins at [`Kind`]. From there the compiler leads to the tables and indexes
 //! of the sinks. It does not find what is for some kinds only: what an index holds (`definition`),
 //! how long an indexed text may be (`change`), how the sinks compare and sum up, and which
-//! comparisons and figures a query may ask for (`http::endpoints::views`). `docs/views.md` lists
+//! comparisons and figures a query may ask for (`http::endpoints::views`). `docs/guides/views.md` lists
 //! the kinds for users.
 
 use jiff::Timestamp;

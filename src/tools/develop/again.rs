@@ -2,7 +2,9 @@
 
 use super::show::{differences, short};
 use quokka_core::batch::SchemaError;
-use quokka_core::{AfterRefusal, EventOutcome, Failure, Json, LoadedEntity, Outcome, Task, Work};
+use quokka_core::{
+    AfterRefusal, EventOutcome, Failure, Invocation, Json, LoadedEntity, Outcome, Work,
+};
 use quokka_handler::{Handlers, HandlersUnavailable, js};
 
 /// How many times its limit a command may take where only its result matters.
@@ -11,7 +13,7 @@ const PATIENCE: u32 = 20;
 /// A command, and what came of it.
 pub struct Happened {
     pub before: LoadedEntity,
-    pub task: Task,
+    pub task: Invocation,
     pub outcome: EventOutcome,
     /// The response, or the rejection.
     pub answer: Json,
@@ -34,10 +36,10 @@ pub fn patient(plain: js::Options) -> js::Options {
 /// A batch in which each command has a state of its own.
 pub fn work(
     handlers: &dyn Handlers,
-    commands: impl IntoIterator<Item = (LoadedEntity, Task)>,
+    commands: impl IntoIterator<Item = (LoadedEntity, Invocation)>,
     row_bytes_max: usize,
 ) -> Work {
-    let apart = |(at, (entity, task))| (entity, Task { entity: at, bundle: at, ..task });
+    let apart = |(at, (entity, task))| (entity, Invocation { entity: at, bundle: at, ..task });
     let (entities, tasks) = commands.into_iter().enumerate().map(apart).unzip();
     Work {
         entities,

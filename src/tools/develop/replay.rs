@@ -7,10 +7,10 @@ use anyhow::Context;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use quokka_core::tasks::{CANCELLED, Firing};
 use quokka_core::{
-    Chore, CommandName, EntityId, EntityKey, Event, EventOutcome, LoadedEntity, Partition, ShardId,
-    State, Task,
+    CommandName, EntityId, EntityKey, Event, EventOutcome, Invocation, LoadedEntity, Partition,
+    ShardId, State, SystemCommand,
 };
-use quokka_handler::{Handlers, chores};
+use quokka_handler::{Handlers, system_commands};
 use quokka_storage::log::{Entry, Log, Sequence};
 use quokka_storage::store::{Content, StoreError};
 use std::collections::{BTreeMap, HashMap, VecDeque};
@@ -116,7 +116,7 @@ impl Replay<'_> {
 
     fn heading(&self, Happened { before, task, .. }: &Happened) -> String {
         let (entity_type, version) = (self.handlers.entity_type(), before.version + 1);
-        let (Task { command, command_id, .. }, request) = (task, short(Some(&task.request)));
+        let (Invocation { command, command_id, .. }, request) = (task, short(Some(&task.request)));
         let origin = match Firing::of(command_id) {
             Some(firing) => format!("by the task {}", firing.task),
             None => format!("id {command_id}"),
@@ -186,7 +186,7 @@ impl Replay<'_> {
         for (entry, before) in page.iter().zip(&earlier) {
             let (event, before) = (entry.event(), before.as_deref().map(Entry::event));
             let is_whole =
-                |event: &Event| is_command(event) || event.command == Chore::Reshape.name();
+                |event: &Event| is_command(event) || event.command == SystemCommand::Reshape.name();
             if !is_command(event) || !before.is_none_or(is_whole) {
                 continue;
             }
@@ -200,7 +200,8 @@ impl Replay<'_> {
             commands.push(happened(event, before));
         }
         // A state that cannot be reshaped is compared as it is.
-        let reshaped = chores::run(self.handlers, Chore::Show, shape, &behind).await?;
+        let reshaped =
+            system_commands::run(self.handlers, SystemCommand::Show, shape, &behind).await?;
         for (place, made) in places.into_iter().zip(reshaped) {
             if let Ok(made) = made {
                 commands[place].after = Some(made.state);
@@ -219,7 +220,11 @@ fn happened(event: &Event, before: Option<&Event>) -> Happened {
             shape: before.map_or(0, |before| before.shape),
             ..LoadedEntity::new(event.entity_id.clone())
         },
-        task: Task { caller, now: event.handled_at, ..Task::new(command_id, command, request) },
+        task: Invocation {
+            caller,
+            now: event.handled_at,
+            ..Invocation::new(command_id, command, request)
+        },
         outcome: event.outcome,
         answer: event.response.clone(),
         after: event.state.clone(),

@@ -1,4 +1,4 @@
-//! Sends lines until each has its outcome, by the rules of the clients (`docs/clients`).
+//! Sends lines until each has its outcome, by the rules of the clients (`docs/reference/clients`).
 //!
 //! An entity has one line under way at a time. The server keeps the order within a request, but it
 //! may be too busy for one line and take the next, and then the first could only come second.

@@ -66,7 +66,7 @@ fn work(lines: &[&str], bytes: usize) -> Work {
             let precondition = words
                 .get(3)
                 .map(|wanted| wanted.parse().map_or(Precondition::Exists, Precondition::Version));
-            Task {
+            Invocation {
                 taken: Vec::new(),
                 entity: usize::from(words[0] == "new"),
                 command_id: CommandId::trusted(&number.to_string()),

@@ -1,6 +1,6 @@
 //! The active handlers of an entity type, and statistics of their calls.
 
-use quokka_core::{Chore, CommandName, Failure, Json, Outcome, Work};
+use quokka_core::{CommandName, Failure, Json, Outcome, SystemCommand, Work};
 use quokka_handler::{Handlers, Ran, Targets};
 use quokka_platform::metrics::CommandCounters;
 use quokka_storage::log::Catalog;
@@ -35,7 +35,7 @@ pub(super) struct ActiveHandlers {
 
 impl ActiveHandlers {
     pub fn new(handlers: &Arc<dyn Handlers>, targets: &Arc<Targets>) -> ActiveHandlers {
-        let reshaped = (handlers.description().shape > 0).then(|| Chore::Reshape.name());
+        let reshaped = (handlers.description().shape > 0).then(|| SystemCommand::Reshape.name());
         let counters = CommandCounters::new(
             handlers.entity_type(),
             handlers.commands().keys().chain(&reshaped),

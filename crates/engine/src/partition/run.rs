@@ -21,8 +21,8 @@ use super::state_encoder::{EntityChange, StateEncoder};
 use super::trace::{Phase, Step, Trace};
 use quokka_core::event::ROW_OVERHEAD;
 use quokka_core::{
-    AfterRefusal, Change, EntityId, Event, Guards, Head, Json, LoadedEntity, Needs, Outcome, State,
-    Task, Work,
+    AfterRefusal, Change, EntityId, Event, Guards, Head, Invocation, Json, LoadedEntity, Needs,
+    Outcome, State, Work,
 };
 use quokka_handler::Ran;
 use std::collections::HashMap;
@@ -58,7 +58,7 @@ pub(super) struct PendingChunk {
     entities: Vec<usize>,
     /// The entities, as far as they are known.
     wanted: Vec<(EntityId, Option<LoadedEntity>)>,
-    tasks: Vec<Task>,
+    tasks: Vec<Invocation>,
     bytes_left: usize,
     traces: Vec<Arc<Trace>>,
 }
@@ -93,7 +93,7 @@ impl PendingChunk {
                 wanted.len() - 1
             });
             entities.push(entity);
-            tasks.push(Task {
+            tasks.push(Invocation {
                 taken: batch.taken.for_command(*index),
                 ..task(entity, command, *now)
             });
@@ -341,9 +341,9 @@ impl Run {
 }
 
 /// What the handlers are given of a command.
-pub(super) fn task(entity: usize, command: &Command, now: i64) -> Task {
+pub(super) fn task(entity: usize, command: &Command, now: i64) -> Invocation {
     let Command { command_id, name, request, caller, precondition, .. } = command;
-    Task {
+    Invocation {
         entity,
         command_id: command_id.clone(),
         command: name.clone(),

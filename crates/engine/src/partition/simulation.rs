@@ -1,7 +1,7 @@
 //! Two nodes on one simulated database that loses, delays and refuses appends, and crashes:
 //! whatever happens, the log is right.
 //!
-//! Guards unique-truth, durable-before-answer, first-answer, dense-log, shorter-but-whole, no-trace
+//! Guards keys-decide, durable-before-response, original-response, dense-log, rollback-safe, no-trace
 //! and bounded. Time is simulated, so that a run takes milliseconds; a failing seed is named in the
 //! panic and can be run alone.
 
@@ -185,7 +185,7 @@ pub(super) async fn tell(node: &Partitions, entity: &str, id: &str, line: &str) 
 }
 
 #[tokio::test(start_paused = true)]
-async fn first_answer_every_later_try_hears_it_whatever_it_asks() {
+async fn original_response_every_later_try_hears_it_whatever_it_asks() {
     let store = MemoryStore::simulated(1, 1, NO_FAULTS);
     let first = node(&store);
     let other = node(&store);
@@ -458,7 +458,7 @@ async fn check_after_losses(seed: u64, store: &MemoryStore, nodes: &[Partitions;
 /// The database fails over to one that lacks its newest events, again and again, and the nodes live
 /// on.
 #[tokio::test(start_paused = true)]
-async fn shorter_but_whole_a_log_that_went_back_goes_on_from_what_is_there() {
+async fn rollback_safe_a_log_that_went_back_goes_on_from_what_is_there() {
     for seed in 0..60 {
         let store = MemoryStore::simulated(
             seed,
@@ -482,14 +482,14 @@ async fn shorter_but_whole_a_log_that_went_back_goes_on_from_what_is_there() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn unique_truth_two_owners_on_a_kind_database() {
+async fn keys_decide_two_owners_on_a_kind_database() {
     for seed in 0..20 {
         simulate(seed, NO_FAULTS).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn unique_truth_two_owners_on_an_unkind_database() {
+async fn keys_decide_two_owners_on_an_unkind_database() {
     for seed in 0..60 {
         simulate(seed, MANY_FAULTS).await;
     }

@@ -8,7 +8,7 @@ use super::error::{RulesError, refuse_misfits};
 use super::stored::{PAGE, Stored, run};
 use super::trial::give;
 use quokka_core::unique::{Claims, UniqueIndex};
-use quokka_core::{Chore, EntityId, Partition};
+use quokka_core::{EntityId, Partition, SystemCommand};
 use quokka_handler::Handlers;
 use quokka_storage::log::ReadStart;
 use quokka_storage::store::unique;
@@ -111,7 +111,7 @@ impl<'b> Building<'b> {
                 return Err(RulesError::Overtaken);
             }
             let events = self.stored.read(&mut ids).await?;
-            let made = run(self.handlers, Chore::Index, &events).await?;
+            let made = run(self.handlers, SystemCommand::Index, &events).await?;
             let wanted: Vec<_> = made
                 .iter()
                 .flatten()

@@ -1,13 +1,13 @@
 //! Brings stored documents into the shape in force: those that are read, and all others by and by.
 //!
-//! Each gets a command, [`Chore::Reshape`], which goes the way of all commands and does nothing
+//! Each gets a command, [`SystemCommand::Reshape`], which goes the way of all commands and does nothing
 //! where there is nothing to do. So it does not matter who sends it, or how often. One node goes
 //! through a type by ids and notes how far it is, so that another can go on from there.
 
 use super::stored::{Stored, run};
 use crate::cluster::{Asker, Cluster};
 use crate::partition::{Command, CommandError, Partitions, WhenFull};
-use quokka_core::{Chore, EntityId, EntityType, EventOutcome, Failure, Json, StoredEvent};
+use quokka_core::{EntityId, EntityType, EventOutcome, Failure, Json, StoredEvent, SystemCommand};
 use quokka_storage::store::rules::{self, Progress, Rules};
 use quokka_storage::store::{ServerPin, Store, StoreError, unique};
 use serde::{Deserialize, Serialize};
@@ -91,7 +91,9 @@ impl Reshaper {
         let mut found = log.entities(entity_type, ids, bytes_max).await?;
         let left: Vec<_> = found.iter_mut().flatten().filter(|stored| is_behind(stored)).collect();
         let events: Vec<_> = left.iter().map(|stored| stored.event.clone()).collect();
-        for (stored, made) in left.into_iter().zip(run(&*handlers, Chore::Show, &events).await?) {
+        for (stored, made) in
+            left.into_iter().zip(run(&*handlers, SystemCommand::Show, &events).await?)
+        {
             if let Ok(made) = made {
                 (stored.event.state, stored.event.shape) = (Some(made.state), shape);
             }
@@ -110,10 +112,10 @@ impl Reshaper {
         for id in ids {
             let command = Command {
                 entity_id: id.clone(),
-                command_id: Chore::command_id(shape),
+                command_id: SystemCommand::command_id(shape),
                 // The shape of the document tells of an earlier try.
                 is_fresh_id: true,
-                name: Chore::Reshape.name(),
+                name: SystemCommand::Reshape.name(),
                 request: Json::null(),
                 precondition: None,
                 caller: None,

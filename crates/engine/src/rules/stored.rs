@@ -1,9 +1,9 @@
 //! Goes through the stored documents of a type, in bounded memory. It only reads, and waits for no
 //! barrier.
 
-use quokka_core::{Chore, EntityId, EntityType, Event, Partition};
+use quokka_core::{EntityId, EntityType, Event, Partition, SystemCommand};
 use quokka_handler::Handlers;
-use quokka_handler::chores::{self, Made};
+use quokka_handler::system_commands::{self, Made};
 use quokka_storage::log::Log;
 use quokka_storage::store::{Store, StoreError, scan};
 use std::collections::{BTreeSet, HashMap};
@@ -86,12 +86,12 @@ impl Stored<'_> {
 /// What code makes of the states of these events.
 pub(super) async fn run(
     handlers: &dyn Handlers,
-    chore: Chore,
+    system_command: SystemCommand,
     events: &[Event],
 ) -> Result<Vec<Result<Made, String>>, StoreError> {
-    let made = chores::run(
+    let made = system_commands::run(
         handlers,
-        chore,
+        system_command,
         handlers.description().shape,
         &events.iter().collect::<Vec<_>>(),
     )

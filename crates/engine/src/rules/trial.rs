@@ -3,7 +3,7 @@
 use super::error::{RulesError, refuse_misfits};
 use super::stored::{Stored, run};
 use quokka_core::unique::{Holders, UniqueValue};
-use quokka_core::{Chore, EntityId};
+use quokka_core::{EntityId, SystemCommand};
 use quokka_handler::Handlers;
 use quokka_storage::log::Log;
 use quokka_storage::store::{Store, StoreError};
@@ -45,7 +45,9 @@ pub async fn on_all(
         let mut ids = ids.as_slice();
         while !ids.is_empty() {
             let events = stored.read(&mut ids).await?;
-            for (event, made) in events.iter().zip(run(handlers, Chore::Check, &events).await?) {
+            for (event, made) in
+                events.iter().zip(run(handlers, SystemCommand::Check, &events).await?)
+            {
                 report.documents += 1;
                 report.behind += u64::from(event.shape < handlers.description().shape);
                 for value in made.iter().flat_map(|made| &made.values) {
@@ -95,10 +97,12 @@ pub async fn on_newest(
     while !ids.is_empty() {
         let events = stored.read(&mut ids).await?;
         let earlier = match before {
-            Some(before) => run(before, Chore::Check, &events).await?,
+            Some(before) => run(before, SystemCommand::Check, &events).await?,
             None => Vec::new(),
         };
-        for (at, made) in run(handlers, Chore::Check, &events).await?.into_iter().enumerate() {
+        for (at, made) in
+            run(handlers, SystemCommand::Check, &events).await?.into_iter().enumerate()
+        {
             tried += 1;
             for value in made.iter().flat_map(|made| &made.values) {
                 unseen.retain(|name| *name != value.name);

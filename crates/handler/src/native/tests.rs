@@ -1,5 +1,5 @@
 use super::*;
-use quokka_core::{CommandId, LoadedEntity, LogIdentity, Outcome, State, Task};
+use quokka_core::{CommandId, Invocation, LoadedEntity, LogIdentity, Outcome, State};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -79,7 +79,7 @@ fn account() -> Entity {
 async fn run(entity: Entity, state: Option<&str>, commands: &[(&str, &str)]) -> Vec<String> {
     let handlers = entity.build(RandomKey::of(&LogIdentity::new([7; 32]))).unwrap();
     let json = |text: &str| Json::canonical(text.as_bytes()).unwrap();
-    let tasks = commands.iter().enumerate().map(|(number, (command, request))| Task {
+    let tasks = commands.iter().enumerate().map(|(number, (command, request))| Invocation {
         taken: Vec::new(),
         entity: 0,
         command_id: CommandId::new(&format!("c-{number}")).unwrap(),

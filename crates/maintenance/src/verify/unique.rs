@@ -6,9 +6,9 @@
 use super::check::{Context, Findings, RECHECK_PAUSE, RECHECKS_MAX};
 use super::hold::{BATCH, while_held};
 use quokka_core::unique::{Claims, Holders, UniqueIndex, UniqueValue, ValueHash};
-use quokka_core::{Chore, EntityId, EntityType, Event, Version};
+use quokka_core::{EntityId, EntityType, Event, SystemCommand, Version};
 use quokka_engine::rules::in_force;
-use quokka_handler::{Handlers, chores};
+use quokka_handler::{Handlers, system_commands};
 use quokka_storage::store::rules::{self, Rules};
 use quokka_storage::store::unique::{self, Entities};
 use quokka_storage::store::{StoreError, scan};
@@ -275,7 +275,8 @@ impl<'i> Index<'i> {
             ids = &ids[newest.len()..];
             let (existing, gone): (Vec<&Event>, Vec<&Event>) =
                 newest.iter().flatten().map(|it| &it.event).partition(|it| it.state.is_some());
-            let made = chores::run(&*self.handlers, Chore::Index, shape, &existing).await;
+            let made =
+                system_commands::run(&*self.handlers, SystemCommand::Index, shape, &existing).await;
             let made = made.map_err(|error| StoreError::Unavailable(error.to_string()))?;
             let values = made.into_iter().map(|made| made.map(|made| made.values));
             let gone = gone.into_iter().map(|event| (event, Ok(Vec::new())));

@@ -648,7 +648,7 @@ fn what_is_wrong_with_calls_is_named_without_their_secrets() {
 
 #[test]
 fn the_keys_of_calls_are_all_explained() {
-    let manual = include_str!("../../../../docs/calls.md");
+    let manual = include_str!("../../../../docs/guides/calls.md");
     for (key, _) in load::CALL_RULES {
         assert!(FILE.contains(key) && manual.contains(&format!("`{key}`")), "{key}");
     }

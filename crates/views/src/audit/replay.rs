@@ -7,8 +7,8 @@ use crate::error::Stopped;
 use crate::mapper::sourced;
 use crate::module::Mapped;
 use crate::module::Module;
-use quokka_core::{Chore, Event, EventOutcome, Partition, Version};
-use quokka_handler::{HandlerSet, chores};
+use quokka_core::{Event, EventOutcome, Partition, SystemCommand, Version};
+use quokka_handler::{HandlerSet, system_commands};
 use quokka_storage::log::{Entry, Log, Sequence};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -138,7 +138,8 @@ impl Replay<'_> {
             let events = entries.iter().map(|entry| entry.event()).enumerate();
             let (places, behind): (Vec<usize>, Vec<&Event>) =
                 events.filter(|(_, event)| event.shape < shape).unzip();
-            let made = chores::run(&**handlers, Chore::Show, shape, &behind).await?;
+            let made =
+                system_commands::run(&**handlers, SystemCommand::Show, shape, &behind).await?;
             for (at, made) in places.into_iter().zip(made) {
                 shaped[at] = made.map(|made| {
                     let mut stored = entries[at].stored.clone();

@@ -15,8 +15,8 @@ use quokka_codegen::Declared;
 use quokka_codegen::declared::document_schema;
 use quokka_core::tasks::{Pending, TaskKey};
 use quokka_core::{
-    BundleId, Chore, CommandId, CommandName, EntityId, EntityKey, EntityType, EventOutcome,
-    Failure, Json, LoadedEntity, Outcome, Precondition, State, Task,
+    BundleId, CommandId, CommandName, EntityId, EntityKey, EntityType, EventOutcome, Failure,
+    Invocation, Json, LoadedEntity, Outcome, Precondition, State, SystemCommand,
 };
 use quokka_handler::integers::Integers;
 use quokka_handler::js::test_file::{Reply, Stage};
@@ -251,20 +251,24 @@ impl World {
                 let newest = code.description().shape;
                 let shape = read::<Option<u32>>(shape, "a shape")?.unwrap_or(newest);
                 let state = Some(state.clone().context("given takes a state")?.into());
-                let task = Task::new(Chore::command_id(newest), Chore::Check.name(), Json::null());
-                let task = Task { now: read(now, "a time")?, ..task };
+                let task = Invocation::new(
+                    SystemCommand::command_id(newest),
+                    SystemCommand::Check.name(),
+                    Json::null(),
+                );
+                let task = Invocation { now: read(now, "a time")?, ..task };
                 self.run(key, LoadedEntity { state, shape, ..entity }, task).await?
             }
             ("command", [now, name, request, id, version, caller]) => {
                 let given: Option<String> = read(id, "a command id as a text")?;
                 let id = CommandId::new(&given.clone().unwrap_or_else(|| self.next_id()))?;
                 let name = CommandName::new(&read::<String>(name, "a command")?)?;
-                let mut task = Task {
+                let mut task = Invocation {
                     caller: caller.clone().filter(|caller| !caller.is_null()),
                     precondition: read::<Option<u64>>(version, "a version")?
                         .map(Precondition::Version),
                     now: read(now, "a time")?,
-                    ..Task::new(id, name, request.clone().unwrap_or_else(Json::null))
+                    ..Invocation::new(id, name, request.clone().unwrap_or_else(Json::null))
                 };
                 self.commands += 1;
                 self.join_bundle(key, &mut task, given.as_deref())?;
@@ -296,7 +300,7 @@ impl World {
     fn join_bundle(
         &mut self,
         key: &EntityKey,
-        task: &mut Task,
+        task: &mut Invocation,
         given_id: Option<&str>,
     ) -> anyhow::Result<()> {
         let Some(bundle) = &mut self.test.bundle else { return Ok(()) };
@@ -314,7 +318,7 @@ impl World {
     }
 
     /// The answer to a request that is too large, or whose id was used.
-    fn without_handler(&self, key: &EntityKey, task: &Task) -> anyhow::Result<Option<Reply>> {
+    fn without_handler(&self, key: &EntityKey, task: &Invocation) -> anyhow::Result<Option<Reply>> {
         let most = self.config.limits.body_max;
         let of_bundle = self.test.bundle.as_ref().map(|bundle| bundle.request_bytes);
         if of_bundle.unwrap_or(task.request.len()) > most.as_usize() {
@@ -354,7 +358,7 @@ impl World {
         &mut self,
         key: &EntityKey,
         before: LoadedEntity,
-        task: Task,
+        task: Invocation,
     ) -> anyhow::Result<Reply> {
         let handlers = self.handlers[&key.entity_type].clone();
         let row_bytes_max = self.config.limits.document_max.as_usize();

@@ -118,7 +118,7 @@ async fn an_unlucky_command_leaves_the_link_to_the_others() {
 /// Whatever an owner does instead of answering, its commands are handled here, each once, in the
 /// order in which they came.
 #[tokio::test]
-async fn unique_truth_an_owner_that_does_not_answer_is_given_up() {
+async fn keys_decide_an_owner_that_does_not_answer_is_given_up() {
     for fault in ["silent", "cut", "ends", "half a frame", "garbage", "too long", "no database"] {
         let (here, mut owner) = (Here::new(LONG).await, Owner::listen("owner").await);
         let link = Link::start(owner.member.clone(), here.context.clone());
@@ -193,7 +193,7 @@ async fn unique_truth_an_owner_that_does_not_answer_is_given_up() {
 /// An owner that stood still wakes up and handles all that it was asked: whatever was
 /// answered as certain meanwhile stays true.
 #[tokio::test]
-async fn unique_truth_an_owner_that_wakes_up_makes_nothing_untrue() {
+async fn keys_decide_an_owner_that_wakes_up_makes_nothing_untrue() {
     let (here, mut owner) = (Here::new(LONG).await, Owner::listen("owner").await);
     let link = Link::start(owner.member.clone(), here.context.clone());
     let mut session = owner.session().await;

@@ -106,7 +106,7 @@ async fn each_bundle_of_a_group_is_told_what_it_would_be_told_alone() {
 /// The event holds what the command was given, and whoever sends it again hears the same, by
 /// reference or not.
 #[tokio::test(start_paused = true)]
-async fn first_answer_a_bundle_with_references_is_known_again() {
+async fn original_response_a_bundle_with_references_is_known_again() {
     let store = MemoryStore::simulated(1, 2, NO_FAULTS);
     let node = node_with(&store, Slow::with(&Arc::default(), Duration::ZERO), |_| {});
     for (text, expected) in [
@@ -324,7 +324,7 @@ async fn a_bundle_that_is_too_large_holds_up_nobody() {
 /// A server that has just started does not know the bundle, and finds more in it now than fits:
 /// that is no reason to say that it did not happen.
 #[tokio::test(start_paused = true)]
-async fn first_answer_a_recorded_bundle_is_never_too_large() {
+async fn original_response_a_recorded_bundle_is_never_too_large() {
     let store = MemoryStore::simulated(5, 2, NO_FAULTS);
     let bundle = |line: &str| {
         (0..20)

@@ -19,8 +19,8 @@ use crate::partition::snapshot::{HandlersByType, Snapshot};
 use crate::partition::state_encoder::{EntityChange, StateEncoder};
 use quokka_core::unique::Claims;
 use quokka_core::{
-    AfterRefusal, BundlePart, Event, EventOutcome, Failure, Guards, Head, Json, LoadedEntity,
-    Needs, Outcome, Partition, Replay, State, Task, Work,
+    AfterRefusal, BundlePart, Event, EventOutcome, Failure, Guards, Head, Invocation, Json,
+    LoadedEntity, Needs, Outcome, Partition, Replay, State, Work,
 };
 use quokka_handler::Ran;
 use quokka_storage::store::StoreError;
@@ -246,13 +246,13 @@ impl BundleRun {
                 touched.len() - 1
             });
             let task = task(place, &bundles[bundle].commands[index].command, bundles[bundle].now);
-            Task {
+            Invocation {
                 bundle,
                 request: self.filled.get(number).cloned().unwrap_or(task.request),
                 ..task
             }
         });
-        let tasks: Vec<Task> = tasks.collect();
+        let tasks: Vec<Invocation> = tasks.collect();
         let work = Work {
             entities: touched.iter().map(|entity| self.entities[*entity].after.clone()).collect(),
             tasks,

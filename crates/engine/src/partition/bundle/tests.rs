@@ -559,7 +559,7 @@ async fn simulate(seed: u64) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn unique_truth_bundles_of_two_nodes_on_an_unkind_database() {
+async fn keys_decide_bundles_of_two_nodes_on_an_unkind_database() {
     for seed in 0..60 {
         simulate(seed).await;
     }
@@ -568,7 +568,7 @@ async fn unique_truth_bundles_of_two_nodes_on_an_unkind_database() {
 /// The database fails over to one that lacks its newest events, again and again. A bundle that is
 /// lost is lost as a whole, and handled anew where it is sent again.
 #[tokio::test(start_paused = true)]
-async fn shorter_but_whole_no_half_of_a_bundle_is_left() {
+async fn rollback_safe_no_half_of_a_bundle_is_left() {
     for seed in 0..40 {
         let store = MemoryStore::simulated(seed, 1 + (seed % 3) as u16, NO_FAULTS);
         let nodes = Arc::new([node(&store), node(&store)]);
@@ -611,7 +611,7 @@ async fn shorter_but_whole_no_half_of_a_bundle_is_left() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn first_answer_a_bundle_is_told_the_same_by_every_node() {
+async fn original_response_a_bundle_is_told_the_same_by_every_node() {
     let store = MemoryStore::simulated(7, 1, NO_FAULTS);
     let (first, other) = (node(&store), node(&store));
     let commands = [("a", "1", "add 5"), ("b", "1", "add 7"), ("a", "2", "add -1")];

@@ -10,7 +10,7 @@
 
 use crate::{HandlersUnavailable, Ran};
 use parking_lot::Mutex;
-use quokka_core::{AfterRefusal, CommandName, State, Task, Work};
+use quokka_core::{AfterRefusal, CommandName, Invocation, State, Work};
 use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
@@ -141,7 +141,9 @@ impl Call {
         let first = self.work.entities.len();
         self.work.entities.extend(work.entities);
         let tasks = work.tasks.into_iter();
-        self.work.tasks.extend(tasks.map(|task| Task { entity: first + task.entity, ..task }));
+        self.work
+            .tasks
+            .extend(tasks.map(|task| Invocation { entity: first + task.entity, ..task }));
         // Together they stay within what each of them may take.
         self.work.bytes_left = self.work.bytes_left.min(work.bytes_left);
         self.parts.push(part);
@@ -166,7 +168,7 @@ impl Call {
         let (mut entities, mut tasks, mut first) = (entities.into_iter(), tasks.into_iter(), 0);
         let mut batches = Vec::with_capacity(self.parts.len());
         for part in self.parts {
-            let own = |task: Task| Task { entity: task.entity - first, ..task };
+            let own = |task: Invocation| Invocation { entity: task.entity - first, ..task };
             let work = Work {
                 entities: entities.by_ref().take(part.entities).collect(),
                 tasks: tasks.by_ref().take(part.tasks).map(own).collect(),
@@ -192,7 +194,7 @@ pub mod tests {
     /// A batch with a command for each entity.
     pub fn batch(command: &str, entities: &[&str]) -> Work {
         let loaded = |id: &&str| LoadedEntity::read(EntityId::trusted(id), None);
-        let task = |entity: usize| Task {
+        let task = |entity: usize| Invocation {
             taken: Vec::new(),
             entity,
             command_id: CommandId::trusted("c"),
@@ -230,8 +232,9 @@ pub mod tests {
         assert_eq!((call.work.bytes_left, has_more), (ROOM_MIN, false));
         // What a process would make of it: everybody is told the name of the entity.
         let name = |entity: &LoadedEntity| Json::trusted(format!("\"{}\"", entity.id));
-        let rejected =
-            |task: &Task| Outcome::Rejected { rejection: name(&call.work.entities[task.entity]) };
+        let rejected = |task: &Invocation| Outcome::Rejected {
+            rejection: name(&call.work.entities[task.entity]),
+        };
         let ran = Ran {
             outcomes: call.work.tasks.iter().map(rejected).collect(),
             states: call.work.entities.iter().map(|entity| Some(name(entity))).collect(),

@@ -1,6 +1,6 @@
 //! Explains error codes, for `GET /problems/{code}` and `quokka explain`.
 //!
-//! The text is the code's section of `docs/errors.md`, which is compiled in. A section may contain
+//! The text is the code's section of `docs/reference/errors.md`, which is compiled in. A section may contain
 //! paragraphs, code spans and links, but no other Markdown.
 
 use crate::http::protocol::{Code, HttpResult, Problem, body, request, with_headers};

@@ -1,4 +1,4 @@
-//! The three keys decide who wins, and nothing is ever half won. Guards the invariants unique-truth
+//! The three keys decide who wins, and nothing is ever half won. Guards the invariants keys-decide
 //! and dense-log.
 
 use super::{account, append_at_head, command, event, id, newest, partition, store, versions};

@@ -7,7 +7,7 @@ use crate::tools::terminal;
 use anyhow::Context;
 use humantime_serde::re::humantime::{format_duration, parse_duration};
 use quokka_core::tasks::{Cause, Firing, OutsideCall, Pending, TaskKey, Timer, Wanted};
-use quokka_core::{CommandName, Creates, EntityKey, Json, Task};
+use quokka_core::{CommandName, Creates, EntityKey, Invocation, Json};
 use quokka_engine::tasks::replies::{self, is_outcome, is_success, whole_pause};
 use quokka_handler::js::test_file::Reply;
 use quokka_platform::calls::{self, BODY_BYTES_MAX, Body, Call, Destination, Options};
@@ -198,7 +198,7 @@ impl World {
             return Ok(Json::null().into());
         }
         self.commands += 1;
-        let task = Task { now, ..Task::new(firing.command_id(), command, request) };
+        let task = Invocation { now, ..Invocation::new(firing.command_id(), command, request) };
         let reply = self.run(key, self.test.entities.get(key), task).await?;
         // A rejection is recorded, and so an answer.
         let is_recorded = self.test.entities.recorded(key, &firing.command_id()).is_some();

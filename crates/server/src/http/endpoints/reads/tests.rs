@@ -334,7 +334,7 @@ async fn a_version_that_is_known_to_be_durable_needs_no_barrier() {
 /// The database crashes between a read and its barrier, comes back without what was read, and lets
 /// the barrier pass.
 #[tokio::test]
-async fn durable_before_answer_what_a_crash_took_back_is_not_told() {
+async fn durable_before_response_what_a_crash_took_back_is_not_told() {
     let template = memory().rows().remove(0);
     let crashing = |crashes: usize| {
         let event = |version: u64| Event {

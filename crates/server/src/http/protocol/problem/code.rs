@@ -24,7 +24,7 @@ macro_rules! codes {
         pub enum Code { $($(#[$doc])* $name),* }
 
         impl Code {
-            /// All codes. A test compares them with the sections of `docs/errors.md`.
+            /// All codes. A test compares them with the sections of `docs/reference/errors.md`.
             pub const ALL: &[Code] = &[$(Code::$name),*];
 
             /// The status, the code as a string, and the title.

@@ -4,7 +4,8 @@ use super::contract::{Handlers, HandlersUnavailable};
 use quokka_core::batch::SchemaError;
 use quokka_core::unique::UniqueValue;
 use quokka_core::{
-    AfterRefusal, Change, Chore, Event, Failure, Json, LoadedEntity, Outcome, State, Task, Work,
+    AfterRefusal, Change, Event, Failure, Invocation, Json, LoadedEntity, Outcome, State,
+    SystemCommand, Work,
 };
 
 /// How many states one call has: commands may wait for its process meanwhile.
@@ -24,7 +25,7 @@ pub struct Made {
 /// What a chore makes of the state of each event on its way to a shape, or why that does not fit.
 pub async fn run(
     handlers: &dyn Handlers,
-    chore: Chore,
+    system_command: SystemCommand,
     shape: u32,
     events: &[&Event],
 ) -> Result<Vec<Result<Made, String>>, HandlersUnavailable> {
@@ -33,8 +34,9 @@ pub async fn run(
         shape: event.shape,
         ..LoadedEntity::new(event.entity_id.clone())
     };
-    let chore = Task::new(Chore::command_id(shape), chore.name(), Json::null());
-    let task = |entity| Task { entity, bundle: entity, ..chore.clone() };
+    let system_command =
+        Invocation::new(SystemCommand::command_id(shape), system_command.name(), Json::null());
+    let task = |entity| Invocation { entity, bundle: entity, ..system_command.clone() };
     let mut made = Vec::with_capacity(events.len());
     for events in events.chunks(STATES_MAX) {
         let work = Work {

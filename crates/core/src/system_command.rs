@@ -6,31 +6,36 @@ use super::ids::CommandName;
 /// Each of them brings a state into the newest shape first. Where there is none, it is rejected
 /// without an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Chore {
+pub enum SystemCommand {
     /// Checks it against the schema, unless it had that shape. The only one that is recorded.
     Reshape,
     /// Nothing more.
     Show,
-    /// Checks it as [`Chore::Reshape`] does, and tells its unique values.
+    /// Checks it as [`SystemCommand::Reshape`] does, and tells its unique values.
     Index,
     /// Checks it against the schema, and tells its unique values.
     Check,
 }
 
-impl Chore {
+impl SystemCommand {
     /// The system command of this name.
-    pub(crate) fn named(name: &CommandName) -> Option<Chore> {
-        let all = [Chore::Reshape, Chore::Show, Chore::Index, Chore::Check];
-        all.into_iter().find(|chore| chore.name() == *name)
+    pub(crate) fn named(name: &CommandName) -> Option<SystemCommand> {
+        let all = [
+            SystemCommand::Reshape,
+            SystemCommand::Show,
+            SystemCommand::Index,
+            SystemCommand::Check,
+        ];
+        all.into_iter().find(|system_command| system_command.name() == *name)
     }
 
     /// Its name as a command.
     pub fn name(self) -> CommandName {
         CommandName::trusted(match self {
-            Chore::Reshape => "RESHAPED",
-            Chore::Show => "SHOW",
-            Chore::Index => "INDEX",
-            Chore::Check => "CHECK",
+            SystemCommand::Reshape => "RESHAPED",
+            SystemCommand::Show => "SHOW",
+            SystemCommand::Index => "INDEX",
+            SystemCommand::Check => "CHECK",
         })
     }
 }
