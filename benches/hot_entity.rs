@@ -1,26 +1,14 @@
-//! How close one hot entity comes to what the database can take, and how far it is from what one
-//! might use instead. In one run, in turn:
-//!
-//! - (a) the engine's own limit: appends of 500 rows, one after another on one connection, by the
-//!   same driver;
-//! - (b) one entity, single commands;
-//! - (c) the same as NDJSON streams;
-//! - (d) 1,000 entities, single commands;
-//! - (e) by hand: `SELECT … FOR UPDATE`, `UPDATE`, `INSERT`, `COMMIT` on one row (not on SQLite);
-//! - (f) bundles of two commands, one on the hot entity and one on a new one;
-//! - (g) the same two by hand, in one transaction (not on SQLite);
-//! - (h) as (b) beside a view: the times are those from an answer until the view has the command;
-//! - (i) with `--cqrs-es`: the same change by an event-sourcing library (not on SQLite).
+//! Throughput and latency of one hot entity, compared with the database's own limit and with two
+//! alternatives: a plain SQL transaction, and the event-sourcing library `cqrs-es`. Neither
+//! alternative runs on SQLite. `README.md` in this directory describes each load.
 //!
 //! ```text
 //! cargo bench --bench hot_entity -- [--seconds N] [--rounds N] [--cqrs-es] [--json] URL ...
 //! ```
 //!
-//! It starts the servers and the load generator itself, as processes of their own, so that their
-//! processor time can be told apart. It writes to the databases that the URLs name, and for (h) to
-//! others beside them, whose names end in `_views`. Medians of the rounds are printed, and each
-//! ratio is one of figures of the same round. Transactions by hand send each statement as a text of
-//! its own, `BEGIN` among them, and connect within the time.
+//! The servers and the load generator are separate processes, so their CPU time is reported
+//! separately. The benchmark writes to the databases in the URLs, and to a second one with the
+//! suffix `_views` for each. It prints the median round; each ratio compares loads of one round.
 
 #![allow(clippy::unwrap_used, reason = "a bench fails by panicking")]
 
@@ -39,20 +27,20 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// Rows of one append that measures the engine.
+/// Rows per statement of the batched INSERT.
 const BATCH: usize = 500;
 
 #[derive(Parser)]
 struct Args {
-    /// The databases.
+    /// Database URLs.
     urls: Vec<String>,
-    /// For how long each figure is measured.
+    /// Duration of each measurement.
     #[arg(long, default_value_t = 4.0)]
     seconds: f64,
-    /// How often each figure is measured.
+    /// Number of measurements per load.
     #[arg(long, default_value_t = 3)]
     rounds: usize,
-    /// The process of the database, for its processor time; found where it runs on this machine.
+    /// Process id of the database, for its CPU time. Detected if it runs on this machine.
     #[arg(long)]
     database_pid: Option<u32>,
     /// Build the package in `benches/cqrs_es`, and measure it too.
@@ -69,10 +57,8 @@ struct Args {
 /// One line of the table.
 struct Case {
     name: &'static str,
-    /// Connections, streams or callers.
-    callers: usize,
+    connections: usize,
     work: Work,
-    goal: &'static str,
 }
 
 enum Work {
@@ -80,7 +66,7 @@ enum Work {
     /// The load generator, with these arguments.
     Load(&'static [&'static str]),
     View,
-    ByHand {
+    Sql {
         with_new: bool,
     },
     CqrsEs,
@@ -91,56 +77,57 @@ const STREAMS: Work = Work::Load(&["--entities", "1", "--bulk"]);
 const THOUSAND: Work = Work::Load(&["--entities", "1000"]);
 const BUNDLES: Work = Work::Load(&["--entities", "1", "--bundle"]);
 
-const fn case(name: &'static str, callers: usize, work: Work, goal: &'static str) -> Case {
-    Case { name, callers, work, goal }
+// The loads that the others are compared with.
+const BATCHED_INSERT: &str = "batched INSERT";
+const SQL_TRANSACTION: &str = "SQL transaction";
+
+const fn case(name: &'static str, connections: usize, work: Work) -> Case {
+    Case { name, connections, work }
 }
 
 const CASES: &[Case] = &[
-    case("(a) appends of 500 rows", 1, Work::Appends, ""),
-    case("(b) one entity", 1, ONE, ""),
-    case("(b) one entity", 16, ONE, ""),
-    case("(b) one entity", 64, ONE, ""),
-    case("(b) one entity", 256, ONE, "0.6 of (a), on MariaDB 0.45; 20 of (e)"),
-    case("(b) one entity", 512, ONE, ""),
-    case("(c) NDJSON streams", 4, STREAMS, "0.8 of (a), on MariaDB 0.7"),
-    case("(d) 1,000 entities", 64, THOUSAND, "0.9 of (b)"),
-    case("(d) 1,000 entities", 256, THOUSAND, "0.9 of (b)"),
-    case("(e) by hand", 64, Work::ByHand { with_new: false }, ""),
-    case("(f) bundles", 1, BUNDLES, ""),
-    case("(f) bundles", 64, BUNDLES, ""),
-    case("(f) bundles", 256, BUNDLES, ""),
-    case("(g) both by hand", 64, Work::ByHand { with_new: true }, ""),
-    case("(h) until a view has it", 256, Work::View, ""),
-    case("(i) cqrs-es", 1, Work::CqrsEs, ""),
-    case("(i) cqrs-es", 64, Work::CqrsEs, ""),
+    case(BATCHED_INSERT, 1, Work::Appends),
+    case("one entity", 1, ONE),
+    case("one entity", 16, ONE),
+    case("one entity", 64, ONE),
+    case("one entity", 256, ONE),
+    case("one entity", 512, ONE),
+    case("one entity, bulk", 4, STREAMS),
+    case("1,000 entities", 64, THOUSAND),
+    case("1,000 entities", 256, THOUSAND),
+    case("bundles", 1, BUNDLES),
+    case("bundles", 64, BUNDLES),
+    case("bundles", 256, BUNDLES),
+    case("one entity, view lag", 256, Work::View),
+    case(SQL_TRANSACTION, 64, Work::Sql { with_new: false }),
+    case("SQL transaction, two accounts", 64, Work::Sql { with_new: true }),
+    case("cqrs-es", 1, Work::CqrsEs),
+    case("cqrs-es", 64, Work::CqrsEs),
 ];
 
-/// What one run of a case told.
+/// The result of one round of a case.
 #[derive(Clone, Copy, Default)]
-struct Figures {
+struct Measurement {
     rows: f64,
     per_second: f64,
     p50_ms: f64,
     p99_ms: f64,
-    /// Microseconds of processor time a row: server, handler processes, database, client.
+    /// CPU microseconds per row: server, handler processes, database, client.
     cpu_us: [f64; 4],
 }
 
-/// What all rounds of a case told.
+/// The summary of all rounds of a case.
 #[derive(Serialize)]
 struct Line {
-    what: &'static str,
-    callers: usize,
+    load: &'static str,
+    connections: usize,
     per_second: f64,
     p50_ms: f64,
     p99_ms: f64,
-    /// Its speed, as a multiple of (a)'s.
-    of_appends: Option<f64>,
-    /// As a multiple of (b)'s over as many connections.
-    of_one_entity: Option<f64>,
-    /// As a multiple of (e)'s.
-    of_by_hand: Option<f64>,
-    goal: &'static str,
+    /// Throughput relative to `BATCHED_INSERT`.
+    of_batched_insert: Option<f64>,
+    /// Throughput relative to `SQL_TRANSACTION`.
+    of_sql_transaction: Option<f64>,
     server_us: f64,
     handlers_us: f64,
     database_us: f64,
@@ -152,7 +139,7 @@ fn main() {
     let cqrs_es = args.cqrs_es.then(build_cqrs_es);
     for url in &args.urls {
         let bench = Bench::new(&args, url, cqrs_es.clone());
-        let mut measured: Vec<(&Case, Vec<Figures>)> =
+        let mut measured: Vec<(&Case, Vec<Measurement>)> =
             CASES.iter().filter(|case| bench.can(case)).map(|case| (case, Vec::new())).collect();
         for _ in 0..args.rounds {
             for (case, rounds) in &mut measured {
@@ -165,7 +152,7 @@ fn main() {
         if args.json {
             let report = serde_json::json!({
                 "engine": bench.engine, "cores": cores, "rounds": args.rounds,
-                "seconds": args.seconds, "figures": lines,
+                "seconds": args.seconds, "results": lines,
             });
             println!("{report}");
         } else {
@@ -175,32 +162,24 @@ fn main() {
     }
 }
 
-fn line(case: &Case, rounds: &[Figures], all: &[(&Case, Vec<Figures>)]) -> Line {
-    let of = |letter: &str, callers: Option<usize>| {
-        let (_, others) = all.iter().find(|(other, _)| {
-            other.name.starts_with(letter)
-                && !case.name.starts_with(letter)
-                && callers.is_none_or(|callers| other.callers == callers)
-        })?;
+fn line(case: &Case, rounds: &[Measurement], all: &[(&Case, Vec<Measurement>)]) -> Line {
+    let of = |name: &str| {
+        let (_, others) = all.iter().find(|(other, _)| other.name == name && case.name != name)?;
         let ratios =
             rounds.iter().zip(others).map(|(one, other)| one.per_second / other.per_second);
         Some(median(ratios.collect(), |ratio| *ratio))
     };
-    let Figures { per_second, p50_ms, p99_ms, cpu_us, .. } =
-        median(rounds.to_vec(), |figures| figures.per_second);
+    let Measurement { per_second, p50_ms, p99_ms, cpu_us, .. } =
+        median(rounds.to_vec(), |measurement| measurement.per_second);
     let [server_us, handlers_us, database_us, client_us] = cpu_us;
     Line {
-        what: case.name,
-        callers: case.callers,
+        load: case.name,
+        connections: case.connections,
         per_second,
         p50_ms,
         p99_ms,
-        of_appends: of("(a)", None),
-        // Of appends there is only one at a time, however many rows it has.
-        of_one_entity: of("(b)", Some(case.callers))
-            .filter(|_| !matches!(case.work, Work::Appends)),
-        of_by_hand: of("(e)", None),
-        goal: case.goal,
+        of_batched_insert: of(BATCHED_INSERT),
+        of_sql_transaction: of(SQL_TRANSACTION),
         server_us,
         handlers_us,
         database_us,
@@ -208,7 +187,7 @@ fn line(case: &Case, rounds: &[Figures], all: &[(&Case, Vec<Figures>)]) -> Line 
     }
 }
 
-/// The round in the middle; of an even number, the lower one of the two in the middle.
+/// The median round; the lower of the two if their number is even.
 fn median<T: Copy>(mut rounds: Vec<T>, by: impl Fn(&T) -> f64) -> T {
     rounds.sort_by(|one, other| by(one).total_cmp(&by(other)));
     rounds[(rounds.len() - 1) / 2]
@@ -216,26 +195,24 @@ fn median<T: Copy>(mut rounds: Vec<T>, by: impl Fn(&T) -> f64) -> T {
 
 fn print_table(lines: &[Line]) {
     println!(
-        "| what | callers | a second | p50 ms | p99 ms | of (a) | of (b) | of (e) | goal \
-         | µs each: server | handlers | database | client |"
+        "| load | connections | per second | p50 ms | p99 ms | × batched INSERT \
+         | × SQL transaction | CPU µs: server | handlers | database | client |"
     );
-    println!("|{}", "---|".repeat(13));
+    println!("|{}", "---|".repeat(11));
     let ratio = |ratio: Option<f64>, digits: usize| {
         ratio.map_or(String::new(), |ratio| format!("{ratio:.digits$}"))
     };
     for line in lines {
         println!(
-            "| {} | {} | {:.0} | {:.1} | {:.1} | {} | {} | {} | {} \
+            "| {} | {} | {:.0} | {:.1} | {:.1} | {} | {} \
              | {:.0} | {:.0} | {:.0} | {:.0} |",
-            line.what,
-            line.callers,
+            line.load,
+            line.connections,
             line.per_second,
             line.p50_ms,
             line.p99_ms,
-            ratio(line.of_appends, 2),
-            ratio(line.of_one_entity, 2),
-            ratio(line.of_by_hand, 1),
-            line.goal,
+            ratio(line.of_batched_insert, 2),
+            ratio(line.of_sql_transaction, 1),
             line.server_us,
             line.handlers_us,
             line.database_us,
@@ -244,11 +221,11 @@ fn print_table(lines: &[Line]) {
     }
 }
 
-/// Builds the package as this bench is built, and returns its program.
+/// Builds the package with this benchmark's profile, and returns the binary.
 fn build_cqrs_es() -> PathBuf {
     let package = Path::new(env!("CARGO_MANIFEST_DIR")).join("benches/cqrs_es/Cargo.toml");
     let target = Path::new(env!("CARGO_TARGET_TMPDIR")).join("cqrs_es");
-    let (profile, folder) =
+    let (profile, directory) =
         if cfg!(debug_assertions) { ("dev", "debug") } else { ("release", "release") };
     let built = Command::new("cargo")
         .args(["build", "--locked", "--profile", profile, "--manifest-path"])
@@ -258,7 +235,7 @@ fn build_cqrs_es() -> PathBuf {
         .status()
         .unwrap();
     assert!(built.success());
-    target.join(folder).join("cqrs_es")
+    target.join(directory).join("cqrs_es")
 }
 
 struct Bench {
@@ -268,7 +245,7 @@ struct Bench {
     duration: Duration,
     database_pid: Option<u32>,
     server: Server,
-    /// Another one with a view, on a database of its own.
+    /// A second server with a view, on its own database.
     server_with_view: Server,
     cqrs_es: Option<PathBuf>,
 }
@@ -279,7 +256,7 @@ impl Bench {
         let (engine, found_pid) = runtime.block_on(async {
             (store::open(&options(url)).await.unwrap().engine(), database_pid(url).await)
         });
-        let beside = match url.split_once('?') {
+        let views_url = match url.split_once('?') {
             Some((database, options)) => format!("{database}_views?{options}"),
             None => format!("{url}_views"),
         };
@@ -293,7 +270,10 @@ impl Bench {
             duration: Duration::from_secs_f64(args.seconds),
             database_pid: args.database_pid.or(found_pid),
             server: Server::start(url, &[]),
-            server_with_view: Server::start(&beside, &["--views", views.path().to_str().unwrap()]),
+            server_with_view: Server::start(
+                &views_url,
+                &["--views", views.path().to_str().unwrap()],
+            ),
             cqrs_es,
         }
     }
@@ -303,45 +283,45 @@ impl Bench {
         let is_mysql = self.url.starts_with("mysql:");
         match case.work {
             Work::Appends | Work::Load(_) | Work::View => true,
-            Work::ByHand { .. } => is_mysql,
+            Work::Sql { .. } => is_mysql,
             Work::CqrsEs => is_mysql && self.cqrs_es.is_some(),
         }
     }
 
-    fn run(&self, case: &Case) -> Figures {
+    fn run(&self, case: &Case) -> Measurement {
         let server = match case.work {
             Work::View => &self.server_with_view,
             _ => &self.server,
         };
         if matches!(case.work, Work::Load(arguments) if arguments.contains(&"--bulk")) {
-            // For a second after a single command, streams hold back.
+            // For a second after a single command, the server throttles bulk streams.
             std::thread::sleep(Duration::from_secs(1));
         }
         let before = self.cpu(server);
-        let mut figures = match case.work {
+        let mut measurement = match case.work {
             Work::Appends => self.runtime.block_on(self.appends()),
-            Work::Load(arguments) => self.load(server, case.callers, arguments),
+            Work::Load(arguments) => self.load(server, case.connections, arguments),
             Work::View => {
                 let arguments = ["--entities", "1", "--view", "account_by_owner"];
-                self.load(server, case.callers, &arguments)
+                self.load(server, case.connections, &arguments)
             }
-            Work::ByHand { with_new } => {
-                self.runtime.block_on(self.by_hand(case.callers, with_new))
+            Work::Sql { with_new } => {
+                self.runtime.block_on(self.sql_transactions(case.connections, with_new))
             }
             Work::CqrsEs => {
                 let mut command = Command::new(self.cqrs_es.as_ref().unwrap());
-                command.args([&self.url, &case.callers.to_string()]);
+                command.args([&self.url, &case.connections.to_string()]);
                 reported(command.arg(self.duration.as_secs_f64().to_string()))
             }
         };
         let after = self.cpu(server);
-        let rows = figures.rows;
-        figures.cpu_us = std::array::from_fn(|part| (after[part] - before[part]) * 1e6 / rows);
-        figures
+        let rows = measurement.rows;
+        measurement.cpu_us = std::array::from_fn(|part| (after[part] - before[part]) * 1e6 / rows);
+        measurement
     }
 
-    /// Seconds of processor time that were used until now, by the server, its handler processes,
-    /// the database, and this process with its ended children.
+    /// CPU seconds used so far by the server, its handler processes, the database, and this
+    /// process including its exited children.
     fn cpu(&self, server: &Server) -> [f64; 4] {
         let server = server.process();
         let client = std::process::id();
@@ -354,15 +334,15 @@ impl Bench {
     }
 
     /// Runs the load generator.
-    fn load(&self, server: &Server, connections: usize, arguments: &[&str]) -> Figures {
+    fn load(&self, server: &Server, connections: usize, arguments: &[&str]) -> Measurement {
         let mut command = Command::new(env!("CARGO_BIN_EXE_quokka"));
         command.args(["bench", "--json", "--url", &format!("http://{}", server.address)]);
         command.args(["--duration", &format!("{}ms", self.duration.as_millis())]);
         reported(command.args(["--connections", &connections.to_string()]).args(arguments))
     }
 
-    /// Appends of the rows that a deposit makes, one after another.
-    async fn appends(&self) -> Figures {
+    /// Appends batches of deposit events sequentially, bypassing the server.
+    async fn appends(&self) -> Measurement {
         let store = store::open(&options(&self.url)).await.unwrap();
         let entity_type = EntityType::new("bench_insert").unwrap();
         store.create_type(&entity_type).await.unwrap();
@@ -379,12 +359,12 @@ impl Bench {
             store.append(&partition, &events).await.unwrap();
             times.push(sent.elapsed());
         }
-        figures(times, version as usize, start.elapsed())
+        measurement(times, version as usize, start.elapsed())
     }
 
     /// What a service would do without quokka: a row for the balance, one for each deposit, and a
-    /// transaction around both. Where a new account gets as much, that is two rows more.
-    async fn by_hand(&self, connections: usize, with_new: bool) -> Figures {
+    /// transaction around both. `with_new` also credits a new account, which adds two rows.
+    async fn sql_transactions(&self, connections: usize, with_new: bool) -> Measurement {
         let pool = mysql_async::Pool::new(self.url.as_str());
         let mut conn = pool.get_conn().await.unwrap();
         for sql in [
@@ -399,19 +379,19 @@ impl Bench {
         }
         let start = Instant::now();
         let clients: Vec<_> = (0..connections)
-            .map(|_| tokio::spawn(hand(pool.clone(), start + self.duration, with_new)))
+            .map(|_| tokio::spawn(sql_client(pool.clone(), start + self.duration, with_new)))
             .collect();
         let mut times = Vec::new();
         for client in clients {
             times.extend(client.await.unwrap());
         }
         let rows = times.len();
-        figures(times, rows, start.elapsed())
+        measurement(times, rows, start.elapsed())
     }
 }
 
 /// One client's transactions.
-async fn hand(pool: mysql_async::Pool, until: Instant, with_new: bool) -> Vec<Duration> {
+async fn sql_client(pool: mysql_async::Pool, until: Instant, with_new: bool) -> Vec<Duration> {
     let mut conn = pool.get_conn().await.unwrap();
     let mut times = Vec::new();
     while Instant::now() < until {
@@ -444,32 +424,32 @@ async fn hand(pool: mysql_async::Pool, until: Instant, with_new: bool) -> Vec<Du
     times
 }
 
-/// Runs a program whose output is the JSON of `quokka bench --json`. Where that tells how long a
-/// view took, those times are the ones that count.
-fn reported(command: &mut Command) -> Figures {
+/// Runs a command that prints the JSON of `quokka bench --json`. If the report has a view's lag,
+/// that replaces the command latency.
+fn reported(command: &mut Command) -> Measurement {
     let output = command.stderr(Stdio::inherit()).output().unwrap();
     assert!(output.status.success(), "{output:?}");
     let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
     let number = |name: &str| report[name].as_f64();
-    Figures {
+    Measurement {
         rows: number("committed").unwrap(),
         per_second: number("tps").unwrap(),
         p50_ms: number("view_lag_p50_ms").or(number("p50_ms")).unwrap(),
         p99_ms: number("view_lag_p99_ms").or(number("p99_ms")).unwrap(),
-        ..Figures::default()
+        ..Measurement::default()
     }
 }
 
-fn figures(mut times: Vec<Duration>, rows: usize, took: Duration) -> Figures {
+fn measurement(mut times: Vec<Duration>, rows: usize, took: Duration) -> Measurement {
     times.sort_unstable();
     let ms = |percent: usize| times[times.len() * percent / 100].as_secs_f64() * 1000.0;
     let rows = rows as f64;
-    Figures {
+    Measurement {
         rows,
         per_second: rows / took.as_secs_f64(),
         p50_ms: ms(50),
         p99_ms: ms(99),
-        ..Figures::default()
+        ..Measurement::default()
     }
 }
 
@@ -508,22 +488,22 @@ fn deposit(entity: &str, event_id: u64, version: u64) -> Event {
 async fn database_pid(url: &str) -> Option<u32> {
     let options = mysql_async::Opts::from_url(url).ok()?;
     let mut conn = mysql_async::Conn::new(options).await.ok()?;
-    let (folder, file): (String, String) =
+    let (directory, file): (String, String) =
         conn.query_first("SELECT @@datadir, @@pid_file").await.ok()??;
-    std::fs::read_to_string(Path::new(&folder).join(file)).ok()?.trim().parse().ok()
+    std::fs::read_to_string(Path::new(&directory).join(file)).ok()?.trim().parse().ok()
 }
 
-/// Seconds of processor time that a process has used.
+/// CPU seconds that a process has used.
 fn own_cpu(pid: u32) -> f64 {
     ticks(pid, 13)
 }
 
-/// Seconds of processor time that ended children of a process have used.
+/// CPU seconds that exited children of a process have used.
 fn ended_children_cpu(pid: u32) -> f64 {
     ticks(pid, 15)
 }
 
-/// The processes that a process has started and that run.
+/// The running children of a process.
 fn children(pid: u32) -> Vec<u32> {
     let threads = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten();
     threads
@@ -537,7 +517,7 @@ fn children(pid: u32) -> Vec<u32> {
 /// of a second on Linux.
 fn ticks(pid: u32, field: usize) -> f64 {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-    // The program's name stands in parentheses and may hold spaces.
+    // The command name is in parentheses and may contain spaces.
     let fields: Vec<&str> = stat.rsplit(") ").next().unwrap_or_default().split(' ').collect();
     let number =
         |at: usize| fields.get(at - 2).and_then(|text| text.parse::<f64>().ok()).unwrap_or(0.0);
