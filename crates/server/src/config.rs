@@ -1,16 +1,16 @@
-//! Configuration: every setting and its default. Ranges, and what is said of a value that is out of
-//! its range, are in `load/rules.rs`.
+//! Configuration: every setting and its default. The allowed ranges and their descriptions are in
+//! `load/rules.rs`.
 //!
 //! Settings are layered: defaults, then a TOML file, then `QUOKKA_SECTION__KEY` environment
-//! variables, then flags; a later layer wins key by key. [`load`] either gives a whole [`Config`]
-//! or all that is wrong with it, never one silently repaired. A [`Config`] is passed in where it is
-//! needed; nothing here is global.
+//! variables, then flags. A later layer overrides an earlier one key by key. [`load`] returns
+//! either a valid [`Config`] or every error in it, and never repairs a value silently. The
+//! [`Config`] is passed to the code that needs it; nothing here is global.
 //!
-//! Most settings belong to one node. Those that all nodes on one database must agree on say so
-//! (`storage.shards`); they are recorded in the database at first use, and a node that disagrees
+//! Most settings apply to one node. Those that all nodes on a database must share
+//! (`storage.shards`) are recorded in the database at first use, and a node with a different value
 //! does not start.
 //!
-//! `config/quokka.toml` shows every key; a test holds it to defaults and ranges.
+//! `config/quokka.toml` documents every key. A test checks it against the defaults and ranges.
 
 mod calls;
 mod load;
@@ -33,7 +33,7 @@ use std::time::Duration;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Config {
-    /// Where to listen: `address:port`. Port 0 lets the system choose one.
+    /// The `address:port` to listen on. Port 0 lets the system choose one.
     pub listen: String,
     /// `[admin]`
     pub admin: Admin,
@@ -77,26 +77,26 @@ pub struct Config {
     pub traces: Traces,
 }
 
-/// `[admin]`: where operators are answered.
+/// `[admin]`: the listener for administration endpoints.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Admin {
-    /// `address:port`; none for `listen`.
+    /// `address:port`. If unset, `listen` serves these endpoints.
     pub listen: Option<String>,
 }
 
-/// `[http]`: who may ask from a browser.
+/// `[http]`: access from browsers.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Http {
-    /// Sites whose pages may send requests from a browser and read the answers; `*` for all.
+    /// The origins allowed to send cross-origin requests (CORS); `*` allows all.
     pub origins: Vec<String>,
-    /// Further names of a server that listens on loopback only, or is open and has the console on;
-    /// `*` for all.
+    /// Additional host names of a server that listens only on loopback, or that has the console
+    /// enabled without authentication; `*` allows all.
     pub hosts: Vec<String>,
 }
 
-/// `[console]`: pages for people.
+/// `[console]`: the web console.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Console {
@@ -104,16 +104,15 @@ pub struct Console {
     pub enabled: bool,
 }
 
-/// `[tls]`: how clients know the server, and the server its clients.
+/// `[tls]`: server and client certificates.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Tls {
-    /// The server's certificate, followed by those between it and its authority; none for a server
-    /// without TLS.
+    /// The server's certificate, followed by any intermediates. If unset, TLS is off.
     pub certificate: Option<PathBuf>,
     /// Its private key.
     pub key: Option<PathBuf>,
-    /// The authorities whose certificates clients may show.
+    /// The certificate authorities trusted for client certificates.
     pub client_ca: Option<PathBuf>,
 }
 
@@ -121,27 +120,27 @@ pub struct Tls {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Storage {
-    /// `mysql://user:password@host:port/database` or `sqlite:PATH`; the content of `url_file`,
-    /// where that is set.
+    /// `mysql://user:password@host:port/database` or `sqlite:PATH`. Read from `url_file` if that is
+    /// set.
     pub url: StorageUrl,
     /// A file that holds the URL, for secrets that are mounted as files.
     pub url_file: Option<PathBuf>,
-    /// A read-only replica of that database; the content of `replica_url_file`, where that is set.
+    /// The URL of a read-only replica. Read from `replica_url_file` if that is set.
     pub replica_url: Option<StorageUrl>,
     /// A file that holds the replica's URL.
     pub replica_url_file: Option<PathBuf>,
-    /// How far the replica may be behind and still be read.
+    /// The maximum replication lag at which the replica is still read.
     #[serde(with = "humantime_serde")]
     pub replica_lag_max: Duration,
     /// Number of shards. The whole cluster must agree on it, and it is fixed when the database is
     /// first used.
     pub shards: u16,
-    /// The most connections that are open to the database at once.
+    /// The maximum number of database connections.
     pub pool: usize,
     /// How long one statement may take before its outcome counts as unknown.
     #[serde(with = "humantime_serde")]
     pub statement_timeout: Duration,
-    /// How long a batch that surely did not happen is tried again before its callers are told 503.
+    /// How long a batch that definitely did not commit is retried before its callers get 503.
     #[serde(with = "humantime_serde")]
     pub retry_for: Duration,
 }
@@ -150,15 +149,15 @@ pub struct Storage {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Entities {
-    /// The folder of entity modules; none for the built-in examples.
+    /// The directory of entity modules. If unset, the built-in examples are served.
     pub path: Option<PathBuf>,
 }
 
-/// `[views]`: documents derived from events.
+/// `[views]`: projections of events.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Views {
-    /// The folder of view modules; none for no views.
+    /// The directory of view modules. If unset, there are no views.
     pub path: Option<PathBuf>,
     /// The interval at which the database is polled for events that other nodes committed.
     #[serde(with = "humantime_serde")]
@@ -169,29 +168,29 @@ pub struct Views {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Archive {
-    /// Where the files are: `file:///folder` or `s3://bucket/folder`; none for no archive.
+    /// `file:///directory` or `s3://bucket/prefix`. If unset, nothing is archived.
     pub url: Option<String>,
-    /// How old an event has to be to be archived.
+    /// The age at which an event is archived.
     #[serde(with = "humantime_serde")]
     pub after: Duration,
-    /// How often to look for such events.
+    /// The interval between archive runs.
     #[serde(with = "humantime_serde")]
     pub every: Duration,
 }
 
-/// `[sinks.NAME]`: a place for the documents of views besides the database.
+/// `[sinks.NAME]`: an external store for the rows of views.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Sink {
-    /// What is there.
+    /// The kind of server.
     pub kind: SinkKind,
-    /// Where it is; the content of `url_file`, where that is set.
+    /// The server's URL. Read from `url_file` if that is set.
     #[serde(default = "no_url")]
     pub url: StorageUrl,
     /// A file that holds the URL.
     #[serde(default)]
     pub url_file: Option<PathBuf>,
-    /// What the names of its keys or indices begin with, in place of `quokka`.
+    /// The prefix of key and index names; `quokka` by default.
     #[serde(default)]
     pub prefix: Option<String>,
 }
@@ -207,7 +206,7 @@ pub enum SinkKind {
 }
 
 impl SinkKind {
-    /// What its URLs begin with.
+    /// The URL schemes of this kind.
     pub fn schemes(self) -> &'static [&'static str] {
         match self {
             SinkKind::Redis => &["redis", "rediss"],
@@ -224,65 +223,65 @@ fn no_url() -> StorageUrl {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Commands {
-    /// How long a caller waits for an answer.
+    /// How long a caller waits for a response.
     #[serde(with = "humantime_serde")]
     pub timeout: Duration,
-    /// How a command id that was used for another command or request is answered.
+    /// The response to a command id that was already used with a different command or request.
     pub reuse: Reuse,
-    /// The most commands that wait in the queue of one partition.
+    /// The maximum number of queued commands in one partition.
     pub queue_max: usize,
-    /// The most commands in one batch.
+    /// The maximum number of commands in a batch.
     pub batch_rows_max: usize,
-    /// The most bytes of rows in one batch.
+    /// The maximum size of the rows in a batch.
     pub batch_bytes_max: Size,
-    /// The most commands in one bundle.
+    /// The maximum number of commands in a bundle.
     pub bundle_max: usize,
     /// How long one bundle may take.
     #[serde(with = "humantime_serde")]
     pub bundle_timeout: Duration,
-    /// The most bytes of states and answers kept in memory.
+    /// The size of the cache of states and responses.
     pub cache_max: Size,
 }
 
-/// How a reused command id is answered.
+/// The response to a reused command id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Reuse {
-    /// The first answer, marked with `Idempotency-Mismatch`.
+    /// The original response, marked with `Idempotency-Mismatch`.
     Replay,
     /// 422 `command-id-reused`.
     Refuse,
 }
 
-/// `[handlers]`: what one handler may use, and the processes that run them.
+/// `[handlers]`: handler processes and their resource limits.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Handlers {
-    /// CPU time of one command.
+    /// The CPU time limit of one command.
     #[serde(with = "humantime_serde")]
     pub time_limit: Duration,
-    /// Memory of one handler process's documents and code.
+    /// The memory limit for documents and code in one handler process.
     pub memory_limit: Size,
     /// How many processes run handlers; by default one per CPU core.
     pub processes: usize,
-    /// Whether handlers run where the system does not confine them.
+    /// Whether handlers may run if the operating system cannot sandbox them.
     pub sandbox: Sandbox,
-    /// For the development of handlers: 500 answers say what went wrong, and a rejection that is
+    /// Development mode: 500 responses include the exception, and a rejection that is created but
     /// not thrown fails the command.
     pub dev: bool,
 }
 
-/// Whether the system has to confine handlers.
+/// Whether handlers must run in the operating system's sandbox.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Sandbox {
-    /// Else the server does not start.
+    /// The server does not start without the sandbox.
     Required,
-    /// Else the log says so.
+    /// The server logs that the sandbox is unavailable, and starts.
     Optional,
 }
 
-/// `[limits]`: what clients may send and hold.
+/// `[limits]`: limits on requests and connections.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Limits {
@@ -290,21 +289,20 @@ pub struct Limits {
     pub body_max: Size,
     /// The largest event: request, response and state of one command together.
     pub document_max: Size,
-    /// The most bytes of answers to many commands that wait in temporary files, of all requests
-    /// together.
+    /// The maximum total size of bulk responses buffered in temporary files.
     pub bulk_spill_max: Size,
-    /// How many commands of a stream are under way while others send single ones.
+    /// How many commands of a bulk request are in flight while other clients send single commands.
     pub bulk_window: usize,
-    /// The most bytes of large answers to reads that wait for their clients to read them.
+    /// The maximum total size of large read responses that clients have not yet received.
     pub unread_max: Size,
-    /// How much one caller may ask for in a second.
+    /// The rate limit of each caller, in requests and commands per second.
     pub caller_rate: Option<NonZeroU32>,
-    /// The most connections that are open at once.
+    /// The maximum number of open connections.
     pub connections_max: usize,
-    /// How long a client may take to send the head of a request.
+    /// How long a client may take to send the request headers.
     #[serde(with = "humantime_serde")]
     pub header_timeout: Duration,
-    /// The largest head of a request.
+    /// The maximum size of the request line and headers.
     pub header_bytes_max: Size,
     /// How long a client may take for each KiB of the body of a request.
     #[serde(with = "humantime_serde")]
@@ -314,13 +312,13 @@ pub struct Limits {
     pub idle_timeout: Duration,
 }
 
-/// `[feed]`: reading and following the log.
+/// `[feed]`: the change feed.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Feed {
-    /// The most requests for the feed at once.
+    /// The maximum number of concurrent feed requests.
     pub followers_max: usize,
-    /// The most bytes of newest events that are kept in memory for them.
+    /// The size of the cache of recent events.
     pub memory_max: Size,
     /// The interval at which the database is polled for events that other nodes committed.
     #[serde(with = "humantime_serde")]
@@ -331,28 +329,28 @@ pub struct Feed {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Cluster {
-    /// The node's name; by default the host's.
+    /// The node's name; by default the host name.
     pub node: String,
-    /// The URL under which other nodes reach this one; by default `http://` and `listen`, or
-    /// `https://` where there is a `tls.certificate`.
+    /// The URL at which other nodes reach this one. By default `listen`, with `https://` if
+    /// `tls.certificate` is set and `http://` otherwise.
     pub advertise: Option<String>,
     /// How nodes find each other.
     pub topology: Topology,
-    /// Who elects the leader, where the topology is [`Topology::Elected`].
+    /// How the leader is elected if the topology is [`Topology::Elected`].
     pub election: Election,
     /// The endpoints of etcd.
     pub etcd: Vec<String>,
-    /// The user that etcd knows; none where it asks for none.
+    /// The etcd user, if etcd requires authentication.
     pub etcd_user: Option<String>,
-    /// The user's password; the content of `etcd_password_file`, where that is set.
+    /// The user's password. Read from `etcd_password_file` if that is set.
     pub etcd_password: Option<Secret>,
     /// A file that holds the password.
     pub etcd_password_file: Option<PathBuf>,
-    /// All nodes, where the topology is [`Topology::Static`].
+    /// All nodes, if the topology is [`Topology::Static`].
     pub nodes: Vec<Node>,
-    /// The authority of nodes; with it, nobody is a node without its certificate.
+    /// The cluster's certificate authority. If set, every node needs a certificate signed by it.
     pub ca: Option<PathBuf>,
-    /// What this node shows to others; by default `tls.certificate`.
+    /// The certificate that this node presents to other nodes; by default `tls.certificate`.
     pub certificate: Option<PathBuf>,
     /// The private key of that certificate.
     pub key: Option<PathBuf>,
@@ -377,7 +375,7 @@ pub enum Topology {
     Elected,
 }
 
-/// Who elects the leader.
+/// How the leader is elected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Election {
@@ -393,7 +391,7 @@ pub enum Election {
 pub struct Node {
     /// Its `cluster.node`.
     pub id: String,
-    /// The URL under which others reach it.
+    /// The URL at which other nodes reach it.
     pub url: String,
 }
 
@@ -401,11 +399,10 @@ pub struct Node {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Shutdown {
-    /// How long a node goes on serving after SIGTERM, while it tells balancers that it is not
-    /// ready.
+    /// How long a node keeps serving after SIGTERM, while its readiness check fails.
     #[serde(with = "humantime_serde")]
     pub delay: Duration,
-    /// How long a stopping node may take to finish the commands that it has accepted.
+    /// How long a node may then take to drain the commands that it has accepted.
     #[serde(with = "humantime_serde")]
     pub grace: Duration,
 }
@@ -414,30 +411,30 @@ pub struct Shutdown {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Log {
-    /// Lines for people, or JSON.
+    /// Human-readable lines, or JSON.
     pub format: logging::Format,
     /// A level, or directives such as `info,quokka::store=debug`.
     pub level: String,
 }
 
-/// `[traces]`: spans for a collector of OpenTelemetry.
+/// `[traces]`: OpenTelemetry tracing.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Traces {
-    /// The collector; none for no traces.
+    /// The collector's URL. If unset, tracing is off.
     pub url: Option<StorageUrl>,
-    /// `name=value,name=value` for each request to it; the content of `headers_file`, where that is
+    /// Headers for the collector, as `name=value,name=value`. Read from `headers_file` if that is
     /// set.
     pub headers: Option<Secret>,
     /// A file that holds them.
     pub headers_file: Option<PathBuf>,
     /// The name of the service; by default `OTEL_SERVICE_NAME`, else `quokka`.
     pub service: Option<String>,
-    /// Which part of the requests without a `traceparent` is traced, from 0 to 1.
+    /// The sampling ratio for requests without a `traceparent`, from 0 to 1.
     pub ratio: f64,
-    /// Whether spans tell paths, and ids of entities and commands.
+    /// Whether spans include paths, entity ids and command ids.
     pub ids: bool,
-    /// The most spans that wait for the collector.
+    /// The maximum number of spans queued for the collector.
     pub queue_max: usize,
 }
 
@@ -557,7 +554,7 @@ impl Config {
         }
         shown.traces.headers = None;
         let mut text = toml::to_string(&shown)?;
-        // Such a URL came from its file; a configuration that gives both is refused.
+        // Omit a URL that was read from a file, because setting both is an error.
         let lines: Vec<&str> = text.split_inclusive('\n').collect();
         let is_file = |line: &&str| line.trim_start_matches("replica_").starts_with("url_file = ");
         let has_file = |at: usize| lines.get(at + 1).is_some_and(is_file);
@@ -581,7 +578,7 @@ fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from).min(load::PROCESSES_MAX)
 }
 
-/// The host's name, with whatever a node name may not hold replaced.
+/// The host name, with characters that are invalid in a node name replaced.
 fn host_name() -> String {
     let system = rustix::system::uname();
     let name: String =

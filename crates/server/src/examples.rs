@@ -1,9 +1,8 @@
-//! The entity types of `examples/`, built in: what a server without `entities.path` serves,
-//! wherever its binary lies. An example that has views of its own is served alone. All are
-//! templates of `quokka new`.
+//! The examples that are compiled into the binary. A server without `entities.path` serves their
+//! entity types, except those of examples that have views, which are served separately. Every
+//! example is also a template for `quokka new`.
 
-/// The modules of the built-in entity types, as (file name, source text); the name is what messages
-/// show.
+/// The modules of the built-in entity types, as (file name, source). Messages show the file name.
 pub const ENTITIES: &[(&str, &str)] = &[
     ("account.js", include_str!("../assets/examples/bank/entities/account.js")),
     ("customer.js", include_str!("../assets/examples/shop/entities/customer.js")),
@@ -23,7 +22,7 @@ macro_rules! template {
     };
 }
 
-/// What `quokka new` begins with.
+/// The templates of `quokka new`.
 pub const TEMPLATES: [Template; 6] = [
     template!("bank": "entities/account.js", "entities/tests/account.js", "seed.jsonl"),
     template!("chat": "entities/message.js", "entities/room.js", "entities/tests/chat.js",

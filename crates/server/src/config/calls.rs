@@ -5,34 +5,33 @@ use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// `[calls.NAME]`: where the calls go that handlers address to this name.
+/// `[calls.NAME]`: a destination of outgoing HTTP calls.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Call {
-    /// The handler's `path` goes behind it.
+    /// The base URL, to which the handler's `path` is appended.
     pub url: Option<StorageUrl>,
     /// Whether the handler gives the URL instead.
     pub any: bool,
-    /// What calls are signed with, several with spaces between; the content of `secret_file`, where
-    /// that is set.
+    /// The signing secrets, separated by spaces. Read from `secret_file` if that is set.
     #[serde(skip_serializing)]
     pub secret: Option<Secret>,
     /// A file that holds it.
     pub secret_file: Option<PathBuf>,
-    /// `name=value,name=value` for each call; the content of `headers_file`, where that is set.
+    /// Headers for each call, as `name=value,name=value`. Read from `headers_file` if that is set.
     #[serde(skip_serializing)]
     pub headers: Option<Secret>,
     /// A file that holds them.
     pub headers_file: Option<PathBuf>,
-    /// The authorities that are trusted in place of the system's.
+    /// The certificate authorities to trust instead of the system's.
     pub ca: Option<PathBuf>,
-    /// How long one try may take.
+    /// The timeout of one attempt.
     #[serde(with = "humantime_serde")]
     pub timeout: Duration,
-    /// For how long a call is tried.
+    /// How long a call is retried.
     #[serde(with = "humantime_serde")]
     pub give_up: Duration,
-    /// The most tries at once, of one node.
+    /// The maximum number of concurrent attempts per node.
     pub running_max: usize,
 }
 
@@ -57,6 +56,6 @@ impl Default for Call {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Tasks {
-    /// The most fired commands that one node has under way.
+    /// The maximum number of timer commands in flight per node.
     pub running_max: usize,
 }

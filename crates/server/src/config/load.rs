@@ -27,20 +27,20 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use traces::finish_traces;
 
-/// The most handler processes.
+/// The maximum number of handler processes.
 pub(super) const PROCESSES_MAX: usize = 256;
 
 /// The prefix of environment variables that hold settings.
 const ENVIRONMENT_PREFIX: &str = "QUOKKA_";
-/// What the commands that ask a server read from the environment; no settings of the server.
+/// Variables that the CLI's client commands read. They are not server settings.
 const CLIENT_VARIABLES: [&str; 3] = ["QUOKKA_TOKEN", "QUOKKA_CA", "QUOKKA_URL"];
-/// What holds sections with names of their own.
+/// The sections whose contents are not listed in the defaults.
 const NAMED_SECTIONS: [&str; 6] =
     ["sinks", "calls", "auth.tokens", "auth.certificates", "auth.jwt", "auth.roles"];
 const DEFAULTS: &str = "the defaults";
 const COMMAND_LINE: &str = "the command line";
 
-/// What the command line sets; the last layer.
+/// The settings from the command line, which are the last layer.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Overrides {
     /// `listen`
@@ -53,10 +53,10 @@ pub struct Overrides {
     pub views: Option<PathBuf>,
 }
 
-/// One thing that is wrong.
+/// One configuration error.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
-    /// The whole key, such as `storage.pool`; empty where a whole layer cannot be read.
+    /// The full key, such as `storage.pool`. Empty if a whole layer cannot be read.
     pub key: String,
     /// Where the value came from: a file, an environment variable, the command line.
     pub source: String,
@@ -73,13 +73,13 @@ impl fmt::Display for Problem {
     }
 }
 
-/// All that is wrong with a configuration; never empty.
+/// Every error in a configuration; never empty.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigError(pub Vec<Problem>);
 
 impl fmt::Display for ConfigError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the configuration cannot be used:")?;
+        f.write_str("invalid configuration:")?;
         self.0.iter().try_for_each(|problem| write!(f, "\n  {problem}"))
     }
 }
@@ -104,14 +104,14 @@ impl Provider for &Layer {
 
 /// Reads the file, the process's environment and the command line.
 pub fn load(file: Option<&Path>, overrides: &Overrides) -> Result<Config, ConfigError> {
-    // What is not UTF-8 becomes a character that no setting may hold.
+    // Invalid UTF-8 becomes U+FFFD, which no setting may contain.
     let environment = std::env::vars_os().map(|(name, value)| {
         (name.to_string_lossy().into_owned(), value.to_string_lossy().into_owned())
     });
     load_from(file, environment, overrides)
 }
 
-/// As [`load`], with the environment given.
+/// Like [`load`], but with an explicit environment.
 pub fn load_from(
     file: Option<&Path>,
     environment: impl IntoIterator<Item = (String, String)>,
@@ -145,7 +145,7 @@ pub fn load_from(
         let (source, before) = (source_of(key).unwrap_or_else(|| DEFAULTS.into()), problems.len());
         let Some(rule) = rule else {
             let keys: Vec<&str> = CALL_RULES.iter().map(|(key, _)| *key).collect();
-            let message = format!("there is no such key; there are {}", keys.join(", "));
+            let message = format!("unknown key; expected one of {}", keys.join(", "));
             problems.push(Problem { key: key.into(), source, message });
             continue;
         };
@@ -184,7 +184,7 @@ fn defaults() -> Serialized<Config> {
     Serialized::defaults(Config::default())
 }
 
-/// The tree of all keys: what the defaults hold, unset ones included.
+/// The tree of all keys, including those without a default value.
 fn known_keys() -> Dict {
     defaults()
         .data()
@@ -203,9 +203,9 @@ fn read_file(path: &Path) -> Result<Layer, Problem> {
     Ok(Layer { name, settings })
 }
 
-/// The first name of an .env file may begin with its byte-order mark, and would be passed over.
+/// Detects a byte-order mark before the first name of an .env file, which would hide the variable.
 fn hidden_variable(name: &str) -> Option<Problem> {
-    let seen = name.trim_start_matches(misleading::is_unseen).trim_start();
+    let seen = name.trim_start_matches(misleading::is_invisible).trim_start();
     (seen != name && seen.starts_with(ENVIRONMENT_PREFIX)).then(|| Problem {
         key: String::new(),
         source: format!("the environment variable {seen}"),
@@ -213,7 +213,7 @@ fn hidden_variable(name: &str) -> Option<Problem> {
     })
 }
 
-/// One layer a variable, so that each is named where it is wrong.
+/// Makes one layer per variable, so that an error can name the variable.
 fn environment_layers(
     environment: impl IntoIterator<Item = (String, String)>,
     known: &Dict,
@@ -227,15 +227,15 @@ fn environment_layers(
                 return None;
             }
             let path: Vec<String> = key.split("__").map(str::to_ascii_lowercase).collect();
-            // What has sections with names of their own is written as in the file.
+            // A named section is written in TOML syntax.
             let in_named = |section: &&str| path.join(".").starts_with(*section);
-            let is_written =
+            let is_toml =
                 value.trim().starts_with(['{', '[']) && NAMED_SECTIONS.iter().any(in_named);
             let value = match known_value(known, &path) {
-                _ if is_written => written(&value).unwrap_or_else(|| Value::from(value)),
+                _ if is_toml => parse_toml_value(&value).unwrap_or_else(|| Value::from(value)),
                 Some(Value::Array(..)) => list(&value),
-                // What is not set by default shows its kind by its rule.
-                _ if is_number(&path.join(".")) || is_no_text_of_call(&path) => {
+                // A key without a default gets its type from its rule.
+                _ if is_number(&path.join(".")) || is_non_string_call_key(&path) => {
                     value.trim().parse::<Value>().unwrap_or_else(|never| match never {})
                 }
                 Some(Value::Bool(..)) => {
@@ -259,13 +259,13 @@ fn is_number(key: &str) -> bool {
     RULES.iter().any(|(known, rule)| *known == key && matches!(rule, Rule::Count(..) | Rule::Ratio))
 }
 
-fn is_no_text_of_call(path: &[String]) -> bool {
+fn is_non_string_call_key(path: &[String]) -> bool {
     let [section, _, key] = path else { return false };
-    let is_no_text = |rule: &Rule| matches!(rule, Rule::Count(..) | Rule::Switch);
-    section == "calls" && CALL_RULES.iter().any(|(known, rule)| known == key && is_no_text(rule))
+    let is_non_string = |rule: &Rule| matches!(rule, Rule::Count(..) | Rule::Switch);
+    section == "calls" && CALL_RULES.iter().any(|(known, rule)| known == key && is_non_string(rule))
 }
 
-/// A list in a variable: as in the file, or texts with commas between.
+/// Parses a list in a variable: a TOML array, or comma-separated strings.
 fn list(text: &str) -> Value {
     let texts = || {
         text.split(',')
@@ -276,19 +276,18 @@ fn list(text: &str) -> Value {
             .into()
     };
     match text.trim().starts_with('[') {
-        true => written(text).unwrap_or_else(|| Value::from(text)),
+        true => parse_toml_value(text).unwrap_or_else(|| Value::from(text)),
         false => texts(),
     }
 }
 
-/// A value that is written as in the file.
-fn written(text: &str) -> Option<Value> {
+/// Parses a value in TOML syntax.
+fn parse_toml_value(text: &str) -> Option<Value> {
     Toml::from_str::<Dict>(&format!("value = {text}")).ok()?.remove("value")
 }
 
-/// Kubernetes gives every container variables that describe the services around it, such as
-/// `QUOKKA_SERVICE_HOST` and `QUOKKA_PORT_9865_TCP_ADDR` for a service named quokka. They are no
-/// settings.
+/// Kubernetes sets variables for each service, such as `QUOKKA_SERVICE_HOST` and
+/// `QUOKKA_PORT_9865_TCP_ADDR` for a service named quokka. They are not settings.
 fn is_service_link(name: &str) -> bool {
     name.ends_with("_SERVICE_HOST")
         || name.contains("_SERVICE_PORT")
@@ -333,11 +332,11 @@ fn find_unknown(
         let problem =
             |message: String| Problem { key: key.clone(), source: source.into(), message };
         match (known.get(name), value) {
-            // Their sections have names of their own; their rules check what is in them.
+            // The user chooses the names in these sections, and their rules check the contents.
             (Some(_), Value::Dict(..)) if NAMED_SECTIONS.contains(&key.as_str()) => {}
             (None, _) => problems.push(problem(match nearest(&key) {
-                Some(known) => format!("there is no such key; did you mean {known}?"),
-                None => "there is no such key; `quokka config` prints all that there are".into(),
+                Some(known) => format!("unknown key; did you mean {known}?"),
+                None => "unknown key; `quokka config` lists the valid keys".into(),
             })),
             (Some(Value::Dict(_, known)), Value::Dict(_, settings)) => {
                 find_unknown(source, &key, settings, known, problems)
@@ -362,8 +361,8 @@ fn first_below(section: &str) -> &'static str {
         .unwrap_or_default()
 }
 
-/// The known key that the user most likely meant: the same but for separators or the section, or a
-/// few letters away.
+/// The key that the user most likely meant: one that differs only in separators, in its section, or
+/// by a few letters.
 fn nearest(key: &str) -> Option<&'static str> {
     let squeeze = |key: &str| key.replace(['_', '.', '-'], "");
     let name = key.rsplit('.').next().unwrap_or(key);
@@ -381,7 +380,7 @@ fn is_secret(key: &str) -> bool {
         || ["auth.tokens", "calls"].contains(&key)
 }
 
-/// A value as it was given; URLs without their secrets.
+/// Formats a value for an error message, masking secrets in URLs.
 fn shown(key: &str, value: &Value) -> String {
     let all = |shown: Vec<String>| shown.join(", ");
     let shown = |value| shown(key, value);
@@ -395,7 +394,7 @@ fn shown(key: &str, value: &Value) -> String {
             "{{{}}}",
             all(values.iter().map(|(key, value)| format!("{key:?}: {}", shown(value))).collect())
         ),
-        other => serde_json::to_string(other).unwrap_or_else(|_| "something else".into()),
+        other => serde_json::to_string(other).unwrap_or_else(|_| "unprintable".into()),
     }
 }
 
@@ -419,19 +418,19 @@ fn finish(mut config: Config, layers: &[Layer]) -> Result<Config, ConfigError> {
         storage.replica_url = Some(url);
     }
     if storage.replica_url.is_some() && storage.url.expose().starts_with("sqlite:") {
-        let message = "is set, and storage.url is SQLite, which has no replicas".to_string();
+        let message = "is set, but storage.url is SQLite, which has no replicas".to_string();
         refuse("storage.replica_url", "all layers together", message);
     }
     if config.limits.document_max < config.limits.body_max {
         let message = format!(
-            "is {}, less than limits.body_max ({}): a request must fit into the event that it makes",
+            "is {}, less than limits.body_max ({}): an event must be able to hold its request",
             config.limits.document_max, config.limits.body_max
         );
         refuse("limits.document_max", "all layers together", message);
     }
     if config.storage.retry_for > config.commands.timeout {
         let message =
-            "is longer than commands.timeout: callers would have gone before they are told"
+            "is longer than commands.timeout: callers would time out before the retries end"
                 .to_string();
         refuse("storage.retry_for", "all layers together", message);
     }
@@ -449,11 +448,9 @@ fn finish(mut config: Config, layers: &[Layer]) -> Result<Config, ConfigError> {
     for (name, sink) in &mut config.sinks {
         let key = format!("sinks.{name}.url_file");
         match sink.url_file.as_ref().map(|path| (path, text_file::read(path))) {
-            Some(_) if !sink.url.expose().is_empty() => refuse(
-                &key,
-                "all layers together",
-                "the url is set beside it; give one of the two".into(),
-            ),
+            Some(_) if !sink.url.expose().is_empty() => {
+                refuse(&key, "all layers together", "url is also set; set only one of them".into())
+            }
             Some((path, Ok(url))) => {
                 if let Some(reason) = misleading::in_setting("url", &url) {
                     refuse(&format!("sinks.{name}.url"), &path.display().to_string(), reason);
@@ -471,7 +468,7 @@ fn finish(mut config: Config, layers: &[Layer]) -> Result<Config, ConfigError> {
             refuse(
                 &format!("sinks.{name}.prefix"),
                 "all layers together",
-                "must be 1 to 48 of a-z, 0-9, _ and -, and begin with a letter".into(),
+                "must be 1 to 48 characters from a-z, 0-9, _ and -, starting with a letter".into(),
             );
         }
         if !url::Url::parse(sink.url.expose())
@@ -488,8 +485,8 @@ fn finish(mut config: Config, layers: &[Layer]) -> Result<Config, ConfigError> {
     if problems.is_empty() { Ok(config) } else { Err(ConfigError(problems)) }
 }
 
-/// The URL in the file that `storage.NAME_file` names. Where a later layer gives the URL itself, the
-/// file is forgotten.
+/// Reads the URL from the file in `storage.NAME_file`. If a later layer sets the URL itself, the
+/// file is ignored.
 fn url_of_file(
     name: &str,
     file: &mut Option<PathBuf>,
@@ -510,7 +507,7 @@ fn url_of_file(
     let (key, shown) = (format!("storage.{name}"), path.display().to_string());
     let message = match (of_url, of_file) {
         (Some((of_url, _)), Some((of_file, _))) if of_url == of_file => {
-            format!("{key} is set beside it; give one of the two")
+            format!("{key} is also set; set only one of them")
         }
         (Some((of_url, _)), Some((of_file, _))) if of_url > of_file => {
             *file = None;
@@ -524,7 +521,7 @@ fn url_of_file(
                 refuse(&key, &shown, reason);
                 return None;
             }
-            Ok(_) => format!("{shown} holds no storage URL: {allowed}"),
+            Ok(_) => format!("{shown} does not contain a storage URL; expected {allowed}"),
             Err(error) => format!("{shown} cannot be read: {error}"),
         },
     };
@@ -532,7 +529,7 @@ fn url_of_file(
     None
 }
 
-/// Which layer of the four a source belongs to: all environment variables are one.
+/// The precedence of a source. All environment variables have the same.
 fn layer_rank(layer: &Layer) -> u8 {
     match layer.name.as_str() {
         COMMAND_LINE => 3,

@@ -4,7 +4,7 @@ use std::path::Path;
 
 const FILE: &str = include_str!("../../../../config/quokka.toml");
 
-/// Loads a file of this text, these variables and these overrides; what is wrong, one line each.
+/// Loads a configuration from these layers. Returns one line per error.
 fn loaded(
     file: &str,
     environment: &[(&str, &str)],
@@ -74,7 +74,7 @@ fn every_setting_has_a_rule() {
     for (name, value) in serialized.into_dict().unwrap() {
         match value.into_dict() {
             None => keys.push(name),
-            // Its sections have names of their own.
+            // The user chooses the names of these sections.
             Some(_) if name == "sinks" || name == "calls" => keys.push(name),
             Some(section) => keys.extend(section.keys().map(|key| format!("{name}.{key}"))),
         }
@@ -110,7 +110,7 @@ fn later_layers_win_key_by_key() {
 }
 
 #[test]
-fn texts_that_look_like_numbers_stay_texts_in_the_environment() {
+fn numeric_strings_in_the_environment_stay_strings() {
     assert_eq!(from_environment("QUOKKA_CLUSTER__NODE", "007").unwrap().cluster.node, "007");
     assert_eq!(
         from_environment("QUOKKA_ENTITIES__PATH", "true").unwrap().entities.path.as_deref(),
@@ -125,7 +125,7 @@ fn numbers_without_a_default_can_be_given_in_the_environment() {
 }
 
 #[test]
-fn variables_that_kubernetes_sets_are_no_settings() {
+fn kubernetes_service_variables_are_ignored() {
     for name in [
         "QUOKKA_SERVICE_HOST",
         "QUOKKA_SERVICE_PORT_HTTP",
@@ -140,12 +140,12 @@ fn variables_that_kubernetes_sets_are_no_settings() {
 }
 
 #[test]
-fn what_the_commands_of_operators_read_is_no_setting() {
+fn client_variables_are_ignored() {
     assert_eq!(from_environment("QUOKKA_CA", "ca.pem"), Ok(Config::default()));
 }
 
 #[test]
-fn what_is_wrong_is_named_with_its_source_and_what_is_allowed() {
+fn errors_name_the_key_its_source_and_the_allowed_values() {
     for (file, expected) in [
         (
             "[storage]\npool = 0",
@@ -201,39 +201,45 @@ fn what_is_wrong_is_named_with_its_source_and_what_is_allowed() {
         ),
         (
             "[cluster]\nnodes = [{ id = \"a\", url = \"http://a\" }, { id = \"a\", url = \"http://b\" }]",
-            "cluster.nodes (from all layers together): names a twice, at http://a and at http://b: give every node a name of its own",
+            "cluster.nodes (from all layers together): lists a twice, at http://a and at \
+             http://b: node names must be unique",
         ),
         (
             "[cluster]\nnodes = [{ id = \"a\", url = \"http://h\" }, { id = \"b\", url = \"http://H:80/\" }]",
-            "cluster.nodes (from all layers together): has http://H:80/ for both a and b: give every node a URL of its own",
+            "cluster.nodes (from all layers together): has http://H:80/ for both a and b: node \
+             URLs must be unique",
         ),
         (
             "[cluster]\nnodes = [{ id = \"a\", url = \"http://[::]:1\" }]",
-            "cluster.nodes (from all layers together): a: is http://[::]:1, which stands for every address of a machine",
+            "cluster.nodes (from all layers together): a: is http://[::]:1, which is a wildcard",
         ),
         (
             "[cluster]\ntopology = \"static\"\nnode = \"c\"\nnodes = [{ id = \"a\", url = \"http://a\" }, { id = \"b\", url = \"http://b\" }]",
-            "cluster.nodes (from all layers together): does not name this node, whose cluster.node is \"c\"; it names a, b",
+            "cluster.nodes (from all layers together): does not list this node, whose \
+             cluster.node is \"c\"; it lists a, b",
         ),
         (
             "[cluster]\ntopology = \"static\"\nnode = \"a\"\nadvertise = \"http://b\"\nnodes = [{ id = \"a\", url = \"http://a\" }]",
-            "cluster.advertise (from all layers together): is http://b, and cluster.nodes has http://a for this node: leave it out, or give the same URL",
+            "cluster.advertise (from all layers together): is http://b, but cluster.nodes has \
+             http://a for this node: remove it, or use the same URL",
         ),
         (
             "[cluster]\nadvertise = \"http://0.0.0.0:9865\"",
-            "cluster.advertise (from all layers together): is http://0.0.0.0:9865, which stands for every",
+            "cluster.advertise (from all layers together): is http://0.0.0.0:9865, which is a \
+             wildcard",
         ),
         (
             "[cluster]\nadvertise = \"http://[::]:9865\"",
-            "cluster.advertise (from all layers together): is http://[::]:9865, which stands for every",
+            "cluster.advertise (from all layers together): is http://[::]:9865, which is a \
+             wildcard",
         ),
         (
             "[cluster]\nadvertise = \"http://0:9865\"",
-            "cluster.advertise (from all layers together): is http://0:9865, which stands for every",
+            "cluster.advertise (from all layers together): is http://0:9865, which is a wildcard",
         ),
         (
             "[cluster]\nadvertise = \"http://a:0\"",
-            "cluster.advertise (from all layers together): is http://a:0, and nobody can connect to port 0",
+            "cluster.advertise (from all layers together): is http://a:0, but port 0 is not",
         ),
         (
             "[cluster]\netcd = [\"https://a:2379\"]",
@@ -241,19 +247,16 @@ fn what_is_wrong_is_named_with_its_source_and_what_is_allowed() {
         ),
         (
             "[tls]\nkey = \"k\"",
-            "tls.certificate (from all layers together): and its key go together: give both or none",
+            "tls.certificate (from all layers together): a certificate requires its key: set both",
         ),
-        (
-            "[cluster]\nca = \"c\"",
-            "cluster.ca (from all layers together): is set, and others can show this server a certificate only over TLS",
-        ),
+        ("[cluster]\nca = \"c\"", "cluster.ca (from all layers together): requires TLS"),
         (
             "[tls]\ncertificate = \"c\"\nkey = \"k\"\n[cluster]\nadvertise = \"http://a\"",
-            "cluster.advertise (from all layers together): is http://a, and this node speaks TLS: give an https URL",
+            "cluster.advertise (from all layers together): is http://a, but this node uses TLS",
         ),
         (
             "[tls]\ncertificate = \"c\"\nkey = \"k\"\n[cluster]\nca = \"c\"\nnode = \"a\"\nnodes = [{ id = \"a\", url = \"https://a\" }, { id = \"b\", url = \"http://b\" }]",
-            "cluster.nodes (from all layers together): has http://b for b, and cluster.ca is set: give an https URL",
+            "cluster.nodes (from all layers together): has http://b for b, but cluster.ca is set",
         ),
         (
             "[cluster]\nnodes = [{ id = \"a\", url = \"http://a\", port = 1 }]",
@@ -261,19 +264,21 @@ fn what_is_wrong_is_named_with_its_source_and_what_is_allowed() {
         ),
         (
             "[cluster]\ntopology = \"static\"",
-            "cluster.nodes (from all layers together): is empty, and cluster.topology is \"static\": name all nodes",
+            "cluster.nodes (from all layers together): is empty, but cluster.topology is \
+             \"static\": list all nodes",
         ),
         (
             "[cluster]\ntopology = \"elected\"\nelection = \"etcd\"",
-            "cluster.etcd (from all layers together): is empty, and cluster.election is \"etcd\"",
+            "cluster.etcd (from all layers together): is empty, but cluster.election is \"etcd\"",
         ),
         (
             "listen = \"0.0.0.0:80\"\n[cluster]\ntopology = \"elected\"",
-            "cluster.advertise (from all layers together): is not set, and others cannot reach this node at 0.0.0.0:80: name the URL",
+            "cluster.advertise (from all layers together): is not set, and other nodes cannot \
+             reach this node at 0.0.0.0:80: set it to a URL",
         ),
         (
             "[cluster]\netcd_user = \"root\"",
-            "cluster.etcd_user (from all layers together): and the password go together: give both or none",
+            "cluster.etcd_user (from all layers together): a user requires a password: set both",
         ),
         (
             "listen = \"9865\"",
@@ -281,16 +286,13 @@ fn what_is_wrong_is_named_with_its_source_and_what_is_allowed() {
         ),
         (
             "[storage]\ndurability = 1",
-            "storage.durability (from FILE): there is no such key; `quokka config` prints all that there are",
+            "storage.durability (from FILE): unknown key; `quokka config` lists the valid keys",
         ),
-        (
-            "[storage]\npol = 1",
-            "storage.pol (from FILE): there is no such key; did you mean storage.pool?",
-        ),
-        ("pool = 1", "pool (from FILE): there is no such key; did you mean storage.pool?"),
+        ("[storage]\npol = 1", "storage.pol (from FILE): unknown key; did you mean storage.pool?"),
+        ("pool = 1", "pool (from FILE): unknown key; did you mean storage.pool?"),
         (
             "[stroage]\npool = 1",
-            "stroage (from FILE): there is no such key; `quokka config` prints all that there are",
+            "stroage (from FILE): unknown key; `quokka config` lists the valid keys",
         ),
         (
             "storage = \"mysql://db\"",
@@ -299,11 +301,13 @@ fn what_is_wrong_is_named_with_its_source_and_what_is_allowed() {
         ("[listen]\nport = 1", "listen (from FILE): is a value, not a section"),
         (
             "[limits]\ndocument_max = \"4 KiB\"",
-            "limits.document_max (from all layers together): is 4 KiB, less than limits.body_max (1 MiB): a request must fit into the event that it makes",
+            "limits.document_max (from all layers together): is 4 KiB, less than limits.body_max \
+             (1 MiB): an event must be able to hold its request",
         ),
         (
             "[storage]\nretry_for = \"11s\"",
-            "storage.retry_for (from all layers together): is longer than commands.timeout: callers would have gone before they are told",
+            "storage.retry_for (from all layers together): is longer than commands.timeout: \
+             callers would time out before the retries end",
         ),
     ] {
         let problems = from_file(file).map_err(|problems| {
@@ -314,7 +318,7 @@ fn what_is_wrong_is_named_with_its_source_and_what_is_allowed() {
 }
 
 #[test]
-fn the_environment_is_held_to_the_same_rules() {
+fn the_environment_is_validated_like_the_file() {
     for (name, value, expected) in [
         (
             "QUOKKA_STORAGE__POOL",
@@ -339,12 +343,13 @@ fn the_environment_is_held_to_the_same_rules() {
         (
             "QUOKKA_STORAGE_URL",
             "sqlite:x",
-            "storage_url (from the environment variable QUOKKA_STORAGE_URL): there is no such key; did you mean storage.url?",
+            "storage_url (from the environment variable QUOKKA_STORAGE_URL): unknown key; did you \
+             mean storage.url?",
         ),
         (
             "QUOKKA_STORAGE__SPEED",
             "9",
-            "storage.speed (from the environment variable QUOKKA_STORAGE__SPEED): there is no such key",
+            "storage.speed (from the environment variable QUOKKA_STORAGE__SPEED): unknown key",
         ),
     ] {
         let problems = from_environment(name, value).unwrap_err();
@@ -356,7 +361,7 @@ fn the_environment_is_held_to_the_same_rules() {
 }
 
 #[test]
-fn everything_that_is_wrong_is_told_at_once() {
+fn all_errors_are_reported_at_once() {
     let problems =
         from_file("[storage]\npool = 0\nspeed = 1\n[shutdown]\ngrace = \"1h\"").unwrap_err();
     assert_eq!(problems.len(), 3, "{problems:?}");
@@ -373,7 +378,7 @@ fn a_file_that_cannot_be_read_is_named() {
 }
 
 #[test]
-fn the_url_can_stand_in_a_file() {
+fn the_url_can_be_read_from_a_file() {
     let folder = tempfile::tempdir().unwrap();
     let secret = folder.path().join("url");
     std::fs::write(&secret, "mysql://app:hunter2@db/quokka\n").unwrap();
@@ -381,7 +386,7 @@ fn the_url_can_stand_in_a_file() {
     let config = from_file(&file).unwrap();
     assert_eq!(config.storage.url.expose(), "mysql://app:hunter2@db/quokka");
     let printed = config.to_toml().unwrap();
-    assert_eq!(from_file(&printed), Ok(config), "what is printed reads back");
+    assert_eq!(from_file(&printed), Ok(config), "the printed configuration round-trips");
 
     let overrides = Overrides { storage: Some("sqlite:x".into()), ..Overrides::default() };
     let config = loaded(&file, &[], &overrides).unwrap();
@@ -392,7 +397,7 @@ fn the_url_can_stand_in_a_file() {
     );
 
     let both = from_file(&format!("{file}\nurl = \"sqlite:x\"")).unwrap_err();
-    assert!(both[0].contains("give one of the two"), "{both:?}");
+    assert!(both[0].contains("set only one of them"), "{both:?}");
     std::fs::write(&secret, "hunter2").unwrap();
     let wrong = from_file(&file).unwrap_err();
     assert!(
@@ -402,7 +407,7 @@ fn the_url_can_stand_in_a_file() {
 }
 
 #[test]
-fn a_password_is_shown_nowhere() {
+fn the_database_password_is_masked() {
     for (url, expected) in [
         ("mysql://app:hunter2@db:3306/quokka", "mysql://app:***@db:3306/quokka"),
         ("mysql://app:hun:te@r2@db/quokka", "mysql://app:***@db/quokka"),
@@ -452,7 +457,7 @@ fn secrets_in_urls_are_never_printed() {
 }
 
 #[test]
-fn what_is_printed_reads_back_as_the_same() {
+fn the_printed_configuration_round_trips() {
     let printed = Config::default().to_toml().unwrap();
     assert!(printed.contains("# path is not set"), "{printed}");
     assert_eq!(from_file(&printed), Ok(Config::default()));
@@ -464,7 +469,7 @@ fn what_is_printed_reads_back_as_the_same() {
 }
 
 #[test]
-fn a_replica_is_named_like_the_database_and_never_beside_sqlite() {
+fn a_replica_is_configured_like_the_database_and_requires_mysql() {
     let secret = tempfile::NamedTempFile::new().unwrap();
     let url = "mysql://reader:hunter2@replica/quokka";
     std::fs::write(&secret, url).unwrap();
@@ -540,7 +545,7 @@ fn callers_can_be_given_in_the_file_and_in_the_environment() {
 }
 
 #[test]
-fn what_is_wrong_with_callers_is_named() {
+fn errors_in_the_auth_section_are_reported() {
     let hash = "ab".repeat(32);
     for (file, expected) in [
         ("[auth]\ntokens = 5".to_owned(), "auth.tokens"),
@@ -552,12 +557,12 @@ fn what_is_wrong_with_callers_is_named() {
         ),
         ("[auth.roles.own]\nrules = [\"reed:*\"]".to_owned(), "auth.roles.own"),
     ] {
-        let told = from_file(&file).unwrap_err().join("\n");
-        assert!(told.contains(expected), "{told}");
+        let errors = from_file(&file).unwrap_err().join("\n");
+        assert!(errors.contains(expected), "{errors}");
     }
 }
 
-/// Also where the value that holds it is refused.
+/// Even if the value that contains it is invalid.
 #[test]
 fn no_error_shows_a_password() {
     for file in [
@@ -570,15 +575,15 @@ fn no_error_shows_a_password() {
         "[cluster]\netcd_password = [\"hunter2\"]",
         "[auth.tokens.shop]\ntoken = \"hunter2\"",
     ] {
-        let told = from_file(file).unwrap_err().join("\n");
-        assert!(!told.contains("hunter2"), "{told}");
+        let errors = from_file(file).unwrap_err().join("\n");
+        assert!(!errors.contains("hunter2"), "{errors}");
     }
     let config = from_file("[archive]\nurl = \"s3://key:hunter2@bucket/folder\"").unwrap();
     assert!(config.to_toml().unwrap().contains("s3://key:***@bucket/folder"));
 }
 
 #[test]
-fn a_password_is_never_shown() {
+fn the_etcd_password_is_never_shown() {
     let file = "[cluster]\netcd_user = \"root\"\netcd_password = \"hunter2\"";
     let config = from_file(file).unwrap();
     assert_eq!(config.cluster.etcd_password.as_ref().map(Secret::expose), Some("hunter2"));
@@ -593,7 +598,7 @@ fn a_password_is_never_shown() {
         config.cluster.etcd_password
     );
     let both = format!("{from_its_file}\netcd_password = \"other\"");
-    assert!(from_file(&both).unwrap_err()[0].contains("give one of the two"));
+    assert!(from_file(&both).unwrap_err()[0].contains("set only one of them"));
 }
 
 const WHSEC: &str = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
@@ -619,24 +624,24 @@ fn calls_are_set_by_the_file_by_variables_and_by_files_of_secrets() {
     let printed = config.to_toml().unwrap();
     let shown = format!("{printed}{config:?}");
     assert!(!shown.contains("whsec_") && !shown.contains("hush"), "{shown}");
-    assert!(from_file(&printed).unwrap_err()[0].contains("put the real path back"));
+    assert!(from_file(&printed).unwrap_err()[0].contains("restore the real path"));
     assert_eq!(&from_file(&printed.replace("***", "send")).unwrap().calls["shops"], shops);
 }
 
 #[test]
-fn what_is_wrong_with_calls_is_named_without_their_secrets() {
+fn errors_in_calls_are_reported_without_secrets() {
     let url = "url = 'https://mail.test'";
     for (section, expected) in [
         (String::new(), "calls.a.url (from all layers together): is missing"),
         ("url = 'ftp://mail.test'".into(), "calls.a.url (from FILE): is \"ftp:"),
-        (format!("{url}\nany = true"), "calls.a.any (from all layers together): the url is"),
+        (format!("{url}\nany = true"), "calls.a.any (from all layers together): url is also"),
         (format!("{url}\nsecret = 'hush'"), "calls.a.secret (from FILE): is not allowed"),
-        (format!("{url}\nsecrets = 'hush'"), "calls.a.secrets (from FILE): there is no such"),
+        (format!("{url}\nsecrets = 'hush'"), "calls.a.secrets (from FILE): unknown key"),
         (format!("{url}\nheaders = {{ a = 'hush' }}"), "calls.a.headers (from FILE): is not"),
-        (format!("{url}\nheaders = 'Webhook-Id=hush'"), "has webhook-id, which quokka sets"),
-        ("any = true\nheaders = 'a=hush'".into(), "would be sent to everybody"),
-        (format!("{url}\nsecret = '{WHSEC}'\nsecret_file = 'a'"), "give one of the two"),
-        (format!("{url}\nsecret_file = 'Cargo.toml'"), "holds something else than whsec_"),
+        (format!("{url}\nheaders = 'Webhook-Id=hush'"), "contains webhook-id, which quokka sets"),
+        ("any = true\nheaders = 'a=hush'".into(), "would be sent to arbitrary hosts"),
+        (format!("{url}\nsecret = '{WHSEC}'\nsecret_file = 'a'"), "set only one of them"),
+        (format!("{url}\nsecret_file = 'Cargo.toml'"), "invalid content; expected whsec_"),
         (format!("{url}\nca = 'Cargo.toml'"), "holds no certificate"),
         (format!("{url}\nrunning_max = 0"), "is 0; allowed: a whole number from 1"),
         (format!("{url}\n[calls.'b c']\nany = true"), "calls (from FILE): is not allowed"),

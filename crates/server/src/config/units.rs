@@ -1,9 +1,9 @@
-//! Values of settings that have a form of their own: sizes, and the storage URL with its secret.
+//! Setting values with their own format: sizes, secrets, and URLs that contain secrets.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 
-/// Is printed in place of a secret part of a URL.
+/// Replaces the secret parts of a printed URL.
 pub(super) const MASK: &str = "***";
 
 /// Whether a setting is a URL that is printed by [`StorageUrl::origin_only`].
@@ -11,18 +11,18 @@ pub(super) fn has_secret_path(key: &str) -> bool {
     key == "traces.url" || key.starts_with("calls.") && key.ends_with(".url")
 }
 
-/// A text that is never shown: neither by `quokka config` nor in the log.
+/// A string that appears neither in `quokka config` nor in the log.
 #[derive(Clone, PartialEq, Eq, Deserialize)]
 #[serde(transparent)]
 pub struct Secret(String);
 
 impl Secret {
-    /// Takes the text.
+    /// Wraps a string.
     pub fn new(text: impl Into<String>) -> Secret {
         Secret(text.into())
     }
 
-    /// The secret text itself.
+    /// The secret value.
     pub fn expose(&self) -> &str {
         &self.0
     }
@@ -45,22 +45,22 @@ impl Serialize for Secret {
 pub struct Size(u64);
 
 impl Size {
-    /// A number of 1024 bytes.
+    /// A size in KiB.
     pub const fn kibibytes(count: u64) -> Size {
         Size(count << 10)
     }
 
-    /// A number of 1024 × 1024 bytes.
+    /// A size in MiB.
     pub const fn mebibytes(count: u64) -> Size {
         Size(count << 20)
     }
 
-    /// A number of 1024 × 1024 × 1024 bytes.
+    /// A size in GiB.
     pub const fn gibibytes(count: u64) -> Size {
         Size(count << 30)
     }
 
-    /// A number of 1000 × 1000 bytes.
+    /// A size in MB (1,000,000 bytes).
     pub const fn megabytes(count: u64) -> Size {
         Size(count * 1_000_000)
     }
@@ -108,18 +108,18 @@ impl<'de> Deserialize<'de> for Size {
     }
 }
 
-/// A URL that may contain secrets. Its password shows nowhere but in [`StorageUrl::expose`].
+/// A URL that may contain secrets. Only [`StorageUrl::expose`] reveals its password.
 #[derive(Clone, PartialEq, Eq, Deserialize)]
 #[serde(transparent)]
 pub struct StorageUrl(String);
 
 impl StorageUrl {
-    /// From its text.
+    /// Wraps a URL without validating it.
     pub fn new(url: impl Into<String>) -> StorageUrl {
         StorageUrl(url.into())
     }
 
-    /// The text, password included.
+    /// The URL, including its password.
     pub fn expose(&self) -> &str {
         &self.0
     }

@@ -95,7 +95,7 @@ pub async fn answer(
         page.allow(headers);
     }
     if let Some(request_span) = &request_span {
-        request_span.answered(&response);
+        request_span.record_response(&response);
     }
     response
 }
@@ -127,7 +127,7 @@ async fn dispatch(
             .check_caller(parts, &access, || shared.app.cluster.is_of_this_cluster(parts))?;
     }
     if !is_here {
-        let detail = "this server answers that at another of its addresses (admin.listen)";
+        let detail = "this endpoint is served at a different address (see admin.listen)";
         return Err(Problem::new(Code::NotFound, detail));
     }
     if is_audited {

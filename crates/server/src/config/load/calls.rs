@@ -1,4 +1,4 @@
-//! The sections `[calls.NAME]`: their keys, what these mean together, and secrets from files.
+//! Validates the `[calls.NAME]` sections and reads their secrets from files.
 
 use super::rules::{CALL_RULES, HEADERS, Rule, SECRETS, are_headers, are_secrets};
 use crate::config::{Call, Secret};
@@ -11,7 +11,7 @@ use quokka_platform::traces::parse_headers;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// The whole key of everything in these sections, with its rule; none where there is no such key.
+/// Returns every full key in these sections with its rule, or `None` for an unknown key.
 pub(super) fn keys_of_calls(figment: &Figment) -> Vec<(String, Option<&'static Rule>)> {
     let sections: BTreeMap<String, Dict> = figment.extract_inner("calls").unwrap_or_default();
     let mut keys = Vec::new();
@@ -31,15 +31,15 @@ pub(super) fn finish_call(call: &mut Call, refuse: &mut impl FnMut(&str, String)
     let headers = read(&mut call.headers, call.headers_file.as_deref(), are_headers, HEADERS);
     headers.unwrap_or_else(|message| refuse("headers_file", message));
     match (&call.url, call.any) {
-        (None, false) => refuse("url", "is missing; give it, or any = true".into()),
-        (Some(_), true) => refuse("any", "the url is set beside it; give one of the two".into()),
+        (None, false) => refuse("url", "is missing; set it, or set any = true".into()),
+        (Some(_), true) => refuse("any", "url is also set; set only one of them".into()),
         _ => {}
     }
     if let Some(headers) = call.headers.as_ref().and_then(|text| parse_headers(text.expose())) {
         if call.any {
-            refuse("headers", "would be sent to everybody, since any = true".into());
+            refuse("headers", "would be sent to arbitrary hosts, because any = true".into());
         } else if let Some(name) = reserved_header(&headers) {
-            refuse("headers", format!("has {name}, which quokka sets itself"));
+            refuse("headers", format!("contains {name}, which quokka sets itself"));
         }
     }
     if let Some(Err(error)) = call.ca.as_deref().map(pem::certificates) {
@@ -55,12 +55,12 @@ fn read(
 ) -> Result<(), String> {
     let Some(path) = file else { return Ok(()) };
     if secret.is_some() {
-        return Err("what it would hold is set beside it; give one of the two".into());
+        return Err("the value is also set directly; set only one of them".into());
     }
     let text = text_file::read(path)
         .map_err(|error| format!("{} cannot be read: {error}", path.display()))?;
     if !is_allowed(text.trim()) {
-        return Err(format!("{} holds something else than {allowed}", path.display()));
+        return Err(format!("{} has invalid content; expected {allowed}", path.display()));
     }
     *secret = Some(Secret::new(text.trim()));
     Ok(())

@@ -1,4 +1,4 @@
-//! Rules that span several keys of `[cluster]`.
+//! Validation that spans several keys of `[cluster]`.
 
 use crate::config::{Cluster, Config, Election, Secret, Topology};
 use quokka_platform::text_file;
@@ -11,7 +11,7 @@ pub(super) fn finish_cluster(config: &mut Config, refuse: &mut impl FnMut(&str, 
         match text_file::read(path) {
             Ok(_) if cluster.etcd_password.is_some() => refuse(
                 "cluster.etcd_password_file",
-                "cluster.etcd_password is set beside it; give one of the two".into(),
+                "cluster.etcd_password is also set; set only one of them".into(),
             ),
             Ok(text) => cluster.etcd_password = Some(Secret::new(text.trim())),
             Err(error) => refuse(
@@ -21,20 +21,22 @@ pub(super) fn finish_cluster(config: &mut Config, refuse: &mut impl FnMut(&str, 
         }
     }
     if cluster.etcd_user.is_some() != cluster.etcd_password.is_some() {
-        refuse("cluster.etcd_user", "and the password go together: give both or none".into());
+        refuse("cluster.etcd_user", "a user requires a password: set both or neither".into());
     }
     check_nodes(cluster, &mut refuse);
     if cluster.topology == Topology::Elected && cluster.election == Election::Etcd {
         if cluster.etcd.is_empty() {
             refuse(
                 "cluster.etcd",
-                "is empty, and cluster.election is \"etcd\": name its endpoints".into(),
+                "is empty, but cluster.election is \"etcd\": list the etcd endpoints".into(),
             );
         }
         if !cfg!(feature = "etcd") {
             refuse(
                 "cluster.election",
-                "is \"etcd\", and this program was built without it: build it with --features etcd, or let the \"database\" elect".into(),
+                "is \"etcd\", but this binary has no etcd support: build it with --features etcd, \
+                 or use \"database\""
+                    .into(),
             );
         }
     }
@@ -46,14 +48,15 @@ pub(super) fn finish_cluster(config: &mut Config, refuse: &mut impl FnMut(&str, 
         && is_everywhere(&config.listen)
     {
         let message = format!(
-            "is not set, and others cannot reach this node at {}: name the URL that they can use",
+            "is not set, and other nodes cannot reach this node at {}: set it to a URL that they \
+             can reach",
             config.listen
         );
         refuse("cluster.advertise", message);
     }
 }
 
-/// Nodes that cannot find each other by their settings, as far as that shows without a network.
+/// Reports settings that would keep nodes from reaching each other, without using the network.
 fn check_nodes(cluster: &Cluster, refuse: &mut impl FnMut(&str, String)) {
     let same = |url: &str| {
         url::Url::parse(url)
@@ -71,7 +74,7 @@ fn check_nodes(cluster: &Cluster, refuse: &mut impl FnMut(&str, String)) {
                 refuse(
                     "cluster.nodes",
                     format!(
-                        "names {} twice, at {} and at {}: give every node a name of its own",
+                        "lists {} twice, at {} and at {}: node names must be unique",
                         node.id, before.url, node.url
                     ),
                 );
@@ -79,7 +82,7 @@ fn check_nodes(cluster: &Cluster, refuse: &mut impl FnMut(&str, String)) {
                 refuse(
                     "cluster.nodes",
                     format!(
-                        "has {} for both {} and {}: give every node a URL of its own",
+                        "has {} for both {} and {}: node URLs must be unique",
                         node.url, before.id, node.id
                     ),
                 );
@@ -92,13 +95,13 @@ fn check_nodes(cluster: &Cluster, refuse: &mut impl FnMut(&str, String)) {
     if cluster.nodes.is_empty() {
         return refuse(
             "cluster.nodes",
-            "is empty, and cluster.topology is \"static\": name all nodes".into(),
+            "is empty, but cluster.topology is \"static\": list all nodes".into(),
         );
     }
     let Some(own) = cluster.nodes.iter().find(|node| node.id == cluster.node) else {
         let names: Vec<&str> = cluster.nodes.iter().map(|node| node.id.as_str()).collect();
         let message = format!(
-            "does not name this node, whose cluster.node is \"{}\"; it names {}",
+            "does not list this node, whose cluster.node is \"{}\"; it lists {}",
             cluster.node,
             names.join(", ")
         );
@@ -110,14 +113,15 @@ fn check_nodes(cluster: &Cluster, refuse: &mut impl FnMut(&str, String)) {
         refuse(
             "cluster.advertise",
             format!(
-                "is {advertise}, and cluster.nodes has {} for this node: leave it out, or give the same URL",
+                "is {advertise}, but cluster.nodes has {} for this node: remove it, or use the \
+                 same URL",
                 own.url
             ),
         );
     }
 }
 
-/// Why no node can be reached at a URL, where the URL alone shows that.
+/// Explains why a URL cannot be reachable, if that is evident from the URL alone.
 fn unreachable(url: &str) -> Option<String> {
     let parsed = url::Url::parse(url).ok()?;
     let is_everywhere = match parsed.host()? {
@@ -130,8 +134,9 @@ fn unreachable(url: &str) -> Option<String> {
     };
     if is_everywhere {
         return Some(format!(
-            "is {url}, which stands for every address of a machine: give the one that the other nodes can use"
+            "is {url}, which is a wildcard address: use an address that other nodes can reach"
         ));
     }
-    (parsed.port() == Some(0)).then(|| format!("is {url}, and nobody can connect to port 0: give the port on which the node can be reached"))
+    (parsed.port() == Some(0))
+        .then(|| format!("is {url}, but port 0 is not reachable: use the node's actual port"))
 }

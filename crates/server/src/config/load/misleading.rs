@@ -1,14 +1,14 @@
-//! Finds characters and parts of addresses, paths and names that would silently lead elsewhere than
-//! their writer means, such as to a new, empty database.
+//! Detects mistakes in URLs, paths and names that would silently point somewhere unintended, such
+//! as to a new, empty database.
 //!
-//! A path that exists as it is written is taken: somebody's data may be there.
+//! A path that exists exactly as written is accepted, because it may already hold data.
 
 use crate::config::units::{MASK, has_secret_path};
 use figment::value::Value;
 use std::path::Path;
 use url::Url;
 
-/// Calls `refuse` with the whole key of each such text in a value, and with what is wrong.
+/// Calls `refuse` with the full key and the reason for each misleading string in a value.
 pub(super) fn find(key: &str, value: &Value, refuse: &mut impl FnMut(&str, String)) {
     match value {
         Value::String(_, text) => {
@@ -22,7 +22,7 @@ pub(super) fn find(key: &str, value: &Value, refuse: &mut impl FnMut(&str, Strin
     }
 }
 
-/// What is wrong with the text of a setting. Never quotes it: it may hold a password.
+/// Explains why a setting is misleading. Never quotes the value, which may contain a password.
 pub(super) fn in_setting(key: &str, text: &str) -> Option<String> {
     let unless_there = |path: &str| in_path(path).filter(|_| !Path::new(path).exists());
     if let Some(path) = sqlite_path(text) {
@@ -31,13 +31,13 @@ pub(super) fn in_setting(key: &str, text: &str) -> Option<String> {
     match key.rsplit('.').next()? {
         "level" if super::rules::is_log_level(text) => None,
         "sha256" => None,
-        "etcd_password" => unseen(text),
-        "url" if has_secret_path(key) && text.ends_with(&format!("/{MASK}")) => {
-            Some(format!("ends with {MASK}, as `quokka config` prints it: put the real path back"))
-        }
+        "etcd_password" => invisible_character(text),
+        "url" if has_secret_path(key) && text.ends_with(&format!("/{MASK}")) => Some(format!(
+            "ends with {MASK}, the mask that `quokka config` prints: restore the real path"
+        )),
         "url" if key == "archive.url" => in_url(text).or_else(|| in_archive_url(text.trim())),
         "url" | "replica_url" | "advertise" | "etcd" => in_url(text),
-        "keys" if text.contains("://") => unseen(text.trim_ascii()),
+        "keys" if text.contains("://") => invisible_character(text.trim_ascii()),
         "path" | "url_file" | "replica_url_file" | "etcd_password_file" | "certificate" | "key"
         | "keys" | "ca" | "client_ca" | "headers_file" | "secret_file" => unless_there(text),
         _ => in_name(text),
@@ -48,24 +48,24 @@ fn sqlite_path(url: &str) -> Option<&str> {
     url.strip_prefix("sqlite:").map(|path| path.strip_prefix("//").unwrap_or(path))
 }
 
-/// What is odd about the name of a SQLite file, also where it exists.
+/// Explains why the name of a SQLite file is suspicious, even if the file exists.
 pub(crate) fn in_sqlite_url(url: &str) -> Option<String> {
     in_path(sqlite_path(url)?)
 }
 
-/// Whether a character does not show in a terminal or an editor.
-pub(super) fn is_unseen(character: char) -> bool {
+/// Whether a character is invisible in a terminal or an editor.
+pub(super) fn is_invisible(character: char) -> bool {
     character.is_control()
         || matches!(character, '\u{a0}' | '\u{200b}' | '\u{202a}'..='\u{202e}' | '\u{feff}')
 }
 
-fn unseen(text: &str) -> Option<String> {
+fn invisible_character(text: &str) -> Option<String> {
     text.chars().find_map(|character| match character {
-        '\r' => Some("holds a carriage return, as lines of a file from Windows do".into()),
-        '\n' => Some("holds a line break".into()),
-        char::REPLACEMENT_CHARACTER => Some("holds bytes that are not UTF-8".into()),
-        _ if is_unseen(character) => {
-            Some(format!("holds the invisible character U+{:04X}", u32::from(character)))
+        '\r' => Some("contains a carriage return, probably from a Windows line ending".into()),
+        '\n' => Some("contains a line break".into()),
+        char::REPLACEMENT_CHARACTER => Some("contains bytes that are not UTF-8".into()),
+        _ if is_invisible(character) => {
+            Some(format!("contains the invisible character U+{:04X}", u32::from(character)))
         }
         _ => None,
     })
@@ -73,12 +73,12 @@ fn unseen(text: &str) -> Option<String> {
 
 fn in_name(text: &str) -> Option<String> {
     const QUOTES: [char; 4] = ['"', '\'', '“', '”'];
-    if let Some(reason) = unseen(text) {
+    if let Some(reason) = invisible_character(text) {
         Some(reason)
     } else if text.trim() != text {
         Some("begins or ends with a space".into())
     } else if text.starts_with(QUOTES) && text.ends_with(QUOTES) {
-        Some("has quotes that would be a part of it".into())
+        Some("has quotes that would become part of the value".into())
     } else {
         None
     }
@@ -86,15 +86,15 @@ fn in_name(text: &str) -> Option<String> {
 
 fn in_path(path: &str) -> Option<String> {
     let reason = if path.starts_with("~/") || path.starts_with("/~/") {
-        "has a ~, which only a shell takes for a home folder"
+        "has a ~, which only a shell expands to the home directory"
     } else if path.contains("${") || path.split('/').any(|part| part.starts_with('$')) {
-        "has a variable that nothing has replaced"
+        "has an unexpanded variable"
     } else if path.split_once('?').is_some_and(|(_, rest)| rest.contains('=')) {
-        "has parameters behind a ?, which would be a part of the file's name"
+        "has parameters after a ?, which would become part of the file name"
     } else if path.contains(" #") {
-        "has a comment behind a #, which would be a part of the file's name"
+        "has a comment after a #, which would become part of the file name"
     } else if path.starts_with("file:") {
-        "has a file: URL in the place of a path"
+        "has a file: URL instead of a path"
     } else {
         return in_name(path);
     };
@@ -102,7 +102,7 @@ fn in_path(path: &str) -> Option<String> {
 }
 
 fn in_url(text: &str) -> Option<String> {
-    // Whoever reads a URL leaves these out.
+    // URL parsers ignore surrounding whitespace.
     let text = text.trim_ascii();
     if let Some(reason) = in_name(text) {
         return Some(reason);
@@ -114,24 +114,24 @@ fn in_url(text: &str) -> Option<String> {
         || (behind.contains('@') && Url::parse(text).is_err());
     if authority.contains(':') && is_cut_short {
         return Some(
-            "has a password with characters that end it early: write @ as %40, # as %23, / as %2F, \
+            "has a password with unescaped characters: write @ as %40, # as %23, / as %2F, \
              ? as %3F and % as %25"
                 .into(),
         );
     }
     behind
         .contains('#')
-        .then(|| "has a #, and what follows would be left out: write it as %23".into())
+        .then(|| "has a #, and everything after it would be ignored: write it as %23".into())
 }
 
 fn in_archive_url(text: &str) -> Option<String> {
     let url = Url::parse(text).ok()?;
     if url.port().is_some() {
-        return Some("has a port behind the bucket: the server is named by AWS_ENDPOINT".into());
+        return Some("has a port after the bucket name: set the server in AWS_ENDPOINT".into());
     }
     let folder = url.to_file_path().ok().filter(|folder| !folder.exists())?;
     if !text.starts_with("file:/") || text.starts_with("file:///./") {
-        return Some(format!("would be {}: give the whole path", folder.display()));
+        return Some(format!("would resolve to {}: use an absolute path", folder.display()));
     }
     in_path(&folder.to_string_lossy())
 }
@@ -141,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_would_lead_elsewhere_is_named() {
+    fn misleading_values_are_reported() {
         for (key, text, expected) in [
             ("storage.url", "sqlite:q.sqlite\r", "carriage return"),
             ("storage.url", "sqlite: q.sqlite", "space"),
@@ -157,11 +157,11 @@ mod tests {
             ("storage.url", "mysql://u:p@s#x@db:3306/quokka", "%40"),
             ("storage.url", "mysql://u:p?x@db/quokka", "%3F"),
             ("storage.url", "mysql://u:p/x?y@db/quokka", "%3F"),
-            ("storage.url", "mysql://u:p@db/quokka#2", "left out"),
+            ("storage.url", "mysql://u:p@db/quokka#2", "ignored"),
             ("sinks.cache.url", "redis://:a/b@cache:6379", "%2F"),
-            ("archive.url", "file:no-such-folder", "whole path"),
+            ("archive.url", "file:no-such-folder", "absolute path"),
             ("archive.url", "file:///data/${STAGE}", "variable"),
-            ("archive.url", "file:///data/a#1", "left out"),
+            ("archive.url", "file:///data/a#1", "ignored"),
             ("archive.url", "s3://store:9000/bucket", "AWS_ENDPOINT"),
             ("calls.chat.url", "https://chat.test/***", "real path"),
             ("views.path", "views\r", "carriage return"),
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn what_leads_where_it_should_is_taken() {
+    fn unusual_but_correct_values_are_accepted() {
         let folder = tempfile::tempdir().unwrap();
         let used_before = folder.path().join("q.sqlite\r");
         std::fs::write(&used_before, "").unwrap();

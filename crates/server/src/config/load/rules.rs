@@ -1,4 +1,4 @@
-//! What each setting may be, and the words in which messages and `config/quokka.toml` say it.
+//! The allowed values of each setting, as described in error messages and `config/quokka.toml`.
 
 use super::PROCESSES_MAX;
 use crate::config::{Node, Sink, Size};
@@ -16,29 +16,29 @@ use std::time::Duration;
 /// Which values a key may have.
 #[derive(Clone, Copy)]
 pub(in crate::config) enum Rule {
-    /// A whole number from, to.
+    /// An integer in an inclusive range.
     Count(u64, u64),
     /// A number from 0 to 1.
     Ratio,
-    /// A time from, to.
+    /// A duration in an inclusive range.
     Time(Duration, Duration),
-    /// A size from, to.
+    /// A size in an inclusive range.
     Bytes(Size, Size),
-    /// Whether something is on.
+    /// A boolean.
     Switch,
     /// One of these words.
     Word(&'static [&'static str]),
-    /// A text that passes the check, and what is allowed in words.
+    /// A string that passes the check, and a description of the allowed values.
     Text(fn(&str) -> bool, &'static str),
-    /// A list of such texts.
+    /// A list of such strings.
     Texts(fn(&str) -> bool, &'static str),
-    /// A list of nodes, in words.
+    /// A list of nodes, and its description.
     Nodes(&'static str),
-    /// Places for the documents of views, by names of their own, in words.
+    /// Named sinks, and their description.
     Sinks(&'static str),
-    /// Where calls go, by names of their own, in words; [`CALL_RULES`] has the keys of each.
+    /// Named call destinations, and their description. [`CALL_RULES`] has the keys of each.
     Calls(&'static str),
-    /// Sections that pass the check, and what is allowed in words.
+    /// Sections that pass the check, and their description.
     Sections(fn(&Figment, &str) -> bool, &'static str),
 }
 
@@ -76,28 +76,31 @@ pub(in crate::config) const RULES: &[(&str, Rule)] = &[
         "auth.tokens",
         Sections(
             parses_as::<BTreeMap<String, Token>>,
-            "sections such as [auth.tokens.shop], each with sha256 and roles, and claims where a role needs them",
+            "sections such as [auth.tokens.shop], each with sha256 and roles, and claims if a role \
+             needs them",
         ),
     ),
     (
         "auth.certificates",
         Sections(
             parses_as::<BTreeMap<String, Certificate>>,
-            "sections such as [auth.certificates.\"shop.internal\"], each with roles, and claims where a role needs them",
+            "sections such as [auth.certificates.\"shop.internal\"], each with roles, and claims \
+             if a role needs them",
         ),
     ),
     (
         "auth.jwt",
         Sections(
             parses_as::<Jwt>,
-            "issuer, audience and keys, and roles, roles_claim and claims where they are needed",
+            "issuer, audience and keys, and optionally roles, roles_claim and claims",
         ),
     ),
     (
         "auth.roles",
         Sections(
             parses_as::<BTreeMap<String, Role>>,
-            "sections such as [auth.roles.customer], each with rules = [\"command:account.*\", \"read:account\"], and entity = \"{sub}\" where they are for some entities only",
+            "sections such as [auth.roles.customer], each with rules = [\"command:account.*\", \
+             \"read:account\"], and optionally entity = \"{sub}\" to limit them to some entities",
         ),
     ),
     ("tls.certificate", Text(is_given, "the path of a readable file")),
@@ -115,10 +118,10 @@ pub(in crate::config) const RULES: &[(&str, Rule)] = &[
     ("storage.pool", Count(1, 1000)),
     ("storage.statement_timeout", Time(ms(100), s(600))),
     ("storage.retry_for", Time(s(0), s(600))),
-    ("entities.path", Text(is_given, "the path of a folder")),
-    ("views.path", Text(is_given, "the path of a folder")),
+    ("entities.path", Text(is_given, "the path of a directory")),
+    ("views.path", Text(is_given, "the path of a directory")),
     ("views.poll", Time(ms(10), s(60))),
-    ("archive.url", Text(is_archive_url, "file:///folder or s3://bucket/folder")),
+    ("archive.url", Text(is_archive_url, "file:///directory or s3://bucket/prefix")),
     ("archive.after", Time(s(0), s(100 * 31_557_600))),
     ("archive.every", Time(ms(100), s(86_400))),
     ("commands.timeout", Time(ms(10), s(600))),
@@ -158,7 +161,7 @@ pub(in crate::config) const RULES: &[(&str, Rule)] = &[
     ("cluster.election", Word(&["database", "etcd"])),
     ("cluster.etcd", Texts(is_etcd_url, "a list of http URLs such as [\"http://10.0.0.1:2379\"]")),
     ("cluster.etcd_user", Text(is_given, "a name")),
-    ("cluster.etcd_password", Text(is_given, "a text")),
+    ("cluster.etcd_password", Text(is_given, "a string")),
     ("cluster.etcd_password_file", Text(is_given, "the path of a readable file")),
     (
         "cluster.nodes",
@@ -204,7 +207,7 @@ pub(in crate::config) const CALL_RULES: &[(&str, Rule)] = &[
     ("running_max", Count(1, 1000)),
 ];
 
-/// What is allowed, in words.
+/// Describes the allowed values.
 impl fmt::Display for Rule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -280,14 +283,14 @@ fn is_http_url(url: &str) -> bool {
 }
 
 pub(super) const HEADERS: &str =
-    "name=value with commas between, such as \"authorization=Bearer abc\"";
+    "comma-separated name=value pairs, such as \"authorization=Bearer abc\"";
 
 pub(super) fn are_headers(text: &str) -> bool {
     quokka_platform::traces::parse_headers(text).is_some()
 }
 
 pub(super) const SECRETS: &str =
-    "whsec_ and at least 16 random bytes in Base64, or two of these with a space between";
+    "whsec_ and at least 16 random bytes in Base64, or two such secrets separated by a space";
 
 pub(super) fn are_secrets(text: &str) -> bool {
     quokka_platform::calls::Keys::parse(text).is_some()
@@ -305,7 +308,7 @@ pub(super) fn is_sink_name(name: &str) -> bool {
             .all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_')
 }
 
-/// What Redis and search servers alike take as part of a name.
+/// Whether both Redis and Elasticsearch accept the prefix in names.
 pub(super) fn is_sink_prefix(prefix: &str) -> bool {
     prefix.len() <= 48
         && prefix.starts_with(|first: char| first.is_ascii_lowercase())
@@ -346,7 +349,7 @@ pub(super) fn is_node_name(text: &str) -> bool {
     NodeId::new(text).is_ok()
 }
 
-/// What browsers send as `Origin`, or all of them.
+/// Whether the string is an `Origin` as browsers send it, or `*`.
 pub(super) fn is_origin(text: &str) -> bool {
     let is_site = |(scheme, host): (&str, &str)| {
         !scheme.is_empty() && !host.is_empty() && !host.contains(['/', '?', '#', '@', '*', ' '])
@@ -354,19 +357,19 @@ pub(super) fn is_origin(text: &str) -> bool {
     text == "*" || text.split_once("://").is_some_and(is_site)
 }
 
-/// A name without a port, or all of them.
+/// Whether the string is a host name without a port, or `*`.
 pub(super) fn is_host(text: &str) -> bool {
     text == "*" || !text.is_empty() && !text.contains(['/', ':', '*', ' '])
 }
 
-/// The client of etcd is built without TLS.
+/// The etcd client is built without TLS.
 pub(super) fn is_etcd_url(text: &str) -> bool {
     is_node_url(text) && url::Url::parse(text).is_ok_and(|url| url.scheme() == "http")
 }
 
 pub(super) fn is_log_level(text: &str) -> bool {
-    // A single word that is no level would be taken for the name of a module, and everything else
-    // would not be logged.
+    // A bare word that is not a level would be parsed as a module name, which would silence all
+    // other modules.
     let is_lone_word = |directive: &str| !directive.contains(['=', '[']);
     let is_level =
         |directive: &str| directive.parse::<tracing_subscriber::filter::LevelFilter>().is_ok();

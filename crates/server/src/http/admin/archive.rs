@@ -20,8 +20,8 @@ pub async fn files(app: &App, query: Option<&str>) -> HttpResult {
     json::respond(&Files::new(&*app.archive.refresh().await.map_err(Problem::store)?))
 }
 
-/// `POST /v1/admin/archive/run`, `/verify` and `/restore`: does it, however long that takes, also
-/// where the caller goes away; once for all who ask before it begins.
+/// `POST /v1/admin/archive/run`, `/verify` and `/restore`. The job has no timeout and continues if
+/// the caller disconnects. Requests that arrive before it starts share one run.
 pub async fn act(shared: &Shared, task: Task, query: Option<&str>) -> HttpResult {
     request::parameters(query, [])?;
     let lacking = || Problem::new(Code::NotFound, "this server has no archive; set archive.url");
@@ -36,7 +36,7 @@ pub async fn act(shared: &Shared, task: Task, query: Option<&str>) -> HttpResult
     match shared.archive_tasks[task as usize]
         .run(work)
         .await
-        .ok_or_else(|| Problem::internal("a task of the archive broke down"))?
+        .ok_or_else(|| Problem::internal("an archive job ended unexpectedly"))?
     {
         Ok(job) => json::respond(&job),
         Err(Stopped::Store(error)) => Err(Problem::store(error)),
@@ -45,7 +45,7 @@ pub async fn act(shared: &Shared, task: Task, query: Option<&str>) -> HttpResult
         }
         Err(stopped) => Err(Problem::new(
             Code::StorageUnavailable,
-            "the archive does not go on now; the log says why",
+            "the archive job stopped; check the server log for the cause",
         )
         .with_cause(stopped.to_string())),
     }

@@ -12,11 +12,11 @@ use quokka_platform::clock;
 use serde::Deserialize;
 use std::ops::Range;
 
-/// The years 1971 to 2261, in microseconds: views order changes by nanoseconds since 1970, in 64
-/// bits, and take 0 for "never".
+/// The years 1971 to 2261, in microseconds. Views order changes by a 64-bit count of nanoseconds
+/// since 1970, in which 0 means "never".
 const TIMES: Range<i64> = 31_536_000_000_000..9_214_646_400_000_000;
 
-/// What a body asks for.
+/// The request body.
 #[derive(Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum Move {
@@ -36,18 +36,18 @@ pub async fn change(shared: &Shared, parts: &Parts, body: impl RequestBody) -> H
     request::check_content(&parts.headers, Media::Json)?;
     let text = shared.read_body(body, shared.app.options.body_max).await?;
     let text = Json::canonical(&text).map_err(|error| Problem::malformed_json(&error))?;
-    let form = r#"the body should be {"now":"2027-01-01T00:00:00Z"} or {"advance":"10m"}"#;
+    let form = r#"the body must be {"now":"2027-01-01T00:00:00Z"} or {"advance":"10m"}"#;
     match text.parse().map_err(|_| Problem::invalid_request(form))? {
         Move::Now(time) => {
             let form =
-                "now must be a time of RFC 3339 with its offset, such as 2027-01-01T00:00:00Z";
+                "now must be an RFC 3339 timestamp with an offset, such as 2027-01-01T00:00:00Z";
             let time = reads::microseconds(&time).ok_or_else(|| Problem::invalid_request(form))?;
             check_range(time)?;
             if let Some(newest) = newest_event(&shared.app).await?.filter(|newest| time <= *newest)
             {
                 return Err(Problem::invalid_request(format!(
-                    "the clock cannot be set back behind the newest event, of {}: ?at= and views \
-                     rely on later events having later times; name a later time, or advance it",
+                    "the clock must be later than the newest event ({}), because ?at= and views \
+                     rely on increasing event times; use a later time, or advance the clock",
                     shown(newest)
                 )));
             }
@@ -55,7 +55,7 @@ pub async fn change(shared: &Shared, parts: &Parts, body: impl RequestBody) -> H
             shared.app.tasks.advance_clock(0).await.map_err(Problem::store)?;
         }
         Move::Advance(by) => {
-            let form = "advance must be a time forwards, such as 10m or 30days";
+            let form = "advance must be a positive duration, such as 10m or 30days";
             let by = parse_duration(&by).map_err(|_| Problem::invalid_request(form))?;
             let by = i64::try_from(by.as_micros()).unwrap_or(i64::MAX);
             check_range(clock::now_micros().saturating_add(by))?;
@@ -68,11 +68,11 @@ pub async fn change(shared: &Shared, parts: &Parts, body: impl RequestBody) -> H
 fn check_range(time: i64) -> Result<(), Problem> {
     match TIMES.contains(&time) {
         true => Ok(()),
-        false => Err(Problem::invalid_request("the clock stays within the years 1971 to 2261")),
+        false => Err(Problem::invalid_request("the clock must be within the years 1971 to 2261")),
     }
 }
 
-/// When the newest event of any type was committed; none where there is none.
+/// The commit time of the newest event of any type, if there is one.
 async fn newest_event(app: &App) -> Result<Option<i64>, Problem> {
     let all = Scope::Types(app.partitions.handlers().keys().cloned().collect());
     let selection = Selection { rejected: Rejected::Shown, entities: None };

@@ -17,9 +17,9 @@ use quokka_views::Question;
 use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 
-/// The most bytes of a question, which may be a heartbeat: the largest map has 4096 shards.
+/// The maximum size of a request from another node. A heartbeat can describe 4096 shards.
 const QUESTION_BYTES_MAX: usize = 1 << 20;
-/// How many chunks wait between a link and its connection.
+/// How many chunks are buffered between a link and its connection.
 const CHUNKS: usize = 4;
 
 /// `GET /v1/cluster`.
@@ -34,11 +34,12 @@ fn check_peer(app: &App, parts: &Parts) -> Result<(), Problem> {
     }
     Err(Problem::new(
         Code::Forbidden,
-        "only the nodes of a cluster ask this of each other: those on the same database, which also need a certificate of cluster.ca where that is set",
+        "only nodes of this cluster may call this endpoint: they must use the same database and, \
+         if cluster.ca is set, present a certificate signed by it",
     ))
 }
 
-/// What another node asks.
+/// Authenticates another node and parses its request.
 async fn question<T: DeserializeOwned>(
     shared: &Shared,
     parts: &Parts,
@@ -47,14 +48,14 @@ async fn question<T: DeserializeOwned>(
     check_peer(&shared.app, parts)?;
     let text = shared.read_body(body, QUESTION_BYTES_MAX).await?;
     serde_json::from_slice(&text)
-        .map_err(|error| Problem::invalid_request(format!("no node asks this: {error}")))
+        .map_err(|error| Problem::invalid_request(format!("invalid cluster request: {error}")))
 }
 
-/// `POST /v1/cluster/heartbeat`: a heartbeat, or which process this is.
+/// `POST /v1/cluster/heartbeat`: receives a heartbeat, or returns this process's identity.
 pub async fn heartbeat(shared: &Shared, parts: &Parts, body: impl RequestBody) -> HttpResult {
     let cluster = &shared.app.cluster;
     match question(shared, parts, body).await? {
-        // A refusal is an answer, too: the node has to know which one it is.
+        // A refusal is returned as data, because the sender needs to know its kind.
         cluster::Question::Heartbeat(beat) => json::respond(&cluster.hear(&beat).await),
         cluster::Question::Bare(beat) => match cluster.hear(&beat).await {
             Ok(reply) => json::respond(&reply),
@@ -64,8 +65,8 @@ pub async fn heartbeat(shared: &Shared, parts: &Parts, body: impl RequestBody) -
     }
 }
 
-/// `POST /v1/cluster/view`: whether a view that this node updates is as far as another one needs
-/// it.
+/// `POST /v1/cluster/view`: whether a view that this node updates has progressed as far as another
+/// node needs.
 pub async fn answer_view_question(
     shared: &Shared,
     parts: &Parts,
@@ -75,7 +76,7 @@ pub async fn answer_view_question(
     json::respond(&shared.app.views.answer(&question).await)
 }
 
-/// `POST /v1/cluster/archive`: whether this node sees a file that another one has written.
+/// `POST /v1/cluster/archive`: whether this node can see a file that another node wrote.
 pub async fn answer_archive_question(
     shared: &Shared,
     parts: &Parts,
@@ -88,8 +89,8 @@ pub async fn answer_archive_question(
     }
 }
 
-/// `POST /v1/cluster/link`: frames come in the body and go out in the answer, until either end
-/// closes it.
+/// `POST /v1/cluster/link`: streams frames in the request and response bodies until either side
+/// closes.
 pub async fn link(app: &App, parts: &Parts, body: impl RequestBody) -> HttpResult {
     check_peer(app, parts)?;
     if parts.headers.get(CONTENT_TYPE).is_none_or(|given| given.as_bytes() != MEDIA_TYPE.as_bytes())
@@ -97,11 +98,13 @@ pub async fn link(app: &App, parts: &Parts, body: impl RequestBody) -> HttpResul
     {
         return Err(Problem::new(
             Code::UnsupportedMediaType,
-            format!("links are {MEDIA_TYPE} here: the other node is of another version"),
+            format!("this node requires {MEDIA_TYPE} for links: the nodes run different versions"),
         ));
     }
     if !app.cluster.takes_links() {
-        return Err(Problem::unavailable("this node cannot reach the database, or is stopping"));
+        return Err(Problem::unavailable(
+            "this node cannot reach the database, or is shutting down",
+        ));
     }
     let cluster = app.cluster.clone();
     let (chunks, sent) = mpsc::channel(CHUNKS);
@@ -111,7 +114,7 @@ pub async fn link(app: &App, parts: &Parts, body: impl RequestBody) -> HttpResul
         let talk = async { tokio::join!(cluster.serve_link(taken, answers), write(given, chunks)) };
         let read = async {
             read(body, frames).await;
-            // The other half ends when it has noticed.
+            // The other half ends once it sees that the channel is closed.
             std::future::pending::<()>().await;
         };
         tokio::select! {

@@ -32,16 +32,13 @@ pub async fn reshape(app: &App, parts: &Parts) -> HttpResult {
 pub async fn reload(shared: &Shared, query: Option<&str>) -> HttpResult {
     request::parameters(query, [])?;
     let Some(reload) = &shared.app.reload else {
-        return Err(Problem::new(
-            Code::NotFound,
-            "this server has no folder of handlers to load again",
-        ));
+        return Err(Problem::new(Code::NotFound, "this server has no handler directory to reload"));
     };
     match shared
         .reloads
         .run(reload())
         .await
-        .ok_or_else(|| Problem::internal("loading handlers broke down"))?
+        .ok_or_else(|| Problem::internal("the handler reload ended unexpectedly"))?
     {
         Ok((loaded, warnings)) => {
             let types = loaded.into_iter();
@@ -50,7 +47,7 @@ pub async fn reload(shared: &Shared, query: Option<&str>) -> HttpResult {
         }
         Err(ReloadError::Unavailable(cause)) => Err(Problem::unavailable(cause)),
         Err(ReloadError::Invalid(errors)) => {
-            let detail = "the handlers were not loaded, those before them keep serving";
+            let detail = "the handlers were not loaded; the previous handlers remain active";
             Err(Problem::new(Code::InvalidHandlers, detail).with_document("errors", &errors))
         }
     }
@@ -62,7 +59,7 @@ mod tests {
     use crate::http::state::HandlerError;
 
     #[test]
-    fn handlers_with_faults_are_listed_with_file_and_line() {
+    fn handler_errors_are_listed_with_file_and_line() {
         let errors = [
             HandlerError {
                 file: Some("account.js".into()),

@@ -33,13 +33,13 @@ struct StoppedView {
     reason: String,
 }
 
-/// Where `GET /` leads.
+/// The links that `GET /` returns.
 const LINKS: &str = r#"{"entities":"/v1/entities/{type}","commands":"/v1/commands","bundles":"/v1/bundles","feed":"/v1/feed","views":"/v1/views","cluster":"/v1/cluster","ready":"/health/ready","metrics":"/metrics","openapi":"/v1/openapi.json"}"#;
 
 /// `GET /`.
 pub fn index(access: &Access) -> Response<Body> {
     let version = match access {
-        // It tells which faults there may be.
+        // The version would reveal which vulnerabilities the server may have.
         Access::Nobody => String::new(),
         Access::Open(_) | Access::Of(_) => {
             let Program { version, commit, schema } = Program::this();
@@ -59,28 +59,31 @@ pub async fn ready(shared: &Shared, access: &Access) -> HttpResult {
     let mut reasons = Vec::new();
     let mut add = |code: Code, detail| reasons.push(Reason { code: code.as_str(), detail });
     if shared.stop.is_cancelled() || shared.app.health.is_draining() {
-        add(Code::ShuttingDown, "the node is stopping");
+        add(Code::ShuttingDown, "the node is shutting down");
     }
     if !shared.app.health.is_storage_ready().await {
-        add(Code::StorageUnavailable, "the database does not answer, or takes no writes");
+        add(Code::StorageUnavailable, "the database is unreachable or does not accept writes");
     }
     if shared.app.partitions.check_code() {
-        add(Code::StorageUnavailable, "this node lacks the code for a type's reshape or unique");
+        add(
+            Code::StorageUnavailable,
+            "this node lacks the code for a type's `reshape` or `unique`",
+        );
     }
-    // What views stopped at quotes documents.
+    // The reason that a view stopped can quote documents.
     let shows_views = access.allows(Right::Admin(Area::Views));
     let stopped = shared.app.views.stopped().into_iter().filter(|_| shows_views);
     let stopped = stopped.map(|(view, reason)| StoppedView { view, reason }).collect();
     let left_out = shared.app.cluster.is_left_out().then_some(Reason {
         code: "no-shards",
-        detail: "the leader does not take this node, so it owns no shards; its log says why",
+        detail: "the leader does not accept this node, so it owns no shards; check its log",
     });
     readiness(reasons, stopped, left_out)
 }
 
-/// A view that does not go on is shown, and is no reason to keep commands away. Nor is a node
-/// without shards: it answers right, and an upgrade that waited for it might never reach the
-/// leader.
+/// A stopped view is reported, but the node stays ready because it can still handle commands. So
+/// does a node without shards: its responses are correct, and a rolling upgrade that waited for it
+/// might never reach the leader.
 fn readiness(
     reasons: Vec<Reason>,
     stopped_views: Vec<StoppedView>,

@@ -51,10 +51,10 @@ pub async fn list(app: &App, access: &Access, query: Option<&str>) -> HttpResult
     }
     if let Some(time) = before {
         if filter.state == Some(State::Stuck) {
-            return Err(Problem::invalid_query("before", "stuck tasks are due at no time"));
+            return Err(Problem::invalid_query("before", "stuck tasks have no due time"));
         }
         let form =
-            "before must be a time of RFC 3339 with its offset, such as 2027-01-01T00:00:00Z";
+            "before must be an RFC 3339 timestamp with an offset, such as 2027-01-01T00:00:00Z";
         let time = reads::microseconds(&time).ok_or_else(|| Problem::invalid_query("before", form));
         filter.before = Some((time? + 999).div_euclid(1000));
     }
@@ -68,7 +68,8 @@ async fn page(
     cursor: Option<&str>,
     limit: Option<&str>,
 ) -> HttpResult {
-    let refused = || Problem::invalid_query("cursor", "cursor must be `next` of the page before");
+    let refused =
+        || Problem::invalid_query("cursor", "cursor must be `next` from the previous page");
     let after = cursor.map(|cursor| Place::parse(cursor).ok_or_else(refused)).transpose()?;
     let limit = request::limit(limit)?;
     let page = app.tasks.list(filter, after.as_ref(), limit).await.map_err(Problem::store)?;
@@ -87,7 +88,7 @@ async fn page(
     json::respond(&list).map(uncached)
 }
 
-/// The task that a path names by type, id and name.
+/// The task that a path identifies by entity type, entity id and name.
 fn named(
     app: &App,
     access: &Access,
@@ -119,7 +120,7 @@ pub async fn cancel(
 /// `POST /v1/entities/{type}/{id}/tasks/{name}/run`.
 pub async fn run(app: &App, access: &Access, task: [&str; 3], query: Option<&str>) -> HttpResult {
     let task = named(app, access, task, query)?;
-    // First, so that nothing fails once it is done.
+    // Read this first, so that nothing can fail after the task has been triggered.
     let are_calls_held = app.tasks.are_calls_held().await.map_err(Problem::store)?;
     let row = app.tasks.run_now(&task).await;
     let row = row.map_err(|error| failed(app, access, &task.entity, error))?;
@@ -134,17 +135,17 @@ pub async fn release(app: &App, query: Option<&str>) -> HttpResult {
     json::respond(&json!({ "released": were_held })).map(uncached)
 }
 
-/// An answer that names a task, with one member more.
-fn done(task: &TaskKey, member: &str, value: Value) -> HttpResult {
+/// A response that identifies a task and has one additional field.
+fn done(task: &TaskKey, field: &str, value: Value) -> HttpResult {
     let TaskKey { entity: EntityKey { entity_type, entity_id }, name } = task;
     let shown =
-        json!({ "entity_type": entity_type, "entity_id": entity_id, "name": name, member: value });
+        json!({ "entity_type": entity_type, "entity_id": entity_id, "name": name, field: value });
     json::respond(&shown).map(uncached)
 }
 
 fn not_found(EntityKey { entity_type, entity_id }: &EntityKey) -> Problem {
     let detail = "the entity has no pending task of that name: it has run, was cancelled, or was \
-                  never set";
+                  never scheduled";
     Problem::new(Code::TaskNotFound, detail).with_entity(entity_type, entity_id)
 }
 
@@ -155,7 +156,7 @@ fn failed(app: &App, access: &Access, entity: &EntityKey, error: CommandError) -
             Problem::entity_type_retired(entity_type).with_text("entity_id", entity_id.as_str())
         }
         CommandError::OutcomeUnknown => {
-            let detail = "it may or may not have happened; see the entity's tasks and its history";
+            let detail = "the operation may or may not have been applied; check the entity's tasks and history";
             Problem::new(Code::OutcomeUnknown, detail).with_entity(entity_type, entity_id)
         }
         error => Problem::command(error).with_entity(entity_type, entity_id),

@@ -9,7 +9,7 @@ use quokka_views::Settle;
 use quokka_views::status::ViewsStatus;
 use serde::Serialize;
 
-/// The most events that one page of dead letters shows.
+/// The maximum number of dead letters in a response.
 const LETTERS_MAX: usize = 1000;
 
 /// `GET /v1/views`.
@@ -43,7 +43,7 @@ pub async fn dead_letters(
     let view = find_view(app, access, name).await?;
     request::parameters(query, [])?;
     let letters = app.views.dead_letters(&view, LETTERS_MAX).await.map_err(Problem::store)?;
-    let waits = "it waits for an earlier event of the entity, or is about to be tried again";
+    let waits = "blocked by an earlier event of the entity, or about to be retried";
     let shown = letters.iter().map(|(generation, letter)| DeadLetter {
         entity_type: &letter.entity.entity_type,
         entity_id: &letter.entity.entity_id,

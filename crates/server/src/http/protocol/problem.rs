@@ -24,7 +24,7 @@ use std::time::Duration;
 /// What an endpoint returns.
 pub type HttpResult = Result<Response<Body>, Problem>;
 
-/// One problem, ready to be answered.
+/// An error response that has not been sent yet.
 #[derive(Debug)]
 pub struct Problem(Box<Content>);
 
@@ -32,33 +32,32 @@ pub struct Problem(Box<Content>);
 struct Content {
     code: Code,
     detail: Cow<'static, str>,
-    /// Further members as JSON text, each with a comma before it.
+    /// Additional fields as JSON, each preceded by a comma.
     members: String,
     allow: Option<HeaderValue>,
     retry_after: Option<Duration>,
-    /// Why a token was refused; a 401 has it in `WWW-Authenticate`.
+    /// Why the token was not accepted. A 401 response includes it in `WWW-Authenticate`.
     token_refusal: Option<&'static str>,
     /// For the log only.
     cause: Option<String>,
     /// The details of a handler's failure as JSON, shown only with `handlers.dev`.
     handler: Option<String>,
-    /// `type/id`, and the command id, where the problem is about them: for the log.
+    /// `type/id` of the affected entity. Like the command id, it is kept for the log.
     entity: Option<String>,
     command_id: Option<String>,
 }
 
-/// The most bytes of a cause that go to the log.
+/// The maximum length of a logged cause, in bytes.
 const CAUSE_MAX: usize = 4096;
-/// The most names of what there is that a problem lists.
+/// The maximum number of names listed in `available`.
 const AVAILABLE_MAX: usize = 100;
-/// The most names that are compared with the one that was not found, and the longest one that is
-/// compared, in bytes.
+/// The maximum number of names that are compared with an unknown name to find the nearest.
 const COMPARED_MAX: usize = 1000;
-/// How alike two names must be, from 0 to 1, for one to be taken for a misspelling of the other.
+/// The minimum similarity, from 0 to 1, at which a name is suggested as a correction.
 const LIKENESS_MIN: f64 = 0.5;
 
 impl Problem {
-    /// A problem; the detail is for the caller.
+    /// Creates a problem. `detail` is shown to the caller.
     pub fn new(code: Code, detail: impl Into<Cow<'static, str>>) -> Problem {
         Problem(Box::new(Content {
             code,
@@ -74,39 +73,39 @@ impl Problem {
         }))
     }
 
-    /// Which problem.
+    /// The error code.
     #[cfg(test)]
     pub fn code(&self) -> Code {
         self.0.code
     }
 
-    /// What the caller reads.
+    /// The message shown to the caller.
     pub fn detail(&self) -> &str {
         &self.0.detail
     }
 
-    /// Adds a member holding a text.
+    /// Adds a string field.
     pub fn with_text(mut self, key: &str, text: &str) -> Problem {
         self.key(key);
         write_string(&mut self.0.members, text);
         self
     }
 
-    /// Adds a member holding a number.
+    /// Adds a number field.
     pub fn with_number(mut self, key: &str, number: u64) -> Problem {
         self.key(key);
         self.0.members.push_str(itoa::Buffer::new().format(number));
         self
     }
 
-    /// Adds a member holding a JSON document, which is given as its text.
+    /// Adds a field whose value is already serialized as JSON.
     pub fn with_json(mut self, key: &str, text: &str) -> Problem {
         self.key(key);
         self.0.members.push_str(text);
         self
     }
 
-    /// Adds a member holding a document.
+    /// Adds a field by serializing `document`.
     pub fn with_document(self, key: &str, document: &impl Serialize) -> Problem {
         self.with_json(key, &json(document))
     }
@@ -117,7 +116,7 @@ impl Problem {
         self.0.members.push(':');
     }
 
-    /// Says when to try again.
+    /// Sets `Retry-After`.
     pub fn with_retry_after(mut self, time: Duration) -> Problem {
         self.0.retry_after = Some(time);
         self
@@ -134,7 +133,7 @@ impl Problem {
         self
     }
 
-    /// Shows the details of a handler's failure, where there are any and `is_shown` says so.
+    /// Includes the details of a handler's failure, if there are any and `is_shown` is true.
     pub fn with_causes(mut self, is_shown: bool) -> Problem {
         match self.0.handler.take().filter(|_| is_shown) {
             Some(text) => self.with_json("handler", &text),
@@ -142,7 +141,7 @@ impl Problem {
         }
     }
 
-    /// Keeps the cause, for the log.
+    /// Records the cause, which is only logged.
     pub fn with_cause(mut self, cause: impl Into<String>) -> Problem {
         let mut cause = cause.into();
         if cause.len() > CAUSE_MAX {
@@ -155,7 +154,7 @@ impl Problem {
         self
     }
 
-    /// Names the entity.
+    /// Adds the entity's type and id.
     pub fn with_entity(mut self, entity_type: &EntityType, entity_id: &EntityId) -> Problem {
         if self.is_server_error() {
             self.0.entity = Some(format!("{entity_type}/{entity_id}"));
@@ -164,7 +163,7 @@ impl Problem {
             .with_text("entity_id", entity_id.as_str())
     }
 
-    /// Names the command.
+    /// Adds the command id.
     pub fn with_command(mut self, command_id: &CommandId) -> Problem {
         if self.is_server_error() {
             self.0.command_id = Some(command_id.to_string());
@@ -172,8 +171,7 @@ impl Problem {
         self.with_text("command_id", command_id.as_str())
     }
 
-    /// Lists what there is where a name was not found, and which of it is nearest to the name,
-    /// where one is near.
+    /// Lists the valid alternatives to an unknown name, and suggests the nearest if it is similar.
     pub fn with_available<'n>(
         self,
         name: &str,
@@ -189,11 +187,10 @@ impl Problem {
         }
     }
 
-    /// The problem of a bundle, where this one is the problem of one of its commands. A server
-    /// error is logged here.
+    /// Wraps the problem of one command as the problem of its bundle. Logs a server error.
     pub fn in_bundle(self, index: usize, request_id: &RequestId) -> Problem {
         self.log(request_id);
-        let detail = format!("command {index} was refused, so this request did nothing");
+        let detail = format!("command {index} failed, so this request changed nothing");
         Problem::new(Code::BundleRejected, detail)
             .with_number("index", index as u64)
             .with_json("problem", &self.to_json(request_id))
@@ -203,8 +200,7 @@ impl Problem {
         self.0.code.status().is_server_error()
     }
 
-    /// Writes the cause of a server error to the log, once, where the problem is about to be
-    /// answered.
+    /// Logs the cause of a server error. Called once, just before the problem is sent.
     fn log(&self, request_id: &RequestId) {
         let content = &*self.0;
         let (code, cause) = (content.code.as_str(), content.cause.as_deref());
@@ -220,12 +216,12 @@ impl Problem {
                 trace_id,
                 "request failed"
             ),
-            // Expected under load, and many at once: every caller gets the problem, so the log can
-            // do without.
+            // These are expected under load and come in bursts. Each caller gets the problem, so
+            // debug level is enough.
             Code::Overloaded | Code::ShuttingDown | Code::BundleTimeout | Code::ViewBehind => {
                 tracing::debug!(code, request_id, trace_id, "request refused")
             }
-            // Anybody can cause this, so `access` has logged it, at a limited rate.
+            // Any client can cause this, so `access` has already logged it with a rate limit.
             _ if content.token_refusal.is_some() => {}
             _ if self.is_server_error() => tracing::warn!(
                 code,
@@ -240,7 +236,7 @@ impl Problem {
         }
     }
 
-    /// The answer; server errors are logged here.
+    /// Builds the response, and logs a server error.
     pub fn respond(self, request_id: &RequestId) -> Response<Body> {
         self.log(request_id);
         let mut response = body::response(self.to_json(request_id));
@@ -267,8 +263,8 @@ impl Problem {
         response
     }
 
-    /// The whole answer, as bytes of HTTP/1.1, to a connection that is closed after it.
-    pub fn whole_answer(&self, date: Option<&str>) -> String {
+    /// Builds a raw HTTP/1.1 response for a connection that is closed afterwards.
+    pub fn raw_response(&self, date: Option<&str>) -> String {
         let content = self.to_json(&RequestId::fresh());
         let status = self.0.code.status();
         let mut out = format!(
@@ -287,8 +283,7 @@ impl Problem {
         out
     }
 
-    /// Appends the problem as one line of an answer to many commands, without its closing brace and
-    /// newline.
+    /// Appends the problem as a line of a bulk response, without the closing brace and newline.
     pub fn write_line(&self, out: &mut String, request_id: &RequestId) {
         self.log(request_id);
         let _ = write!(out, "{{\"status\":{},", self.0.code.status().as_u16());
@@ -318,20 +313,20 @@ impl Problem {
     }
 }
 
-/// Where the status stands among the members.
+/// The position of `status` among the fields.
 #[derive(PartialEq, Eq)]
 enum StatusPlace {
-    /// Written by the caller, before all else.
+    /// The caller has written it as the first field.
     Before,
     AfterTitle,
 }
 
-/// A document as JSON. All that problems show can be written.
+/// Serializes a document. This does not fail for the types that problems contain.
 fn json(document: &impl Serialize) -> String {
     serde_json::to_string(document).unwrap_or_else(|_| "null".to_owned())
 }
 
-/// Rounded up, and never 0.
+/// Rounds up to at least one second.
 fn whole_seconds(time: Duration) -> u64 {
     (time.as_secs() + u64::from(time.subsec_nanos() > 0)).max(1)
 }

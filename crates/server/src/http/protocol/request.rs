@@ -27,12 +27,12 @@ pub fn command_id(headers: &HeaderMap) -> Result<Option<CommandId>, Problem> {
             "there is more than one Idempotency-Key header",
         ));
     }
-    // A text that is not UTF-8 fails the rule at its first odd character, like any other.
+    // Invalid UTF-8 is reported like any other invalid character.
     let text = String::from_utf8_lossy(value.as_bytes());
     CommandId::new(&text).map(Some).map_err(|error: IdError| Problem::invalid_command_id(&error))
 }
 
-/// What the caller demands of the entity, if anything: `*` or one strong tag such as `"6"`.
+/// The `If-Match` precondition, if any: `*` or one strong tag such as `"6"`.
 pub fn precondition(headers: &HeaderMap) -> Result<Option<Precondition>, Problem> {
     if headers.contains_key(IF_NONE_MATCH) {
         let detail = "If-None-Match is for reads; to run a command only on an entity that has no version yet, send If-Match: \"0\"";
@@ -59,20 +59,19 @@ pub fn precondition(headers: &HeaderMap) -> Result<Option<Precondition>, Problem
     parsed.map(Some).ok_or_else(|| refused().with_text("header", "If-Match"))
 }
 
-/// A version: decimal digits without leading zeros, in the range of databases.
+/// Parses a version: decimal digits without leading zeros, at most `VERSION_MAX`.
 pub fn version(text: &str) -> Option<Version> {
     let is_plain =
         text.bytes().all(|byte| byte.is_ascii_digit()) && (text == "0" || !text.starts_with('0'));
     text.parse().ok().filter(|version| is_plain && *version <= VERSION_MAX)
 }
 
-/// Whether `If-None-Match` names this version, so that the caller has it already. Weak comparison,
-/// as RFC 9110 has it.
+/// Whether `If-None-Match` matches this version, using the weak comparison of RFC 9110.
 pub fn has_already(headers: &HeaderMap, version: Version) -> bool {
     has_tag(headers, itoa::Buffer::new().format(version))
 }
 
-/// The same for any tag, given without its quotes.
+/// Whether `If-None-Match` matches a tag, which is given without its quotes.
 pub fn has_tag(headers: &HeaderMap, own: &str) -> bool {
     headers
         .get_all(IF_NONE_MATCH)
@@ -87,7 +86,7 @@ pub fn has_tag(headers: &HeaderMap, own: &str) -> bool {
         })
 }
 
-/// The kinds of bodies and answers that there are.
+/// The supported media types of requests and responses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Media {
     /// `application/json`.
@@ -122,14 +121,14 @@ impl Media {
     }
 }
 
-/// Refuses a head of more than about `max` bytes. (Reading one ends at that size, or somewhat later
-/// where more of it comes at once.)
+/// Fails if the URI and headers exceed about `max` bytes. The connection also stops reading at that
+/// size, but can overshoot if more data arrives at once.
 pub fn check_size(uri: &Uri, headers: &HeaderMap, max: usize) -> Result<(), Problem> {
     let uri = uri.path_and_query().map_or(0, |path| path.as_str().len());
     if uri > max {
         return Err(Problem::new(
             Code::UriTooLong,
-            "the path and query of the request are longer than this server takes",
+            "the path and query exceed the server's size limit",
         ));
     }
     let headers: usize = headers
@@ -139,14 +138,14 @@ pub fn check_size(uri: &Uri, headers: &HeaderMap, max: usize) -> Result<(), Prob
     if uri + headers > max {
         return Err(Problem::new(
             Code::HeadersTooLarge,
-            "the head of the request is larger than this server takes",
+            "the request headers exceed the server's size limit",
         ));
     }
     Ok(())
 }
 
-/// Refuses a body whose `Transfer-Encoding` is anything but one `chunked`: proxies in between may
-/// read it in another way.
+/// Fails unless `Transfer-Encoding` is absent or a single `chunked`, because a proxy may interpret
+/// anything else differently.
 pub fn check_transfer(headers: &HeaderMap) -> Result<(), Problem> {
     let mut codings = headers.get_all(TRANSFER_ENCODING).iter();
     let coding = codings.next();
@@ -156,19 +155,19 @@ pub fn check_transfer(headers: &HeaderMap) -> Result<(), Problem> {
     {
         return Err(Problem::new(
             Code::UnsupportedMediaType,
-            "the only Transfer-Encoding that is read here is chunked, once",
+            "the only supported Transfer-Encoding is a single chunked",
         ));
     }
     Ok(())
 }
 
-/// Refuses a body that is compressed or of another kind than `media`.
+/// Fails if the body is compressed or its media type is not `media`.
 pub fn check_content(headers: &HeaderMap, media: Media) -> Result<(), Problem> {
     for encoding in headers.get_all(CONTENT_ENCODING) {
         if !encoding.as_bytes().eq_ignore_ascii_case(b"identity") {
             return Err(Problem::new(
                 Code::UnsupportedMediaType,
-                "compressed bodies are not read here; send it without Content-Encoding",
+                "compressed bodies are not supported; send the body without Content-Encoding",
             ));
         }
     }
@@ -195,26 +194,28 @@ pub fn check_content(headers: &HeaderMap, media: Media) -> Result<(), Problem> {
     if is_media && is_utf8 {
         return Ok(());
     }
-    let found = if given.is_empty() { "it has none".to_owned() } else { format!("it is {given}") };
+    let found =
+        if given.is_empty() { "the header is missing".to_owned() } else { format!("got {given}") };
     let detail = format!(
-        "a body here needs the header 'Content-Type: {}' (with curl: -H 'Content-Type: {}'); {found}",
+        "the request needs the header 'Content-Type: {}' (with curl: -H 'Content-Type: {}'); \
+         {found}",
         media.name(),
         media.name()
     );
     Err(Problem::new(Code::UnsupportedMediaType, detail))
 }
 
-/// What a caller thinks of one kind of answer, as its `Accept` header says.
+/// How the `Accept` header rates one media type.
 #[derive(Debug, Clone, Copy, PartialEq)]
 struct Acceptance {
     /// From 0 (excluded) to 1.
     weight: f32,
-    /// Whether the kind is named, and not only covered by a range such as `*/*`.
+    /// Whether the type is listed explicitly, rather than covered by a range such as `*/*`.
     is_named: bool,
 }
 
-/// The most specific range that covers the kind decides, as in RFC 9110; without a header
-/// everything is welcome.
+/// The most specific matching range decides, as in RFC 9110. Without the header, every type is
+/// acceptable.
 fn acceptance(headers: &HeaderMap, media: Media) -> Acceptance {
     let mut is_given = false;
     let mut best = (0, 0.0);
@@ -224,7 +225,7 @@ fn acceptance(headers: &HeaderMap, media: Media) -> Acceptance {
         .flat_map(|value| MediaTypeList::new(value.to_str().unwrap_or_default()))
     {
         is_given = true;
-        // What is no media range covers nothing.
+        // An invalid media range matches nothing.
         let Ok(range) = range else { continue };
         let (kind, subtype) = (range.ty.as_str(), range.subty.as_str());
         let rank = match subtype {
@@ -255,40 +256,39 @@ fn acceptance(headers: &HeaderMap, media: Media) -> Acceptance {
     }
 }
 
-/// Refuses callers that exclude answers of the kind `media`.
+/// Fails if the `Accept` header excludes `media`.
 pub fn check_accept(headers: &HeaderMap, media: Media) -> Result<(), Problem> {
     if acceptance(headers, media).weight > 0.0 {
         return Ok(());
     }
     Err(Problem::new(
         Code::NotAcceptable,
-        format!("the answer here is {}, which the Accept header excludes", media.name()),
+        format!("this endpoint returns {}, which the Accept header excludes", media.name()),
     ))
 }
 
-/// Whether the caller wants server-sent events rather than JSON. Where both weigh the same, it has
-/// to name them.
+/// Whether the caller wants server-sent events rather than JSON. With equal weights, events win
+/// only if they are listed explicitly.
 pub fn wants_events(headers: &HeaderMap) -> bool {
     let (events, json) = (acceptance(headers, Media::Events), acceptance(headers, Media::Json));
     events.weight > json.weight
         || (events.weight > 0.0 && events.weight == json.weight && events.is_named)
 }
 
-/// Whether they are wanted rather than JSON. Who takes both alike has always got JSON from views.
+/// Whether events have a higher weight than JSON. For compatibility, views return JSON on a tie.
 pub fn prefers_events(headers: &HeaderMap) -> bool {
     acceptance(headers, Media::Events).weight > acceptance(headers, Media::Json).weight
 }
 
-/// Whether a page is wanted rather than plain text, as browsers do.
+/// Whether the caller prefers HTML to plain text, as browsers do.
 pub fn prefers_html(headers: &HeaderMap) -> bool {
     acceptance(headers, Media::Html).weight > acceptance(headers, Media::Text).weight
 }
 
-/// The parameters of a query, in the order of `known`. Unknown, repeated and undecodable ones are
-/// refused.
+/// Returns the query parameters in the order of `known`. Fails on an unknown, repeated or
+/// undecodable parameter.
 ///
-/// `+` means itself: nothing that is asked for here holds spaces, and times with an offset hold
-/// plus signs.
+/// `+` is literal, because no value contains spaces and time offsets contain plus signs.
 pub fn parameters<'q, const N: usize>(
     query: Option<&'q str>,
     known: [&'static str; N],
@@ -299,8 +299,8 @@ pub fn parameters<'q, const N: usize>(
         let name = percent_decode_str(name).decode_utf8_lossy();
         let Some(index) = known.iter().position(|known| *known == name) else {
             let detail = match known.len() {
-                0 => "there are no parameters here".to_owned(),
-                _ => format!("the parameters here are {}", known.join(", ")),
+                0 => "this endpoint takes no query parameters".to_owned(),
+                _ => format!("unknown parameter; expected one of {}", known.join(", ")),
             };
             return Err(Problem::invalid_query(&name, detail));
         };
@@ -320,9 +320,9 @@ pub fn parameters<'q, const N: usize>(
     Ok(found)
 }
 
-/// All parameters of a query whose names are not fixed, in their order.
+/// Returns all parameters, in order, of a query whose parameter names are not fixed.
 ///
-/// They hold texts of people, in which forms and most libraries write a space as `+`.
+/// The values are free text, so `+` is decoded as a space, as forms and most libraries expect.
 pub fn pairs(query: Option<&str>) -> Result<Vec<(String, String)>, Problem> {
     let decoded = |text: &str| {
         let spaced = text.replace('+', " ");
@@ -342,7 +342,7 @@ pub fn pairs(query: Option<&str>) -> Result<Vec<(String, String)>, Problem> {
     pairs.map(pair).collect()
 }
 
-/// The parameter `limit`: 1 to 1000, else 100.
+/// Parses `limit`: 1 to 1000, and 100 by default.
 pub fn limit(value: Option<&str>) -> Result<usize, Problem> {
     let Some(text) = value else { return Ok(100) };
     let number = version(text).filter(|number| (1..=1000).contains(number));
@@ -526,7 +526,7 @@ mod tests {
     }
 
     #[test]
-    fn events_are_streamed_to_those_who_like_them_best() {
+    fn events_are_streamed_if_the_accept_header_prefers_them() {
         for (lines, expected) in [
             (&[][..], false),
             (&["accept: */*"], false),
@@ -564,9 +564,9 @@ mod tests {
             (Some("&limit&"), Ok([None, value("")])),
             (Some("%6Cimit=5"), Ok([None, value("5")])),
             (Some("limit=5&limit=5"), Err("limit is given more than once")),
-            (Some("Limit=5"), Err("the parameters here are after, limit")),
+            (Some("Limit=5"), Err("unknown parameter; expected one of after, limit")),
             (Some("limit=%ff"), Err("limit is not UTF-8")),
-            (Some("%ff=1"), Err("the parameters here are after, limit")),
+            (Some("%ff=1"), Err("unknown parameter; expected one of after, limit")),
         ] {
             let read = read(query);
             assert_eq!(
@@ -577,7 +577,7 @@ mod tests {
         }
         assert_eq!(
             shown(parameters(Some("a=1"), [])),
-            "invalid-query: there are no parameters here"
+            "invalid-query: this endpoint takes no query parameters"
         );
     }
 

@@ -8,16 +8,16 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-/// How many bytes of a body earn its sender the whole time again.
+/// The timeout restarts each time this many bytes have arrived.
 const STEP: usize = 1024;
 
-/// A text without the byte-order mark that editors on Windows put before it.
+/// Strips the byte-order mark that Windows editors add.
 pub fn without_mark(text: Bytes) -> Bytes {
     let mark = "\u{feff}".as_bytes();
     if text.starts_with(mark) { text.slice(mark.len()..) } else { text }
 }
 
-/// The body of a request, as its connection gives it.
+/// A request body, as delivered by the connection.
 pub trait RequestBody:
     hyper::body::Body<Data = Bytes, Error: Display + Send> + Unpin + Send + 'static
 {
@@ -28,11 +28,11 @@ impl<B: hyper::body::Body<Data = Bytes, Error: Display + Send> + Unpin + Send + 
 {
 }
 
-/// Reads a whole body of at most `bytes_max` bytes, each KiB within `timeout`, or until the node,
-/// which is stopping, waits for bodies no longer (`stop_reading`).
+/// Reads a whole body of at most `bytes_max` bytes. Each KiB must arrive within `timeout`. During
+/// shutdown, `stop_reading` ends the wait.
 ///
-/// A body that announces more is refused before any of it is read; one that announces nothing, as
-/// soon as it is more.
+/// If the declared length exceeds the limit, this fails before reading. Without a declared length,
+/// it fails as soon as the limit is exceeded.
 pub async fn read_body(
     body: impl RequestBody,
     bytes_max: usize,
@@ -59,7 +59,8 @@ fn too_large(bytes_max: usize) -> Problem {
 
 fn too_slow(timeout: Duration) -> Problem {
     let seconds = timeout.as_secs_f32();
-    let detail = format!("less than 1 KiB of the body came in {seconds} seconds; nothing happened");
+    let detail =
+        format!("less than 1 KiB of the body arrived in {seconds} seconds; nothing was changed");
     Problem::new(Code::RequestTimeout, detail)
 }
 
@@ -75,7 +76,7 @@ async fn collect(
         timeout_at(deadline, body.frame()).await.map_err(|_| too_slow(timeout))?
     {
         let frame = frame.map_err(|error| {
-            Problem::new(Code::MalformedJson, format!("the body broke off: {error}"))
+            Problem::new(Code::MalformedJson, format!("the body is incomplete: {error}"))
         })?;
         let Ok(data) = frame.into_data() else { continue };
         if first.len() + more.len() + data.len() > bytes_max {
@@ -154,7 +155,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_body_that_does_not_come_is_not_waited_for() {
+    async fn a_stalled_body_ends_on_timeout_or_shutdown() {
         let body =
             || StreamBody::new(futures_util::stream::pending::<Result<Frame<Bytes>, Infallible>>());
         let stop_reading = CancellationToken::new();
@@ -170,6 +171,6 @@ mod tests {
         let whole = read_body(chunks(&["a", "b"]), 8, Duration::from_secs(60), &stop_reading)
             .await
             .map_err(|problem| problem.code());
-        assert_eq!(whole, Ok(Bytes::from_static(b"ab")), "a body that is there is read also then");
+        assert_eq!(whole, Ok(Bytes::from_static(b"ab")), "a complete body is read during shutdown");
     }
 }

@@ -7,20 +7,20 @@ use quokka_platform::traces::Traceparent;
 pub const REQUEST_ID: HeaderName = HeaderName::from_static("request-id");
 const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 
-/// The longest request id that is taken over from a caller.
+/// The maximum length of a request id supplied by the caller.
 const REQUEST_ID_MAX: usize = 128;
 
-/// Names one request in answers and in the log; with the trace it belongs to.
+/// Identifies a request in responses and in the log, and carries its trace context.
 #[derive(Debug, Clone)]
 pub struct RequestId {
     id: HeaderValue,
-    /// The trace's id; once the request has a span, the `traceparent` that names that span.
+    /// The trace id or, once the request has a span, the `traceparent` of that span.
     trace: Option<String>,
 }
 
 impl RequestId {
-    /// The caller's `Request-Id` where it is fit to be shown and logged, else a fresh one; the
-    /// trace from `traceparent`.
+    /// Uses the caller's `Request-Id` if it is safe to show and log, and generates one otherwise.
+    /// The trace id comes from `traceparent`.
     pub fn of(headers: &HeaderMap) -> RequestId {
         let given = headers.get(REQUEST_ID).filter(|value| {
             let bytes = value.as_bytes();
@@ -36,7 +36,7 @@ impl RequestId {
         }
     }
 
-    /// A new one.
+    /// Generates a request id.
     pub fn fresh() -> RequestId {
         let id = xid::new().to_string();
         RequestId {
@@ -45,33 +45,34 @@ impl RequestId {
         }
     }
 
-    /// As text.
+    /// The id as a string.
     pub fn as_str(&self) -> &str {
         self.id.to_str().unwrap_or_default()
     }
 
-    /// As a header.
+    /// The id as a header value.
     pub fn header(&self) -> HeaderValue {
         self.id.clone()
     }
 
-    /// The W3C trace id, where the caller sent one or the request has begun a trace.
+    /// The W3C trace id, if the caller sent one or the request started a trace.
     pub fn trace_id(&self) -> Option<&str> {
         self.trace().map(Traceparent::trace_id_in)
     }
 
-    /// What commands take along: the `trace_id` of [`quokka_engine::cluster::Asker::Client`].
+    /// The context that commands propagate: `trace_id` of
+    /// [`quokka_engine::cluster::Asker::Client`].
     pub fn trace(&self) -> Option<&str> {
         self.trace.as_deref()
     }
 
-    /// Has its commands traced below this span.
+    /// Makes this span the parent of the spans of the request's commands.
     pub fn sample(&mut self, traceparent: String) {
         self.trace = Some(traceparent);
     }
 }
 
-/// The caller's `traceparent`, where it has the right form.
+/// The caller's `traceparent`, if it is well formed.
 pub fn traceparent(headers: &HeaderMap) -> Option<Traceparent<'_>> {
     Traceparent::parse(headers.get(TRACEPARENT)?.to_str().ok()?)
 }
@@ -81,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn request_ids_are_echoed_where_they_are_fit_to_be_shown() {
+    fn only_safe_request_ids_are_echoed() {
         for (given, echoed) in [
             ("abc-1.2_3", true),
             ("a b", false),

@@ -13,7 +13,7 @@ use serde::Serialize;
 use std::borrow::Cow;
 use std::time::Duration;
 
-/// What went wrong in a handler.
+/// The details of a handler's failure.
 #[derive(Serialize)]
 struct Fault<'a> {
     message: &'a str,
@@ -21,16 +21,16 @@ struct Fault<'a> {
     trace: Option<&'a Trace>,
 }
 
-/// What a handler made that is not allowed.
+/// The schema violations in a handler's state or response.
 #[derive(Serialize)]
 struct SchemaErrors<'a> {
     errors: &'a [SchemaError],
 }
 
 impl Problem {
-    /// The path knows only the methods in `allow`.
+    /// The path supports only the methods in `allow`.
     pub fn method_not_allowed(allow: &str) -> Problem {
-        let mut problem = Problem::new(Code::MethodNotAllowed, format!("allowed here: {allow}"));
+        let mut problem = Problem::new(Code::MethodNotAllowed, format!("allowed methods: {allow}"));
         problem.0.allow = allow.parse().ok();
         problem
     }
@@ -41,12 +41,12 @@ impl Problem {
             .with_available(path, resources.iter().copied())
     }
 
-    /// A query parameter that cannot be used.
+    /// An invalid query parameter.
     pub fn invalid_query(parameter: &str, detail: impl Into<Cow<'static, str>>) -> Problem {
         Problem::new(Code::InvalidQuery, detail).with_text("parameter", parameter)
     }
 
-    /// A request body that cannot be used.
+    /// An invalid request body.
     pub fn invalid_request(detail: impl Into<Cow<'static, str>>) -> Problem {
         Problem::new(Code::InvalidRequest, detail)
     }
@@ -76,9 +76,9 @@ impl Problem {
         }
     }
 
-    /// What the caller may not do, and what there is not: nobody learns which of the two it is.
+    /// Permission is denied or the resource does not exist. The response does not reveal which.
     pub fn forbidden() -> Problem {
-        Problem::new(Code::Forbidden, "the caller may not do this, or there is no such thing")
+        Problem::new(Code::Forbidden, "permission denied, or the resource does not exist")
     }
 
     /// No such entity type.
@@ -92,46 +92,47 @@ impl Problem {
         problem.with_available(name, available)
     }
 
-    /// All that is answered about an entity that was erased.
+    /// The response to every request for an erased entity.
     pub fn erased() -> Problem {
         Problem::new(
             Code::Erased,
-            "the entity was erased, with all that was recorded of it; its id cannot be used again",
+            "the entity and its history were erased; its id cannot be reused",
         )
     }
 
-    /// The entity type has no code any more.
+    /// The entity type no longer has handlers.
     pub fn entity_type_retired(entity_type: &EntityType) -> Problem {
-        let detail = "this server has no code for the entity type any more: its entities can be read, and take no commands";
+        let detail = "this server no longer has handlers for the entity type; its entities are \
+                      read-only";
         Problem::new(Code::EntityTypeRetired, detail).with_text("entity_type", entity_type.as_str())
     }
 
-    /// An entity id that breaks its rule.
+    /// An invalid entity id.
     pub fn invalid_entity_id(error: &IdError) -> Problem {
         Problem::new(Code::InvalidEntityId, error.to_string())
     }
 
-    /// A command id that breaks its rule.
+    /// An invalid command id.
     pub fn invalid_command_id(error: &IdError) -> Problem {
         Problem::new(Code::InvalidCommandId, error.to_string())
     }
 
-    /// A body that is no acceptable JSON.
+    /// A body that is not acceptable JSON.
     pub fn malformed_json(error: &JsonError) -> Problem {
         Problem::new(Code::MalformedJson, error.to_string())
             .with_number("offset", error.offset as u64)
     }
 
-    /// The node is stopping.
+    /// The node is shutting down.
     pub fn shutting_down() -> Problem {
         Problem::new(
             Code::ShuttingDown,
-            "this try did nothing; send it again, to another node or in a moment",
+            "this attempt changed nothing; retry on another node or after a short delay",
         )
         .with_retry_after(RETRY_SOON)
     }
 
-    /// A rejection at a version: where it is recorded, the same bytes at every replay.
+    /// A rejection at a version. If it is recorded, every replay returns the same bytes.
     pub fn rejected(answer: &Answer, identity: &LogIdentity) -> Problem {
         let problem = Problem::new(Code::Rejected, rejection_message(&answer.response))
             .with_entity(&answer.position.partition.entity_type, &answer.entity_id)
@@ -151,33 +152,39 @@ impl Problem {
             .with_json("rejection", rejection.as_str())
     }
 
-    /// A bundle that found no end within its time limit.
+    /// A bundle that exceeded its time limit.
     pub fn bundle_timeout(limit: Duration) -> Problem {
-        let detail = "the bundle was not done within its time limit, and nothing of it happened: its handlers take too long together, or its entities are \
-            changed by others all the time; send it again, or make it smaller";
+        let detail = "the bundle exceeded its time limit and changed nothing: its handlers are too \
+                      slow in total, or other writers keep changing its entities; retry it, or \
+                      make it smaller";
         Problem::new(Code::BundleTimeout, detail)
             .with_number("limit_ms", u64::try_from(limit.as_millis()).unwrap_or(u64::MAX))
             .with_retry_after(RETRY_SOON)
     }
 
-    /// A command without a recorded answer. The caller adds entity and command.
+    /// A command that has no recorded response. The caller adds the entity and the command id.
     pub fn command(error: CommandError) -> Problem {
         match error {
             CommandError::Failed(failure) => Problem::failure(failure),
             CommandError::Reused(answer) => {
-                Problem::new(Code::CommandIdReused, "this command id was used before, with another command or another request; nothing happened now")
-                    .with_number("version", answer.version)
+                let detail = "this command id was already used with a different command or \
+                              request; nothing was changed";
+                Problem::new(Code::CommandIdReused, detail).with_number("version", answer.version)
             }
-            CommandError::UnknownEntityType => Problem::new(Code::UnknownEntityType, "this server has no entity type of that name"),
+            CommandError::UnknownEntityType => {
+                Problem::new(Code::UnknownEntityType, "this server has no entity type of that name")
+            }
             CommandError::Overloaded { retry_after } => {
-                Problem::new(Code::Overloaded, "too much is queued before the command, so this try did nothing; send it again later")
-                    .with_retry_after(retry_after)
+                let detail =
+                    "the command queue is full, so this attempt changed nothing; retry later";
+                Problem::new(Code::Overloaded, detail).with_retry_after(retry_after)
             }
             CommandError::ShuttingDown => Problem::shutting_down(),
             CommandError::Unavailable(cause) => Problem::unavailable(cause),
             CommandError::OutcomeUnknown => {
-                Problem::new(Code::OutcomeUnknown, "the command may or may not have happened; send it again with the same Idempotency-Key to learn its outcome")
-                    .with_retry_after(RETRY_SOON)
+                let detail = "the command may or may not have been committed; retry with the same \
+                              Idempotency-Key to get its outcome";
+                Problem::new(Code::OutcomeUnknown, detail).with_retry_after(RETRY_SOON)
             }
             CommandError::Internal(cause) => Problem::internal(cause),
         }
@@ -191,12 +198,12 @@ impl Problem {
             }
             Failure::EntityExists { version } => Problem::new(
                 Code::EntityExists,
-                "the command is for new entities, and this one exists",
+                "the command requires a new entity, but this entity already exists",
             )
             .with_number("version", version),
             Failure::EntityNotFound => Problem::new(
                 Code::EntityNotFound,
-                "the command is for entities that exist, and this one does not",
+                "the command requires an existing entity, but this entity does not exist",
             ),
             Failure::VersionMismatch { version } => Problem::version_mismatch(version),
             Failure::InvalidRequest(errors) => Problem::new(Code::InvalidRequest, summary(&errors))
@@ -204,18 +211,18 @@ impl Problem {
             Failure::HandlerFailed(fault) => {
                 let detail = match fault.kind {
                     HandlerFaultKind::Exception => {
-                        "the handler threw an exception; nothing happened"
+                        "the handler threw an exception; nothing was changed"
                     }
                     HandlerFaultKind::TimeLimit => {
-                        "the handler took more time than it is allowed; nothing happened"
+                        "the handler exceeded its time limit; nothing was changed"
                     }
                     HandlerFaultKind::MemoryLimit => {
-                        "the handler took more memory than it is allowed; nothing happened"
+                        "the handler exceeded its memory limit; nothing was changed"
                     }
                     HandlerFaultKind::StackLimit => {
-                        "the handler nested its calls too deeply; nothing happened"
+                        "the handler exceeded its stack limit; nothing was changed"
                     }
-                    HandlerFaultKind::Crash => "the handler's process died; nothing happened",
+                    HandlerFaultKind::Crash => "the handler process crashed; nothing was changed",
                 };
                 Problem::new(Code::HandlerFailed, detail)
                     .with_handler(&Fault { message: &fault.message, trace: fault.trace.as_deref() })
@@ -223,13 +230,13 @@ impl Problem {
             }
             Failure::StateInvalid(errors) => Problem::new(
                 Code::StateInvalid,
-                "the handler made a state that is not allowed; nothing happened",
+                "the handler produced an invalid state; nothing was changed",
             )
             .with_cause(summary(&errors))
             .with_handler(&SchemaErrors { errors: &errors }),
             Failure::ResponseInvalid(errors) => Problem::new(
                 Code::ResponseInvalid,
-                "the handler made a response that is not allowed; nothing happened",
+                "the handler returned an invalid response; nothing was changed",
             )
             .with_cause(summary(&errors))
             .with_handler(&SchemaErrors { errors: &errors }),
@@ -244,16 +251,20 @@ impl Problem {
         Problem::new(Code::VersionMismatch, detail).with_number("version", version)
     }
 
-    /// The database, or what runs handlers, is away.
+    /// The database or the handler processes are unavailable.
     pub fn unavailable(cause: impl Into<String>) -> Problem {
-        Problem::new(Code::StorageUnavailable, "the database or the archive does not answer now, nothing happened; try again later, or see the server's log")
+        let detail = "the database or the archive is unavailable; nothing was changed; retry \
+                      later, or check the server log";
+        Problem::new(Code::StorageUnavailable, detail)
             .with_retry_after(RETRY_SOON)
             .with_cause(cause)
     }
 
-    /// A fault of quokka.
+    /// A bug in quokka.
     pub fn internal(cause: impl Into<String>) -> Problem {
-        Problem::new(Code::Internal, "the server met a fault of its own; nothing happened. Its log tells more under the request id").with_cause(cause)
+        let detail = "an internal error occurred; nothing was changed; search the server log for \
+                      the request id";
+        Problem::new(Code::Internal, detail).with_cause(cause)
     }
 
     /// A read that failed.
@@ -271,24 +282,25 @@ impl Problem {
         match error {
             FeedError::Token(detail) => Problem::new(Code::InvalidToken, detail),
             FeedError::Ahead => {
-                let detail = "the token is ahead of the log: it was given out before the database was restored, or by a database that lost commits; start anew";
+                let detail = "the token is ahead of the log: it was issued before the database was \
+                              restored, or by a database that lost commits; start over without it";
                 Problem::new(Code::InvalidToken, detail)
             }
             FeedError::TooMany => Problem::overloaded(
-                "as many follow the feed and the views of this server as it takes; try again later",
+                "the server has reached its limit of feed and view subscribers; retry later",
             ),
             FeedError::Store(error) => Problem::store(error),
         }
     }
 
-    /// A view whose documents cannot be read.
+    /// A view whose rows cannot be read.
     pub fn sink(error: SinkError) -> Problem {
         match error {
             SinkError::TooLarge => Problem::invalid_query("limit", error.to_string()),
             SinkError::Refused(reason) => Problem::new(Code::InvalidQuery, reason),
             SinkError::Unavailable(cause) => Problem::new(
                 Code::StorageUnavailable,
-                "the view cannot be read now; try again later",
+                "the view is temporarily unavailable; retry later",
             )
             .with_retry_after(RETRY_SOON)
             .with_cause(cause),
@@ -296,19 +308,18 @@ impl Problem {
     }
 }
 
-/// The whole answer, as bytes of HTTP/1.1, to a connection that is one too many.
+/// The raw HTTP/1.1 response to a connection that exceeds the connection limit.
 pub fn too_many_connections() -> String {
-    Problem::overloaded("the server has as many connections as it takes; try again later")
-        .whole_answer(None)
+    Problem::overloaded("the server has reached its connection limit; retry later")
+        .raw_response(None)
 }
 
-/// The whole answer, as bytes of HTTP/1.1, to a client that speaks without TLS where it has to.
+/// The raw HTTP/1.1 response to a plaintext request on a TLS port.
 pub fn tls_expected() -> String {
-    Problem::new(Code::MalformedHttp, "this server speaks TLS here: ask it by an https URL")
-        .whole_answer(None)
+    Problem::new(Code::MalformedHttp, "this port requires TLS; use an https URL").raw_response(None)
 }
 
-/// What a rejection says.
+/// The message of a rejection. Replays include the fallback, so it must never change.
 fn rejection_message(rejection: &Json) -> Cow<'static, str> {
     #[derive(serde::Deserialize)]
     struct Rejection {
@@ -323,7 +334,7 @@ fn rejection_message(rejection: &Json) -> Cow<'static, str> {
 
 /// The first error, and how many more there are.
 fn summary(errors: &[SchemaError]) -> String {
-    let Some(first) = errors.first() else { return "it breaks its schema".into() };
+    let Some(first) = errors.first() else { return "the value does not match its schema".into() };
     let place = if first.pointer.is_empty() { "" } else { " at " };
     match errors.len() - 1 {
         0 => format!("{}{place}{}", first.message, first.pointer),

@@ -3,18 +3,18 @@
 use hyper::StatusCode;
 use std::time::Duration;
 
-/// The status of an answer to a conditional read whose document has not changed.
+/// The status of a conditional read if the document has not changed.
 pub const NOT_MODIFIED: StatusCode = StatusCode::NOT_MODIFIED;
 
-/// The status of a path that is written another way.
+/// The status of a redirect to the canonical form of a path.
 pub const MOVED: StatusCode = StatusCode::TEMPORARY_REDIRECT;
 
-/// The status of an answer to a page that asks whether it may send a request.
+/// The status of a CORS preflight response.
 pub const NO_CONTENT: StatusCode = StatusCode::NO_CONTENT;
 
-/// The status of a node that should get no requests now.
+/// The status of a failed readiness check.
 pub const NOT_READY: StatusCode = StatusCode::SERVICE_UNAVAILABLE;
-/// When to try again where nothing better is known.
+/// The default `Retry-After`.
 pub(super) const RETRY_SOON: Duration = Duration::from_secs(1);
 
 macro_rules! codes {
@@ -36,113 +36,108 @@ macro_rules! codes {
 }
 
 codes! {
-    /// The body is no JSON that quokka accepts.
+    /// The body is not JSON that quokka accepts.
     MalformedJson: StatusCode::BAD_REQUEST, "malformed-json", "The body is not acceptable JSON";
-    /// The request breaks its schema, or a line of many commands has the wrong members.
+    /// The request does not match its schema, or a bulk line has the wrong fields.
     InvalidRequest: StatusCode::BAD_REQUEST, "invalid-request", "The request is not valid";
-    /// The entity id breaks its rule.
+    /// The entity id has an invalid length or character.
     InvalidEntityId: StatusCode::BAD_REQUEST, "invalid-entity-id", "The entity id is not valid";
-    /// The command id breaks its rule.
+    /// The command id has an invalid length or character.
     InvalidCommandId: StatusCode::BAD_REQUEST, "invalid-command-id", "The command id is not valid";
-    /// The token is of another log, ahead of this one, or of no use here.
+    /// The token belongs to another log, is ahead of this one, or does not apply to the request.
     InvalidToken: StatusCode::BAD_REQUEST, "invalid-token", "The token is not valid";
-    /// A query parameter or a condition in a header cannot be used.
+    /// A query parameter or a precondition header is invalid.
     InvalidQuery: StatusCode::BAD_REQUEST, "invalid-query", "A parameter is not valid";
-    /// Nobody knows who asks.
-    Unauthenticated: StatusCode::UNAUTHORIZED, "unauthenticated", "It is not known who asks";
-    /// The caller may not ask this.
-    Forbidden: StatusCode::FORBIDDEN, "forbidden", "This is not allowed";
+    /// The request has no valid credentials.
+    Unauthenticated: StatusCode::UNAUTHORIZED, "unauthenticated", "Authentication required";
+    /// The caller lacks the permission.
+    Forbidden: StatusCode::FORBIDDEN, "forbidden", "Permission denied";
     /// No such entity type.
-    UnknownEntityType: StatusCode::NOT_FOUND, "unknown-entity-type", "There is no such entity type";
-    /// The entity type has no code any more; its entities can only be read.
-    EntityTypeRetired: StatusCode::GONE, "entity-type-retired",
-        "The entity type takes no commands any more";
+    UnknownEntityType: StatusCode::NOT_FOUND, "unknown-entity-type", "Unknown entity type";
+    /// The entity type no longer has handlers; its entities are read-only.
+    EntityTypeRetired: StatusCode::GONE, "entity-type-retired", "The entity type is retired";
     /// The entity type has no such command.
-    UnknownCommand: StatusCode::NOT_FOUND, "unknown-command", "There is no such command";
+    UnknownCommand: StatusCode::NOT_FOUND, "unknown-command", "Unknown command";
     /// The entity was erased.
     Erased: StatusCode::GONE, "erased", "The entity was erased";
     /// No such entity.
-    EntityNotFound: StatusCode::NOT_FOUND, "entity-not-found", "There is no such entity";
+    EntityNotFound: StatusCode::NOT_FOUND, "entity-not-found", "Entity not found";
     /// The entity exists but not at that version or time.
-    VersionNotFound: StatusCode::NOT_FOUND, "version-not-found", "The entity has no such version";
-    /// The entity never got that command.
-    CommandNotFound: StatusCode::NOT_FOUND, "command-not-found",
-        "The entity never handled that command";
+    VersionNotFound: StatusCode::NOT_FOUND, "version-not-found", "Version not found";
+    /// The entity has no recorded command with that id.
+    CommandNotFound: StatusCode::NOT_FOUND, "command-not-found", "Command not found";
     /// The entity has no such task pending.
-    TaskNotFound: StatusCode::NOT_FOUND, "task-not-found", "No such task is pending";
+    TaskNotFound: StatusCode::NOT_FOUND, "task-not-found", "Task not found";
     /// No such view.
-    UnknownView: StatusCode::NOT_FOUND, "unknown-view", "There is no such view";
-    /// The view has no such document.
-    NotInView: StatusCode::NOT_FOUND, "not-in-view", "The view has no such document";
+    UnknownView: StatusCode::NOT_FOUND, "unknown-view", "Unknown view";
+    /// The view has no such row.
+    NotInView: StatusCode::NOT_FOUND, "not-in-view", "Row not found in the view";
     /// No such path.
-    NotFound: StatusCode::NOT_FOUND, "not-found", "There is nothing here";
-    /// The path knows other methods.
-    MethodNotAllowed: StatusCode::METHOD_NOT_ALLOWED, "method-not-allowed",
-        "The method is not allowed here";
-    /// The caller takes no answer of the kind there is.
-    NotAcceptable: StatusCode::NOT_ACCEPTABLE, "not-acceptable",
-        "The answer would be of another media type";
-    /// The head or the body did not arrive in time.
+    NotFound: StatusCode::NOT_FOUND, "not-found", "Not found";
+    /// The path does not support the method.
+    MethodNotAllowed: StatusCode::METHOD_NOT_ALLOWED, "method-not-allowed", "Method not allowed";
+    /// The `Accept` header excludes the media type of the response.
+    NotAcceptable: StatusCode::NOT_ACCEPTABLE, "not-acceptable", "No acceptable media type";
+    /// The headers or the body did not arrive in time.
     RequestTimeout: StatusCode::REQUEST_TIMEOUT, "request-timeout",
         "The request did not arrive in time";
-    /// What came is no request.
-    MalformedHttp: StatusCode::BAD_REQUEST, "malformed-http", "This is no request";
+    /// The data is not a valid HTTP request.
+    MalformedHttp: StatusCode::BAD_REQUEST, "malformed-http", "Malformed HTTP request";
     /// The path and query are too long.
     UriTooLong: StatusCode::URI_TOO_LONG, "uri-too-long", "The path and query are too long";
-    /// The head is too large.
+    /// The headers are too large.
     HeadersTooLarge: StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, "headers-too-large",
-        "The head of the request is too large";
-    /// The body is not of a kind that is read here.
+        "The request headers are too large";
+    /// The endpoint does not support the body's media type or encoding.
     UnsupportedMediaType: StatusCode::UNSUPPORTED_MEDIA_TYPE, "unsupported-media-type",
-        "The body is of the wrong media type";
+        "Unsupported media type";
     /// The command is for new entities only.
-    EntityExists: StatusCode::CONFLICT, "entity-exists", "The entity exists already";
-    /// The entity is at another version.
+    EntityExists: StatusCode::CONFLICT, "entity-exists", "The entity already exists";
+    /// The entity's version does not match `If-Match`.
     VersionMismatch: StatusCode::PRECONDITION_FAILED, "version-mismatch",
-        "The entity is at another version";
+        "The entity version does not match";
     /// The body is too large.
     RequestTooLarge: StatusCode::PAYLOAD_TOO_LARGE, "request-too-large", "The request is too large";
-    /// The handler refused; recorded.
+    /// The handler rejected the command. Replays include the title, so it must never change.
     Rejected: StatusCode::UNPROCESSABLE_ENTITY, "rejected", "The command was rejected";
-    /// The command id was used for something else.
+    /// The command id was already used with a different command or request.
     CommandIdReused: StatusCode::UNPROCESSABLE_ENTITY, "command-id-reused",
-        "The command id was used for something else";
-    /// A command of a bundle is refused, and so all of it.
+        "The command id was already used for a different request";
+    /// A command in a bundle failed, so none of them was committed.
     BundleRejected: StatusCode::UNPROCESSABLE_ENTITY, "bundle-rejected",
-        "A command of the bundle was refused";
-    /// A bundle found no end within its time limit.
-    BundleTimeout: StatusCode::SERVICE_UNAVAILABLE, "bundle-timeout", "The bundle took too long";
-    /// Handlers that were to be loaded have faults.
+        "A command in the bundle failed";
+    /// A bundle exceeded its time limit.
+    BundleTimeout: StatusCode::SERVICE_UNAVAILABLE, "bundle-timeout", "The bundle timed out";
+    /// A reload found errors in the handlers.
     InvalidHandlers: StatusCode::UNPROCESSABLE_ENTITY, "invalid-handlers",
-        "The handlers have faults";
-    /// The handler broke.
+        "The handlers contain errors";
+    /// The handler threw an exception, exceeded a limit or crashed.
     HandlerFailed: StatusCode::INTERNAL_SERVER_ERROR, "handler-failed", "The handler failed";
-    /// The new state is not what its schema allows.
+    /// The new state does not match its schema.
     StateInvalid: StatusCode::INTERNAL_SERVER_ERROR, "state-invalid", "The new state is not valid";
-    /// The response is not what its schema allows.
+    /// The response does not match its schema.
     ResponseInvalid: StatusCode::INTERNAL_SERVER_ERROR, "response-invalid",
         "The response is not valid";
-    /// A fault of quokka.
-    Internal: StatusCode::INTERNAL_SERVER_ERROR, "internal", "Something is wrong with the server";
-    /// The caller asks for more than its share.
-    RateLimited: StatusCode::TOO_MANY_REQUESTS, "rate-limited", "The caller asks for too much";
-    /// More work than there is room for.
-    Overloaded: StatusCode::SERVICE_UNAVAILABLE, "overloaded",
-        "The server has more work than it takes";
-    /// The node is stopping.
-    ShuttingDown: StatusCode::SERVICE_UNAVAILABLE, "shutting-down", "The server is stopping";
-    /// The database, or what runs handlers, is away.
+    /// A bug in quokka.
+    Internal: StatusCode::INTERNAL_SERVER_ERROR, "internal", "Internal server error";
+    /// The caller exceeded its rate limit.
+    RateLimited: StatusCode::TOO_MANY_REQUESTS, "rate-limited", "Rate limit exceeded";
+    /// A queue is full, or another capacity limit is reached.
+    Overloaded: StatusCode::SERVICE_UNAVAILABLE, "overloaded", "The server is overloaded";
+    /// The node is shutting down.
+    ShuttingDown: StatusCode::SERVICE_UNAVAILABLE, "shutting-down", "The server is shutting down";
+    /// The database or the handler processes are unavailable.
     StorageUnavailable: StatusCode::SERVICE_UNAVAILABLE, "storage-unavailable",
-        "The server cannot do its work now";
-    /// The command may have happened.
+        "The service is temporarily unavailable";
+    /// The command may have been committed.
     OutcomeUnknown: StatusCode::GATEWAY_TIMEOUT, "outcome-unknown",
-        "It is not known whether the command happened";
-    /// The view does not hold yet what the caller waits for.
-    ViewBehind: StatusCode::GATEWAY_TIMEOUT, "view-behind", "The view is not that far yet";
+        "The outcome of the command is unknown";
+    /// The view has not yet applied the events that the caller waits for.
+    ViewBehind: StatusCode::GATEWAY_TIMEOUT, "view-behind", "The view has not caught up yet";
 }
 
 impl Code {
-    /// The code as text.
+    /// The code as a string.
     pub fn as_str(self) -> &'static str {
         self.entry().1
     }

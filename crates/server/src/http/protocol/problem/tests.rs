@@ -21,7 +21,7 @@ fn request_id() -> RequestId {
     RequestId::of(&headers)
 }
 
-fn answered(problem: Problem) -> (u16, String, Response<Body>) {
+fn respond(problem: Problem) -> (u16, String, Response<Body>) {
     let response = problem.respond(&request_id());
     let body = String::from_utf8(response.body().bytes().to_vec()).unwrap();
     (response.status().as_u16(), body, response)
@@ -90,7 +90,7 @@ fn every_failure_of_a_command_has_its_status_and_code() {
     ];
     for (error, status, code, retry_after) in cases {
         let case = format!("{error:?}");
-        let (found, body, response) = answered(Problem::command(error));
+        let (found, body, response) = respond(Problem::command(error));
         let value: serde_json::Value = serde_json::from_str(&body).unwrap();
         assert_eq!(
             (found, value["status"].as_u64(), value["code"].as_str()),
@@ -111,18 +111,20 @@ fn every_failure_of_a_command_has_its_status_and_code() {
 }
 
 #[test]
-fn members_stand_in_the_order_of_the_contract() {
+fn fields_are_in_the_documented_order() {
     let named = Problem::command(CommandError::OutcomeUnknown)
         .with_entity(&EntityType::trusted("account"), &EntityId::trusted("a1"))
         .with_command(&CommandId::trusted("pay\"31"));
     let expected = concat!(
-        r#"{"type":"/problems/outcome-unknown","title":"It is not known whether the command happened","status":504,"code":"outcome-unknown","#,
-        r#""detail":"the command may or may not have happened; send it again with the same Idempotency-Key to learn its outcome","#,
+        r#"{"type":"/problems/outcome-unknown","title":"The outcome of the command is unknown","#,
+        r#""status":504,"code":"outcome-unknown","#,
+        r#""detail":"the command may or may not have been committed; "#,
+        r#"retry with the same Idempotency-Key to get its outcome","#,
         r#""entity_type":"account","entity_id":"a1","command_id":"pay\"31","request_id":"r1"}"#
     );
     let mut line = String::new();
     named.write_line(&mut line, &request_id());
-    assert_eq!(answered(named).1, expected);
+    assert_eq!(respond(named).1, expected);
     assert_eq!(
         line,
         expected
@@ -133,13 +135,13 @@ fn members_stand_in_the_order_of_the_contract() {
 }
 
 #[test]
-fn what_breaks_a_request_schema_is_listed_with_pointers() {
+fn schema_violations_are_listed_with_pointers() {
     let errors = vec![
         SchemaError { pointer: "/amount".into(), message: "\"x\" is not an integer".into() },
         SchemaError { pointer: String::new(), message: "\"to\" is required".into() },
     ];
     let (_, body, _) =
-        answered(Problem::command(CommandError::Failed(Failure::InvalidRequest(errors))));
+        respond(Problem::command(CommandError::Failed(Failure::InvalidRequest(errors))));
     let expected = r#""errors":[{"pointer":"/amount","message":"\"x\" is not an integer"},{"pointer":"","message":"\"to\" is required"}]}"#;
     assert!(body.ends_with(expected), "{body}");
     assert!(
@@ -149,7 +151,7 @@ fn what_breaks_a_request_schema_is_listed_with_pointers() {
 }
 
 #[test]
-fn what_went_wrong_in_a_handler_is_shown_to_its_developers() {
+fn handler_failures_are_detailed_in_dev_mode() {
     let trace = Trace { file: "a.js".into(), line: 3, column: 5, stack: "at f\nat g".into() };
     let thrown =
         |trace| HandlerFault { kind: HandlerFaultKind::Exception, message: "\"no\"".into(), trace };
@@ -165,18 +167,18 @@ fn what_went_wrong_in_a_handler_is_shown_to_its_developers() {
         ),
     ] {
         let problem = Problem::command(CommandError::Failed(failure)).with_causes(true);
-        let (_, body, _) = answered(problem);
+        let (_, body, _) = respond(problem);
         assert!(body.contains(&format!(r#","handler":{expected},"request_id""#)), "{body}");
     }
 }
 
 #[test]
-fn a_version_that_is_wrong_comes_with_the_right_one() {
+fn a_version_mismatch_reports_the_current_version() {
     for (version, detail) in
         [(3, "the entity is at version 3"), (0, "the entity does not exist yet")]
     {
         let (_, body, _) =
-            answered(Problem::command(CommandError::Failed(Failure::VersionMismatch { version })));
+            respond(Problem::command(CommandError::Failed(Failure::VersionMismatch { version })));
         assert!(
             body.ends_with(&format!("\"detail\":\"{detail}\",\"version\":{version}}}")),
             "{body}"
@@ -185,27 +187,27 @@ fn a_version_that_is_wrong_comes_with_the_right_one() {
 }
 
 #[test]
-fn reads_fail_without_telling_why() {
+fn failed_reads_hide_their_cause() {
     for (error, status) in [
         (StoreError::Unavailable("SECRET".into()), 503),
         (StoreError::Corrupt("SECRET".into()), 500),
     ] {
-        let (found, body, _) = answered(Problem::store(error));
+        let (found, body, _) = respond(Problem::store(error));
         assert_eq!(found, status);
         assert!(!body.contains("SECRET") && body.contains("\"request_id\":\"r1\""), "{body}");
     }
 }
 
 #[test]
-fn a_wrong_method_is_told_the_right_ones() {
-    let (status, _, response) = answered(Problem::method_not_allowed("GET, HEAD"));
+fn method_not_allowed_lists_the_allowed_methods() {
+    let (status, _, response) = respond(Problem::method_not_allowed("GET, HEAD"));
     assert_eq!((status, response.headers()["allow"].to_str().unwrap()), (405, "GET, HEAD"));
 }
 
 #[test]
-fn bad_json_is_told_where() {
+fn malformed_json_reports_the_offset() {
     let (status, body, _) =
-        answered(Problem::malformed_json(&Json::canonical(b"{\"a\":}").unwrap_err()));
+        respond(Problem::malformed_json(&Json::canonical(b"{\"a\":}").unwrap_err()));
     assert_eq!(status, 400);
     assert!(body.ends_with(r#""detail":"unexpected character at byte 5","offset":5}"#), "{body}");
 }
