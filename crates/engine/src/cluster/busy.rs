@@ -1,8 +1,7 @@
-//! Which entities many bundles want at present. Those that share one go to its owner, where they
-//! wait in one line and are committed together; run by several nodes, they would be in each other's
-//! way.
+//! Detects hot entities: those that many recent bundles use. Bundles that share one are forwarded
+//! to its owner, where they queue and commit together. On separate nodes they would conflict.
 //!
-//! A hint: a wrong count costs speed only.
+//! The counts are a hint: a wrong count only affects performance.
 
 use parking_lot::Mutex;
 use quokka_core::{EntityId, EntityType};
@@ -10,15 +9,15 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How many counts there are. Entities that share one are taken for each other, which is rare as
-/// long as there are more of them than entities in bundles a second.
+/// The number of hash slots. Entities that share a slot share a count, which is rare as long as
+/// bundles use fewer entities per second than there are slots.
 const COUNTS: usize = 1 << 16;
 /// How often all counts are halved.
 const HALF_LIFE: Duration = Duration::from_secs(1);
-/// In how many bundles of the last seconds an entity has to be to count as busy.
+/// The number of recent bundles that make an entity busy.
 const BUSY_MIN: u32 = 4;
 
-/// Counts bundles by the entities that they want.
+/// Counts recent bundles per entity.
 pub struct BusyEntities(Mutex<Counts>);
 
 struct Counts {
@@ -34,8 +33,7 @@ impl Default for BusyEntities {
 }
 
 impl BusyEntities {
-    /// Counts a bundle, and names the one of its entities that most others wanted before it; none
-    /// where none is busy.
+    /// Counts a bundle and returns its busiest entity, or `None` if none of them is busy.
     pub fn busiest<'b>(
         &self,
         entities: impl Iterator<Item = (&'b EntityType, &'b EntityId)>,
@@ -48,11 +46,11 @@ impl BusyEntities {
             slots.push(slot);
             let count = counted.counts[slot];
             if count >= BUSY_MIN {
-                // Of several that are about as busy, all nodes take the same one.
+                // Compare logarithms, so that all nodes pick the same of several similar counts.
                 busiest = busiest.max(Some((count.ilog2(), entity)));
             }
         }
-        // A bundle that wants an entity several times counts once.
+        // A bundle that uses an entity several times counts once.
         slots.sort_unstable();
         slots.dedup();
         for slot in slots {
@@ -61,7 +59,7 @@ impl BusyEntities {
         busiest.map(|(_, (_, entity_id))| entity_id)
     }
 
-    /// Has what is busy stay so, however long a test takes.
+    /// Stops the decay, so that busy entities stay busy in a slow test.
     #[cfg(test)]
     pub fn stop_halving(&self) {
         self.0.lock().halved_at += Duration::from_secs(3600);
@@ -69,7 +67,7 @@ impl BusyEntities {
 }
 
 impl Counts {
-    /// Halves all counts as often as is due.
+    /// Halves all counts once per elapsed half-life.
     fn halve(&mut self) {
         let halvings = (self.halved_at.elapsed().as_millis() / HALF_LIFE.as_millis()) as u32;
         if halvings > 0 {
@@ -81,7 +79,6 @@ impl Counts {
     }
 }
 
-/// Which of the counts is that of an entity.
 fn slot_of(entity: (&EntityType, &EntityId)) -> usize {
     let mut hasher = DefaultHasher::new();
     entity.hash(&mut hasher);
@@ -93,14 +90,14 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn the_entity_that_most_bundles_want_is_found() {
+    async fn finds_the_busiest_entity() {
         let (busy, shop) = (BusyEntities::default(), EntityType::trusted("shop"));
         let ask = |ids: &[&str]| {
             let ids: Vec<EntityId> = ids.iter().map(|id| EntityId::trusted(id)).collect();
             busy.busiest(ids.iter().map(|id| (&shop, id))).map(ToString::to_string)
         };
         for buyer in ["a", "b", "c", "d"] {
-            // A bundle that wants an entity several times is one bundle.
+            // A bundle that uses an entity several times counts once.
             assert_eq!(ask(&[buyer, "shop", "shop", "shop"]), None);
         }
         assert_eq!(ask(&["e", "shop"]).as_deref(), Some("shop"));

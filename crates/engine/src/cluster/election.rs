@@ -1,8 +1,8 @@
-//! Elections: which node leads.
+//! Leader election.
 //!
-//! The leader hands out shard maps. Nothing that a client is promised depends on there being a
-//! leader, or only one: an election affects speed, not correctness. Soon after a leader has gone
-//! there should be another one, and a leader whose lease was taken by another node should notice.
+//! The leader distributes shard maps. No client guarantee depends on there being exactly one
+//! leader: the election affects performance, not correctness. A failed leader should be replaced
+//! quickly, and a leader should notice when another node has taken its lease.
 
 mod database;
 #[cfg(feature = "etcd")]
@@ -15,39 +15,39 @@ use quokka_core::{Member, Term};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// What a node knows of the leadership.
+/// A node's view of the leadership.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Leadership {
-    /// No leader is known: none was elected yet, or the service that holds the lease cannot be
-    /// reached.
+    /// No leader is known: none has been elected yet, or the lease service is unreachable.
     Unknown,
-    /// This node leads.
+    /// This node is the leader.
     Mine(Term),
-    /// Another node leads.
+    /// Another node is the leader.
     Other(Member),
 }
 
 /// Whether a node may become the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Candidacy {
-    /// It may become the leader.
+    /// The node is a candidate.
     Stands,
-    /// It only watches who leads: a leader has refused it lately, so the others might not reach it.
+    /// The node only observes. A leader recently rejected it, so it may be unreachable.
     Watches,
 }
 
-/// A way to elect a leader.
+/// A leader election backend.
 #[async_trait]
 pub trait Election: Send + Sync + 'static {
-    /// Takes part until `stop` is cancelled, and reports who leads.
+    /// Takes part in the election until `stop` is cancelled, and reports the leader.
     ///
-    /// Never ends by itself, whatever becomes of the service behind it: it tries again, more slowly
-    /// the longer it fails, and logs only when something changes. What it reported last must be
-    /// confirmed within about twice the duration of the lease: a node that cannot renew or confirm
-    /// its leadership reports [`Leadership::Unknown`]. Once `stop` is cancelled it releases the
-    /// lease, where it holds it, so that the next leader need not wait, and returns; callers wait a
-    /// moment and then drop it. A node does not become leader while `candidacy` says that it only
-    /// watches; one that leads already goes on.
+    /// - It never returns early. If the backend fails, it retries with backoff and logs only state
+    ///   changes.
+    /// - The last report must be confirmed within about twice the lease duration. A node that
+    ///   cannot renew or confirm its leadership reports [`Leadership::Unknown`].
+    /// - When `stop` is cancelled, it releases the lease if it holds it, so that the next leader
+    ///   need not wait, and returns. Callers wait briefly and then drop the future.
+    /// - A node does not become the leader while `candidacy` is [`Candidacy::Watches`], but a
+    ///   current leader keeps its lease.
     async fn take_part(
         &self,
         reported: watch::Sender<Leadership>,

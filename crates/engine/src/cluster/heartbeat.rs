@@ -1,7 +1,7 @@
 //! Heartbeats between nodes and their leader, as JSON over HTTP.
 //!
-//! Nodes of different versions form one cluster: members that a node does not know are passed over,
-//! and each one that is added needs a default.
+//! Nodes of different versions can form one cluster: unknown fields are ignored, and every new
+//! field needs a default.
 
 use super::peer::{Peer, PeerError};
 use hyper::StatusCode;
@@ -11,24 +11,24 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Where heartbeats go.
+/// The path of the heartbeat endpoint.
 pub const PATH: &str = "/v1/cluster/heartbeat";
 
-/// What another node asks there.
+/// A request to the heartbeat endpoint.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Question {
-    /// A heartbeat; answered with a `Result` of [`Reply`] and [`Refusal`].
+    /// A heartbeat. The response is a `Result` of [`Reply`] and [`Refusal`].
     Heartbeat(Heartbeat),
-    /// Which process is this? Answered with an [`Identity`](super::reach::Identity).
+    /// Requests the [`Identity`](super::reach::Identity) of the process.
     Identity,
-    /// A heartbeat of a program of schema 2, which knows no other question. Answered with a
-    /// [`Reply`] alone.
+    /// A heartbeat from a schema 2 binary, which supports no other request. The response is a bare
+    /// [`Reply`].
     #[serde(untagged)]
     Bare(Heartbeat),
 }
 
-/// Sends a heartbeat to a leader of whatever version.
+/// Sends a heartbeat to a leader of any version.
 pub(super) async fn send(
     peer: &Peer,
     url: &str,
@@ -40,8 +40,8 @@ pub(super) async fn send(
     }
 }
 
-/// Whether a node runs a program of schema 2. Its links have the media type of later ones, and
-/// other numbers for refusals, so none may be opened with it.
+/// Returns whether a node runs a schema 2 binary. No link may be opened to such a node: it uses the
+/// same media type as later versions, but numbers failures differently.
 pub(super) async fn is_of_schema_2(peer: &Peer, url: &str) -> Result<bool, PeerError> {
     match peer.post::<_, serde::de::IgnoredAny>(url, PATH, &Question::Identity).await {
         Err(error) if takes_only_bare(&error) => Ok(true),
@@ -49,7 +49,7 @@ pub(super) async fn is_of_schema_2(peer: &Peer, url: &str) -> Result<bool, PeerE
     }
 }
 
-/// Whether this is how a node of this cluster with a program of schema 2 answers a question.
+/// Returns whether `error` is how a schema 2 node of this cluster responds to a [`Question`].
 pub(super) fn takes_only_bare(error: &PeerError) -> bool {
     matches!(error, PeerError::Refused { status: StatusCode::BAD_REQUEST, body }
         if body.contains("this is no heartbeat"))
@@ -60,24 +60,24 @@ pub(super) fn takes_only_bare(error: &PeerError) -> bool {
 pub struct Heartbeat {
     /// The node that sends it.
     pub node: Member,
-    /// A random id of its process, made when it starts.
+    /// A random process id, generated at startup.
     pub instance: String,
     /// Whether it can reach the database.
     pub is_ready: bool,
-    /// Whether it is stopping.
+    /// Whether it is shutting down.
     #[serde(default)]
     pub is_leaving: bool,
-    /// The map that it follows.
+    /// Its current shard map.
     pub map: Arc<ShardMap>,
-    /// What it runs; none where it does not tell.
+    /// Its version, if reported.
     #[serde(default)]
     pub program: Option<Program>,
 }
 
-/// The leader's answer.
+/// The leader's response to a heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reply {
-    /// The map in force.
+    /// The active shard map.
     pub map: Arc<ShardMap>,
     /// All nodes that the leader knows.
     #[serde(default)]
@@ -89,61 +89,59 @@ pub struct Reply {
 pub struct NodeStatus {
     /// The node's name.
     pub id: NodeId,
-    /// Where it takes requests.
+    /// Its advertised URL.
     pub url: String,
     /// How many shards it owns.
     #[serde(default)]
     pub shards: usize,
-    /// How long ago it was heard; none where it never was.
+    /// The time since its last heartbeat, if there was one.
     pub last_heartbeat: Option<Duration>,
     /// Whether the leader receives its heartbeats but could not reach it at its URL for several
     /// heartbeats. Such a node owns no shards.
     #[serde(default)]
     pub is_cut_off: bool,
-    /// What it runs; none where it does not tell.
+    /// Its version, if reported.
     #[serde(default)]
     pub program: Option<Program>,
 }
 
-/// Why a heartbeat is not taken.
+/// Why the leader rejected a heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
-    /// The node that was asked does not lead.
-    #[error("this node does not lead")]
+    /// The recipient is not the leader.
+    #[error("this node is not the leader")]
     NotLeading,
-    /// Another node has the same name, and is there.
-    #[error(
-        "another node of the same name is alive at {url}; cluster.node must be different on every node"
-    )]
+    /// A live node has the same name.
+    #[error("another node with the same name is running at {url}; cluster.node must be unique")]
     NameTaken {
-        /// Where that one is.
+        /// The URL of the other node.
         url: String,
     },
-    /// Another process had the same name a moment ago, and whether it is still there is not known.
-    /// Passes by itself where it is not.
+    /// Another process recently used the same name and may still be running. Transient if it is
+    /// not.
     #[error(
-        "a node of the same name was heard from {url} a moment ago, and is not known to have ended"
+        "a node with the same name recently sent heartbeats from {url} and may still be running"
     )]
     NameHeld {
-        /// Where that one was.
+        /// The URL of the other process.
         url: String,
     },
-    /// The node does not answer at its own URL.
+    /// The node does not respond at its advertised URL.
     #[error("the leader cannot reach this node at {url}: {reason}")]
     Unreachable {
-        /// Where it says that it is.
+        /// The advertised URL.
         url: String,
-        /// What was found there.
+        /// The result of the probe.
         reason: String,
     },
-    /// The node counts another number of shards.
-    #[error("the node has another number of shards")]
+    /// The node has a different shard count.
+    #[error("the node has a different number of shards")]
     Shards,
-    /// No leader can have made the node's map yet.
-    #[error("the map that the node follows has an impossible number")]
+    /// The epoch of the node's map is too high for any leader to have issued it.
+    #[error("the node's shard map has an invalid epoch")]
     Epoch,
-    /// A reason that a later version knows.
-    #[error("the leader, of another version, says {0}")]
+    /// A reason that was added in a later version.
+    #[error("the leader runs a different version and rejected the heartbeat: {0}")]
     #[serde(untagged)]
     Other(serde_json::Value),
 }
@@ -154,7 +152,7 @@ mod tests {
     use serde_json::{from_value, json};
 
     #[test]
-    fn what_earlier_and_later_versions_say_is_understood() {
+    fn messages_of_older_and_newer_versions_are_parsed() {
         let node = json!({"id": "a", "url": "http://a", "zone": "b"});
         let map = json!({"epoch": 1, "term": 1, "members": [node], "owners": [0], "weights": [1]});
         let beat = json!({"node": node, "instance": "i", "is_ready": true, "map": map, "load": 3});

@@ -1,16 +1,16 @@
-//! The leader's one duty: to know which nodes are there and to assign the shards to them.
+//! The leader's state machine: tracks the live nodes and assigns shards to them.
 //!
-//! No clock, no network: callers say what came and what time it is. A new leader knows nothing. It
-//! listens for the time of one heartbeat, takes over the newest map that a node reports, and only
-//! then assigns shards anew, so that a change of leader by itself moves no shard. Nodes that fall
-//! silent, are leaving, cannot reach the database or cannot be reached lose their shards
-//! (`options` says after how many heartbeats). Where no node is available, the map stays as it is.
-//! [`Leader::reassign_shards`] is to be called several times within `silence_max`.
+//! It uses no clock and no network: callers pass in events and the current time, and call
+//! [`Leader::reassign_shards`] several times per `silence_max`. A new leader collects heartbeats
+//! for one interval and adopts the newest reported map before it assigns shards, so a change of
+//! leader alone moves no shard. A node loses its shards if it misses heartbeats, is shutting down,
+//! cannot reach the database or is unreachable (see `options` for the thresholds). If no node is
+//! available, the map is left unchanged.
 //!
-//! A process that is new to the leader is checked first: callers find out what answers at its
-//! address and at that of another process of its name ([`Leader::required_check`]). So a wrong
-//! address, or a name that is used twice, is noticed before it gets shards. After a crash, a node
-//! has its name back at once where its old address refuses connections, else after `silence_max`.
+//! Before a new process is accepted, the caller probes its URL and that of any other process with
+//! the same name ([`Leader::required_check`]). This detects a wrong URL or a duplicate name before
+//! the node gets shards. After a crash, a node can reuse its name immediately if its old address
+//! refuses connections, and otherwise after `silence_max`.
 
 use super::heartbeat::{Heartbeat, NodeStatus, Refusal};
 use quokka_core::{Epoch, NodeId, ShardCount, ShardMap, Term};
@@ -20,31 +20,31 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a leader waits before it takes shards away, or assigns them.
+/// How long a leader waits before it revokes or assigns shards.
 #[derive(Debug, Clone, Copy)]
 pub struct Timeouts {
-    /// After how long a silent node loses its shards.
+    /// How long a node may send no heartbeat before it loses its shards.
     pub silence_max: Duration,
-    /// For how long a new leader only listens.
+    /// How long a new leader only collects heartbeats.
     pub gather: Duration,
-    /// After how long a node that is heard but cannot be reached loses its shards.
+    /// How long a node that sends heartbeats may be unreachable before it loses its shards.
     pub unreached_max: Duration,
 }
 
-/// What has to be found out before the first heartbeat of a process is accepted: whether it answers
-/// at its URL, and what became of an earlier process of its name.
+/// The probes required before the first heartbeat of a process is accepted: whether it responds at
+/// its URL, and whether an earlier process with its name is still running.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RequiredCheck {
-    /// Another process of the same name that was heard lately.
+    /// Another process with the same name that recently sent a heartbeat.
     pub earlier: Option<Process>,
 }
 
 /// A process of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Process {
-    /// Where it says that it takes requests.
+    /// Its advertised URL.
     pub url: String,
-    /// The random id that it drew when it started.
+    /// The random id that it generated at startup.
     pub instance: String,
 }
 
@@ -52,38 +52,38 @@ pub struct Process {
 #[derive(Debug, Clone)]
 struct KnownNode {
     process: Process,
-    /// Whether it can take commands: it reaches the database, and is not stopping.
+    /// Whether it can run commands: it reaches the database and is not shutting down.
     is_available: bool,
     is_leaving: bool,
-    heard: Instant,
-    /// When it was last found at its URL.
+    last_seen: Instant,
+    /// When it last responded to a probe.
     reached: Instant,
     is_cut_off: bool,
     program: Option<Program>,
 }
 
 impl KnownNode {
-    /// Whether a heartbeat comes from the process that is known.
+    /// Returns whether a heartbeat comes from this process.
     fn has_sent(&self, heartbeat: &Heartbeat) -> bool {
         self.process.instance == heartbeat.instance && self.process.url == heartbeat.node.url
     }
 }
 
-/// What the leader knows, and decides from it.
+/// The leader's state.
 #[derive(Debug)]
 pub struct Leader {
     term: Term,
     timeouts: Timeouts,
     map: Arc<ShardMap>,
     nodes: BTreeMap<NodeId, KnownNode>,
-    /// Until when it only collects heartbeats and changes no map.
+    /// Until this time, the leader only collects heartbeats and assigns no shards.
     gathers_until: Option<Instant>,
-    /// When it last checked which nodes are silent.
+    /// When it last checked for missed heartbeats.
     checked_at: Instant,
 }
 
 impl Leader {
-    /// Begins a term with the map that the node itself follows.
+    /// Starts a term with this node's current map.
     pub fn new(term: Term, map: Arc<ShardMap>, timeouts: Timeouts, now: Instant) -> Leader {
         Leader {
             term,
@@ -100,14 +100,14 @@ impl Leader {
         self.term
     }
 
-    /// The map in force.
+    /// The active shard map.
     pub fn map(&self) -> &Arc<ShardMap> {
         &self.map
     }
 
-    /// What has to be checked before this heartbeat is accepted; none where the process is known
-    /// already. A new leader accepts a node of the last map without a check, so that a change of
-    /// leader moves no shard; whether the node can be reached shows soon after.
+    /// Returns the check required before this heartbeat is accepted, or `None` if the process is
+    /// known. A new leader accepts members of the last map without a check, so that a change of
+    /// leader moves no shard. The periodic probes cover them soon after.
     pub fn required_check(&self, heartbeat: &Heartbeat, now: Instant) -> Option<RequiredCheck> {
         match self.nodes.get(&heartbeat.node.id) {
             Some(known) if known.has_sent(heartbeat) => None,
@@ -118,18 +118,18 @@ impl Leader {
             }
             None => Some(RequiredCheck { earlier: None }),
             Some(known) => {
-                // Two processes cannot listen on one address, so the earlier one is gone where the
-                // new one uses its address.
+                // Two processes cannot listen on one address, so if the new one uses the same
+                // address, the earlier one has exited.
                 let may_be_there = !known.is_leaving
                     && known.process.url != heartbeat.node.url
-                    && now - known.heard < self.timeouts.silence_max;
+                    && now - known.last_seen < self.timeouts.silence_max;
                 Some(RequiredCheck { earlier: may_be_there.then(|| known.process.clone()) })
             }
         }
     }
 
-    /// Accepts a heartbeat. Refuses one that requires a check which was not made, and nodes with
-    /// another number of shards, or with a map that cannot be.
+    /// Accepts a heartbeat. Rejects it if a required check is missing, the shard count differs or
+    /// the map's epoch is invalid.
     pub fn accept(
         &mut self,
         heartbeat: &Heartbeat,
@@ -145,11 +145,11 @@ impl Leader {
         if let Some(check) =
             self.required_check(heartbeat, now).filter(|check| checked != Some(check))
         {
-            // Something has changed since the check: the next heartbeat is checked again.
+            // The state changed since the check. The next heartbeat is checked again.
             let url = heartbeat.node.url.clone();
             return Err(match check.earlier {
                 Some(earlier) => Refusal::NameHeld { url: earlier.url },
-                None => Refusal::Unreachable { url, reason: "it was not tried yet".into() },
+                None => Refusal::Unreachable { url, reason: "not probed yet".into() },
             });
         }
         if heartbeat.map.is_newer_than(&self.map) {
@@ -165,7 +165,7 @@ impl Leader {
             },
             is_available: heartbeat.is_ready && !heartbeat.is_leaving,
             is_leaving: heartbeat.is_leaving,
-            heard: now,
+            last_seen: now,
             reached,
             is_cut_off,
             program: heartbeat.program.clone(),
@@ -175,47 +175,47 @@ impl Leader {
         Ok(())
     }
 
-    /// The processes whose URLs are to be tried.
+    /// The processes to probe.
     pub fn processes(&self) -> Vec<(NodeId, Process)> {
         self.nodes.iter().map(|(id, known)| (id.clone(), known.process.clone())).collect()
     }
 
-    /// Notes that a process answered at its URL.
+    /// Records that a process responded at its URL.
     pub fn mark_reached(&mut self, id: &NodeId, process: &Process, now: Instant) {
         if let Some(known) = self.nodes.get_mut(id).filter(|known| known.process == *process) {
             known.reached = now;
         }
     }
 
-    /// Takes a newer map than its own into account: one of a leader before it, or of one that woke
-    /// up late.
+    /// Handles a reported map that is newer than the leader's. It comes from a previous leader,
+    /// possibly one that resumed after a pause.
     fn adopt(&mut self, reported: &ShardMap) {
         if self.gathers_until.is_some() {
             self.map = Arc::new(reported.clone());
         } else {
-            // Its own is in force; it only has to come after the other one.
+            // Keep the active assignment, under an epoch that supersedes the reported one.
             let epoch = reported.epoch.next();
             self.map = Arc::new(ShardMap { epoch, term: self.term, ..(*self.map).clone() });
         }
     }
 
-    /// Assigns the shards anew where the nodes have changed. To be called now and then, also when
-    /// no heartbeat comes.
+    /// Reassigns shards if the set of available nodes has changed. Call it periodically, even if no
+    /// heartbeat arrives.
     pub fn reassign_shards(&mut self, now: Instant) {
         if now - self.checked_at > self.timeouts.silence_max / 2 {
-            // This process was suspended and received no heartbeats, so their time begins anew.
-            self.nodes.values_mut().for_each(|known| (known.heard, known.reached) = (now, now));
+            // This process was suspended and could not receive heartbeats, so restart the timeouts.
+            self.nodes.values_mut().for_each(|known| (known.last_seen, known.reached) = (now, now));
         }
         self.checked_at = now;
-        self.nodes.retain(|_, known| now - known.heard < self.timeouts.silence_max);
+        self.nodes.retain(|_, known| now - known.last_seen < self.timeouts.silence_max);
         for (node, known) in &mut self.nodes {
             let is_cut_off = now - known.reached >= self.timeouts.unreached_max;
             match (std::mem::replace(&mut known.is_cut_off, is_cut_off), is_cut_off) {
                 (false, true) => {
-                    tracing::error!(%node, url = known.process.url, "a node is heard and cannot be reached at its cluster.advertise; it gets no shards")
+                    tracing::error!(%node, url = known.process.url, "node sends heartbeats but is unreachable at its cluster.advertise; it gets no shards")
                 }
                 (true, false) => {
-                    tracing::info!(%node, url = known.process.url, "a node can be reached again; it gets shards")
+                    tracing::info!(%node, url = known.process.url, "node is reachable again and will get shards")
                 }
                 (true, true) | (false, false) => {}
             }
@@ -239,22 +239,18 @@ impl Leader {
         }
         let dealt = ShardMap::dealt(&self.map, &available, self.map.epoch.next(), self.term);
         if (&dealt.members, &dealt.owners) != (&self.map.members, &self.map.owners) {
-            tracing::info!(
-                epoch = dealt.epoch.0,
-                nodes = dealt.members.len(),
-                "shards are dealt out anew"
-            );
+            tracing::info!(epoch = dealt.epoch.0, nodes = dealt.members.len(), "shards reassigned");
             self.map = Arc::new(dealt);
         }
     }
 
-    /// All nodes that are heard, and those that own shards, for people.
+    /// The status of every node that sends heartbeats or owns shards.
     pub fn nodes(&self, now: Instant) -> Vec<NodeStatus> {
-        let heard = self.nodes.iter().map(|(id, known)| NodeStatus {
+        let last_seen = self.nodes.iter().map(|(id, known)| NodeStatus {
             id: id.clone(),
             url: known.process.url.clone(),
             shards: self.map.owned_by(id),
-            last_heartbeat: Some(now - known.heard),
+            last_heartbeat: Some(now - known.last_seen),
             is_cut_off: known.is_cut_off,
             program: known.program.clone(),
         });
@@ -269,14 +265,13 @@ impl Leader {
                     program: None,
                 },
             );
-        let mut nodes: Vec<NodeStatus> = heard.chain(silent).collect();
+        let mut nodes: Vec<NodeStatus> = last_seen.chain(silent).collect();
         nodes.sort_by(|one, other| one.id.cmp(&other.id));
         nodes
     }
 }
 
-/// The map of a cluster whose nodes are configured: all nodes that read the same list make the same
-/// map.
+/// The shard map of a static cluster. All nodes with the same node list compute the same map.
 pub fn static_map(nodes: &BTreeMap<NodeId, String>, shards: ShardCount) -> ShardMap {
     ShardMap::dealt(&ShardMap::unowned(shards), nodes, Epoch(1), Term(0))
 }
@@ -312,7 +307,7 @@ mod tests {
         Leader::new(Term(term), Arc::new(ShardMap::unowned(shards())), TIMEOUTS, now)
     }
 
-    /// Has a heartbeat accepted as if the required check had found nothing wrong.
+    /// Submits a heartbeat as if the required check had passed.
     fn join(leader: &mut Leader, beat: &Heartbeat, now: Instant) -> Result<(), Refusal> {
         let check = leader.required_check(beat, now);
         leader.accept(beat, check.as_ref(), now)
@@ -327,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_leader_listens_before_it_deals() {
+    fn a_new_leader_collects_heartbeats_before_assigning_shards() {
         let start = Instant::now();
         let mut leader = new(1, start);
         let empty = ShardMap::unowned(shards());
@@ -359,14 +354,14 @@ mod tests {
         ] {
             join(&mut leader, &beat(name, &reported), start).unwrap();
         }
-        // All that the map names are here: nothing to wait for, and nothing to change.
+        // Every member of the map has reported, so there is nothing to wait for or change.
         assert_eq!(**leader.map(), map);
         leader.reassign_shards(start + TIMEOUTS.gather);
         assert_eq!(**leader.map(), map);
     }
 
     #[test]
-    fn a_leader_that_stood_still_does_not_hold_it_against_the_others() {
+    fn a_paused_leader_does_not_time_out_other_nodes() {
         let start = Instant::now();
         let mut leader = new(1, start);
         for name in ["a", "b", "c"] {
@@ -377,7 +372,7 @@ mod tests {
         let map = leader.map().clone();
         leader.reassign_shards(start + 10 * TIMEOUTS.silence_max);
         assert_eq!(leader.map(), &map);
-        // From then on, silence counts again.
+        // From then on, missed heartbeats count again.
         for quarter in 0..=4 {
             join(
                 &mut leader,
@@ -412,13 +407,13 @@ mod tests {
         join(&mut leader, &beat("b", &map), at(2200)).unwrap();
         join(&mut leader, &Heartbeat { is_leaving: true, ..beat("a", &map) }, at(2300)).unwrap();
         assert_eq!(owners(leader.map()), "bbbbbb");
-        // The last one is not taken its shards: nobody else could do better.
+        // The last node keeps its shards, because no other node can take them.
         join(&mut leader, &Heartbeat { is_leaving: true, ..beat("b", &map) }, at(2400)).unwrap();
         assert_eq!((owners(leader.map()).as_str(), leader.map().epoch), ("bbbbbb", Epoch(5)));
     }
 
     #[test]
-    fn a_map_of_a_leader_that_woke_up_late_is_overtaken() {
+    fn a_map_from_a_stale_leader_is_superseded() {
         let start = Instant::now();
         let mut leader = new(2, start);
         let empty = ShardMap::unowned(shards());
@@ -433,20 +428,20 @@ mod tests {
     }
 
     #[test]
-    fn a_map_that_would_use_up_all_numbers_is_refused() {
+    fn a_map_that_would_exhaust_the_epochs_is_rejected() {
         let start = Instant::now();
         let mut leader = new(1, start);
         let numbered = |epoch| ShardMap { epoch: Epoch(epoch), ..ShardMap::unowned(shards()) };
         assert_eq!(join(&mut leader, &beat("a", &numbered(u64::MAX)), start), Err(Refusal::Epoch));
         assert_eq!(leader.map().epoch, Epoch(0));
-        // A leader that is new to an old cluster knows no map yet.
+        // A leader that has just joined a long-running cluster has no map yet.
         join(&mut leader, &beat("a", &numbered(5_000_000)), start).unwrap();
         leader.reassign_shards(start + TIMEOUTS.gather);
         assert_eq!((owners(leader.map()).as_str(), leader.map().epoch.0), ("aaaaaa", 5_000_001));
     }
 
     #[test]
-    fn a_second_node_of_the_same_name_is_doubted_until_the_first_is_gone() {
+    fn a_duplicate_node_name_is_rejected_until_the_first_node_is_gone() {
         let start = Instant::now();
         let mut leader = new(1, start);
         let empty = ShardMap::unowned(shards());
@@ -455,20 +450,17 @@ mod tests {
         let refused = leader.accept(&beat("a", &empty), None, start);
         assert_eq!(
             refused,
-            Err(Refusal::Unreachable {
-                url: "http://a".into(),
-                reason: "it was not tried yet".into()
-            })
+            Err(Refusal::Unreachable { url: "http://a".into(), reason: "not probed yet".into() })
         );
         leader.accept(&beat("a", &empty), Some(&unknown), start).unwrap();
         assert_eq!(leader.required_check(&beat("a", &empty), start), None);
-        // At the same address it is the same node, started again, if it is the one that answers
+        // At the same address, it is the same node after a restart, provided that it responds
         // there.
         let mut other = beat("a", &empty);
         other.instance = "a2".into();
         assert_eq!(leader.required_check(&other, start), Some(unknown.clone()));
         leader.accept(&other, Some(&unknown), start).unwrap();
-        // Elsewhere the first one may still be there.
+        // At a different address, the first process may still be running.
         other.instance = "a3".into();
         other.node.url = "http://elsewhere".into();
         let held = RequiredCheck {
@@ -480,7 +472,7 @@ mod tests {
             Err(Refusal::NameHeld { url: "http://a".into() })
         );
         leader.accept(&other, Some(&held), start).unwrap();
-        // One that is leaving, or silent for long enough, holds no name.
+        // A process that is leaving or has timed out no longer holds its name.
         let mut next = beat("a", &empty);
         next.instance = "a4".into();
         assert_eq!(
@@ -494,7 +486,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_is_heard_and_not_reached_owns_nothing() {
+    fn an_unreachable_node_owns_no_shards_despite_heartbeats() {
         let start = Instant::now();
         let mut leader = new(1, start);
         let map = leader.map().clone();
@@ -523,7 +515,7 @@ mod tests {
             leader.nodes(now).iter().map(|node| node.is_cut_off).collect::<Vec<_>>(),
             [false, true]
         );
-        // An earlier process of the node says nothing about this one.
+        // Reaching an earlier process of the node does not count.
         let (b, found) = process("b");
         leader.mark_reached(&b, &Process { instance: "b0".into(), ..found.clone() }, now);
         leader.reassign_shards(now);

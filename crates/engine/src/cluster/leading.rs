@@ -1,5 +1,5 @@
-//! What a node does while it leads: it accepts heartbeats, tries all nodes at their URLs, and
-//! assigns the shards of those that are gone to others.
+//! The leader's tasks: accepting heartbeats, probing all nodes at their URLs, and reassigning the
+//! shards of failed nodes.
 
 use super::election::Leadership;
 use super::heartbeat::{Heartbeat, Refusal, Reply};
@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 impl Membership {
-    /// Accepts a heartbeat, where this node leads.
+    /// Accepts a heartbeat if this node is the leader.
     pub async fn hear(&self, heartbeat: &Heartbeat) -> Result<Reply, Refusal> {
         let check = self
             .leader
@@ -30,8 +30,7 @@ impl Membership {
         Ok(Reply { map: leader.map().clone(), nodes: leader.nodes(now) })
     }
 
-    /// Finds out whether a process answers where it says that it is, and what became of the earlier
-    /// one of its name.
+    /// Probes a process at its advertised URL, and any earlier process with the same name.
     async fn check_process(
         &self,
         heartbeat: &Heartbeat,
@@ -75,36 +74,36 @@ impl Membership {
         }
     }
 
-    /// Begins or ends this node's term as leader, as the election says.
+    /// Starts or ends this node's term as leader, according to the election.
     pub(super) fn follow_election(&self, leadership: &Leadership) {
         let mut leader = self.leader.lock();
         match leadership {
             Leadership::Mine(term)
                 if leader.as_ref().is_some_and(|leader| leader.term() == *term) => {}
             Leadership::Mine(term) => {
-                tracing::info!(term = term.0, "this node leads the cluster");
+                tracing::info!(term = term.0, "this node is now the cluster leader");
                 let map = self.state.load().map.clone();
                 *leader = Some(Leader::new(*term, map, self.timeouts, Instant::now()));
             }
             Leadership::Other(_) | Leadership::Unknown => {
                 if leader.take().is_some() {
-                    tracing::info!("this node no longer leads the cluster");
+                    tracing::info!("this node is no longer the cluster leader");
                 }
             }
         }
         self.metrics.lead(leader.is_some());
     }
 
-    /// Looks for all nodes at their URLs, while this node leads, until `stop`.
+    /// Probes all nodes periodically while this node is the leader, until `stop`.
     pub(super) async fn probe_nodes(self: Arc<Self>, stop: CancellationToken) {
         while stop.run_until_cancelled(tokio::time::sleep(self.heartbeat_interval)).await.is_some()
         {
             let nodes = self.leader.lock().as_ref().map(Leader::processes).unwrap_or_default();
-            let patience = self.timeouts.silence_max / 2;
+            let timeout = self.timeouts.silence_max / 2;
             let probes = nodes.into_iter().map(async |(id, process)| {
-                // This node is not judged by what lies between it and its own URL.
+                // The leader does not probe itself: the route to its own URL must not matter.
                 let is_reached = process.instance == self.instance
-                    || reach::probe(&self.peer, &process.url, &process.instance, patience).await
+                    || reach::probe(&self.peer, &process.url, &process.instance, timeout).await
                         == ProbeResult::Expected;
                 is_reached.then_some((id, process))
             });
@@ -118,7 +117,7 @@ impl Membership {
         }
     }
 
-    /// Lets the leader notice silent nodes, also when no heartbeat comes, until `stop`.
+    /// Checks periodically for missed heartbeats, even if none arrive, until `stop`.
     pub(super) async fn reassign_shards(self: Arc<Self>, stop: CancellationToken) {
         let interval = self.heartbeat_interval / 4;
         while stop.run_until_cancelled(tokio::time::sleep(interval)).await.is_some() {

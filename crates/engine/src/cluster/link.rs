@@ -1,15 +1,15 @@
-//! Links: how commands reach the node that owns their shard.
+//! Links: the connections that forward commands to the owner of their shard.
 //!
-//! Two nodes keep one connection a direction between them: a request whose body and answer never
-//! end. Commands go one way as frames, their answers come back the other way in any order, many in
-//! one write where many wait. So a command that is forwarded costs a few microseconds and one round
-//! trip, and the node that a client talks to writes the answer itself, byte for byte as if it had
-//! handled the command.
+//! Two nodes keep one connection per direction: an HTTP request whose request and response bodies
+//! stream indefinitely. Commands are sent as frames, responses return in any order, and waiting
+//! frames share a write. Forwarding a command therefore costs a few microseconds and one round
+//! trip. The node that received the client's request writes the HTTP response, byte for byte as if
+//! it had handled the command.
 //!
-//! A command that cannot be answered by the owner (link broken or silent, owner stopping, owner
-//! without its database) is handled by the node that has it, under the same command id: whatever
-//! the owner made of it meanwhile, the database's keys let it happen once. Commands of one entity
-//! keep their order through all of that: those that are handed back go before any that come later.
+//! If the owner cannot respond (the link breaks or times out, or the owner is shutting down or has
+//! lost the database), the forwarding node handles the command locally under the same command id.
+//! Even if the owner also runs it, the unique keys ensure that it takes effect only once. Commands
+//! for one entity keep their order: those that fall back run before any that arrive later.
 
 mod bundle;
 pub mod client;
@@ -32,27 +32,27 @@ use hyper::header::HeaderName;
 use quokka_platform::metrics::ForwardMetrics;
 use std::time::Duration;
 
-/// Where links are asked for.
+/// The path of the link endpoint.
 pub const PATH: &str = "/v1/cluster/link";
-/// The media type of their frames. A change of the frames takes another one, so that nodes of two
-/// versions know that they do not understand each other, and handle everything themselves.
+/// The media type of link frames. Changing the frame format requires a new media type, so that
+/// nodes of different versions detect the mismatch and handle all commands locally.
 pub const MEDIA_TYPE: &str = "application/x-quokka-link-1";
-/// The header by which an owner says, when a link is opened, that it takes bundles, too. Those of
-/// earlier versions do not, and would close the link.
+/// The response header with which an owner announces that it accepts bundles. Older versions do
+/// not, and would close the link.
 pub const TAKES_BUNDLES: HeaderName = HeaderName::from_static("quokka-takes-bundles");
-/// The same of callers ([`Command::caller`](crate::partition::Command::caller)). An owner that does
-/// not say so would record commands without them, so the node that has such commands handles them
-/// itself.
+/// The equivalent header for callers ([`Command::caller`](crate::partition::Command::caller)). An
+/// owner that omits it would record commands without their callers, so such commands are handled
+/// locally.
 pub const TAKES_CALLERS: HeaderName = HeaderName::from_static("quokka-takes-callers");
 
-/// What all links of a node share.
+/// State shared by all links of a node.
 pub struct LinkContext {
-    /// Handles what the owners do not answer.
+    /// Handles requests locally when the owner does not respond.
     pub partitions: Partitions,
-    /// Reaches other nodes.
+    /// The client for other nodes.
     pub peer: Peer,
-    /// How long an owner may be silent before it is given up.
+    /// How long an owner may send nothing before the link counts as broken.
     pub silence_max: Duration,
-    /// Counts what owners answered, and what was handled here instead.
+    /// Counts forwarded requests and local fallbacks.
     pub metrics: ForwardMetrics,
 }

@@ -1,11 +1,10 @@
-//! A node's part in its cluster: it sends heartbeats to the leader, follows the shard map in the
-//! answers, and leads while it is elected.
+//! Cluster membership: a node sends heartbeats to the leader, applies the shard map in each
+//! response, and acts as the leader while it is elected.
 //!
-//! Before all that it looks for itself at its own URL, and its first heartbeat is accepted only
-//! once the leader has found it there, too. A node for which one of the two fails for
-//! [`HEARTBEATS_TRIED`] heartbeats, or whose name another node has, must not go on: its settings
-//! are wrong. A node that was accepted once keeps running whatever happens later. It logs what is
-//! wrong, and owns no shards meanwhile.
+//! A node first probes its own URL, and the leader accepts its first heartbeat only after probing
+//! that URL too. If either probe fails for [`HEARTBEATS_TRIED`] heartbeat intervals, or another
+//! node has the same name, the node is misconfigured and must exit. A node that has been accepted
+//! once keeps running whatever happens later: it logs the problem and owns no shards meanwhile.
 
 use super::election::{Candidacy, Leadership};
 use super::heartbeat::{self, Heartbeat, NodeStatus, Refusal};
@@ -28,21 +27,20 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
-/// How many times in a row the database must fail to answer before the node counts as being without
-/// it.
+/// The number of consecutive failed health checks after which the database counts as unreachable.
 const FAILURES_MAX: u32 = 2;
-/// For how many heartbeats a node tries to join where it cannot be reached, before it gives up:
-/// names and routes of a new node may need a while.
+/// For how many heartbeat intervals an unreachable node keeps trying to join. DNS records and
+/// routes for a new node can take a while.
 pub const HEARTBEATS_TRIED: u32 = 60;
 
-/// How far a node has come in joining its cluster.
+/// A node's progress in joining its cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Joining {
-    /// It has not found itself at its own URL yet.
+    /// It has not yet reached itself at its own URL.
     Trying,
-    /// It has, or there is nothing to find: it may say that it is ready.
+    /// It has reached itself, or needs no probe, and may report that it is ready.
     Reachable,
-    /// It must not go on.
+    /// It is misconfigured and must exit.
     Refused(JoinError),
 }
 
@@ -55,34 +53,35 @@ enum HeartbeatError {
     Failed(String),
 }
 
-/// What a node remembers from one heartbeat to the next.
+/// State kept between heartbeats.
 struct HeartbeatHistory {
     /// Whether a leader has ever accepted this node.
     was_accepted: bool,
-    /// Since when all heartbeats were refused; that of the last one where it was not.
+    /// When the current run of rejections began, or the time of the last heartbeat if it was not
+    /// rejected.
     refused_since: Instant,
     refused_at: Option<Instant>,
-    /// Why the last heartbeats were not accepted, as it was logged.
+    /// The last logged heartbeat error.
     logged_error: Option<HeartbeatError>,
     was_cut_off: bool,
 }
 
-/// What a node knows of its cluster.
+/// A node's view of its cluster.
 #[derive(Debug, Clone)]
 pub struct ClusterState {
-    /// The map that it follows.
+    /// The current shard map.
     pub map: Arc<ShardMap>,
-    /// Who leads.
+    /// The current leader.
     pub leadership: Leadership,
     /// All nodes, as the leader saw them at `confirmed`.
     pub nodes: Vec<NodeStatus>,
-    /// When a leader last confirmed the map; none where there is no leader to ask.
+    /// When a leader last confirmed the map, or `None` if none has.
     pub confirmed: Option<Instant>,
-    /// Whether a leader did not take the last heartbeat, or cannot reach this node.
+    /// Whether the last heartbeat failed or the leader cannot reach this node.
     pub is_left_out: bool,
 }
 
-/// What the tasks of a node's membership share.
+/// State shared by a node's membership tasks.
 pub struct Membership {
     /// This node.
     pub own: Member,
@@ -93,7 +92,7 @@ pub struct Membership {
     pub(super) peer: Peer,
     pub(super) metrics: ClusterMetrics,
     pub(super) state: ArcSwap<ClusterState>,
-    /// None while this node does not lead.
+    /// `None` unless this node is the leader.
     pub(super) leader: Mutex<Option<Leader>>,
     pub(super) is_storage_ready: watch::Sender<bool>,
     pub(super) joining: watch::Sender<Joining>,
@@ -102,7 +101,7 @@ pub struct Membership {
     url_key: &'static str,
     /// Cancelled once the node begins to leave.
     pub(super) leaving: CancellationToken,
-    /// Has a heartbeat sent at once.
+    /// Triggers an immediate heartbeat.
     pub(super) send_now: Notify,
 }
 
@@ -119,7 +118,7 @@ impl HeartbeatHistory {
 }
 
 impl Membership {
-    /// Begins with a map that the router follows already.
+    /// Creates the membership. The router must already use `map`.
     pub fn new(
         own: Member,
         heartbeat_interval: Duration,
@@ -164,7 +163,7 @@ impl Membership {
         }
     }
 
-    /// Follows a map where it is newer than the one before.
+    /// Applies a map if it is newer than the current one.
     fn follow_map(&self, map: &Arc<ShardMap>) {
         if !map.is_newer_than(&self.state.load().map) {
             return;
@@ -182,7 +181,7 @@ impl Membership {
         });
     }
 
-    /// Which process this is.
+    /// The identity of this process.
     pub fn identity(&self) -> Identity {
         Identity {
             node: self.own.id.clone(),
@@ -191,15 +190,15 @@ impl Membership {
         }
     }
 
-    /// Looks for this node at its own URL. Whether it is found there before it is time to give up,
-    /// or `stop`.
+    /// Probes this node's own URL. Returns whether that succeeds before the deadline and before
+    /// `stop`.
     pub(super) async fn check_own_url(&self, stop: &CancellationToken) -> bool {
         let deadline = Instant::now() + self.heartbeat_interval * HEARTBEATS_TRIED;
-        // Over the real network a first look takes longer than most: names have to be found.
-        let patience = self.timeouts.silence_max.max(Duration::from_secs(1));
+        // The first probe is slower than later ones because of DNS resolution.
+        let timeout = self.timeouts.silence_max.max(Duration::from_secs(1));
         let mut was_logged = false;
         loop {
-            let probe = reach::probe(&self.peer, &self.own.url, &self.instance, patience);
+            let probe = reach::probe(&self.peer, &self.own.url, &self.instance, timeout);
             match stop.run_until_cancelled(probe).await {
                 None => return false,
                 Some(ProbeResult::Expected) => {
@@ -210,14 +209,14 @@ impl Membership {
                     let message =
                         format!("this node cannot be reached at {}: {found}", self.own.url);
                     if Instant::now() >= deadline {
-                        self.refuse(self.url_key, format!("{message}; give the URL under which all nodes reach it, a different one on each"));
+                        self.refuse(self.url_key, format!("{message}; set a URL that is unique to this node and reachable from all nodes"));
                         return false;
                     }
                     if !std::mem::replace(&mut was_logged, true) {
                         tracing::warn!(
                             key = self.url_key,
                             message,
-                            "this node does not join its cluster yet; it goes on trying"
+                            "cannot join the cluster yet; retrying"
                         );
                     }
                 }
@@ -230,18 +229,17 @@ impl Membership {
         self.joining.send_replace(Joining::Refused(JoinError { key, message }));
     }
 
-    /// Gives up joining where a refusal means that the settings of this node are wrong. Some
-    /// refusals mean that only once they have lasted.
+    /// Stops joining if a rejection shows that this node is misconfigured. Some rejections show
+    /// that only if they persist.
     fn refuse_if_lasting(&self, refusal: &Refusal, since: Instant) {
         let is_lasting = since.elapsed() >= self.heartbeat_interval * HEARTBEATS_TRIED;
         match refusal {
             Refusal::NameTaken { .. } => self.refuse("cluster.node", refusal.to_string()),
-            Refusal::NameHeld { .. } if is_lasting => self.refuse(
-                "cluster.node",
-                format!("{refusal}; cluster.node must be different on every node"),
-            ),
+            Refusal::NameHeld { .. } if is_lasting => {
+                self.refuse("cluster.node", format!("{refusal}; cluster.node must be unique"))
+            }
             Refusal::Unreachable { .. } if is_lasting => {
-                self.refuse(self.url_key, format!("{refusal}; give the URL under which all nodes reach it, a different one on each"));
+                self.refuse(self.url_key, format!("{refusal}; set a URL that is unique to this node and reachable from all nodes"));
             }
             Refusal::NameHeld { .. }
             | Refusal::Unreachable { .. }
@@ -284,8 +282,8 @@ impl Membership {
         }
     }
 
-    /// Sends one heartbeat to whoever leads, and follows the answer. Whether a leader accepted it:
-    /// there may be none.
+    /// Sends one heartbeat to the leader and applies the response. Returns `Ok(false)` if there is
+    /// no leader.
     async fn send_heartbeat(&self, leadership: &Leadership) -> Result<bool, HeartbeatError> {
         let heartbeat = Heartbeat {
             node: self.own.clone(),
@@ -302,12 +300,12 @@ impl Membership {
                 let posted = heartbeat::send(&self.peer, &leader.url, heartbeat);
                 tokio::time::timeout(self.timeouts.silence_max / 2, posted)
                     .await
-                    .map_err(|_| HeartbeatError::Failed("no answer in time".to_owned()))?
+                    .map_err(|_| HeartbeatError::Failed("timed out".to_owned()))?
                     .map_err(|error| HeartbeatError::Failed(error.to_string()))?
             }
         };
         let reply = answer.map_err(|refusal| match refusal {
-            // The election has not reported yet who leads now.
+            // The election has not reported the new leader yet.
             Refusal::NotLeading => HeartbeatError::Failed(refusal.to_string()),
             Refusal::NameTaken { .. }
             | Refusal::NameHeld { .. }
@@ -317,7 +315,8 @@ impl Membership {
             | Refusal::Other(_) => HeartbeatError::Refused(refusal),
         })?;
         if !reply.map.can_follow(&self.state.load().map) {
-            let reason = format!("the leader's map has an impossible number: {}", reply.map.epoch);
+            let reason =
+                format!("the leader's shard map has an invalid epoch: {}", reply.map.epoch);
             return Err(HeartbeatError::Failed(reason));
         }
         if reply.map.owners.len() == self.state.load().map.owners.len() {
@@ -330,8 +329,8 @@ impl Membership {
         Ok(true)
     }
 
-    /// Decides by the outcome of a heartbeat whether this node may still join its cluster, and
-    /// whether it may be elected.
+    /// Decides from the outcome of a heartbeat whether this node may still join the cluster and
+    /// whether it is a candidate for leader.
     fn react_to(&self, outcome: &Result<bool, HeartbeatError>, history: &mut HeartbeatHistory) {
         match outcome {
             Err(HeartbeatError::Refused(refusal)) => {
@@ -344,7 +343,7 @@ impl Membership {
         }
         let is_accepted = matches!(outcome, Ok(true));
         history.was_accepted |= is_accepted;
-        // Where no leader is left to refuse it, it may lead after all.
+        // If no leader has rejected it recently, the node becomes a candidate again.
         let was_refused_lately = history
             .refused_at
             .is_some_and(|refused_at| refused_at.elapsed() < 2 * self.timeouts.silence_max);
@@ -355,23 +354,23 @@ impl Membership {
         });
     }
 
-    /// Logs whether the leader accepts and reaches this node, where that has changed.
+    /// Logs changes in whether the leader accepts and reaches this node.
     fn log_changes(&self, outcome: Result<bool, HeartbeatError>, history: &mut HeartbeatHistory) {
         match outcome {
             Ok(_) => {
                 if history.logged_error.take().is_some() {
-                    tracing::info!("the leader takes this node's heartbeats again");
+                    tracing::info!("the leader accepts this node's heartbeats again");
                 }
             }
-            // Once, however long it lasts; another reason is logged, too.
+            // Log a persistent error once, and again only if the reason changes.
             Err(error) if history.logged_error.as_ref() == Some(&error) => {}
             Err(error) => {
                 match &error {
                     HeartbeatError::Refused(refusal) => {
-                        tracing::error!(reason = %refusal, "the leader does not take this node: it owns no shards")
+                        tracing::error!(reason = %refusal, "the leader rejected this node; it owns no shards")
                     }
                     HeartbeatError::Failed(_) => {
-                        tracing::warn!(reason = %error, "a heartbeat was not taken; traffic goes on by the last map")
+                        tracing::warn!(reason = %error, "heartbeat failed; routing with the last shard map")
                     }
                 }
                 history.logged_error = Some(error);
@@ -383,23 +382,23 @@ impl Membership {
             tracing::error!(
                 key = self.url_key,
                 url = self.own.url,
-                "the leader cannot reach this node any more: it owns no shards until that is mended"
+                "the leader can no longer reach this node; it owns no shards until this is fixed"
             );
         }
         history.was_cut_off = is_cut_off;
     }
 
-    /// Watches whether the database answers, until `stop`.
+    /// Checks the database's health periodically, until `stop`.
     pub(super) async fn watch_storage(
         self: Arc<Self>,
         store: Arc<dyn Store>,
         stop: CancellationToken,
     ) {
         let mut failures = 0;
-        let patience = self.heartbeat_interval.max(Duration::from_millis(500));
+        let timeout = self.heartbeat_interval.max(Duration::from_millis(500));
         while stop.run_until_cancelled(tokio::time::sleep(self.heartbeat_interval)).await.is_some()
         {
-            let answered = tokio::time::timeout(patience, store.ready())
+            let answered = tokio::time::timeout(timeout, store.ready())
                 .await
                 .is_ok_and(|answer| answer.is_ok());
             failures = if answered { 0 } else { failures + 1 };

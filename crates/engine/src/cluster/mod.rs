@@ -1,23 +1,20 @@
-//! The cluster: which node owns which shard, and how requests get there.
+//! The cluster: shard ownership and request routing.
 //!
-//! Ownership is a hint. It lets one node at a time gather the commands of an entity, so that they
-//! are run on a state in memory and committed together. Maps may be old, contradict each other or
-//! be missing; two nodes may own a shard for a while, and one that was paused may wake up believing
-//! that it still does. All of them append under the same unique keys: whoever comes second is
-//! refused, looks up what happened, and runs again on the true state. So a wrong owner costs a
-//! conflict and nothing else, and nothing here needs a quorum, a fence or a clock to be right. A
-//! node without a map handles all it is sent, and every node handles what another one has passed on
-//! to it.
+//! Ownership is a hint. It brings the commands of an entity to one node, which runs them on a
+//! cached state and commits them together. Shard maps may be stale, inconsistent or missing, and
+//! two nodes may own a shard for a while, for example after a pause. All nodes append under the
+//! same unique keys, so the second writer gets a conflict, looks up what was recorded and retries
+//! on the current state. A wrong owner therefore costs only a conflict, and correctness needs no
+//! quorum, fence or clock. A node without a map handles every request locally, and a forwarded
+//! request is never forwarded again.
 //!
-//! - [`election`] finds a leader: through etcd, or through a lease in the database. Losing it stops
-//!   no traffic.
-//! - [`leader`] assigns the shards to nodes, [`member`] sends heartbeats and follows the map that
-//!   each answer carries.
-//! - [`reach`] finds out whether nodes answer where they say that they are.
-//! - [`router`] takes commands and bundles; [`link`] forwards them to their owner, and has them
-//!   handled here where the owner does not answer.
+//! - [`election`] elects a leader through etcd or a database lease. Traffic continues without one.
+//! - [`leader`] assigns shards to nodes. [`member`] sends heartbeats and applies the returned maps.
+//! - [`reach`] probes nodes at their advertised URLs.
+//! - [`router`] routes commands and bundles. [`link`] forwards them to their owner, and falls back
+//!   to the local node if the owner does not respond.
 //!
-//! [`Cluster::start`] begins all of that, [`Cluster::leave`] ends it without disturbing anybody.
+//! [`Cluster::start`] starts all of this, and [`Cluster::leave`] shuts it down gracefully.
 
 mod busy;
 pub mod election;

@@ -1,7 +1,7 @@
-//! Starts and ends a node's part in its cluster, and answers the rest of the server about it.
+//! [`Cluster`]: starts and stops a node's membership, and exposes it to the rest of the server.
 //!
-//! A node that stops says so first ([`Cluster::say_farewell`]), and waits a moment for the map
-//! without it. Then the others send new commands elsewhere, while it finishes what it has.
+//! A node that shuts down announces it first ([`Cluster::say_farewell`]) and waits briefly for a
+//! map that excludes it. The other nodes then route new commands elsewhere while it drains.
 
 use super::election::Leadership;
 use super::heartbeat::{Heartbeat, NodeStatus, PATH, Question, Refusal, Reply, is_of_schema_2};
@@ -29,10 +29,10 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// How long other nodes are given to say what they run.
-const PROGRAMS_WITHIN: Duration = Duration::from_millis(250);
+/// The timeout for requesting the versions of other nodes.
+const VERSION_QUERY_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// A node's part in its cluster; a clone shares it.
+/// A handle to this node's cluster membership. Clones share it.
 #[derive(Clone)]
 pub struct Cluster(Arc<Inner>);
 
@@ -43,13 +43,13 @@ struct Inner {
     tasks: TaskTracker,
     /// Cancelled to end links from other nodes.
     closing: CancellationToken,
-    /// Whether a leader is elected, to which this node sends heartbeats.
+    /// Whether the cluster has an elected leader, to which this node sends heartbeats.
     is_elected: bool,
 }
 
 impl Cluster {
-    /// Begins to take part. The node must take requests by now or very soon, since others may send
-    /// some at once, and since it looks for itself first.
+    /// Joins the cluster. The node must be accepting requests now or very soon, because it probes
+    /// itself first and other nodes may send requests immediately.
     pub fn start(
         options: Options,
         topology: Topology,
@@ -91,12 +91,12 @@ impl Cluster {
         Cluster(Arc::new(Inner { membership, stop, tasks, closing, is_elected }))
     }
 
-    /// Takes commands and bundles, and has them handled here or at their owners.
+    /// The router for commands and bundles.
     pub fn router(&self) -> &Arc<Router> {
         &self.0.membership.router
     }
 
-    /// Whether this node handles what falls into a shard: it owns it, or nobody does.
+    /// Returns whether this node handles a shard, because it is the owner or there is no owner.
     pub fn handles(&self, shard: ShardId) -> bool {
         self.0
             .membership
@@ -107,8 +107,8 @@ impl Cluster {
             .is_none_or(|owner| owner.id == self.0.membership.own.id)
     }
 
-    /// Asks the owner of a shard something, where that is another node; none where it gives no
-    /// answer.
+    /// Sends a request to the owner of a shard. Returns `None` if no other node owns it or the
+    /// request fails.
     pub async fn ask_owner<T: Serialize, R: DeserializeOwned>(
         &self,
         shard: ShardId,
@@ -126,7 +126,7 @@ impl Cluster {
         self.ask(&owner, path, question).await
     }
 
-    /// Asks a node something; none where it gives no answer.
+    /// Sends a request to a node. Returns `None` if the request fails.
     pub async fn ask<T: Serialize, R: DeserializeOwned>(
         &self,
         node: &Member,
@@ -136,18 +136,18 @@ impl Cluster {
         self.0.membership.peer.post(&node.url, path, question).await.ok()
     }
 
-    /// Takes a heartbeat.
+    /// Handles a heartbeat from another node.
     pub async fn hear(&self, beat: &Heartbeat) -> Result<Reply, Refusal> {
         self.0.membership.hear(beat).await
     }
 
-    /// Which process this is.
+    /// The identity of this process.
     pub fn identity(&self) -> Identity {
         self.0.membership.identity()
     }
 
-    /// Waits until this node can be reached under its own URL, as far as it can tell itself. False
-    /// where it turns out not to be, or leaves before.
+    /// Waits until this node has reached itself at its own URL. Returns `false` if that fails or
+    /// the node leaves first.
     pub async fn is_reachable(&self) -> bool {
         let membership = &self.0.membership;
         let mut joining = membership.joining.subscribe();
@@ -156,8 +156,8 @@ impl Cluster {
         known.and_then(Result::ok).is_some_and(|joining| *joining == Joining::Reachable)
     }
 
-    /// Waits until it turns out that this node cannot be part of its cluster, and has to be
-    /// stopped: never, where its settings are right.
+    /// Completes if this node cannot join its cluster and must exit. Never completes for a
+    /// correctly configured node.
     pub async fn refused(&self) -> JoinError {
         let mut joining = self.0.membership.joining.subscribe();
         if let Ok(joining) =
@@ -169,25 +169,25 @@ impl Cluster {
         std::future::pending().await
     }
 
-    /// Whether whoever sent this request is a node of this cluster.
+    /// Returns whether the request comes from a node of this cluster.
     pub fn is_of_this_cluster(&self, request: &Parts) -> bool {
         self.0.membership.peer.is_of_this_cluster(request)
     }
 
-    /// Whether this node can take links now; one that cannot reach its database cannot.
+    /// Returns whether this node accepts links: it reaches the database and is not shutting down.
     pub fn takes_links(&self) -> bool {
         *self.0.membership.is_storage_ready.borrow() && !self.0.closing.is_cancelled()
     }
 
-    /// Whether the node that asks for a link is known to read its frames as this one does.
+    /// Returns whether the node that requests a link is known to use the same frame format.
     pub async fn is_understood_by(&self, request: &Parts) -> bool {
         if request.headers.contains_key(SCHEMA) {
             return true;
         }
-        let is_asker = |node: &NodeEntry| {
+        let is_sender = |node: &NodeEntry| {
             request.headers.get(FORWARDED).is_some_and(|name| name == node.id.as_str())
         };
-        let Some(node) = self.status().nodes.into_iter().find(is_asker) else { return false };
+        let Some(node) = self.status().nodes.into_iter().find(is_sender) else { return false };
         let membership = &self.0.membership;
         let asked = is_of_schema_2(&membership.peer, &node.url);
         matches!(tokio::time::timeout(membership.router.silence_max(), asked).await, Ok(Ok(false)))
@@ -208,13 +208,14 @@ impl Cluster {
         .await;
     }
 
-    /// Whether this node owns no shards because it does not get on with the leader.
+    /// Returns whether this node owns no shards because its heartbeats fail or the leader cannot
+    /// reach it.
     pub fn is_left_out(&self) -> bool {
         let state = self.0.membership.state.load();
         state.is_left_out && state.map.owned_by(&self.0.membership.own.id) == 0
     }
 
-    /// As [`Cluster::status`]. Nodes whose program no leader has told are asked for it.
+    /// Like [`Cluster::status`], but queries the nodes whose version the leader has not reported.
     pub async fn status_with_programs(&self) -> Status {
         let mut status = self.status();
         let unknown = status.nodes.iter_mut().filter(|node| node.program.is_none());
@@ -223,11 +224,12 @@ impl Cluster {
             let asked = peer.post::<_, Identity>(&node.url, PATH, &Question::Identity).await;
             node.program = asked.ok().and_then(|identity| identity.program);
         });
-        let _ = tokio::time::timeout(PROGRAMS_WITHIN, join_all(asking)).await;
+        let _ = tokio::time::timeout(VERSION_QUERY_TIMEOUT, join_all(asking)).await;
         status
     }
 
-    /// The nodes that are found to run a program before 0.3.0. 0.1.0 answers, and names none.
+    /// Returns the nodes found to run a version before 0.3.0. A 0.1.0 node responds without a
+    /// version.
     pub async fn nodes_without_rules(&self) -> Vec<NodeId> {
         let asking = self.status().nodes.into_iter().map(|mut node| async move {
             if node.program.is_none() {
@@ -240,11 +242,11 @@ impl Cluster {
             }
             node.program.is_none_or(|program| program.version == "0.2.0").then_some(node.id)
         });
-        let asking = asking.map(|asked| tokio::time::timeout(PROGRAMS_WITHIN * 4, asked));
+        let asking = asking.map(|asked| tokio::time::timeout(VERSION_QUERY_TIMEOUT * 4, asked));
         join_all(asking).await.into_iter().flatten().flatten().collect()
     }
 
-    /// What operators see.
+    /// The cluster status for operators.
     pub fn status(&self) -> Status {
         let membership = &self.0.membership;
         let state = membership.state.load();
@@ -255,7 +257,7 @@ impl Cluster {
             Leadership::Unknown => None,
         };
         let milliseconds = |time: Duration| time.as_millis() as u64;
-        // What the leader reported has aged since.
+        // Add the time that has passed since the leader's report.
         let heard = |status: &NodeStatus| {
             status.last_heartbeat.map(|since| milliseconds(since + age.unwrap_or_default()))
         };
@@ -303,8 +305,8 @@ impl Cluster {
         }
     }
 
-    /// Has the leader hear that this node leaves, so that others take its shards while it finishes
-    /// what it has. Takes a second at most.
+    /// Notifies the leader that this node is leaving, so that other nodes take over its shards
+    /// while it drains. Takes at most one second.
     pub async fn say_farewell(&self) {
         let membership = &self.0.membership;
         membership.leaving.cancel();
@@ -314,7 +316,7 @@ impl Cluster {
         let owned = |state: &ClusterState| state.map.owned_by(&membership.own.id);
         membership.send_now.notify_one();
         let _ = tokio::time::timeout(FAREWELL, async {
-            // Alone there is nobody to take them.
+            // The only node has no successor to wait for.
             while owned(&membership.state.load()) > 0
                 && membership.state.load().map.members.len() > 1
             {
@@ -324,13 +326,13 @@ impl Cluster {
         .await;
     }
 
-    /// Takes no more commands from other nodes; those that were taken are still answered.
+    /// Stops accepting commands from other nodes. Accepted commands still get responses.
     pub fn close_links(&self) {
         self.0.closing.cancel();
     }
 
-    /// Accepts no more commands from other nodes and releases the leadership; commands that were
-    /// accepted are still answered, so the queues must run until this returns.
+    /// Stops accepting commands from other nodes and releases the leadership. Accepted commands
+    /// still get responses, so the queues must run until this returns.
     pub async fn leave(&self) {
         self.close_links();
         self.0.membership.router.close();
@@ -340,8 +342,7 @@ impl Cluster {
     }
 }
 
-/// Takes part in the election and in what follows from it, once the node has found itself at its
-/// own URL.
+/// Runs the election, heartbeat and leader tasks, once the node has reached itself at its own URL.
 async fn take_part(membership: Arc<Membership>, topology: Topology, stop: CancellationToken) {
     if !membership.check_own_url(&stop).await {
         return;

@@ -1,4 +1,4 @@
-//! How a node takes part in its cluster.
+//! Cluster settings and heartbeat thresholds.
 
 use super::election::Election;
 use quokka_core::{Member, NodeId};
@@ -6,14 +6,14 @@ use quokka_platform::tls::Connector;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// After how many heartbeats without one a node counts as gone.
+/// The number of missed heartbeats after which a node counts as failed.
 pub const HEARTBEATS_MISSED_MAX: u32 = 4;
-/// For how many heartbeats a new leader only listens.
+/// For how many heartbeat intervals a new leader only collects heartbeats.
 pub(super) const HEARTBEATS_GATHERED: u32 = 1;
-/// After how many heartbeats without being reached by the leader a node that is heard loses its
-/// shards.
+/// For how many heartbeat intervals a node that sends heartbeats may be unreachable before it loses
+/// its shards.
 pub(super) const HEARTBEATS_UNREACHED_MAX: u32 = 2 * HEARTBEATS_MISSED_MAX;
-/// How long the leader is given to hear that this node leaves.
+/// How long a leaving node waits for the leader to reassign its shards.
 pub const FAREWELL: Duration = Duration::from_secs(1);
 
 /// How nodes find each other.
@@ -26,14 +26,14 @@ pub enum Topology {
     Elected(Box<dyn Election>),
 }
 
-/// Settings of a node's part in its cluster.
+/// A node's cluster settings.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// This node, and the URL under which others reach it.
+    /// This node and its advertised URL.
     pub own: Member,
     /// The interval between heartbeats.
     pub heartbeat: Duration,
-    /// How long another node may be silent before its commands are handled here.
+    /// How long an owner may be unresponsive before its commands are handled locally.
     pub forward_timeout: Duration,
     /// Connects to other nodes.
     pub connector: Connector,

@@ -2,7 +2,7 @@
 //!
 //! Requests that only nodes may send carry a proof that the sender can read the database: a value
 //! derived from a random secret that was stored there on first use. A node of another cluster, or a
-//! client that can merely reach the port, is refused.
+//! client that can merely reach the port, is rejected.
 //!
 //! If nodes have a certificate authority (`cluster.ca`), both ends must also present certificates.
 //! The proof then only separates two clusters that share an authority.
@@ -25,41 +25,41 @@ use url::Url;
 
 /// The header that carries the proof.
 const PROOF: HeaderName = HeaderName::from_static("quokka-cluster");
-/// The header that says that a request was forwarded, and by which node.
+/// The header that marks a request as forwarded and names the forwarding node.
 pub const FORWARDED: HeaderName = HeaderName::from_static("quokka-forwarded");
-/// The header in which a node tells the schema of its program. Those before 0.2.0 do not.
+/// The header that carries the schema number of the sender's binary. Absent before 0.2.0.
 pub const SCHEMA: HeaderName = HeaderName::from_static("quokka-schema");
 
-/// The most bytes of an answer that is read whole.
-const ANSWER_MAX: usize = 4 << 20;
-/// How many chunks wait to be sent.
+/// The maximum size of a buffered response.
+const RESPONSE_BYTES_MAX: usize = 4 << 20;
+/// The maximum number of chunks waiting to be sent.
 const CHUNKS: usize = 4;
 
-/// Why another node gave no answer.
+/// Why a request to another node failed.
 #[derive(Debug, thiserror::Error)]
 pub enum PeerError {
-    /// Its address cannot be used.
-    #[error("{0:?} is no http URL of a node")]
+    /// The node's URL is invalid.
+    #[error("{0:?} is not a valid HTTP URL for a node")]
     Url(String),
-    /// It cannot be connected to.
+    /// The connection could not be established.
     #[error("cannot connect: {0}")]
     Connect(std::io::Error),
-    /// It does not take this node's certificate.
-    #[error("does not take the certificate of this node: {0}")]
+    /// The other node rejected this node's certificate.
+    #[error("rejected this node's certificate: {0}")]
     Certificate(String),
-    /// The connection broke, or what came is no HTTP.
+    /// The connection broke, or the response is not HTTP.
     #[error("the connection broke: {0}")]
     Http(hyper::Error),
-    /// The node refused the request.
-    #[error("answered {status}: {body}")]
+    /// The node returned an error.
+    #[error("returned {status}: {body}")]
     Refused {
-        /// With this status.
+        /// The response status.
         status: StatusCode,
-        /// And this body.
+        /// The response body.
         body: String,
     },
-    /// The answer is not of the expected form.
-    #[error("the answer cannot be read: {0}")]
+    /// The response has an unexpected format.
+    #[error("invalid response: {0}")]
     Unreadable(String),
 }
 
@@ -72,11 +72,11 @@ impl From<hyper::Error> for PeerError {
 type Body =
     Either<Full<Bytes>, StreamBody<stream::BoxStream<'static, Result<Frame<Bytes>, Infallible>>>>;
 
-/// Stands among the extensions of requests whose sender has shown the certificate of a node.
+/// A request extension that marks senders that presented a node certificate.
 #[derive(Debug, Clone, Copy)]
 pub struct ShownByNode;
 
-/// Asks other nodes.
+/// An HTTP client for other nodes.
 #[derive(Debug, Clone)]
 pub struct Peer {
     proof: HeaderValue,
@@ -86,7 +86,7 @@ pub struct Peer {
 }
 
 impl Peer {
-    /// Asks in the name of a node.
+    /// Creates a client that identifies itself as `node`.
     pub fn new(node: &NodeId, log: &LogIdentity, connector: Connector) -> Peer {
         let proof = data_encoding::BASE64URL_NOPAD.encode(&log.derive("cluster", &[]));
         let header =
@@ -94,12 +94,12 @@ impl Peer {
         Peer { proof: header(&proof), node: header(node.as_str()), log: log.clone(), connector }
     }
 
-    /// Whether whoever sent this request is a node of this cluster.
+    /// Returns whether the request comes from a node of this cluster.
     pub fn is_of_this_cluster(&self, request: &Parts) -> bool {
         if self.connector.is_mutual() && request.extensions.get::<ShownByNode>().is_none() {
             return false;
         }
-        // Hashes are compared, so that the time it takes tells nothing of the proof itself.
+        // Compare hashes, so that timing reveals nothing about the proof.
         let hash = |value: &[u8]| self.log.derive("cluster proof", &[value]);
         request
             .headers
@@ -107,8 +107,8 @@ impl Peer {
             .is_some_and(|given| hash(given.as_bytes()) == hash(self.proof.as_bytes()))
     }
 
-    /// Opens an endless request: chunks go out through the sender, the answer's come in through its
-    /// body.
+    /// Opens a streaming request. Returns a sender for the request body, and the streaming
+    /// response.
     pub async fn open(
         &self,
         url: &str,
@@ -128,7 +128,7 @@ impl Peer {
         Ok((sender, response))
     }
 
-    /// Posts a document and reads the one that is answered.
+    /// Posts a JSON body and parses the JSON response.
     pub async fn post<T: Serialize, R: DeserializeOwned>(
         &self,
         url: &str,
@@ -166,7 +166,7 @@ pub async fn read<R: DeserializeOwned>(response: Response<Incoming>) -> Result<R
     if response.status() != StatusCode::OK {
         return Err(refused(response).await);
     }
-    let body = Limited::new(response.into_body(), ANSWER_MAX)
+    let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX)
         .collect()
         .await
         .map_err(|error| PeerError::Unreadable(error.to_string()))?;
@@ -176,7 +176,7 @@ pub async fn read<R: DeserializeOwned>(response: Response<Incoming>) -> Result<R
 
 async fn refused(response: Response<Incoming>) -> PeerError {
     let status = response.status();
-    let body = Limited::new(response.into_body(), ANSWER_MAX)
+    let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX)
         .collect()
         .await
         .map(|body| body.to_bytes())
@@ -184,7 +184,7 @@ async fn refused(response: Response<Incoming>) -> PeerError {
     PeerError::Refused { status, body: String::from_utf8_lossy(&body).into_owned() }
 }
 
-/// Whether a text can be the address of a node: an `http` or `https` URL without user, query or
+/// Returns whether a string is a valid node URL: `http` or `https`, without user, query or
 /// fragment.
 pub fn is_node_url(text: &str) -> bool {
     Url::parse(text).is_ok_and(|url| {
@@ -231,7 +231,7 @@ mod tests {
         );
     }
 
-    /// A request with the proof of a node, where there is one.
+    /// A request with the proof of `peer`, if given.
     fn sent_by(peer: Option<&Peer>) -> Parts {
         let mut request = Request::new(()).into_parts().0;
         if let Some(peer) = peer {

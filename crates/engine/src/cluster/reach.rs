@@ -1,9 +1,8 @@
-//! Whether a node can be reached where it says that it is. The node itself tries before it takes
-//! part in the cluster, and its leader tries when the node joins and again and again while it is
-//! there.
+//! Probes whether a node is reachable at its advertised URL. A node probes itself before it joins,
+//! and the leader probes it when it joins and periodically afterwards.
 //!
-//! Each process draws a random id when it starts, its instance, and returns it to whoever asks. So
-//! an address that leads to another node, or to an earlier process of the same node, is noticed.
+//! Each process generates a random instance id at startup and returns it to probes. This detects a
+//! URL that leads to another node or to an earlier process of the same node.
 
 use super::heartbeat::{self, Question};
 use super::peer::{Peer, PeerError};
@@ -14,83 +13,83 @@ use std::fmt;
 use std::io;
 use std::time::Duration;
 
-/// Which process answers.
+/// Identifies the process that responds to a probe.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     /// The node that it belongs to.
     pub node: NodeId,
-    /// Its process: drawn when it starts.
+    /// The random process id, generated at startup.
     pub instance: String,
-    /// What it runs; none where it does not tell.
+    /// Its version, if reported.
     #[serde(default)]
     pub program: Option<Program>,
 }
 
-/// What answers at an address where a certain process should be.
+/// The result of probing a URL for a specific process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ProbeResult {
-    /// That process.
+    /// The expected process responded.
     Expected,
-    /// Another process of this cluster, of the node of this name.
+    /// Another process of this cluster responded, with this node name.
     OtherProcess(NodeId),
-    /// A server that is no node on the same database.
+    /// The server is not a node on the same database.
     ForeignServer,
-    /// No process: the system there refuses connections.
+    /// The connection was refused.
     NothingListens,
-    /// No answer, for a reason that may pass: the process may or may not be there.
+    /// A possibly transient failure: the process may or may not be running.
     Unknown(String),
 }
 
 impl fmt::Display for ProbeResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            ProbeResult::Expected => f.write_str("the node answers there"),
+            ProbeResult::Expected => f.write_str("the node responds at that URL"),
             ProbeResult::OtherProcess(node) => {
-                write!(f, "another process answers there, as the node {node}")
+                write!(f, "a different process responds at that URL, as node {node}")
             }
             ProbeResult::ForeignServer => {
-                f.write_str("what answers there is no node on the same database")
+                f.write_str("the server at that URL is not a node on the same database")
             }
-            ProbeResult::NothingListens => f.write_str("nothing listens there"),
+            ProbeResult::NothingListens => f.write_str("connection refused"),
             ProbeResult::Unknown(reason) => f.write_str(reason),
         }
     }
 }
 
-/// A node's settings keep it out of its cluster: it must not go on.
+/// A misconfiguration that prevents a node from joining its cluster. The node must exit.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{key}: {message}")]
 pub struct JoinError {
-    /// The setting to mend.
+    /// The setting to fix.
     pub key: &'static str,
     /// What is wrong with it, and what to do.
     pub message: String,
 }
 
-/// Asks which process answers at an address, for no longer than `patience`.
-pub async fn probe(peer: &Peer, url: &str, instance: &str, patience: Duration) -> ProbeResult {
+/// Checks which process responds at `url`, within `timeout`.
+pub async fn probe(peer: &Peer, url: &str, instance: &str, timeout: Duration) -> ProbeResult {
     let asked = tokio::time::timeout(
-        patience,
+        timeout,
         peer.post::<_, Identity>(url, heartbeat::PATH, &Question::Identity),
     );
     match asked.await {
         Ok(Ok(identity)) if identity.instance == instance => ProbeResult::Expected,
         Ok(Ok(identity)) => ProbeResult::OtherProcess(identity.node),
-        // It cannot say which process it is.
+        // A schema 2 node cannot identify itself.
         Ok(Err(error)) if heartbeat::takes_only_bare(&error) => ProbeResult::Expected,
         Ok(Err(PeerError::Refused { status, .. })) if status.is_server_error() => {
-            ProbeResult::Unknown(format!("what answers there says {status}"))
+            ProbeResult::Unknown(format!("the server at that URL returned {status}"))
         }
         Ok(Err(PeerError::Refused { .. } | PeerError::Unreadable(_))) => ProbeResult::ForeignServer,
         Ok(Err(PeerError::Connect(error))) if error.kind() == io::ErrorKind::ConnectionRefused => {
             ProbeResult::NothingListens
         }
-        // At which moment it broke is of no interest, and differs from time to time.
+        // Omit the details, which vary between attempts.
         Ok(Err(PeerError::Http(_))) => ProbeResult::Unknown("the connection broke".into()),
         Ok(Err(
             error @ (PeerError::Connect(_) | PeerError::Url(_) | PeerError::Certificate(_)),
         )) => ProbeResult::Unknown(error.to_string()),
-        Err(_) => ProbeResult::Unknown("no answer in time".into()),
+        Err(_) => ProbeResult::Unknown("timed out".into()),
     }
 }
 
@@ -102,14 +101,14 @@ mod tests {
     use tokio::io::AsyncWriteExt;
     use tokio::net::TcpListener;
 
-    /// A server that answers everything with the same bytes.
+    /// A server that responds to every request with the same bytes.
     async fn answering(bytes: String) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         tokio::spawn(async move {
             while let Ok((mut stream, _)) = listener.accept().await {
                 let _ = stream.write_all(bytes.as_bytes()).await;
-                // Reads what was asked, so that the answer is not lost with a reset.
+                // Drain the request, so that a reset does not discard the response.
                 tokio::spawn(
                     async move { tokio::io::copy(&mut stream, &mut tokio::io::sink()).await },
                 );
@@ -126,29 +125,32 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_answers_at_an_address_is_told_apart() {
+    async fn probes_classify_the_responding_server() {
         let peer = Peer::new(&NodeId::trusted("a"), &LogIdentity::new([1; 32]), Connector::plain());
         let identity = |instance: &str| {
             response("200 OK", &format!(r#"{{"node":"b","instance":"{instance}"}}"#))
         };
         let free = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
         for (url, expected) in [
-            (answering(identity("b1")).await, "the node answers there"),
-            (answering(identity("b2")).await, "another process answers there, as the node b"),
+            (answering(identity("b1")).await, "the node responds at that URL"),
+            (
+                answering(identity("b2")).await,
+                "a different process responds at that URL, as node b",
+            ),
             (
                 answering(response("403 Forbidden", "{}")).await,
-                "what answers there is no node on the same database",
+                "the server at that URL is not a node on the same database",
             ),
             (
                 answering(response("200 OK", "<html>")).await,
-                "what answers there is no node on the same database",
+                "the server at that URL is not a node on the same database",
             ),
             (
                 answering(response("503 Service Unavailable", "{}")).await,
-                "what answers there says 503 Service Unavailable",
+                "the server at that URL returned 503 Service Unavailable",
             ),
-            (answering(String::new()).await, "no answer in time"),
-            (format!("http://{free}"), "nothing listens there"),
+            (answering(String::new()).await, "timed out"),
+            (format!("http://{free}"), "connection refused"),
         ] {
             assert_eq!(
                 probe(&peer, &url, "b1", Duration::from_millis(500)).await.to_string(),

@@ -1,14 +1,14 @@
-//! The router: hands each command to the worker of its partition, here or on the node that owns it,
-//! and bundles that want a busy entity to its owner.
+//! Routes each command to the worker of its partition, locally or on the shard's owner, and each
+//! bundle with a busy entity to that entity's owner.
 //!
-//! A command is handled here where this node owns the shard or nobody does, where the owner cannot
-//! be reached, and where another node has passed it on: none is passed on twice.
+//! A command is handled locally if this node owns the shard, the shard has no owner, the owner is
+//! unreachable, or another node forwarded the command. No command is forwarded twice.
 //!
-//! A command's route, the local queue or the link to the owner, affects speed only: the database's
-//! unique keys decide on either. A route does have to keep the order of the commands that one
-//! client sends. So the route of a shard changes only when all commands that were sent on the old
-//! route are answered, and commands that arrive meanwhile wait for that. They wait until the
-//! answers exist, not until clients have read them: a client that reads nothing delays nobody else.
+//! The route (the local queue or the link to the owner) affects only performance, because the
+//! database's unique keys decide on both. However, routing must preserve the order of one client's
+//! commands. A shard's route therefore changes only when all commands on the old route have
+//! completed, and new commands wait for that. They do not wait for clients to read the responses,
+//! so a stalled client delays no one else.
 
 use super::busy::BusyEntities;
 use super::link::{Handled, Link, LinkContext, RemotePending, Sent, SessionHandle};
@@ -26,32 +26,32 @@ use std::time::Duration;
 use tokio::sync::{Mutex, OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 use tokio::time::Instant;
 
-/// Where the commands of a shard go: through this session with its owner, or, where there is none,
-/// to the queues of this node. A new session with the same owner is another route: what the one
-/// before it left unanswered may still be under way here.
+/// The session with a shard's owner, or `None` for the local queues. A new session with the same
+/// owner is a different route, because commands left over from the previous session may still be in
+/// flight locally.
 type Route = Option<SessionHandle>;
 
 /// The route of a shard.
 #[derive(Default)]
 struct ShardRoute {
-    /// Each command that is under way holds the lock for reading.
+    /// Every command in flight holds a read lock.
     route: Arc<RwLock<Route>>,
-    /// Held by whoever changes the route: those who want the same change wait for it once, and not
-    /// for each other's commands.
+    /// Held while the route changes, so that commands that need the same change wait for it once,
+    /// and not for each other.
     change: Mutex<()>,
 }
 
-/// Who sent a command, as far as its route depends on that.
+/// The source of a request, which determines whether it may be forwarded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Asker<'a> {
     /// A client of this node.
     Client {
-        /// The W3C trace of its request: its id, or, where the request has a span, the whole
-        /// `traceparent` that names that span.
+        /// The request's W3C trace id or, if the request has a span, the full `traceparent` of that
+        /// span.
         trace_id: Option<&'a str>,
     },
-    /// Another node, which forwarded it. It is handled here, whatever the shard map says, so that
-    /// no command is forwarded twice.
+    /// Another node, which forwarded the request. It is handled locally regardless of the shard
+    /// map, so that no command is forwarded twice.
     Node,
 }
 
@@ -68,20 +68,20 @@ impl Asker<'_> {
 pub struct Router {
     own: NodeId,
     context: Arc<LinkContext>,
-    /// By shard. None where there are no other nodes.
+    /// Indexed by shard. `None` on a single node.
     routes: Option<Box<[ShardRoute]>>,
-    /// By shard, the link to its owner; none where this node handles it.
+    /// The link to each shard's owner, or `None` if this node handles the shard.
     links_by_shard: ArcSwap<Vec<Option<Arc<Link>>>>,
     links_by_node: parking_lot::Mutex<BTreeMap<NodeId, Arc<Link>>>,
     pub(super) busy: BusyEntities,
-    /// Whether a command with a caller has come. From then on, an owner of a version that does not
-    /// take callers gets no commands at all: one client may send commands with a caller and
-    /// without, and they have to keep their order.
+    /// Whether a command with a caller has arrived. From then on, an owner that does not support
+    /// callers gets no commands at all: one client may mix commands with and without a caller, and
+    /// their order must be preserved.
     has_callers: AtomicBool,
 }
 
-/// A command that was queued, here or at its owner. The route of its shard stays as it is until the
-/// command is answered.
+/// A command that is queued locally or at its owner. Its shard's route cannot change until it
+/// completes.
 pub struct Pending(Destination);
 
 enum Destination {
@@ -90,7 +90,7 @@ enum Destination {
 }
 
 impl Pending {
-    /// Waits for the answer.
+    /// Waits for the response.
     pub async fn answer(self) -> Handled {
         match self.0 {
             Destination::Local(pending) => Handled { result: pending.answer().await, by: None },
@@ -100,7 +100,7 @@ impl Pending {
 }
 
 impl Router {
-    /// A node that handles everything itself.
+    /// Creates the router of a single node, which handles everything locally.
     pub fn alone(own: NodeId, context: Arc<LinkContext>) -> Router {
         Router {
             own,
@@ -113,14 +113,14 @@ impl Router {
         }
     }
 
-    /// A node among others; nobody owns anything yet.
+    /// Creates the router of a cluster node. No shard has an owner yet.
     pub fn among_others(own: NodeId, context: Arc<LinkContext>) -> Router {
         let shards = context.partitions.log().shards().get();
         let routes = (0..shards).map(|_| ShardRoute::default()).collect();
         Router { routes: Some(routes), ..Router::alone(own, context) }
     }
 
-    /// Follows a map from now on.
+    /// Applies a new shard map.
     pub fn follow(&self, map: &ShardMap) {
         let mut links = self.links_by_node.lock();
         let others: BTreeMap<&NodeId, &Member> = map
@@ -150,12 +150,12 @@ impl Router {
         self.context.partitions.forget(is_lost);
     }
 
-    /// The link to the owner of a shard; none where this node handles it.
+    /// The link to the owner of a shard, or `None` if this node handles it.
     pub(super) fn link_to_owner(&self, shard: ShardId) -> Option<Arc<Link>> {
         self.links_by_shard.load().get(usize::from(shard.0)).cloned().flatten()
     }
 
-    /// How long the other end of a link may be silent.
+    /// How long the other end of a link may be unresponsive.
     pub fn silence_max(&self) -> Duration {
         self.context.silence_max
     }
@@ -165,8 +165,8 @@ impl Router {
         &self.context.partitions
     }
 
-    /// Takes a place in the queue of the entity's partition, here or at its owner. Commands of one
-    /// entity are run in the order in which this returns.
+    /// Queues a command for its partition, locally or at the owner. Commands for one entity run in
+    /// the order in which these calls return.
     pub async fn submit(
         &self,
         entity_type: &EntityType,
@@ -213,8 +213,8 @@ impl Router {
         }
     }
 
-    /// Runs a bundle at the owner of its busiest entity, where it meets the others that want that
-    /// entity. One without a busy entity is run here.
+    /// Runs a bundle at the owner of its busiest entity, where it can be grouped with other bundles
+    /// for that entity. A bundle without a busy entity runs locally.
     pub async fn run_bundle(
         &self,
         commands: Vec<Bundled>,
@@ -239,8 +239,8 @@ impl Router {
         Handled { result: partitions.run_bundle_traced(commands, timeout, sampled).await, by: None }
     }
 
-    /// The other node that owns the entity of a bundle that most others want; none where this one
-    /// does, or none is busy.
+    /// The link to the owner of a bundle's busiest entity. `None` if this node owns it or no entity
+    /// is busy.
     fn owner_of_busiest(&self, commands: &[Bundled]) -> Option<Arc<Link>> {
         self.routes.as_ref()?;
         let busiest = self.busy.busiest(
@@ -249,15 +249,14 @@ impl Router {
         self.link_to_owner(self.context.partitions.log().shards().shard_of(busiest))
     }
 
-    /// The session through which an owner gets commands; none where it cannot be reached, or does
-    /// not take those that come here.
+    /// The session with an owner. `None` if the owner is unreachable, or if it does not support
+    /// callers and this node needs them.
     async fn session(&self, link: &Link) -> Option<SessionHandle> {
         let session = link.session().await?;
         (session.takes_callers() || !self.has_callers.load(Relaxed)).then_some(session)
     }
 
-    /// The route that a command of the shard takes now. It stays as it is until the guard is
-    /// dropped.
+    /// Returns the shard's current route, which cannot change until the guard is dropped.
     async fn current_route(
         &self,
         ShardRoute { route, change }: &ShardRoute,
@@ -284,7 +283,7 @@ impl Router {
                 return current;
             }
             drop(current);
-            // Comes after all that took the old route, and before all that comes later.
+            // The write lock waits for all commands on the old route and blocks all later ones.
             let mut current = route.clone().write_owned().await;
             *current = wanted;
             OwnedRwLockWriteGuard::downgrade(current)
@@ -294,8 +293,8 @@ impl Router {
             .map_err(|_| CommandError::Overloaded { retry_after: Duration::from_secs(1) })
     }
 
-    /// What a command was answered, after all that was queued before on the node that owns the
-    /// entity; none where it never happened.
+    /// Looks up a command's recorded response, after all commands already queued at the entity's
+    /// owner. Returns `None` if the command was never recorded.
     pub async fn look_up(
         &self,
         entity: &EntityKey,
@@ -315,11 +314,11 @@ impl Router {
         {
             return Ok(found);
         }
-        // The owner cannot say; the database can.
+        // Without a response from the owner, fall back to the database.
         partitions.look_up(entity, command_id).await
     }
 
-    /// Closes the links; what is on its way is still answered.
+    /// Closes the links. Requests in flight still complete.
     pub fn close(&self) {
         self.links_by_shard.store(Arc::default());
         self.links_by_node.lock().clear();

@@ -1,10 +1,10 @@
-//! Routers whose maps change under them, with an owner in the hands of the test.
+//! Tests the router under changing shard maps, against an owner that the test controls.
 
 use super::link::wire::FromOwner;
 use super::link::{Handled, TAKES_BUNDLES};
 use super::router::{Asker, Pending, Router};
 use super::tests_support::{
-    Here, Owner, PATIENCE, SILENCE_MAX, Session, account, command, handle, note, outcome_text,
+    Here, Owner, SILENCE_MAX, Session, TEST_TIMEOUT, account, command, handle, note, outcome_text,
     sent_by,
 };
 use crate::partition::{BundleError, BundleResult, Bundled, Command, CommandError, WhenFull};
@@ -28,8 +28,8 @@ impl Net {
     }
 
     async fn with(timeout: Duration, owner: Owner) -> (Net, Session) {
-        // The owner says nothing while the test waits for a commit, however slow the disk is.
-        Net::of(Here::with_silence_max(timeout, PATIENCE).await, owner).await
+        // The owner sends nothing while the test waits for a commit, however slow the disk is.
+        Net::of(Here::with_silence_max(timeout, TEST_TIMEOUT).await, owner).await
     }
 
     async fn of(here: Here, mut owner: Owner) -> (Net, Session) {
@@ -39,7 +39,7 @@ impl Net {
         (Net { here, router, owner }, session)
     }
 
-    /// Waits until this end of a link that the owner has taken is open, too.
+    /// Waits until this end of a link that the owner has accepted is open too.
     async fn until_linked(&self) {
         let link = self.router.link_to_owner(ShardId(0)).unwrap();
         let linked = async {
@@ -47,14 +47,14 @@ impl Net {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
-        tokio::time::timeout(PATIENCE, linked).await.unwrap();
+        tokio::time::timeout(TEST_TIMEOUT, linked).await.unwrap();
     }
 
     async fn submit(&self, id: &str) -> Pending {
         self.router.submit(&account(), note("e", id), WhenFull::Refuse, CLIENT).await.unwrap()
     }
 
-    /// Sends a bundle that wants an entity called `hot` and a new one, beside the test.
+    /// Sends, in the background, a bundle for the entity `hot` and a new entity.
     fn bundle_later(
         &self,
         id: &str,
@@ -73,7 +73,7 @@ impl Net {
         })
     }
 
-    /// Sends as many bundles as it takes for their entity to be busy. They run here.
+    /// Sends enough bundles to make `hot` busy. They run locally.
     async fn make_busy(&self) {
         self.router.busy.stop_halving();
         for id in ["a", "b", "c", "d"] {
@@ -81,7 +81,7 @@ impl Net {
         }
     }
 
-    /// Submits beside the test.
+    /// Submits a command in the background.
     fn submit_later(&self, id: &str) -> tokio::task::JoinHandle<Result<Pending, CommandError>> {
         let (router, command): (_, Command) = (self.router.clone(), note("e", id));
         tokio::spawn(
@@ -90,7 +90,7 @@ impl Net {
     }
 }
 
-/// Both nodes are there, and one of them owns everything.
+/// A map of both nodes in which one owns every shard.
 fn map(there: &Member, epoch: u64, owner: &str) -> ShardMap {
     let here = Member { id: NodeId::trusted("here"), url: "http://127.0.0.1:1".into() };
     let index = u16::from(owner == "there");
@@ -119,10 +119,9 @@ fn is(text: &str, by: Option<&str>) -> (String, Option<String>) {
     (text.into(), by.map(str::to_owned))
 }
 
-/// A command that comes after a new map waits for those that went the old way, and is handled after
-/// them: in both directions.
+/// After a map change in either direction, a new command waits for those on the old route.
 #[tokio::test]
-async fn commands_keep_their_order_when_their_way_changes() {
+async fn commands_keep_their_order_when_their_route_changes() {
     let (net, mut session) = Net::new(LONG).await;
     let there = net.here.another_node();
     let first = net.submit("a").await;
@@ -131,11 +130,11 @@ async fn commands_keep_their_order_when_their_way_changes() {
     let mut second = net.submit_later("b");
     assert!(
         tokio::time::timeout(SILENCE_MAX / 3, &mut second).await.is_err(),
-        "a command overtakes one that went the old way"
+        "a command overtook one on the old route"
     );
     session.answer(&request, handle(&there, &request).await).await;
-    // That the answer has come is enough; nobody has to have read it.
-    let second = tokio::time::timeout(PATIENCE, second).await.unwrap().unwrap().unwrap();
+    // It is enough that the response has arrived. It need not have been read.
+    let second = tokio::time::timeout(TEST_TIMEOUT, second).await.unwrap().unwrap().unwrap();
     assert_eq!(answer(second).await, is("2 \"ab\" First", None));
     assert_eq!(answer(first).await, is("1 \"a\" First", Some("there")));
 
@@ -146,8 +145,8 @@ async fn commands_keep_their_order_when_their_way_changes() {
     assert_eq!(answer(third).await, is("3 \"abc\" First", Some("there")));
 }
 
-/// An owner falls silent with commands in its hands, and the map still names it: those are handled
-/// here first, then the ones that come.
+/// An owner that is still in the map hangs with commands in flight. Those are handled locally
+/// before new ones.
 #[tokio::test]
 async fn commands_keep_their_order_when_their_owner_falls_silent() {
     let (net, session) = Net::of(Here::new(LONG).await, Owner::listen("there").await).await;
@@ -155,7 +154,7 @@ async fn commands_keep_their_order_when_their_owner_falls_silent() {
     for id in ["a", "b", "c"] {
         pending.push(net.submit(id).await);
     }
-    // Those that come while it is given up, too.
+    // The same holds for commands that arrive while the link times out.
     for id in ["d", "e", "f", "g", "h"] {
         tokio::time::sleep(SILENCE_MAX / 4).await;
         pending.push(net.submit(id).await);
@@ -170,10 +169,10 @@ async fn commands_keep_their_order_when_their_owner_falls_silent() {
     drop(session);
 }
 
-/// The link to an owner breaks and is back at once, while what it handed back still waits here:
-/// later commands do not overtake it on the new link.
+/// A link breaks and reconnects immediately, while its commands are still queued locally. Later
+/// commands do not overtake them on the new link.
 #[tokio::test]
-async fn commands_keep_their_order_when_the_link_is_made_again() {
+async fn commands_keep_their_order_when_the_link_reconnects() {
     let (mut net, mut session) = Net::new(LONG).await;
     let there = net.here.another_node();
     let first = net.submit("a").await;
@@ -190,27 +189,27 @@ async fn commands_keep_their_order_when_the_link_is_made_again() {
     });
     assert!(
         tokio::time::timeout(SILENCE_MAX / 3, &mut second).await.is_err(),
-        "a command overtakes one that was handed back"
+        "a command overtook one that fell back to this node"
     );
     drop(lock);
     assert_eq!(answer(first).await, is("1 \"a\" First", None));
-    let second = tokio::time::timeout(PATIENCE, second).await.unwrap().unwrap().unwrap();
+    let second = tokio::time::timeout(TEST_TIMEOUT, second).await.unwrap().unwrap().unwrap();
     assert_eq!(answer(second).await, is("2 \"ab\" First", Some("there")));
     owner.await.unwrap();
 }
 
-/// What another node passed on is handled here, whatever the map says.
+/// A forwarded command is handled locally, regardless of the map.
 #[tokio::test]
-async fn forward_once_what_was_passed_on_is_handled_here() {
+async fn forward_once_a_forwarded_command_is_handled_locally() {
     let (net, _session) = Net::new(LONG).await;
     let pending =
         net.router.submit(&account(), note("e", "a"), WhenFull::Refuse, Asker::Node).await.unwrap();
     assert_eq!(answer(pending).await, is("1 \"a\" First", None));
 }
 
-/// A client that has gone, or reads nothing, does not keep the way as it was.
+/// A client that disconnects or stops reading does not block a route change.
 #[tokio::test]
-async fn nobody_waits_for_clients_who_read_nothing() {
+async fn unread_responses_do_not_block_a_route_change() {
     let (net, mut session) = Net::new(LONG).await;
     let there = net.here.another_node();
     let unread = [net.submit("a").await, net.submit("b").await];
@@ -229,9 +228,9 @@ async fn nobody_waits_for_clients_who_read_nothing() {
     assert_eq!(unread.len(), 2);
 }
 
-/// A command that waits for its way longer than its caller does surely did not happen.
+/// A command that times out waiting for a route change definitely has no effect.
 #[tokio::test]
-async fn bounded_a_command_does_not_wait_for_its_way_for_ever() {
+async fn bounded_waiting_for_a_route_change_times_out() {
     let (net, mut session) = Net::new(Duration::from_millis(400)).await;
     let first = net.submit("a").await;
     session.command().await;
@@ -240,8 +239,8 @@ async fn bounded_a_command_does_not_wait_for_its_way_for_ever() {
     let second = net.submit_later("b").await.unwrap();
     assert!(matches!(second, Err(CommandError::Overloaded { .. })));
     assert_eq!(answer(first).await, is("OutcomeUnknown", None));
-    // Once the owner's word is waited for no more, the way is free.
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    // The route can change once the forwarded command has expired.
+    let deadline = tokio::time::Instant::now() + TEST_TIMEOUT;
     let third = loop {
         if let Ok(pending) = net.submit_later("c").await.unwrap() {
             let answered = answer(pending).await;
@@ -251,14 +250,14 @@ async fn bounded_a_command_does_not_wait_for_its_way_for_ever() {
         }
         assert!(tokio::time::Instant::now() < deadline);
     };
-    // On a busy machine, the first try may take longer than its caller waits.
+    // On a busy machine, the first attempt may time out.
     assert!([is("1 \"c\" First", None), is("1 \"c\" Again", None)].contains(&third), "{third:?}");
     alive.abort();
 }
 
-/// A look-up asks the owner; where that gives no word, the database.
+/// A lookup goes to the owner and falls back to the database.
 #[tokio::test]
-async fn look_ups_go_to_the_owner_and_come_back() {
+async fn lookups_go_to_the_owner_and_fall_back_to_the_database() {
     let (net, mut session) = Net::new(LONG).await;
     let entity = quokka_core::EntityKey {
         entity_type: account(),
@@ -273,27 +272,27 @@ async fn look_ups_go_to_the_owner_and_come_back() {
     let looked = tokio::spawn(async move { router.look_up(&entity, &id, CLIENT).await });
     let number = session.look_up().await;
     session.say(&FromOwner::NoStorage).await;
-    let found = tokio::time::timeout(PATIENCE, looked).await.unwrap().unwrap().unwrap().unwrap();
+    let found =
+        tokio::time::timeout(TEST_TIMEOUT, looked).await.unwrap().unwrap().unwrap().unwrap();
     assert_eq!((number > 0, found.version), (true, 1));
 }
 
-/// Bundles that want the same entity go to its owner once there are several of them, so that they
-/// wait in one line.
+/// Bundles for a busy entity go to its owner, so that they share one queue.
 #[tokio::test]
-async fn bundles_that_want_the_same_entity_meet_at_its_owner() {
+async fn bundles_for_a_busy_entity_go_to_its_owner() {
     let (net, mut session) = Net::new(LONG).await;
     let there = net.here.another_node();
     net.make_busy().await;
-    let passed_on = net.bundle_later("e", "note");
+    let forwarded = net.bundle_later("e", "note");
     let request = session.bundle().await;
     session.answer_bundle(&request, there.run_bundle(request.commands.clone()).await).await;
-    assert_eq!(passed_on.await.unwrap(), is("First", Some("there")));
+    assert_eq!(forwarded.await.unwrap(), is("First", Some("there")));
     let refused = net.bundle_later("f", "open");
     let request = session.bundle().await;
     session.answer_bundle(&request, there.run_bundle(request.commands.clone()).await).await;
     assert_eq!(refused.await.unwrap(), is("0 is refused", Some("there")));
 
-    // Those that another node has passed on, and those whose entity nobody else wants, run here.
+    // Forwarded bundles and bundles without a busy entity run locally.
     let command = |id| Bundled { entity_type: account(), command: note(id, "g"), from: Vec::new() };
     assert_eq!(net.router.run_bundle(vec![command("hot")], Asker::Node).await.by, None);
     assert_eq!(net.router.run_bundle(vec![command("new")], CLIENT).await.by, None);
@@ -301,10 +300,10 @@ async fn bundles_that_want_the_same_entity_meet_at_its_owner() {
     assert_eq!(net.bundle_later("h", "note").await.unwrap(), is("First", None));
 }
 
-/// What an owner does not answer is run here; whatever the owner made of it counts, and what it may
-/// still make of it is unknown.
+/// A bundle without a response from the owner runs locally. If the owner committed it, it is
+/// replayed. If the owner could still commit it, the outcome is unknown.
 #[tokio::test]
-async fn bundles_come_back_from_owners_who_do_not_answer() {
+async fn bundles_run_locally_if_the_owner_does_not_respond() {
     let (mut net, mut session) = Net::new(LONG).await;
     let there = net.here.another_node();
     net.make_busy().await;
@@ -314,28 +313,28 @@ async fn bundles_come_back_from_owners_who_do_not_answer() {
         ("g", "open", false, "Whole(OutcomeUnknown)"),
         ("h", "tear", true, "Again"),
     ] {
-        let passed_on = net.bundle_later(id, name);
+        let forwarded = net.bundle_later(id, name);
         let request = session.bundle().await;
         if is_run_there {
             there.run_bundle(request.commands).await.unwrap();
         }
         session.cut().await;
-        assert_eq!(passed_on.await.unwrap(), is(expected, None), "{id}");
+        assert_eq!(forwarded.await.unwrap(), is(expected, None), "{id}");
         session = net.owner.session().await;
         net.until_linked().await;
     }
-    // An owner that stops has not run it.
+    // An owner that is shutting down has not run it.
     for (id, name, expected) in [("i", "note", "First"), ("j", "open", "0 is refused")] {
-        let passed_on = net.bundle_later(id, name);
+        let forwarded = net.bundle_later(id, name);
         let request = session.bundle().await;
         session.answer_bundle(&request, Err(BundleError::Whole(CommandError::ShuttingDown))).await;
-        assert_eq!(passed_on.await.unwrap(), is(expected, None), "{id}");
+        assert_eq!(forwarded.await.unwrap(), is(expected, None), "{id}");
     }
 }
 
-/// While nodes are replaced one after another, those of the earlier version get none.
+/// During a rolling upgrade, older nodes get no bundles.
 #[tokio::test]
-async fn bundles_are_not_passed_on_to_owners_that_do_not_know_them() {
+async fn bundles_are_not_forwarded_to_older_owners() {
     let (net, session) = Net::with(LONG, Owner::listen_as("there", &[]).await).await;
     let alive = tokio::spawn(session.idle());
     net.make_busy().await;
@@ -343,10 +342,10 @@ async fn bundles_are_not_passed_on_to_owners_that_do_not_know_them() {
     alive.abort();
 }
 
-/// Who sent a command is known to the node that handles it: the owner, or the one to which the
-/// owner gives it back.
+/// The caller reaches the node that handles the command: the owner or, after a fallback, the
+/// forwarding node.
 #[tokio::test]
-async fn callers_go_with_their_commands() {
+async fn callers_are_forwarded_with_their_commands() {
     let (mut net, mut session) = Net::new(LONG).await;
     let there = net.here.another_node();
     let submit = async |command| {
@@ -374,17 +373,17 @@ async fn callers_go_with_their_commands() {
     let commands =
         commands.map(|command| Bundled { entity_type: account(), command, from: Vec::new() });
     let router = net.router.clone();
-    let passed_on = tokio::spawn(async move { router.run_bundle(commands.into(), CLIENT).await });
+    let forwarded = tokio::spawn(async move { router.run_bundle(commands.into(), CLIENT).await });
     let request = session.bundle().await;
     session.answer_bundle(&request, there.run_bundle(request.commands.clone()).await).await;
-    assert_eq!(passed_on.await.unwrap().by, Some(NodeId::trusted("there")));
+    assert_eq!(forwarded.await.unwrap().by, Some(NodeId::trusted("there")));
     assert_eq!(net.here.callers("hot").await, ["", "", "", "", "alice", ""]);
 }
 
-/// While nodes are replaced one after another, those of the earlier version would record commands
-/// without their callers. So they get none any more, and the order of commands stays.
+/// During a rolling upgrade, older nodes would record commands without their callers. They get no
+/// more commands, and the order is preserved.
 #[tokio::test]
-async fn callers_are_not_lost_at_owners_that_do_not_know_them() {
+async fn commands_with_callers_are_not_forwarded_to_older_owners() {
     let owner = Owner::listen_as("there", &[TAKES_BUNDLES]).await;
     let (net, mut session) = Net::with(LONG, owner).await;
     let there = net.here.another_node();
@@ -396,7 +395,7 @@ async fn callers_are_not_lost_at_owners_that_do_not_know_them() {
     });
     assert!(
         tokio::time::timeout(SILENCE_MAX / 3, &mut second).await.is_err(),
-        "a command overtakes one that its owner has"
+        "a command overtook one that was forwarded"
     );
     session.answer(&request, handle(&there, &request).await).await;
     let alive = tokio::spawn(session.idle());

@@ -1,4 +1,4 @@
-//! What operators see of a cluster, as JSON and as a table.
+//! The cluster status for operators, as JSON and as a table.
 
 use quokka_core::NodeId;
 use quokka_platform::program::Program;
@@ -9,18 +9,18 @@ use std::fmt;
 /// `GET /v1/cluster`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Status {
-    /// The node that answers.
+    /// The responding node.
     pub node: NodeId,
-    /// Who leads, as far as the node knows.
+    /// The leader, if this node knows one.
     pub leader: Option<NodeId>,
-    /// The number of the map that the node follows.
+    /// The epoch of this node's shard map.
     pub epoch: u64,
-    /// Milliseconds since a leader last confirmed the map; none where none ever did, 0 where there
-    /// is nothing to confirm.
+    /// Milliseconds since a leader last confirmed the map. `None` if none has, and 0 in a cluster
+    /// without elections.
     pub map_age_ms: Option<u64>,
     /// All nodes.
     pub nodes: Vec<NodeEntry>,
-    /// The owner of each shard; none where every node handles it itself.
+    /// The owner of each shard. Every node handles a shard without an owner locally.
     pub shards: Vec<Option<NodeId>>,
 }
 
@@ -29,30 +29,34 @@ pub struct Status {
 pub struct NodeEntry {
     /// The node's name.
     pub id: NodeId,
-    /// Where it takes requests.
+    /// Its advertised URL.
     pub url: String,
     /// How many shards it owns.
     pub shards: usize,
-    /// Milliseconds since the leader heard it; none where nobody listens, or where it was never
-    /// heard.
+    /// Milliseconds since the leader received its last heartbeat. `None` if there is no leader or
+    /// no heartbeat has arrived.
     pub last_heartbeat_ms: Option<u64>,
     /// Whether the leader receives its heartbeats but cannot reach it at its URL, so that it owns
     /// no shards.
     #[serde(default)]
     pub is_cut_off: bool,
-    /// What it runs; none where it does not tell.
+    /// Its version, if reported.
     #[serde(default)]
     pub program: Option<Program>,
 }
 
-/// A table for people.
+/// Formats the status as a table.
 impl fmt::Display for Status {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let leader = self.leader.as_ref().map_or("nobody", NodeId::as_str);
+        let leader = self.leader.as_ref().map_or("none", NodeId::as_str);
         let age = self
             .map_age_ms
             .map_or("never confirmed".to_owned(), |age| format!("confirmed {} ago", seconds(age)));
-        writeln!(f, "as {} sees it: {leader} leads, map {} ({age})\n", self.node, self.epoch)?;
+        writeln!(
+            f,
+            "status from node {}: leader {leader}, shard map {} ({age})\n",
+            self.node, self.epoch
+        )?;
         let widest = |length: fn(&NodeEntry) -> usize, title: usize| {
             self.nodes.iter().map(length).max().unwrap_or(0).max(title)
         };
@@ -75,10 +79,10 @@ impl fmt::Display for Status {
                 node.shards
             )?;
         }
-        // Below the table: scripts read its rows.
+        // Versions go below the table, because scripts parse its rows.
         let mut programs: BTreeMap<String, Vec<&str>> = BTreeMap::new();
         for node in &self.nodes {
-            let unknown = || "no program told (0.1.0, or no answer)".into();
+            let unknown = || "unknown version (0.1.0, or no response)".into();
             let program = node.program.as_ref().map_or_else(unknown, Program::to_string);
             programs.entry(program).or_default().push(node.id.as_str());
         }
@@ -89,16 +93,16 @@ impl fmt::Display for Status {
         for node in self.nodes.iter().filter(|node| node.is_cut_off) {
             writeln!(
                 f,
-                "\nthe leader hears {} but cannot reach it at {}: it owns no shards until that is mended",
+                "\nthe leader gets heartbeats from {} but cannot reach it at {}, so it owns no shards",
                 node.id, node.url
             )?;
         }
         match self.shards.iter().filter(|owner| owner.is_none()).count() {
             0 => Ok(()),
-            1 => writeln!(f, "\none shard has no owner: every node handles its commands itself"),
+            1 => writeln!(f, "\none shard has no owner: every node handles its commands locally"),
             unowned => writeln!(
                 f,
-                "\n{unowned} shards have no owner: every node handles their commands itself"
+                "\n{unowned} shards have no owner: every node handles their commands locally"
             ),
         }
     }
@@ -144,7 +148,7 @@ mod tests {
             ],
         };
         let expected = "\
-as b sees it: a leads, map 12 (confirmed 1.2 s ago)
+status from node b: leader a, shard map 12 (confirmed 1.2 s ago)
 
 NODE       URL                    SHARDS  HEARTBEAT
 a          http://a:9865               2  0.0 s ago
@@ -152,11 +156,11 @@ c          http://c:9865               0  0.1 s ago
 long-name  http://long-name:9865       1          -
 
 1.2.3 (commit abc, schema 7): a
-no program told (0.1.0, or no answer): c, long-name
+unknown version (0.1.0, or no response): c, long-name
 
-the leader hears c but cannot reach it at http://c:9865: it owns no shards until that is mended
+the leader gets heartbeats from c but cannot reach it at http://c:9865, so it owns no shards
 
-one shard has no owner: every node handles its commands itself
+one shard has no owner: every node handles its commands locally
 ";
         assert_eq!(status.to_string(), expected);
     }

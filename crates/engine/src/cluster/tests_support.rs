@@ -1,5 +1,4 @@
-//! What several tests of this module need: a node's queues on a database of its own, and an owner
-//! that does what the test says.
+//! Fixtures for the cluster tests: a node's queues on a temporary database, and a scripted owner.
 
 use super::link::wire::{BundleRequest, CommandRequest, FromOwner, Reader, ToOwner, write};
 use super::link::{LinkContext, MEDIA_TYPE, TAKES_BUNDLES, TAKES_CALLERS};
@@ -29,10 +28,10 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 
-/// How long owners may be silent, in tests.
+/// The link timeout in tests.
 pub const SILENCE_MAX: Duration = Duration::from_millis(300);
-/// How long anything may take that has to come.
-pub const PATIENCE: Duration = Duration::from_secs(20);
+/// The timeout for anything that is expected to happen.
+pub const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Notes {
@@ -44,8 +43,8 @@ pub fn account() -> EntityType {
     EntityType::trusted("account")
 }
 
-/// `note TEXT` makes the entity where it is missing and answers all texts so far; `open` only makes
-/// it; `tear` needs it.
+/// `note TEXT` creates the entity if it is missing and returns all notes so far. `open` only
+/// creates it. `tear` requires it to exist.
 fn handlers(store: &dyn Store) -> HandlerSet {
     let note = |text: String, notes: &mut Notes| {
         notes.texts.push(text);
@@ -63,11 +62,11 @@ fn handlers(store: &dyn Store) -> HandlerSet {
 
 const FILE: &str = "quokka.sqlite";
 
-/// A node's queues, on a database in a folder that goes with it.
+/// A node's queues, on a database in a temporary directory.
 pub struct Here {
     pub context: Arc<LinkContext>,
     store: Arc<dyn Store>,
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
 }
 
 impl Here {
@@ -76,8 +75,8 @@ impl Here {
     }
 
     pub async fn with_silence_max(timeout: Duration, silence_max: Duration) -> Here {
-        let folder = tempfile::tempdir().unwrap();
-        let url = format!("sqlite:{}", folder.path().join(FILE).display());
+        let directory = tempfile::tempdir().unwrap();
+        let url = format!("sqlite:{}", directory.path().join(FILE).display());
         let options = store::Options {
             url,
             shards: ShardCount::new(2).unwrap(),
@@ -93,17 +92,17 @@ impl Here {
             silence_max,
             metrics: ForwardMetrics::new(),
         };
-        Here { context: Arc::new(context), store, folder }
+        Here { context: Arc::new(context), store, directory }
     }
 
-    /// Lets nothing be written until it is dropped.
+    /// Blocks all writes until the returned connection is dropped.
     pub fn locked(&self) -> rusqlite::Connection {
-        let lock = rusqlite::Connection::open(self.folder.path().join(FILE)).unwrap();
+        let lock = rusqlite::Connection::open(self.directory.path().join(FILE)).unwrap();
         lock.execute_batch("BEGIN IMMEDIATE").unwrap();
         lock
     }
 
-    /// Who sent the commands that an entity has handled; empty for nobody.
+    /// The caller of each of an entity's commands, or an empty string if it had none.
     pub async fn callers(&self, entity: &str) -> Vec<String> {
         let (id, all) = (EntityId::trusted(entity), usize::MAX);
         let events = self.store.versions(&account(), &id, 0, all, all, Content::Whole).await;
@@ -160,8 +159,8 @@ pub fn at_version(version: u64, command: Command) -> Command {
     Command { precondition: Some(Precondition::Version(version)), ..command }
 }
 
-/// An owner's end of links, in the hands of the test. What is not read from a session waits, as it
-/// does at a process that stands still.
+/// The owner's end of links, controlled by the test. Unread data stays buffered, as in a paused
+/// process.
 pub struct Owner {
     pub member: Member,
     sessions: mpsc::Receiver<Session>,
@@ -171,17 +170,17 @@ pub struct Owner {
 pub struct Session {
     incoming: Incoming,
     reader: Reader,
-    /// None where the end is to be a broken one.
+    /// Sending `None` breaks the connection.
     out: mpsc::Sender<Option<Bytes>>,
 }
 
 impl Owner {
-    /// Takes links on a port of its own.
+    /// Accepts links on a new port.
     pub async fn listen(name: &str) -> Owner {
         Owner::listen_as(name, &[TAKES_BUNDLES, TAKES_CALLERS]).await
     }
 
-    /// The same, of a version that takes no more than these.
+    /// Like `listen`, for a version that announces only these headers.
     pub async fn listen_as(name: &str, takes: &[HeaderName]) -> Owner {
         let takes = takes.to_vec();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -223,7 +222,7 @@ impl Owner {
 
     /// The next connection that the link makes.
     pub async fn session(&mut self) -> Session {
-        tokio::time::timeout(PATIENCE, self.sessions.recv())
+        tokio::time::timeout(TEST_TIMEOUT, self.sessions.recv())
             .await
             .expect("the link connects")
             .unwrap()
@@ -240,30 +239,30 @@ fn chunks_of(
 }
 
 impl Session {
-    /// The next message; none once the other end is gone.
+    /// The next message, or `None` once the other end has disconnected.
     pub async fn hear(&mut self) -> Option<ToOwner<'static>> {
         loop {
             if let Some(message) = self.reader.next().unwrap() {
                 return Some(message);
             }
-            let frame = tokio::time::timeout(PATIENCE, self.incoming.frame())
+            let frame = tokio::time::timeout(TEST_TIMEOUT, self.incoming.frame())
                 .await
-                .expect("something comes")?
+                .expect("a frame should arrive")?
                 .ok()?;
             self.reader.take(&frame.into_data().ok()?);
         }
     }
 
-    /// The next command; says that it is there meanwhile.
+    /// The next command. Responds to pings meanwhile.
     pub async fn command(&mut self) -> CommandRequest {
         loop {
-            match self.hear().await.expect("a command comes") {
+            match self.hear().await.expect("a command should arrive") {
                 ToOwner::Command(request) => return request.into_owned(),
                 ToOwner::CommandOf(caller, request) => {
                     return request.into_owned().with_caller(caller);
                 }
                 ToOwner::Ping => self.say(&FromOwner::Pong).await,
-                other => panic!("{other:?} is no command"),
+                other => panic!("expected a command, got {other:?}"),
             }
         }
     }
@@ -271,29 +270,29 @@ impl Session {
     /// The next bundle.
     pub async fn bundle(&mut self) -> BundleRequest {
         loop {
-            match self.hear().await.expect("a bundle comes") {
+            match self.hear().await.expect("a bundle should arrive") {
                 ToOwner::Bundle(request) => return request.into_owned(),
                 ToOwner::BundleOf(callers, request) => {
                     return request.into_owned().with_callers(callers);
                 }
                 ToOwner::Ping => self.say(&FromOwner::Pong).await,
-                other => panic!("{other:?} is no bundle"),
+                other => panic!("expected a bundle, got {other:?}"),
             }
         }
     }
 
-    /// The number of the next look-up.
+    /// The number of the next lookup.
     pub async fn look_up(&mut self) -> u64 {
         loop {
-            match self.hear().await.expect("a look-up comes") {
+            match self.hear().await.expect("a lookup should arrive") {
                 ToOwner::LookUp { number, .. } => return number,
                 ToOwner::Ping => self.say(&FromOwner::Pong).await,
-                other => panic!("{other:?} is no look-up"),
+                other => panic!("expected a lookup, got {other:?}"),
             }
         }
     }
 
-    /// Only ever says that it is there, until the other end is gone.
+    /// Responds only to pings, until the other end disconnects.
     pub async fn idle(mut self) {
         while let Some(message) = self.hear().await {
             if message == ToOwner::Ping {
@@ -318,7 +317,7 @@ impl Session {
         self.say(&FromOwner::BundleAnswer { number: request.number, result }).await;
     }
 
-    /// Sends bytes as they are. The other end may be gone.
+    /// Sends raw bytes. The other end may have disconnected.
     pub async fn send(&mut self, bytes: &[u8]) {
         let _ = self.out.send(Some(Bytes::copy_from_slice(bytes))).await;
     }
@@ -335,7 +334,7 @@ pub fn frame(message: &FromOwner) -> Vec<u8> {
     chunk.to_vec()
 }
 
-/// Handles what was passed on, as an owner does.
+/// Handles a forwarded command, as an owner does.
 pub async fn handle(node: &Partitions, request: &CommandRequest) -> CommandResult {
     node.submit(&request.entity_type, request.command.clone(), WhenFull::Refuse)
         .await?
@@ -343,7 +342,7 @@ pub async fn handle(node: &Partitions, request: &CommandRequest) -> CommandResul
         .await
 }
 
-/// An answer for tables: version and response, or the failure.
+/// Formats a result for assertions: the version and response, or the error.
 pub fn outcome_text(result: &CommandResult) -> String {
     match result {
         Ok((answer, replay)) => {

@@ -1,4 +1,4 @@
-//! What readers ask for, and what they get.
+//! The request, page and error types of the change feed.
 
 use quokka_core::{EntityId, EntityKey, EntityType, EventOutcome};
 use quokka_storage::log::{Entry, TailOptions};
@@ -7,22 +7,22 @@ use std::sync::Arc;
 
 /// A page ends with the event that reaches this many bytes.
 pub const PAGE_BYTES: usize = 8 << 20;
-/// A call that finds only events that the filter leaves out returns after this many.
+/// A read returns after scanning this many events, even if the filter excluded all of them.
 pub(super) const SCAN_MAX: usize = 5000;
 
 /// Settings of the feed.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// The most followers at once.
+    /// The maximum number of concurrent followers.
     pub followers_max: usize,
-    /// How the end of the log is followed for them.
+    /// Settings for tailing the log.
     pub tail: TailOptions,
 }
 
 /// Why the feed cannot be read.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum FeedError {
-    /// The token is of no use here; the text is for the caller.
+    /// The token is invalid for this feed. The message is shown to the caller.
     #[error("{0}")]
     Token(&'static str),
     /// The token is ahead of the log.
@@ -31,7 +31,7 @@ pub enum FeedError {
     /// The limit of followers is reached.
     #[error("too many followers")]
     TooMany,
-    /// The database does not answer, or its log is corrupt.
+    /// The database is unavailable, or the log is corrupt.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
@@ -57,67 +57,67 @@ impl Scope {
 /// Where reading starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Since {
-    /// Before the first event; read backwards, after the last.
+    /// Before the first event or, when reading backwards, after the last.
     Start,
-    /// After the last.
+    /// After the last event.
     Now,
-    /// At a cut.
+    /// At the position in a token.
     Token(String),
 }
 
-/// Whether rejected commands are given out.
+/// Whether the events of rejected commands are delivered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rejected {
-    /// Rejected commands are given out.
+    /// They are delivered.
     Shown,
-    /// Rejected commands are left out.
+    /// They are skipped.
     LeftOut,
 }
 
-/// Whether the events of an entity are given out.
+/// Returns whether the events of an entity are delivered.
 pub type EntityFilter = dyn Fn(&EntityType, &EntityId) -> bool + Send + Sync;
 
-/// Which events are given out, of those that are read. A reader moves past the others.
+/// Selects the events to deliver. The reader's position advances past the others.
 #[derive(Clone)]
 pub struct Selection {
-    /// Whether rejected commands are.
+    /// Whether to deliver rejected commands.
     pub rejected: Rejected,
-    /// Whose events are; none for all.
+    /// The entities whose events are delivered, or `None` for all.
     pub entities: Option<Arc<EntityFilter>>,
 }
 
 impl Selection {
-    /// Whether an event is given out. Nothing is left to give out of erased ones.
+    /// Returns whether an event is delivered. Erased events never are.
     pub(super) fn shows(&self, entry: &Entry) -> bool {
         let event = entry.event();
         !event.is_erased()
             && (self.rejected == Rejected::Shown || event.outcome == EventOutcome::Accepted)
-            && self.tells_of(entry)
+            && self.may_reveal_entity(entry)
     }
 
-    /// Whether whoever reads may know of the entity.
-    pub(super) fn tells_of(&self, entry: &Entry) -> bool {
+    /// Returns whether the reader may know that the event's entity exists.
+    pub(super) fn may_reveal_entity(&self, entry: &Entry) -> bool {
         let entity_id = &entry.event().entity_id;
         self.entities.as_ref().is_none_or(|shows| shows(&entry.partition.entity_type, entity_id))
     }
 }
 
-/// How recent the reader's knowledge of the end of the log is when it begins.
+/// How up to date the reader's view of the end of the log is when it starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Freshness {
-    /// All that was committed before the call. Costs a query of the database, shared by all callers
-    /// that ask at the same time.
+    /// Includes everything committed before the call. Costs one database query, which concurrent
+    /// callers share.
     Now,
-    /// What the node knows already; newer events come within one poll interval.
+    /// Uses the node's cached heads. Newer events arrive within one poll interval.
     Cached,
 }
 
-/// For which events of a page tokens are made.
+/// Which events of a page get a token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Tokens {
-    /// For each.
+    /// Every event.
     Each,
-    /// None: [`Follower::token`] stands after all of them.
+    /// No event. [`Follower::token`] returns the position after the page.
     None,
 }
 
@@ -126,16 +126,16 @@ pub enum Tokens {
 pub struct Delivered {
     /// The event.
     pub entry: Arc<Entry>,
-    /// The cut right after it, where that was asked for.
+    /// The position right after the event, if requested.
     pub token: Option<String>,
 }
 
 /// A page of events.
 #[derive(Debug, Default)]
 pub struct Page {
-    /// In order; none where there is nothing new, or all of it is filtered.
+    /// The events in order. Empty if there are no new events or all were filtered out.
     pub events: Vec<Delivered>,
-    /// Whether there is more to be read at once.
+    /// Whether more events are available immediately.
     pub has_more: bool,
 }
 
@@ -144,8 +144,8 @@ pub struct Page {
 pub struct PageBack {
     /// Newest first.
     pub events: Vec<Delivered>,
-    /// The cut below it; none where there is nothing below.
+    /// The token for the next older page, or `None` at the start of the log.
     pub next: Option<String>,
-    /// The cut above it: where to go on forwards.
+    /// The token at which the page starts, from which to read forwards.
     pub start: String,
 }

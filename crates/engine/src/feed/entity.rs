@@ -1,7 +1,7 @@
 //! Reading the events of one entity.
 //!
-//! Found by the entity's versions, so that a quiet entity in a busy partition costs one small read,
-//! and none while its cut is among the events in memory.
+//! Events are located by entity version, so a quiet entity in a busy partition costs one small
+//! read, or none while its position is within the cached end of the log.
 
 use super::{Delivered, FeedError, PAGE_BYTES, Page, SCAN_MAX, Selection, Tokens};
 use quokka_core::feed_token::{Cut, EntityCut, Mark};
@@ -10,16 +10,16 @@ use quokka_storage::log::{Entry, Sequence, Tail, fitting};
 use quokka_storage::store::{Content, StoreError};
 use std::sync::Arc;
 
-/// Stands at a cut of one entity.
+/// A reader at a position (cut) in one entity's events.
 pub(super) struct EntityReader {
     entity: EntityKey,
     partition: Partition,
     cut: EntityCut,
-    /// The log that it began to read.
+    /// The identity of the log when reading started.
     log: LogIdentity,
 }
 
-/// The mark of an event of a partition; none where that is not known to be there.
+/// The mark of an event in a partition, or `None` if the event is not known to exist.
 async fn mark_at(
     tail: &Tail,
     partition: &Partition,
@@ -29,13 +29,13 @@ async fn mark_at(
         return Ok(None);
     }
     let is_kept = tail.recent().after(partition, event_id - 1, 1).is_some();
-    // That is far less to read than the event, and needs no archived file.
+    // This reads much less than the whole event and needs no archive file.
     if !is_kept && let Some(there) = tail.log().row_seen(partition, event_id).await? {
         return Ok(Mark::of(there.handled_at));
     }
     match tail.read(partition, (event_id - 1, event_id), 1, 1).await {
         Ok(found) => Ok(found.first().and_then(|entry| Mark::of(entry.event().handled_at))),
-        // It may be of another entity. Whoever reads that is told.
+        // The corrupt event may belong to another entity, whose readers get the error.
         Err(StoreError::Corrupt(_)) => Ok(None),
         Err(error) => Err(error),
     }
@@ -58,11 +58,11 @@ impl EntityReader {
                 return Ok(EntityReader { entity, partition, cut, log });
             }
             Some(Cut::Entity(_)) => {
-                return Err(FeedError::Token("the token is of the feed of another entity"));
+                return Err(FeedError::Token("the token belongs to the feed of another entity"));
             }
             Some(Cut::Answer(position)) if position.partition == partition => position.event_id,
             Some(Cut::Answer(_)) => {
-                return Err(FeedError::Token("the token is from an answer of another entity"));
+                return Err(FeedError::Token("the token is from a response of another entity"));
             }
             Some(Cut::Types(cut)) => {
                 let positions = cut.positions.get(&entity.entity_type);
@@ -95,7 +95,7 @@ impl EntityReader {
         self.cut.event_id > tail.recent().head(&self.partition)
     }
 
-    /// Whether the log still has the event that was passed last.
+    /// Returns whether the log still contains the last event that the reader passed.
     pub async fn is_same_log(&self, tail: &Tail) -> Result<bool, StoreError> {
         let Some(passed) = self.cut.mark else { return Ok(true) };
         let there = mark_at(tail, &self.partition, self.cut.event_id).await?;
@@ -123,7 +123,7 @@ impl EntityReader {
         {
             let wanted = limit - page.events.len();
             let (entries, is_all) = self.read(tail, head, wanted, bytes_max - bytes).await?;
-            // Before the cut moves: a failure must not leave it behind events that nobody got.
+            // Read this before the cut advances, so that a failure cannot skip undelivered events.
             let is_short = entries.last().is_none_or(|last| last.event().event_id < head);
             let end = match is_all && is_short {
                 true => Some((head, mark_at(tail, &self.partition, head).await?)),
@@ -153,9 +153,9 @@ impl EntityReader {
         let (event, EntityCut { entity_type, entity_id, version, event_id, mark }) =
             (entry.event(), &mut self.cut);
         if event.version != *version + 1 {
-            tracing::error!(%entity_type, %entity_id, version, found = event.version, "the entity misses a version; nothing behind it is given out");
+            tracing::error!(%entity_type, %entity_id, version, found = event.version, "entity is missing a version; later events are not delivered");
             return Err(StoreError::Corrupt(format!(
-                "{entity_type}/{entity_id} misses the version after {version}"
+                "{entity_type}/{entity_id} is missing the version after {version}"
             )));
         }
         (*version, *event_id) = (event.version, event.event_id);
@@ -163,7 +163,7 @@ impl EntityReader {
         Ok(())
     }
 
-    /// The entity's next entries up to the head, and whether these are all.
+    /// Returns the entity's next entries up to the head, and whether that is all of them.
     async fn read(
         &self,
         tail: &Tail,

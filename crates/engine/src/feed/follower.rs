@@ -1,4 +1,4 @@
-//! Followers of the log, each with its place.
+//! [`Feed`] and its followers, each with its own position in the log.
 
 use super::contract::{
     Delivered, FeedError, Freshness, Options, Page, PageBack, Scope, Selection, Since, Tokens,
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::task::AbortOnDropHandle;
 
-/// What followers share.
+/// State shared by all followers.
 struct Inner {
     tail: Arc<Tail>,
     metrics: FeedMetrics,
@@ -20,7 +20,7 @@ struct Inner {
     _task: AbortOnDropHandle<()>,
 }
 
-/// The feed of a node; a clone shares it.
+/// A node's change feed. Clones share it.
 #[derive(Clone)]
 pub struct Feed(Arc<Inner>);
 
@@ -36,14 +36,14 @@ impl Drop for Counted {
     }
 }
 
-/// One reader. Dropping it ends it.
+/// One reader of the feed. Drop it to stop following.
 pub struct Follower {
     tail: Arc<Tail>,
     reader: Reader,
     interest: Interest,
     selection: Selection,
     counted: Counted,
-    /// Before its token was read.
+    /// Taken before the token was parsed, to detect later rollbacks.
     read_start: ReadStart,
 }
 
@@ -53,12 +53,12 @@ enum Reader {
 }
 
 impl Feed {
-    /// Starts the task that watches the log; it ends with the last clone.
+    /// Starts the task that tails the log. It stops when the last clone is dropped.
     pub fn start(options: &Options, log: Log) -> Feed {
         Feed::start_with(options, log, None)
     }
 
-    /// The same, where followers who are behind may be served by a replica.
+    /// Like [`Feed::start`], but lagging followers may read from a replica.
     pub fn start_with(options: &Options, log: Log, replica: Option<Arc<Replica>>) -> Feed {
         let tail = Arc::new(Tail::with_replica(log, replica, &options.tail));
         let task = AbortOnDropHandle::new(tokio::spawn(tail.clone().run()));
@@ -70,7 +70,7 @@ impl Feed {
         }))
     }
 
-    /// What it follows the log by, for others who follow it.
+    /// The log tail, for other components that follow the log.
     pub fn tail(&self) -> &Arc<Tail> {
         &self.0.tail
     }
@@ -81,12 +81,12 @@ impl Feed {
         Ok(Counted { metrics: self.0.metrics.clone(), _permit: permit })
     }
 
-    /// Counts somebody among the followers who follows something else, until this is dropped.
+    /// Reserves a follower slot for another kind of subscriber, until the guard is dropped.
     pub fn place(&self) -> Result<impl Send + Sync + use<>, FeedError> {
         self.count()
     }
 
-    /// Begins to read forwards.
+    /// Starts reading forwards.
     pub async fn follow(
         &self,
         scope: Scope,
@@ -97,8 +97,7 @@ impl Feed {
         let (counted, tail) = (self.count()?, self.0.tail.clone());
         let mut read_start = tail.log().read_start();
         let mut cut = read_token(tail.log(), since)?;
-        // Registered before anything is read, so that no event is missed that is committed from now
-        // on.
+        // Register before the first read, so that no event committed from now on is missed.
         let interest = match &scope {
             Scope::Types(entity_types) => tail.follow_types(entity_types),
             Scope::Entity(entity) => tail.follow_partition(&tail.log().partition_of(entity)),
@@ -109,7 +108,7 @@ impl Feed {
         }
         while !tail.log().no_rollback_since(read_start) || !tail.log().is_itself() {
             read_start = tail.log().read_start();
-            // Once that has succeeded, the token is compared with the log as it is now.
+            // After a successful refresh, the token is checked against the current log.
             tail.refresh().await?;
             cut = read_token(tail.log(), since)?;
         }
@@ -124,7 +123,7 @@ impl Feed {
         };
         let follower = Follower { tail, reader, interest, selection, counted, read_start };
         if follower.is_ahead() {
-            // Another node may have given the token out a moment ago.
+            // Another node may have issued the token a moment ago.
             follower.tail.refresh().await?;
             if follower.is_ahead() {
                 return Err(FeedError::Ahead);
@@ -137,7 +136,7 @@ impl Feed {
         if is_same_log { Ok(follower) } else { Err(FeedError::Ahead) }
     }
 
-    /// Reads a page backwards: what is not above the cut, newest first.
+    /// Reads a page backwards: the events at or before the position, newest first.
     pub async fn back(
         &self,
         scope: Scope,
@@ -168,9 +167,8 @@ impl Feed {
 }
 
 impl Follower {
-    /// What comes next, as far as it is known: at most `limit` events, ending with the one that
-    /// reaches `bytes_max` (at most [`PAGE_BYTES`]). Moves the cut past them, and past what is
-    /// filtered.
+    /// Returns the next known events: at most `limit`, ending with the one that reaches `bytes_max`
+    /// (at most [`PAGE_BYTES`]). Advances the position past them and past filtered events.
     pub async fn next(
         &mut self,
         limit: usize,
@@ -188,8 +186,7 @@ impl Follower {
                 reader.next(&self.tail, &self.selection, (limit, bytes_max), tokens).await?
             }
         };
-        // What is remembered may have been lost meanwhile, and the database have others in its
-        // place.
+        // A rollback may have replaced the cached events in the meantime.
         if !self.tail.log().no_rollback_since(self.read_start) {
             return Err(FeedError::Ahead);
         }
@@ -197,13 +194,13 @@ impl Follower {
         Ok(page)
     }
 
-    /// Returns when there may be more than the last call of [`Follower::next`] saw. May be dropped
-    /// and called again.
+    /// Waits until there may be events that the last call to [`Follower::next`] did not see. This
+    /// method is cancel safe.
     pub async fn changed(&mut self) {
         self.interest.changed().await;
     }
 
-    /// The cut that the follower stands at.
+    /// The token for the follower's current position.
     pub fn token(&self) -> String {
         match &self.reader {
             Reader::Types(reader) => reader.token(),
@@ -211,7 +208,7 @@ impl Follower {
         }
     }
 
-    /// Whether it stands behind events that the log does not hold any more, or not yet.
+    /// Returns whether the position is past events that the log has lost or does not have yet.
     fn is_ahead(&self) -> bool {
         !self.tail.log().no_rollback_since(self.read_start)
             || match &self.reader {
@@ -228,7 +225,8 @@ fn read_token(log: &Log, since: &Since) -> Result<Option<Cut>, FeedError> {
             match Cut::read(token, &log.identity(), usize::from(log.shards().get())) {
                 Ok(cut) => Ok(Some(cut)),
                 Err(_) => Err(FeedError::Token(
-                    "the token was not made by this database, or before it lost commits by a failover or was restored from a backup, or it was changed on its way",
+                    "the token was modified, was issued by another database, or predates a restore \
+                     from backup or a failover that lost commits",
                 )),
             }
         }

@@ -1,17 +1,16 @@
-//! The feed: the events of entity types, or of one entity, read in order from any place, and
-//! followed as they come.
+//! The change feed: reads the events of entity types or of one entity in order, from any position,
+//! and follows new events.
 //!
-//! [`Feed`] is shared by all who read; a [`Follower`] is one of them and stands at a cut of the
-//! log. It reads what comes next from what the node keeps of the log's end, or from the database
-//! where it is further behind, and waits for more without polling ([`Tail`]).
+//! All readers share a [`Feed`]. Each is a [`Follower`] with a position in the log, called a cut.
+//! It reads from the node's cache of recent events, or from the database if it is further behind,
+//! and waits for new events without polling ([`Tail`]).
 //!
-//! Invariants: no event is given out above the heads that the tail knows to be durable; along a
-//! chain of cuts no event of a partition is left out or given twice; versions of an entity come in
-//! order. Between partitions there is no order to keep: a page takes from all that have something
-//! in turn, and shows what it took in the order of its times. A partition that cannot be written or
-//! read does not delay the others.
+//! Invariants: no event is delivered beyond the heads that the tail knows to be durable; successive
+//! cuts neither skip nor repeat an event of a partition; the versions of an entity arrive in order.
+//! Partitions are unordered relative to each other: a page reads from them round-robin and sorts
+//! its events by commit time. A partition that cannot be written or read does not delay the others.
 //!
-//! On failure a follower's call fails and its cut stays where it was.
+//! If a read fails, the follower's position is unchanged.
 
 mod contract;
 mod entity;

@@ -1,4 +1,4 @@
-//! Reading the events of entity types: many partitions at once, by one cut through all of them.
+//! Reading the events of entity types. The cut holds one position per partition.
 
 use super::{Delivered, FeedError, PAGE_BYTES, Page, SCAN_MAX, Selection, Tokens};
 use futures_util::future::join_all;
@@ -9,9 +9,9 @@ use quokka_storage::store::StoreError;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// How many partitions a page takes from where they hold more than the page.
+/// How many partitions share a page if the backlog is larger than the page.
 const VISITS: usize = 8;
-/// How many partitions are read at once.
+/// How many partitions are read concurrently.
 const READS: usize = 4;
 
 /// A reader at a cut through the partitions of some types.
@@ -20,19 +20,19 @@ pub(super) struct TypesReader {
     asked: Vec<EntityType>,
     shards: usize,
     cut: TypesCut,
-    /// The log that it began to read.
+    /// The identity of the log when reading started.
     log: LogIdentity,
 }
 
-/// An entry that was taken for a page.
+/// An entry selected for a page, with the index of its partition.
 struct Taken {
     place: usize,
     entry: Arc<Entry>,
 }
 
 impl TypesReader {
-    /// A type that the cut does not know starts at its oldest event; one that is not asked for
-    /// keeps its place in the cut.
+    /// A type that is missing from the cut starts at its oldest event. A type that is not requested
+    /// keeps its position in the cut.
     pub fn new(
         tail: &Tail,
         asked: Vec<EntityType>,
@@ -45,7 +45,7 @@ impl TypesReader {
             Some(Cut::Types(cut)) => cut,
             Some(Cut::Answer(_) | Cut::Entity(_)) => {
                 return Err(FeedError::Token(
-                    "the token is of one entity; give entity=type/id with it",
+                    "the token belongs to a single entity; use it with entity=type/id",
                 ));
             }
         };
@@ -63,7 +63,7 @@ impl TypesReader {
         self.cut.token(&self.log)
     }
 
-    /// Partitions are counted through the types asked for.
+    /// Partitions are numbered consecutively across the requested types.
     fn partition(&self, place: usize) -> Partition {
         Partition {
             entity_type: self.asked[place / self.shards].clone(),
@@ -85,7 +85,7 @@ impl TypesReader {
         }
     }
 
-    /// The heads of all partitions, by place.
+    /// The heads of all partitions, by index.
     fn heads(&self, tail: &Tail) -> Vec<u64> {
         let recent = tail.recent();
         self.asked.iter().flat_map(|entity_type| recent.heads(entity_type, self.shards)).collect()
@@ -95,8 +95,8 @@ impl TypesReader {
         self.heads(tail).into_iter().enumerate().any(|(place, head)| self.position(place) > head)
     }
 
-    /// Whether the log still has the newest event that was passed. This node may not know what the
-    /// log has lost, where it was started since.
+    /// Returns whether the log still contains the newest event that the reader passed. A node that
+    /// started after a rollback has no other way to detect it.
     pub async fn is_same_log(&self, tail: &Tail) -> Result<bool, StoreError> {
         let newest = self.cut.newest.as_ref();
         let Some((partition, event_id)) = newest.and_then(|newest| newest.place(&self.asked))
@@ -108,7 +108,7 @@ impl TypesReader {
                 let passed = Passed::new(&partition, &entry.stored);
                 newest == Some(&passed) || newest == Some(&passed.unnamed())
             })),
-            // Whoever reads the partition is told.
+            // Reading the partition reports the error.
             Err(StoreError::Corrupt(_)) => Ok(true),
             Err(error) => Err(error),
         }
@@ -156,7 +156,7 @@ impl TypesReader {
             let read = self.round(tail, &pending, (room, share), bytes_max - bytes);
             let read = match read.await {
                 Ok(read) => read,
-                // The page keeps what others have; the next call meets the same error again.
+                // Return the events of the other partitions. The next call hits the error again.
                 Err(StoreError::Corrupt(_)) if !taken.is_empty() => break true,
                 Err(error) => {
                     self.cut = before;
@@ -167,7 +167,8 @@ impl TypesReader {
                 read.iter().max_by_key(|taken| taken.entry.stored.committed_at)
             {
                 let passed = Passed::new(&entry.partition, &entry.stored);
-                let passed = if selection.tells_of(entry) { passed } else { passed.unnamed() };
+                let passed =
+                    if selection.may_reveal_entity(entry) { passed } else { passed.unnamed() };
                 self.cut.newest = Some(passed.newer(self.cut.newest.take()));
             }
             for Taken { place, entry } in read {
@@ -183,9 +184,9 @@ impl TypesReader {
         Ok(Page { events: self.given(before, taken, tokens), has_more })
     }
 
-    /// Reads a share of each of the first partitions, until there is no more room. Those that hold
-    /// what cannot be read do not hold up the others; a database that is away does, so that nobody
-    /// takes a page for all there is.
+    /// Reads a share of each partition in turn until the page is full. A corrupt partition does not
+    /// block the others. An unavailable database fails the read, so that a partial page is not
+    /// mistaken for a complete one.
     async fn round(
         &self,
         tail: &Tail,
@@ -227,11 +228,10 @@ impl TypesReader {
         }
     }
 
-    /// In the order of their times, each partition's in its own; with a cut after each where that
-    /// is asked for.
+    /// Sorts events by commit time, preserving each partition's order, and adds tokens if
+    /// requested.
     fn given(&self, mut cut: TypesCut, mut taken: Vec<Taken>, tokens: Tokens) -> Vec<Delivered> {
-        // Clocks may be set back; an event is never shown as older than those before it in its
-        // partition.
+        // Clocks can go backwards, so never sort an event before its predecessors in the partition.
         let mut newest = std::collections::HashMap::new();
         let mut keyed: Vec<(i64, Taken)> = taken
             .drain(..)
@@ -259,7 +259,8 @@ impl TypesReader {
         keyed.into_iter().enumerate().map(give).collect()
     }
 
-    /// Newest first by their times, each partition's in its own order; moves the cut below them.
+    /// Reads newest first by commit time, preserving each partition's order, and moves the cut
+    /// back.
     pub async fn back(
         &mut self,
         tail: &Tail,
@@ -292,7 +293,7 @@ impl TypesReader {
                     for end in ends {
                         held += end.bytes();
                         if held > PAGE_BYTES {
-                            held -= end.forget();
+                            held -= end.evict();
                         }
                     }
                 }
@@ -322,11 +323,11 @@ struct End {
     place: usize,
     /// The event to be read next.
     next: u64,
-    /// The time of the last one taken: what is before it is never shown as newer.
+    /// The time of the last event taken. Earlier events never sort as newer.
     oldest: i64,
-    /// The time of that event, where it is known.
+    /// The time of the next event, if known.
     newest: Option<i64>,
-    /// It and those before it; none where they are not worth their memory until their turn comes.
+    /// The next event and its predecessors. May be evicted to save memory until they are needed.
     read: VecDeque<Arc<Entry>>,
 }
 
@@ -339,8 +340,8 @@ impl End {
         self.read.iter().map(|entry| entry.weight()).sum()
     }
 
-    /// Keeps the time only; gives back how many bytes that frees.
-    fn forget(&mut self) -> usize {
+    /// Evicts the buffered events, keeping only the time. Returns the bytes freed.
+    fn evict(&mut self) -> usize {
         let freed = self.bytes();
         self.read.clear();
         freed
@@ -399,10 +400,10 @@ mod tests {
         feed.follow(Scope::Types(vec![account()]), since, selection.clone(), Freshness::Now).await
     }
 
-    /// A reader who is not shown an event has moved past it all the same. Where the log loses it,
-    /// what stands in its place since would never be read.
+    /// A reader also advances past filtered events. If the log loses one, the event that replaces
+    /// it would never be read.
     #[tokio::test]
-    async fn events_that_were_left_out_tell_whether_it_is_the_same_log() {
+    async fn the_loss_of_a_filtered_event_is_detected() {
         let own: Arc<EntityFilter> = Arc::new(|_, entity_id: &EntityId| entity_id.as_str() == "a");
         let first = event(1, "a", 1, "k1");
         let others = Event { handled_at: first.handled_at + 1, ..event(2, "b", 1, "k1") };
@@ -416,15 +417,15 @@ mod tests {
             assert_eq!(page.events.len(), 1);
             let since = Since::Token(reader.token());
             assert!(follow(&before, &since, &selection).await.is_ok());
-            let gone_on = [first.clone(), next.clone()];
-            let told = follow(&gone_on, &since, &selection).await;
-            assert!(matches!(told, Err(FeedError::Ahead)));
+            let diverged = [first.clone(), next.clone()];
+            let result = follow(&diverged, &since, &selection).await;
+            assert!(matches!(result, Err(FeedError::Ahead)));
         }
     }
 
-    /// Streams break anywhere.
+    /// A stream can break after any event.
     #[tokio::test]
-    async fn every_token_of_a_page_tells_whether_it_is_the_same_log() {
+    async fn every_token_of_a_page_detects_a_rollback() {
         let selection = Selection { rejected: Rejected::Shown, entities: None };
         let later = |number: u64, event: Event| Event {
             handled_at: event.handled_at + number as i64,
@@ -438,13 +439,13 @@ mod tests {
         for (number, delivered) in page.events.into_iter().enumerate() {
             let since = Since::Token(delivered.token.unwrap());
             assert!(follow(&events, &since, &selection).await.is_ok());
-            let mut gone_on = events[..number].to_vec();
-            gone_on.extend(
+            let mut diverged = events[..number].to_vec();
+            diverged.extend(
                 (number as u64 + 1..=5)
                     .map(|next| later(10 + next, event(next, "a", next, &format!("new{next}")))),
             );
-            let told = follow(&gone_on, &since, &selection).await;
-            assert!(matches!(told, Err(FeedError::Ahead)), "after {number}");
+            let result = follow(&diverged, &since, &selection).await;
+            assert!(matches!(result, Err(FeedError::Ahead)), "after {number}");
         }
     }
 }

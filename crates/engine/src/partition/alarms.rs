@@ -1,4 +1,4 @@
-//! What commits tell those who fire tasks: that one is due soon, and that clients are there.
+//! Signals from commits to the task pollers: a task is due soon, or clients are active.
 
 use super::command::handler_time;
 use parking_lot::Mutex;
@@ -11,50 +11,50 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// Tasks that are due in more milliseconds than these are found by the look of each second.
+/// Tasks due in more than this many milliseconds are left to the poll that runs every second.
 const SOON: i64 = 1500;
 
-/// Wakes those who wait for tasks. It is a hint: whoever misses it is late.
+/// Wakes task pollers. It is a hint: a missed wakeup only delays a task.
 #[derive(Default)]
 pub struct Alarms {
     by_address: Mutex<HashMap<String, Arc<Notify>>>,
-    /// Rings for addresses that nobody listens for.
+    /// Notified for addresses that have no poller.
     pub other: Notify,
     news: AtomicU64,
-    /// When a command was committed last that no task has fired.
+    /// When the last command that was not fired by a task committed.
     last_client: Mutex<Option<Instant>>,
 }
 
 impl Alarms {
-    /// For the one who looks after an address.
+    /// Returns the notifier for the poller of an address.
     pub fn of(&self, address: &str) -> Arc<Notify> {
         self.by_address.lock().entry(address.to_owned()).or_default().clone()
     }
 
-    /// Changes whenever this node has set a task, or moved one.
+    /// A counter that changes whenever this node schedules or reschedules a task.
     pub fn news(&self) -> u64 {
         self.news.load(Ordering::Acquire)
     }
 
-    /// A task of this address may be due.
+    /// Signals that a task of this address may be due.
     pub fn ring(&self, address: &str) {
         self.news.fetch_add(1, Ordering::Release);
         self.by_address.lock().get(address).map_or(&self.other, Arc::as_ref).notify_one();
     }
 
-    /// Any may be.
+    /// Signals that a task of any address may be due.
     pub fn ring_all(&self) {
         self.news.fetch_add(1, Ordering::Release);
         self.by_address.lock().values().for_each(|alarm| alarm.notify_one());
         self.other.notify_one();
     }
 
-    /// Whether commands that no task has fired were committed within the last second.
+    /// Returns whether a command that was not fired by a task committed in the last second.
     pub fn has_clients(&self) -> bool {
         self.last_client.lock().is_some_and(|last| last.elapsed() < Duration::from_secs(1))
     }
 
-    /// After the commit of these events.
+    /// Called after these events have committed.
     pub(super) fn hear(&self, partition: &Partition, events: &[Event]) {
         if tracing::enabled!(target: "quokka::fired", tracing::Level::DEBUG) {
             events.iter().for_each(|event| log_fired(partition, event));
@@ -65,7 +65,7 @@ impl Alarms {
         self.expect_tasks(partition, events);
     }
 
-    /// After an append of these events that has, or may have, committed.
+    /// Called after an append of these events that committed or may have committed.
     pub(super) fn expect_tasks(&self, partition: &Partition, events: &[Event]) {
         if events.iter().all(|event| event.tasks.is_none()) {
             return;
@@ -80,7 +80,7 @@ impl Alarms {
     }
 }
 
-/// What `quokka dev` shows of a command that a task has fired.
+/// Logs a command that a task fired, for `quokka dev`.
 fn log_fired(Partition { entity_type, .. }: &Partition, event: &Event) {
     let Some(Firing { task, .. }) = Firing::of(&event.command_id) else { return };
     let outcome = match event.outcome {

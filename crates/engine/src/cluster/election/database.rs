@@ -1,9 +1,9 @@
-//! Election by a lease in the database: no further service is needed.
+//! Leader election with a lease in the database, which needs no additional service.
 //!
-//! The lease is one row that its holder changes again and again (`beat`). Everybody else watches
-//! it, and takes it by compare-and-set once it has not changed for as long as a lease lasts. Time
-//! is measured by each node's own monotonic clock, from the moment at which it saw the row change,
-//! so no clock that can be set, neither a node's nor the database's, decides anything.
+//! The lease is one row that its holder updates periodically (`beat`). The other nodes poll it and
+//! take it by compare-and-set once it has been unchanged for the lease duration. Each node measures
+//! that time on its own monotonic clock, from when it saw the row change, so neither a node's nor
+//! the database's wall clock matters.
 
 use super::{Candidacy, Election, Leadership};
 use async_trait::async_trait;
@@ -15,36 +15,35 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// How often in the time of a lease its holder changes it, and how often the others look.
+/// How many times per lease duration the holder renews the lease, and the other nodes poll it.
 const BEATS: u32 = 3;
-const LOOKS: u32 = 5;
+const POLLS: u32 = 5;
 
-/// Elects by a lease in the store.
+/// An election that uses a lease in the store.
 pub struct DatabaseElection {
     store: Arc<dyn LeaseStore>,
-    /// This node, as the lease shows it.
+    /// This node, as recorded in the lease.
     own: Member,
-    /// Tells this process from an earlier one of the same name.
+    /// Distinguishes this process from an earlier one with the same node name.
     instance: String,
-    /// For how long a lease counts that nobody changes.
+    /// How long a lease stays valid without renewal.
     ttl: Duration,
 }
 
-/// The row of the lease as it was read last.
+/// The lease row as last read.
 struct Seen {
     lease: Option<Lease>,
-    /// Since when it has not changed.
+    /// When it last changed.
     since: Instant,
 }
 
 impl DatabaseElection {
-    /// Takes no part yet.
+    /// Creates the election without joining it.
     pub fn new(store: Arc<dyn LeaseStore>, own: Member, ttl: Duration) -> DatabaseElection {
         DatabaseElection { store, own, instance: xid::new().to_string(), ttl }
     }
 
-    /// Reads the lease once, and takes or renews it where that is due. The holder renews it without
-    /// reading it first.
+    /// Reads the lease and, if due, takes or renews it. The holder renews without reading first.
     async fn step(
         &self,
         seen: &mut Option<Seen>,
@@ -81,8 +80,8 @@ impl DatabaseElection {
             Some(lease) => self.claim(Term(lease.term.0.saturating_add(1))),
             None => self.claim(Term(1)),
         };
-        // The lease counts from before the update, because other nodes may have seen the update at
-        // once.
+        // Time the lease from before the update, because other nodes may see the update
+        // immediately.
         if self.store.swap_lease(found.as_ref(), &next).await? {
             let leadership = Leadership::Mine(next.term);
             *seen = Some(Seen { lease: Some(next), since: now });
@@ -100,11 +99,11 @@ impl DatabaseElection {
         Lease { holder: Some(self.instance.clone()), member: self.own.clone(), term, beat: 0 }
     }
 
-    /// Releases the lease, where this process holds it, so that the next leader need not wait.
+    /// Releases the lease if this process holds it, so that the next leader need not wait.
     async fn release(&self) {
         let Ok(Some(lease)) = self.store.lease().await else { return };
         if self.is_mine(&lease) {
-            // Where this fails, the lease expires by itself.
+            // If this fails, the lease expires.
             let _ =
                 self.store.swap_lease(Some(&lease), &Lease { holder: None, ..lease.clone() }).await;
         }
@@ -131,19 +130,18 @@ impl Election for DatabaseElection {
             let candidacy = *candidacy.borrow();
             let step = tokio::time::timeout(self.ttl, self.step(&mut seen, candidacy));
             let Some(step) = stop.run_until_cancelled(step).await else { break };
-            match step.unwrap_or_else(|_| Err(StoreError::Unavailable("no answer in time".into())))
-            {
+            match step.unwrap_or_else(|_| Err(StoreError::Unavailable("timed out".into()))) {
                 Ok(leadership) => {
                     confirmed = Instant::now();
                     if is_unreachable {
-                        tracing::info!("the database can be asked for the leader again");
+                        tracing::info!("leader election through the database resumed");
                     }
                     is_unreachable = false;
                     report(leadership);
                 }
                 Err(error) => {
                     if !is_unreachable {
-                        tracing::warn!(%error, "the database cannot be asked for the leader; traffic goes on");
+                        tracing::warn!(%error, "leader election through the database failed; still serving requests");
                     }
                     is_unreachable = true;
                     if confirmed.elapsed() >= self.ttl {
@@ -154,7 +152,7 @@ impl Election for DatabaseElection {
             let pause = if matches!(*reported.borrow(), Leadership::Mine(_)) {
                 self.ttl / BEATS
             } else {
-                self.ttl / LOOKS
+                self.ttl / POLLS
             };
             if stop.run_until_cancelled(tokio::time::sleep(pause)).await.is_none() {
                 break;

@@ -1,10 +1,9 @@
-//! Election through etcd: the leader's key lives as long as the lease of whoever made it.
+//! Leader election through etcd. The leader key is bound to the lease of the node that created it.
 //!
-//! Several times within the duration of a lease, every node renews its lease, and in one
-//! transaction creates the key where it is missing, else reads which node it names. The same step
-//! recovers from an expired lease, a deleted key and a closed stream, and no node waits in a queue
-//! for a leadership that it could no longer take. Any failure ends the session, and the next step
-//! begins a new one.
+//! Several times per lease duration, every node renews its lease and runs one transaction that
+//! creates the key if it is missing and otherwise reads it. The same step recovers from an expired
+//! lease, a deleted key and a closed stream, and no node queues for a leadership that it could no
+//! longer take. Any failure ends the session, and the next step starts a new one.
 
 use super::{Candidacy, Election, Leadership};
 use async_trait::async_trait;
@@ -21,30 +20,29 @@ use tokio_util::sync::CancellationToken;
 
 /// The shortest lease that etcd grants with its default settings.
 const TTL_MIN: Duration = Duration::from_secs(2);
-/// A node takes at least this many steps within the duration of a lease.
+/// The minimum number of steps per lease duration.
 const STEPS: u32 = 8;
-/// The longest pause between steps that fail; pauses grow up to it.
+/// The maximum backoff between failed steps.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
-/// How long releasing the leadership may take.
-const FAREWELL: Duration = Duration::from_millis(500);
+/// The timeout for releasing the leadership.
+const RELEASE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How to take part.
+/// Settings of the etcd election.
 #[derive(Clone)]
 pub struct Options {
     /// `http://host:port`, one or several.
     pub endpoints: Vec<String>,
-    /// Name and password, where etcd asks for them.
+    /// User name and password, if etcd requires them.
     pub user: Option<(String, String)>,
     /// This node.
     pub own: Member,
-    /// How long the leadership of a node that is gone lasts; whole seconds, at least two.
+    /// How long a failed leader keeps the leadership, in whole seconds. At least 2.
     pub ttl: Duration,
-    /// The database, whose nodes elect a leader among themselves; others on the same etcd do not
-    /// meet them.
+    /// Identifies the database, so that several clusters can share one etcd.
     pub log: LogIdentity,
 }
 
-/// Elects through etcd.
+/// An election that uses etcd.
 pub struct EtcdElection {
     options: Options,
     ttl: Duration,
@@ -59,21 +57,21 @@ struct Session {
     kept: LeaseKeepAliveStream,
 }
 
-/// Why a step failed. Shows neither name nor password.
+/// Why a step failed. Never contains credentials.
 #[derive(Debug, thiserror::Error)]
 enum StepError {
     #[error("{0}")]
     Etcd(#[from] Error),
-    #[error("no answer in time")]
-    Silent,
-    #[error("the lease is gone")]
+    #[error("timed out")]
+    TimedOut,
+    #[error("the lease has expired")]
     LeaseLost,
-    #[error("the leader's key holds something else")]
+    #[error("the leader key has an unexpected value")]
     Unreadable,
 }
 
 impl EtcdElection {
-    /// Takes no part yet.
+    /// Creates the election without joining it.
     pub fn new(options: Options) -> EtcdElection {
         let cluster = options.log.derive("etcd", &[]);
         let key = format!("quokka/{}/leader", data_encoding::HEXLOWER.encode(&cluster[..8]));
@@ -81,7 +79,7 @@ impl EtcdElection {
         EtcdElection { options, ttl, key }
     }
 
-    /// Connects, and takes a lease.
+    /// Connects and obtains a lease.
     async fn begin(&self) -> Result<Session, StepError> {
         let mut connect =
             ConnectOptions::new().with_connect_timeout(self.ttl / 2).with_timeout(self.ttl);
@@ -95,7 +93,7 @@ impl EtcdElection {
         Ok(Session { client, lease, keeper, kept })
     }
 
-    /// Renews the lease, and takes the leadership where it is free; else reads who has it.
+    /// Renews the lease, then takes the leadership if it is free or reads the current leader.
     async fn step(
         &self,
         session: &mut Option<Session>,
@@ -132,8 +130,8 @@ impl EtcdElection {
             (None, Candidacy::Stands) => return Err(StepError::Unreadable),
         };
         if found.lease() == session.lease {
-            // Grows with every change of leader, until etcd loses its data; maps are ordered by
-            // their epochs first, so that does no harm.
+            // The term increases with every new leader, unless etcd loses its data. That is
+            // harmless, because maps are ordered by epoch first.
             return Ok(Leadership::Mine(Term(found.create_revision().unsigned_abs())));
         }
         serde_json::from_slice(found.value())
@@ -162,21 +160,21 @@ impl Election for EtcdElection {
             let candidacy = *candidacy.borrow();
             let step = tokio::time::timeout(self.ttl, self.step(&mut session, candidacy));
             let Some(step) = stop.run_until_cancelled(step).await else { break };
-            match step.unwrap_or(Err(StepError::Silent)) {
+            match step.unwrap_or(Err(StepError::TimedOut)) {
                 Ok(leadership) => {
                     if is_unreachable {
-                        tracing::info!("etcd elects leaders again");
+                        tracing::info!("leader election through etcd resumed");
                     }
-                    // The lease was renewed after this, not before.
+                    // A lower bound for when the lease was renewed.
                     (is_unreachable, confirmed) = (false, started);
                     backoff.reset();
                     report(leadership);
                 }
                 Err(error) => {
-                    // A lease may be lost while etcd is well; then the next step takes a new one.
+                    // A lease can expire while etcd is healthy. The next step obtains a new one.
                     let is_outage = !matches!(error, StepError::LeaseLost);
                     if is_outage && !is_unreachable {
-                        tracing::warn!(%error, "etcd elects no leader now; traffic goes on");
+                        tracing::warn!(%error, "leader election through etcd failed; still serving requests");
                     }
                     is_unreachable |= is_outage;
                     session = None;
@@ -190,9 +188,10 @@ impl Election for EtcdElection {
             }
         }
         if let Some(mut session) = session {
-            // The key goes with the lease; where this fails, both run out by themselves.
+            // Revoking the lease deletes the key. If this fails, both expire.
             let _ =
-                tokio::time::timeout(FAREWELL, session.client.lease_revoke(session.lease)).await;
+                tokio::time::timeout(RELEASE_TIMEOUT, session.client.lease_revoke(session.lease))
+                    .await;
         }
     }
 }

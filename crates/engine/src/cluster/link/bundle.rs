@@ -1,5 +1,5 @@
-//! Bundles on their way to an owner. They keep no order among each other, so one that the owner
-//! does not answer is run here beside all else.
+//! Forwarded bundles. Bundles are unordered, so one that gets no response from the owner runs
+//! locally, concurrently with everything else.
 
 use super::LinkContext;
 use super::outcome::{Handled, WasSent, certain_bundle_result};
@@ -13,21 +13,21 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// A bundle that was forwarded, and who waits for its result.
+/// A forwarded bundle and the channel for its result.
 pub(super) struct ForwardedBundle {
     pub request: BundleRequest,
-    /// Until when its caller waits.
+    /// The caller's deadline.
     pub deadline: Instant,
     pub reply: oneshot::Sender<Handled<BundleResult>>,
 }
 
 impl ForwardedBundle {
-    /// When the owner itself has given up.
+    /// The time by which the owner has timed out too.
     pub fn owner_deadline(&self) -> Instant {
         self.deadline + BUNDLE_LATE_MAX
     }
 
-    /// About how many bytes it holds.
+    /// The approximate size in bytes.
     pub fn weight(&self) -> usize {
         self.request
             .commands
@@ -43,7 +43,7 @@ impl ForwardedBundle {
         owner: &NodeId,
         result: Result<(Vec<Answer>, Replay), BundleError>,
     ) {
-        // It did not happen there, and may well happen here.
+        // The owner did not run it, and it may succeed locally.
         if let Err(
             BundleError::Whole(CommandError::ShuttingDown)
             | BundleError::Refused { reason: Refusal::UnknownEntityType, .. },
@@ -57,14 +57,14 @@ impl ForwardedBundle {
         let _ = self.reply.send(Handled { result, by: Some(owner.clone()) });
     }
 
-    /// Runs the bundle on this node, since the owner has not answered it.
+    /// Runs the bundle locally because the owner did not respond.
     pub fn run_here(self, context: &Arc<LinkContext>, was_sent: WasSent) {
         context.metrics.fell_back(Fallback::HandedBack);
         let partitions = context.partitions.clone();
         let sampled = Sampled::here(self.request.trace_id.as_deref());
         let mut commands = self.request.commands;
         for Bundled { command, .. } in &mut commands {
-            // An earlier try may exist now.
+            // The owner may have recorded an attempt.
             command.is_fresh_id &= was_sent == WasSent::No;
         }
         tokio::spawn(async move {

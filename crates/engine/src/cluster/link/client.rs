@@ -1,15 +1,13 @@
-//! This node's end of a link to an owner: connects, forwards, and connects again.
+//! The forwarding end of a link: connects to an owner, forwards requests and reconnects.
 //!
-//! [`Link`] is kept open by one task for as long as the owner is in the shard map. While it is
-//! open, commands go into its session. Where it is not, callers handle them themselves, at once:
-//! nobody waits for a node that could not be reached a moment ago. Only while the very first
-//! connection is being made, callers wait for it.
+//! One task keeps a [`Link`] open for as long as the owner is in the shard map. While it is open,
+//! commands go to its session. While it is down, callers handle them locally without waiting for a
+//! reconnect. Callers wait only for the first connection attempt.
 //!
-//! An owner is given up when its connection breaks, when nothing is heard from it for `silence_max`
-//! (it answers pings, however busy its database is), when it says that it stops, or when it says
-//! that it cannot reach the database. Then the session takes no more commands. All that it still
-//! holds is handled here, in the order in which it came; only after that do later commands go their
-//! own way.
+//! A session ends if the connection breaks, if the owner sends nothing for `silence_max` (it
+//! responds to pings however busy its database is), or if the owner reports that it is shutting
+//! down or cannot reach the database. The session then accepts no more commands. Its remaining
+//! commands are handled locally in arrival order, before any later command takes a new route.
 
 use super::forwarded::Forwarded;
 use super::handle::SessionHandle;
@@ -29,14 +27,14 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// How many requests wait to be written to a link.
+/// The maximum number of requests waiting to be written to a link.
 const QUEUE_MAX: usize = 4096;
-/// How long to wait before the owner is tried again: the first time, and at most.
+/// The initial and maximum backoff between connection attempts.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// The way to one owner. Once it is dropped nothing more is forwarded, and the link closes when all
-/// that is on its way is answered.
+/// The link to one owner. Dropping it stops forwarding; the connection closes when all requests in
+/// flight have completed.
 pub struct Link {
     owner: Member,
     state: Arc<ArcSwap<State>>,
@@ -44,7 +42,7 @@ pub struct Link {
 }
 
 enum State {
-    /// The first connection is being made; cancelled once it is there or has failed.
+    /// The first connection attempt is in progress. The token is cancelled when it ends.
     Connecting(CancellationToken),
     Open(SessionHandle),
     Down,
@@ -56,10 +54,10 @@ impl Link {
         let first = CancellationToken::new();
         let state = Arc::new(ArcSwap::from_pointee(State::Connecting(first.clone())));
         let stop = CancellationToken::new();
-        let keeper =
-            Keeper { owner: owner.clone(), context, state: state.clone(), stop: stop.clone() };
-        // Not bound to the link's life: it ends by itself, after what is on its way.
-        tokio::spawn(keeper.run(first));
+        let reconnector =
+            Reconnector { owner: owner.clone(), context, state: state.clone(), stop: stop.clone() };
+        // Detached, so that requests in flight can complete after the link is dropped.
+        tokio::spawn(reconnector.run(first));
         Link { owner, state, stop }
     }
 
@@ -68,8 +66,8 @@ impl Link {
         &self.owner
     }
 
-    /// The session that takes commands now; none where the owner cannot be reached. Waits for the
-    /// first connection while it is being made.
+    /// Returns the current session, or `None` if the owner is unreachable. Waits for the first
+    /// connection attempt.
     pub async fn session(&self) -> Option<SessionHandle> {
         loop {
             let first = match &**self.state.load() {
@@ -88,40 +86,40 @@ impl Drop for Link {
     }
 }
 
-/// Keeps a link open: one session after another, with pauses between.
-struct Keeper {
+/// Keeps a link open by reconnecting with backoff.
+struct Reconnector {
     owner: Member,
     context: Arc<LinkContext>,
     state: Arc<ArcSwap<State>>,
     stop: CancellationToken,
 }
 
-impl Keeper {
+impl Reconnector {
     async fn run(self, first: CancellationToken) {
         let (mut backoff, mut was_logged) = (Backoff::between(PAUSE_MIN, PAUSE_MAX), false);
         while !self.stop.is_cancelled() {
             let connecting = tokio::time::timeout(self.context.silence_max, self.open());
             let Some(connected) = self.stop.run_until_cancelled(connecting).await else { break };
             let ended = match connected {
-                Ok(Ok((out, answer))) => {
+                Ok(Ok((out, response))) => {
                     if was_logged {
-                        tracing::info!(node = %self.owner.id, "a node can be reached again");
+                        tracing::info!(node = %self.owner.id, "node is reachable again");
                         was_logged = false;
                     }
                     let since = Instant::now();
-                    let ended = self.run_session(out, answer, &first).await;
+                    let ended = self.run_session(out, response, &first).await;
                     if since.elapsed() > PAUSE_MAX {
                         backoff.reset();
                     }
                     ended
                 }
                 Ok(Err(error)) => Ended::Broken(error.to_string()),
-                Err(_) => Ended::Broken("no answer in time".into()),
+                Err(_) => Ended::Broken("timed out".into()),
             };
             self.state.store(Arc::new(State::Down));
             first.cancel();
             if let (Ended::Broken(reason), false) = (ended, was_logged) {
-                tracing::warn!(node = %self.owner.id, url = self.owner.url, reason, "a node cannot be reached; its commands are handled here");
+                tracing::warn!(node = %self.owner.id, url = self.owner.url, reason, "node is unreachable; handling its commands locally");
                 was_logged = true;
             }
             self.stop.run_until_cancelled(backoff.wait()).await;
@@ -132,32 +130,33 @@ impl Keeper {
 
     async fn open(&self) -> Result<(mpsc::Sender<Bytes>, Response<Incoming>), PeerError> {
         let (peer, url) = (&self.context.peer, &self.owner.url);
-        let (out, answer) = peer.open(url, PATH, MEDIA_TYPE).await?;
-        if !answer.headers().contains_key(TAKES_BUNDLES) && is_of_schema_2(peer, url).await? {
-            return Err(PeerError::Unreadable("it runs a program of schema 2".into()));
+        let (out, response) = peer.open(url, PATH, MEDIA_TYPE).await?;
+        if !response.headers().contains_key(TAKES_BUNDLES) && is_of_schema_2(peer, url).await? {
+            return Err(PeerError::Unreadable("the node runs a schema 2 binary".into()));
         }
-        Ok((out, answer))
+        Ok((out, response))
     }
 
-    /// Runs a session on a new connection. Returns once all commands that the owner did not answer
-    /// have their place in a queue here.
+    /// Runs a session on a new connection. Returns once all commands that got no response are
+    /// queued locally.
     async fn run_session(
         &self,
         out: mpsc::Sender<Bytes>,
-        answer: Response<Incoming>,
+        response: Response<Incoming>,
         first: &CancellationToken,
     ) -> Ended {
         let (sender, requests) = mpsc::channel::<Forwarded>(QUEUE_MAX);
         let drained = CancellationToken::new();
         self.state.store(Arc::new(State::Open(SessionHandle {
             requests: sender,
-            takes_bundles: answer.headers().contains_key(TAKES_BUNDLES),
-            takes_callers: answer.headers().contains_key(TAKES_CALLERS),
+            takes_bundles: response.headers().contains_key(TAKES_BUNDLES),
+            takes_callers: response.headers().contains_key(TAKES_CALLERS),
             drained: drained.clone(),
         })));
         first.cancel();
         let owner = &self.owner.id;
-        let mut session = LinkSession::new(owner, &self.context, requests, out, answer.into_body());
+        let mut session =
+            LinkSession::new(owner, &self.context, requests, out, response.into_body());
         let ended = session.run(&self.stop).await;
         session.drain().await;
         self.state.store(Arc::new(State::Down));

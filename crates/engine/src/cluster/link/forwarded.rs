@@ -1,5 +1,5 @@
-//! What is on its way to an owner: commands, look-ups and bundles. Whatever the owner does not
-//! answer is handled here.
+//! Forwarded requests: commands, lookups and bundles. A request that gets no response from the
+//! owner is handled locally.
 
 use super::LinkContext;
 use super::bundle::ForwardedBundle;
@@ -14,13 +14,13 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// How much longer than a command's own time its caller waits for the owner's answer.
-pub(super) const PATIENCE: Duration = Duration::from_millis(500);
+/// How long past a command's deadline its caller waits for the owner's response.
+pub(super) const RESPONSE_GRACE: Duration = Duration::from_millis(500);
 
-/// What a command was answered; none where it never happened.
+/// The recorded response of a command, or `None` if it was never recorded.
 pub(super) type LookUpResult = Result<Option<Arc<Answer>>, CommandError>;
 
-/// What goes through a session, and who waits for the answer.
+/// A request sent through a session, with the channel for its response.
 pub(super) enum Forwarded {
     Command {
         request: Box<CommandRequest>,
@@ -38,7 +38,7 @@ pub(super) enum Forwarded {
 }
 
 impl Forwarded {
-    /// None for a bundle, whose commands may be of several shards.
+    /// Returns `None` for a bundle, which may span several shards.
     pub fn shard(&self, shards: ShardCount) -> Option<ShardId> {
         match self {
             Forwarded::Command { request, .. } => Some(shards.shard_of(&request.command.entity_id)),
@@ -47,7 +47,7 @@ impl Forwarded {
         }
     }
 
-    /// Until when the owner may answer.
+    /// The deadline for the owner's response.
     pub fn deadline(&self) -> Instant {
         match self {
             Forwarded::Command { deadline, .. } | Forwarded::LookUp { deadline, .. } => *deadline,
@@ -55,7 +55,7 @@ impl Forwarded {
         }
     }
 
-    /// About how many bytes it holds.
+    /// The approximate size in bytes.
     pub fn weight(&self) -> usize {
         match self {
             Forwarded::Command { request, .. } => {
@@ -69,7 +69,7 @@ impl Forwarded {
         }
     }
 
-    /// Appends it to a chunk, as a message of this number.
+    /// Appends the request to a chunk as message `number`.
     pub fn write(&mut self, number: u64, chunk: &mut BytesMut) -> Result<(), postcard::Error> {
         match self {
             Forwarded::Command { request, .. } => {
@@ -94,15 +94,15 @@ impl Forwarded {
         }
     }
 
-    /// Handles it on this node, since the owner has not answered it. Returns once a command has its
-    /// place in the queue.
+    /// Handles the request locally because the owner did not respond. For a command, returns once
+    /// it is queued.
     pub async fn handle_here(self, context: &Arc<LinkContext>, was_sent: WasSent) {
         match self {
             Forwarded::Command { request, deadline, reply, kept } => {
                 context.metrics.fell_back(Fallback::HandedBack);
                 let CommandRequest { entity_type, when_full, mut command, trace_id, .. } = *request;
                 let sampled = Sampled::here(trace_id.as_deref());
-                // An earlier try may exist now.
+                // The owner may have recorded an attempt.
                 command.is_fresh_id &= was_sent == WasSent::No;
                 let timeout = deadline.saturating_duration_since(Instant::now());
                 let precondition = command.precondition;

@@ -1,7 +1,7 @@
-//! The callers' end of a session: forwards commands, look-ups and bundles, and waits for answers.
+//! The callers' handle to a session: forwards commands, lookups and bundles, and awaits responses.
 
 use super::bundle::ForwardedBundle;
-use super::forwarded::{Forwarded, LookUpResult, PATIENCE};
+use super::forwarded::{Forwarded, LookUpResult, RESPONSE_GRACE};
 use super::outcome::Handled;
 use super::wire::{BundleRequest, CommandRequest, have_callers};
 use crate::partition::{
@@ -15,39 +15,39 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-/// Sends into one session with an owner; a clone sends into the same one.
+/// A handle to one session with an owner. Clones share the session.
 #[derive(Clone)]
 pub struct SessionHandle {
     pub(super) requests: mpsc::Sender<Forwarded>,
     pub(super) takes_bundles: bool,
     pub(super) takes_callers: bool,
-    /// Cancelled once all commands that the owner did not answer have their place in a queue here.
+    /// Cancelled once all commands that got no response are queued locally.
     pub(super) drained: CancellationToken,
 }
 
-/// What became of an attempt to forward a command.
+/// The result of an attempt to forward a command.
 pub enum Sent {
-    /// It is on its way.
+    /// The command is in flight.
     Forwarded(RemotePending),
-    /// The owner cannot be reached: to be handled here.
+    /// The owner is unreachable, so the command must be handled locally.
     Returned {
-        /// As it was given.
+        /// The unchanged command.
         command: Command,
-        /// What was to be kept until the command is answered.
+        /// The guard to hold until the command completes.
         kept: HeldUntilAnswered,
     },
 }
 
-/// A command that was forwarded and is not answered yet.
+/// A forwarded command that has no response yet.
 pub struct RemotePending {
     deadline: Instant,
     reply: oneshot::Receiver<Handled>,
 }
 
 impl RemotePending {
-    /// Waits for the answer; hardly longer than the command's time.
+    /// Waits for the response, at most slightly past the command's deadline.
     pub async fn answer(self) -> Handled {
-        match timeout_at(self.deadline + PATIENCE, self.reply).await {
+        match timeout_at(self.deadline + RESPONSE_GRACE, self.reply).await {
             Ok(Ok(handled)) => handled,
             Ok(Err(_)) | Err(_) => Handled { result: Err(CommandError::OutcomeUnknown), by: None },
         }
@@ -61,14 +61,13 @@ impl PartialEq for SessionHandle {
 }
 
 impl SessionHandle {
-    /// Whether the owner takes commands with their callers. One that does not must get none that
-    /// has a caller.
+    /// Returns whether the owner supports callers. If not, it must get no command that has one.
     pub fn takes_callers(&self) -> bool {
         self.takes_callers
     }
 
-    /// Forwards a command. Returns once the command has its place in the order of all that go this
-    /// way. `kept` is dropped once it is answered.
+    /// Forwards a command. Returns once its position in the session's order is fixed. `kept` is
+    /// dropped when the command completes.
     pub async fn send(
         &self,
         entity_type: &EntityType,
@@ -107,7 +106,7 @@ impl SessionHandle {
         };
         match unsent {
             Some(Forwarded::Command { request, kept, .. }) => {
-                // Those before it get their places first.
+                // Earlier commands must be queued first.
                 self.drained.cancelled().await;
                 Ok(Sent::Returned { command: request.command, kept })
             }
@@ -117,7 +116,8 @@ impl SessionHandle {
         }
     }
 
-    /// Asks the owner what a command was answered; none where it does not say.
+    /// Requests a command's recorded response from the owner. Returns `None` if the owner does not
+    /// respond.
     pub async fn look_up(
         &self,
         entity: &EntityKey,
@@ -133,11 +133,11 @@ impl SessionHandle {
             reply,
         };
         self.requests.send(look_up).await.ok()?;
-        timeout_at(deadline + PATIENCE, found).await.ok()?.ok()
+        timeout_at(deadline + RESPONSE_GRACE, found).await.ok()?.ok()
     }
 
-    /// Forwards a bundle and waits for its result. Gives the commands back where the owner takes
-    /// none, or none with callers.
+    /// Forwards a bundle and waits for its result. Returns the commands if the owner does not
+    /// support bundles or their callers, or if the session is full or closed.
     pub async fn run_bundle(
         &self,
         commands: Vec<Bundled>,
@@ -158,7 +158,7 @@ impl SessionHandle {
         }
         let unknown =
             || Handled { result: Err(BundleError::Whole(CommandError::OutcomeUnknown)), by: None };
-        Ok(timeout_at(deadline + BUNDLE_LATE_MAX + PATIENCE, answer)
+        Ok(timeout_at(deadline + BUNDLE_LATE_MAX + RESPONSE_GRACE, answer)
             .await
             .ok()
             .and_then(Result::ok)

@@ -1,31 +1,31 @@
-//! What can be said of a command or bundle that was forwarded.
+//! The outcome of a forwarded command or bundle.
 //!
-//! What was written to a link and is handled here after all may still be handled by the owner, too,
-//! whenever it wakes up. The command id keeps it from happening twice. But nobody can say then that
-//! it did *not* happen, so an answer of that kind becomes [`CommandError::OutcomeUnknown`].
+//! A request that was written to a link and then handled locally may still be run by the owner, for
+//! example when it resumes after a pause. The command id prevents it from taking effect twice, but
+//! a local failure no longer proves that it has no effect. Such failures become
+//! [`CommandError::OutcomeUnknown`].
 
 use crate::partition::{BundleError, BundleResult, CommandError, CommandResult, Refusal};
 use quokka_core::{Failure, NodeId, Precondition};
 
-/// A result, and which other node handled the command or bundle; none where this one did.
+/// The result of a command or bundle, and the node that handled it.
 pub struct Handled<R = CommandResult> {
-    /// The answer, or why there is none.
+    /// The response or the error.
     pub result: R,
-    /// The owner that gave it.
+    /// The owner that handled it, or `None` if this node did.
     pub by: Option<NodeId>,
 }
 
-/// Whether something was written to the link, so that the owner may handle it, too.
+/// Whether a request was written to the link, in which case the owner may also run it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum WasSent {
     Yes,
     No,
 }
 
-/// What can be said of a command that another node may handle later, too: what is recorded, and
-/// what can never change. An entity that is past the version that the caller demands never returns
-/// to it; one that is not there yet may still come to it before the other node wakes up. One that
-/// exists may be deleted by then.
+/// Keeps only the results that stay true if another node runs the command later: recorded responses
+/// and permanent failures. An entity that is past the expected version never returns to it, but one
+/// that is behind may still reach it, and one that exists may be deleted.
 pub(super) fn certain_result(
     result: CommandResult,
     precondition: Option<Precondition>,
@@ -51,7 +51,7 @@ pub(super) fn certain_result(
     }
 }
 
-/// What can be said of a bundle that another node may run later, too: only what is recorded.
+/// Keeps only the results that stay true if another node runs the bundle later: recorded ones.
 pub(super) fn certain_bundle_result(result: BundleResult) -> BundleResult {
     match result {
         Ok(answers) => Ok(answers),

@@ -1,9 +1,9 @@
-//! The owner's end of a link: takes commands, hands them to the workers in their order, sends
-//! answers as they come.
+//! The owner's end of a link: queues received commands in order and sends responses as they
+//! complete.
 //!
-//! A full queue makes only the commands of its own partition wait, and only where their senders
-//! want that (lines of many commands); the others are refused at once. When the node stops, what
-//! was taken is still answered.
+//! A full queue delays only commands for its own partition, and only those whose senders chose to
+//! wait (bulk requests). The others fail immediately. During shutdown, accepted commands still get
+//! responses.
 
 use super::wire::{BundleRequest, CommandRequest, FromOwner, Reader, ToOwner, write};
 use crate::partition::{
@@ -22,16 +22,15 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
-/// Answers are sent when they are this many bytes, even where more are ready.
+/// Responses are flushed at this many bytes, even if more are ready.
 const CHUNK_BYTES: usize = 64 << 10;
-/// After how much silence the other end, which asks several times a second whether this one is
-/// there, counts as gone.
+/// The idle timeout. The other end pings several times a second.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
-/// How often a full queue is tried again.
+/// The retry interval for a full queue.
 const RETRY: Duration = Duration::from_millis(2);
 
-/// Serves one link until the other end is gone, or this node stops and has answered all that it
-/// took, or cannot reach its database.
+/// Serves one link until the other end disconnects, this node has drained for shutdown, or it loses
+/// the database.
 pub async fn serve(
     partitions: Partitions,
     mut chunks: mpsc::Receiver<Bytes>,
@@ -48,7 +47,7 @@ pub async fn serve(
         is_late: false,
     };
     let mut reader = Reader::default();
-    let (mut is_leaving, mut heard) = (false, Instant::now());
+    let (mut is_leaving, mut last_received) = (false, Instant::now());
     let mut retries = tokio::time::interval(RETRY);
     retries.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -56,17 +55,17 @@ pub async fn serve(
             return;
         }
         tokio::select! {
-            chunk = tokio::time::timeout_at(heard + SILENCE_MAX, chunks.recv()) => {
+            chunk = tokio::time::timeout_at(last_received + SILENCE_MAX, chunks.recv()) => {
                 let Ok(Some(chunk)) = chunk else { return };
-                owner.is_late |= heard.elapsed() >= silence_max;
-                heard = Instant::now();
+                owner.is_late |= last_received.elapsed() >= silence_max;
+                last_received = Instant::now();
                 reader.take(&chunk);
                 loop {
                     match reader.next() {
                         Ok(Some(message)) => owner.receive(message),
                         Ok(None) => break,
                         Err(error) => {
-                            tracing::warn!(%error, "a link is closed: the other node may be of another version");
+                            tracing::warn!(%error, "closing link; the other node may run a different version");
                             return;
                         }
                     }
@@ -96,12 +95,12 @@ async fn storage_is_lost(is_storage_ready: &mut watch::Receiver<bool>) {
 struct Owner {
     partitions: Partitions,
     running: FuturesUnordered<BoxFuture<'static, FromOwner>>,
-    /// Commands whose partition's queue is full, in their order.
+    /// Commands whose partition's queue is full, in arrival order.
     waiting: HashMap<Partition, VecDeque<CommandRequest>>,
     out: BytesMut,
-    /// Whether this node, or the way to it, stood still for so long that the other node may have
-    /// given it up. That a bundle was refused is not recorded, so one that comes late could happen
-    /// after its caller was answered that it did not.
+    /// Whether this node or the network stalled long enough for the other node to have timed out.
+    /// Rejected bundles are not recorded, so a late bundle could commit after its caller got a
+    /// rejection.
     is_late: bool,
 }
 
@@ -142,7 +141,7 @@ impl Owner {
         let shard = self.partitions.log().shards().shard_of(&request.command.entity_id);
         let partition = Partition { entity_type: request.entity_type.clone(), shard };
         match self.waiting.get_mut(&partition) {
-            // Behind those that wait already.
+            // Queue behind the commands that are already waiting.
             Some(waiting) if request.when_full == WhenFull::Wait => waiting.push_back(request),
             Some(_) => self.fail(
                 request.number,
@@ -165,7 +164,7 @@ impl Owner {
         }
     }
 
-    /// Queues a command; returns it where it is to wait for a place.
+    /// Queues a command, or returns it if it has to wait for space.
     fn submit(&mut self, request: CommandRequest) -> Option<CommandRequest> {
         let again = (request.when_full == WhenFull::Wait).then(|| request.clone());
         let CommandRequest { number, timeout, when_full: _, trace_id, entity_type, command } =
@@ -184,7 +183,7 @@ impl Owner {
         None
     }
 
-    /// Tries those that wait for a place in a queue.
+    /// Retries the commands that are waiting for queue space.
     fn retry(&mut self) {
         for (partition, mut requests) in std::mem::take(&mut self.waiting) {
             while let Some(mut request) = requests.pop_front() {
@@ -209,7 +208,7 @@ impl Owner {
         self.write(&FromOwner::Answer { number, result: Err(error) });
     }
 
-    /// Writes what else is ready, so that it goes out together.
+    /// Writes all other completed responses, so that they are sent together.
     fn add_ready_answers(&mut self) {
         while self.out.len() < CHUNK_BYTES
             && let Some(Some(answer)) = self.running.next().now_or_never()
@@ -220,13 +219,12 @@ impl Owner {
 
     fn write(&mut self, message: &FromOwner) {
         if let Err(error) = write(&mut self.out, message) {
-            // The node that asked gets no answer to this command and handles it itself once its
-            // time-out has passed.
-            tracing::error!(%error, "an answer cannot be written to a link");
+            // The forwarding node gets no response to this command and times out.
+            tracing::error!(%error, "cannot write a response to a link");
         }
     }
 
-    /// Sends what is written. Fails where the other end is gone, or has taken nothing for long.
+    /// Sends the buffered messages. Fails if the other end has disconnected or stopped reading.
     async fn flush(
         &mut self,
         answers: &mpsc::Sender<Bytes>,
@@ -238,14 +236,14 @@ impl Owner {
     }
 }
 
-/// By what log lines name a command.
+/// The fields that identify a command in log lines.
 struct Traced {
     trace_id: String,
     entity: String,
     command_id: String,
 }
 
-/// Waits for a command's answer, and logs why it failed.
+/// Waits for a command's response and logs the cause of a failure.
 fn answer(number: u64, pending: Pending, traced: Option<Traced>) -> BoxFuture<'static, FromOwner> {
     Box::pin(async move {
         let result = pending
@@ -255,14 +253,14 @@ fn answer(number: u64, pending: Pending, traced: Option<Traced>) -> BoxFuture<'s
         if let (Some(Traced { trace_id, entity, command_id }), Err(error)) = (traced, &result)
             && let Some(cause) = fault(error)
         {
-            // The node that the client asked logs what it answers; this is for whoever looks for
-            // the cause where the command ran.
+            // The forwarding node logs its response. This line records the cause on the node that
+            // ran the command.
             tracing::warn!(
                 trace_id = Traceparent::trace_id_in(&trace_id),
                 entity,
                 command_id,
                 cause,
-                "a command that another node passed on failed"
+                "forwarded command failed"
             );
         }
         FromOwner::Answer { number, result }
@@ -285,7 +283,7 @@ async fn run_bundle(
     };
     if let (Some(trace_id), Some(cause)) = (trace_id, cause) {
         let trace_id = Traceparent::trace_id_in(&trace_id);
-        tracing::warn!(trace_id, cause, "a bundle that another node passed on failed");
+        tracing::warn!(trace_id, cause, "forwarded bundle failed");
     }
     FromOwner::BundleAnswer {
         number,
@@ -295,15 +293,15 @@ async fn run_bundle(
     }
 }
 
-/// What went wrong, where that is not for the client to mend.
+/// Returns the cause of an error, unless it is a client error.
 fn fault(error: &CommandError) -> Option<String> {
     match error {
         CommandError::Failed(Failure::HandlerFailed(fault)) => Some(fault.message.clone()),
         CommandError::Failed(Failure::StateInvalid(_)) => {
-            Some("the new state breaks its schema".into())
+            Some("the new state does not match its schema".into())
         }
         CommandError::Failed(Failure::ResponseInvalid(_)) => {
-            Some("the response breaks its schema".into())
+            Some("the response does not match its schema".into())
         }
         CommandError::Unavailable(_) | CommandError::OutcomeUnknown | CommandError::Internal(_) => {
             Some(error.to_string())

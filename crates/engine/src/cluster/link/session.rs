@@ -1,8 +1,8 @@
-//! One session with an owner: a connection, from the first request that is written to it to the
-//! last that is handled here because the owner did not answer.
+//! One session with an owner. It lasts from the first request written to a connection until the
+//! last request without a response has been handled locally.
 
 use super::LinkContext;
-use super::forwarded::{Forwarded, PATIENCE};
+use super::forwarded::{Forwarded, RESPONSE_GRACE};
 use super::outcome::{Handled, WasSent};
 use super::wire::{FromOwner, Reader, ToOwner, write};
 use crate::partition::CommandError;
@@ -17,19 +17,19 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
-/// How many requests may wait for the owner's answers, and how many bytes they may hold.
+/// The maximum number and total size of requests in flight.
 const WINDOW: usize = 16 * 1024;
 const WINDOW_BYTES: usize = 64 << 20;
-/// How many requests are written at once.
+/// The maximum number of requests per write.
 const WRITE_MAX: usize = 512;
 
 /// How a session ended.
 pub(super) enum Ended {
-    /// As it should: this node needs the link no more, or the owner stops.
+    /// This node no longer needs the link, or the owner is shutting down.
     Orderly,
-    /// The owner has no database.
+    /// The owner cannot reach the database.
     NoStorage,
-    /// The connection broke, or nothing came.
+    /// The connection broke or timed out.
     Broken(String),
 }
 
@@ -40,14 +40,14 @@ pub(super) struct LinkSession<'a> {
     out: mpsc::Sender<Bytes>,
     incoming: Incoming,
     reader: Reader,
-    /// Written next.
+    /// Bytes waiting to be written.
     outgoing: BytesMut,
-    /// What waits for the owner's answers, by number.
+    /// Requests in flight, by number.
     pending: BTreeMap<u64, Forwarded>,
     pending_bytes: usize,
     last_number: u64,
-    /// When the owner was heard last.
-    heard: Instant,
+    /// When data last arrived from the owner.
+    last_received: Instant,
 }
 
 impl<'a> LinkSession<'a> {
@@ -69,11 +69,11 @@ impl<'a> LinkSession<'a> {
             pending: BTreeMap::new(),
             pending_bytes: 0,
             last_number: 0,
-            heard: Instant::now(),
+            last_received: Instant::now(),
         }
     }
 
-    /// Writes requests and reads answers until the session ends.
+    /// Writes requests and reads responses until the session ends.
     pub async fn run(&mut self, stop: &CancellationToken) -> Ended {
         let (silence_max, out) = (self.context.silence_max, self.out.clone());
         let mut ticks = tokio::time::interval(silence_max / 4);
@@ -91,15 +91,15 @@ impl<'a> LinkSession<'a> {
                         self.write(request).await;
                     }
                 }
-                // Never waited for alone: the owner may be unable to read more before its answers
-                // are read here.
+                // Never await this alone: the owner may be unable to read until its responses are
+                // read here.
                 permit = out.reserve(), if !self.outgoing.is_empty() => match permit {
                     Ok(permit) => permit.send(self.outgoing.split().freeze()),
                     Err(_) => return Ended::Broken("the connection is closed".into()),
                 },
                 frame = self.incoming.frame() => match frame {
                     Some(Ok(frame)) => {
-                        self.heard = Instant::now();
+                        self.last_received = Instant::now();
                         if let Ok(chunk) = frame.into_data() {
                             self.reader.take(&chunk);
                             match self.read_messages().await {
@@ -117,9 +117,9 @@ impl<'a> LinkSession<'a> {
                 },
                 _ = ticks.tick() => {
                     self.drop_expired();
-                    let silent = self.heard.elapsed();
+                    let silent = self.last_received.elapsed();
                     if silent >= silence_max {
-                        return Ended::Broken("nothing is heard from it".into());
+                        return Ended::Broken("the node stopped responding".into());
                     }
                     if silent >= silence_max / 4 && self.outgoing.is_empty() {
                         let _ = write(&mut self.outgoing, &ToOwner::Ping);
@@ -134,7 +134,7 @@ impl<'a> LinkSession<'a> {
         Ended::Orderly
     }
 
-    /// Writes a request; one that cannot be written is handled here.
+    /// Writes a request. If that fails, the request is handled locally.
     async fn write(&mut self, mut request: Forwarded) {
         self.last_number += 1;
         match request.write(self.last_number, &mut self.outgoing) {
@@ -143,24 +143,24 @@ impl<'a> LinkSession<'a> {
                 self.pending.insert(self.last_number, request);
             }
             Err(error) => {
-                tracing::error!(%error, "a command cannot be written to a link");
+                tracing::error!(%error, "cannot write a command to a link");
                 request.handle_here(self.context, WasSent::No).await;
             }
         }
     }
 
-    /// Forgets what an owner that is there never answered, well after its callers have: else it
-    /// would hold its place for as long as the link lasts.
+    /// Drops requests that are well past their deadline. If a live owner never responded to them,
+    /// they would occupy the window for as long as the link lasts.
     fn drop_expired(&mut self) {
         while let Some((number, request)) = self.pending.first_key_value()
-            && request.deadline() + 2 * PATIENCE < Instant::now()
+            && request.deadline() + 2 * RESPONSE_GRACE < Instant::now()
         {
             let number = *number;
             self.take_pending(number);
         }
     }
 
-    /// Reads the messages that are whole.
+    /// Reads all complete messages.
     async fn read_messages(&mut self) -> Result<(), Ended> {
         let mut is_leaving = false;
         loop {
@@ -201,15 +201,14 @@ impl<'a> LinkSession<'a> {
         result: Result<(Answer, Replay), CommandError>,
     ) {
         match result {
-            // It did not happen there, and may well happen here.
+            // The owner did not run it, and it may succeed locally.
             Err(CommandError::ShuttingDown | CommandError::UnknownEntityType) => {
                 if let Some(request) = self.take_pending(number) {
                     request.handle_here(self.context, WasSent::No).await;
                 }
             }
-            // An owner that is away from its database says so by a message of its own. What one
-            // command met there concerns no other. It is not tried again here, since commands that
-            // came after it may have been handled.
+            // An owner that has lost the database sends `NoStorage`, so these errors affect only
+            // this command. It is not retried locally, because later commands may already have run.
             Ok(_)
             | Err(
                 CommandError::Failed(_)
@@ -228,8 +227,8 @@ impl<'a> LinkSession<'a> {
         }
     }
 
-    /// Handles here all that is left, each shard's in the order in which it came: one whose queue
-    /// is full does not delay the others.
+    /// Handles all remaining requests locally, in arrival order per shard. A shard with a full
+    /// queue does not delay the others.
     pub async fn drain(&mut self) {
         self.requests.close();
         let shards = self.context.partitions.log().shards();

@@ -1,9 +1,9 @@
-//! A link against owners that fall silent, talk nonsense, stop, come back or never answer.
+//! Tests a link against owners that hang, send garbage, shut down, reconnect or never respond.
 
 use super::wire::{BundleRequest, FromOwner, Reader, ToOwner, write};
 use super::{Handled, Link, RemotePending, Sent, server};
 use crate::cluster::tests_support::{
-    Here, Owner, PATIENCE, SILENCE_MAX, account, at_version, command, frame, handle, note,
+    Here, Owner, SILENCE_MAX, TEST_TIMEOUT, account, at_version, command, frame, handle, note,
     outcome_text,
 };
 use crate::partition::{BundleError, Bundled, Command, CommandError, HeldUntilAnswered, WhenFull};
@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 const LONG: Duration = Duration::from_secs(10);
 
-/// Something to be kept, and how to see whether it still is.
+/// Returns a guard, and a weak reference that shows whether it is still held.
 fn kept() -> (HeldUntilAnswered, Weak<()>) {
     let held = Arc::new(());
     let seen = Arc::downgrade(&held);
@@ -54,8 +54,7 @@ async fn answers(waiting: Vec<RemotePending>) -> Vec<(String, Option<String>)> {
     answers
 }
 
-/// How `a`, `b`, `c` … noted one after another are answered, by whom, where every one is the first
-/// of its id.
+/// The expected results of the `note` commands `a`, `b`, `c` … when none is a replay.
 fn noted(by: Option<&str>, texts: &[&str]) -> Vec<(String, Option<String>)> {
     texts
         .iter()
@@ -65,7 +64,7 @@ fn noted(by: Option<&str>, texts: &[&str]) -> Vec<(String, Option<String>)> {
 }
 
 #[tokio::test]
-async fn answers_come_in_any_order() {
+async fn responses_may_arrive_in_any_order() {
     let (here, mut owner) = (Here::new(LONG).await, Owner::listen("owner").await);
     let link = Link::start(owner.member.clone(), here.context.clone());
     let mut session = owner.session().await;
@@ -86,9 +85,9 @@ async fn answers_come_in_any_order() {
     assert_eq!(answers(waiting).await, noted(Some("owner"), &["a", "ab", "abc"]));
 }
 
-/// What one command meets at its owner, such as a row that somebody has locked, concerns no other.
+/// An error of one command at its owner, such as a locked row, affects no other command.
 #[tokio::test]
-async fn an_unlucky_command_leaves_the_link_to_the_others() {
+async fn a_failed_command_does_not_close_the_link() {
     let (here, mut owner) = (Here::new(LONG).await, Owner::listen("owner").await);
     let link = Link::start(owner.member.clone(), here.context.clone());
     let mut session = owner.session().await;
@@ -115,10 +114,9 @@ async fn an_unlucky_command_leaves_the_link_to_the_others() {
     );
 }
 
-/// Whatever an owner does instead of answering, its commands are handled here, each once, in the
-/// order in which they came.
+/// However an owner fails to respond, its commands are handled locally, once each and in order.
 #[tokio::test]
-async fn keys_decide_an_owner_that_does_not_answer_is_given_up() {
+async fn keys_decide_commands_fall_back_if_the_owner_does_not_respond() {
     for fault in ["silent", "cut", "ends", "half a frame", "garbage", "too long", "no database"] {
         let (here, mut owner) = (Here::new(LONG).await, Owner::listen("owner").await);
         let link = Link::start(owner.member.clone(), here.context.clone());
@@ -129,7 +127,7 @@ async fn keys_decide_an_owner_that_does_not_answer_is_given_up() {
         }
         let there = here.another_node();
         let requests = [session.command().await, session.command().await];
-        // Two have happened there, and nobody here knows.
+        // The owner commits two commands without this node knowing.
         for request in &requests {
             handle(&there, request).await.unwrap();
         }
@@ -168,8 +166,7 @@ async fn keys_decide_an_owner_that_does_not_answer_is_given_up() {
             *text = text.replace("First", "Again");
         }
         assert_eq!(answers(waiting).await, expected, "{fault}");
-        // The link is made again, and the owner's late answers to what it was asked before are
-        // nobody's.
+        // The link reconnects, and late responses on the old connection are ignored.
         let mut again = owner.session().await;
         if let Some(mut session) = silent {
             session.answer(&requests[1], handle(&there, &requests[1]).await).await;
@@ -190,10 +187,10 @@ async fn keys_decide_an_owner_that_does_not_answer_is_given_up() {
     }
 }
 
-/// An owner that stood still wakes up and handles all that it was asked: whatever was
-/// answered as certain meanwhile stays true.
+/// A paused owner resumes and runs all its requests. Every definite result that was returned in the
+/// meantime stays true.
 #[tokio::test]
-async fn keys_decide_an_owner_that_wakes_up_makes_nothing_untrue() {
+async fn keys_decide_a_resumed_owner_contradicts_no_response() {
     let (here, mut owner) = (Here::new(LONG).await, Owner::listen("owner").await);
     let link = Link::start(owner.member.clone(), here.context.clone());
     let mut session = owner.session().await;
@@ -201,7 +198,7 @@ async fn keys_decide_an_owner_that_wakes_up_makes_nothing_untrue() {
         note("e", "a"),
         // The entity is past this version, and never returns to it.
         at_version(0, note("e", "past")),
-        // It is not there yet.
+        // The entity has not reached this version yet.
         at_version(2, note("e", "early")),
         command("missing", "t", "tear"),
         command("e", "o", "open"),
@@ -222,11 +219,11 @@ async fn keys_decide_an_owner_that_wakes_up_makes_nothing_untrue() {
             "Failed(VersionMismatch { version: 1 })",
             "OutcomeUnknown",
             "OutcomeUnknown",
-            // It may be deleted before the owner wakes up.
+            // The entity may be deleted before the owner resumes.
             "OutcomeUnknown",
         ]
     );
-    // Meanwhile others go on; then it wakes up.
+    // Other commands run in the meantime, and then the owner resumes.
     let there = here.another_node();
     let mut others = requests[0].clone();
     others.command = note("e", "b");
@@ -246,13 +243,13 @@ async fn keys_decide_an_owner_that_wakes_up_makes_nothing_untrue() {
             "2 null First",
             "Failed(EntityExists { version: 3 })",
         ],
-        "only what was answered as unknown has happened after all"
+        "only commands with an unknown outcome may take effect later"
     );
 }
 
-/// What the owner says that it did not take is handled here, and failures of that are certain.
+/// Commands that the owner declines are handled locally, and their failures are definite.
 #[tokio::test]
-async fn what_a_stopping_owner_does_not_take_surely_did_not_happen_there() {
+async fn commands_declined_by_a_stopping_owner_have_definite_results() {
     let (here, mut owner) = (Here::new(LONG).await, Owner::listen("owner").await);
     let link = Link::start(owner.member.clone(), here.context.clone());
     let mut session = owner.session().await;
@@ -268,9 +265,9 @@ async fn what_a_stopping_owner_does_not_take_surely_did_not_happen_there() {
     );
 }
 
-/// An owner that leaves still answers what it has; only then do later commands go their own way.
+/// An owner that shuts down completes its commands before later ones take a new route.
 #[tokio::test]
-async fn an_owner_that_leaves_finishes_what_it_has() {
+async fn a_leaving_owner_drains_its_commands() {
     let (here, mut owner) = (Here::new(LONG).await, Owner::listen("owner").await);
     let link = Arc::new(Link::start(owner.member.clone(), here.context.clone()));
     let mut session = owner.session().await;
@@ -282,7 +279,7 @@ async fn an_owner_that_leaves_finishes_what_it_has() {
         loop {
             match try_send(&sender, later.clone(), LONG, None).await {
                 Sent::Returned { command, .. } => return command.command_id.to_string(),
-                // It was on its way already when the word came.
+                // It was already in flight when `Leaving` arrived.
                 Sent::Forwarded(_) => tokio::time::sleep(Duration::from_millis(5)).await,
             }
         }
@@ -291,7 +288,7 @@ async fn an_owner_that_leaves_finishes_what_it_has() {
     assert!(wait.is_err(), "a later command overtakes one that the owner still has");
     let there = here.another_node();
     session.answer(&request, handle(&there, &request).await).await;
-    // Those that were on their way when the word came are answered, too.
+    // Commands that were in flight when `Leaving` arrived get responses too.
     let rest = tokio::spawn(async move {
         loop {
             let request = session.command().await;
@@ -299,14 +296,13 @@ async fn an_owner_that_leaves_finishes_what_it_has() {
         }
     });
     assert_eq!(answers(vec![waiting]).await, noted(Some("owner"), &["a"]));
-    assert_eq!(tokio::time::timeout(PATIENCE, later).await.unwrap().unwrap(), "b");
+    assert_eq!(tokio::time::timeout(TEST_TIMEOUT, later).await.unwrap().unwrap(), "b");
     rest.abort();
 }
 
-/// An owner that is there but never answers costs its callers their time, and no more: nothing of
-/// it stays behind.
+/// If a live owner never responds, its callers time out and nothing leaks.
 #[tokio::test]
-async fn bounded_an_owner_that_never_answers_holds_nothing_for_ever() {
+async fn bounded_requests_to_an_unresponsive_owner_expire() {
     let (here, mut owner) = (Here::new(LONG).await, Owner::listen("owner").await);
     let link = Link::start(owner.member.clone(), here.context.clone());
     let session = owner.session().await;
@@ -317,15 +313,15 @@ async fn bounded_an_owner_that_never_answers_holds_nothing_for_ever() {
     assert!(seen.upgrade().is_some());
     assert_eq!(answers(vec![waiting]).await, [("OutcomeUnknown".into(), None)]);
     drop(link);
-    // The link closes once all that is on its way is answered, or given up.
-    tokio::time::timeout(PATIENCE, gone).await.expect("the link closes").unwrap();
+    // The link closes once all requests in flight have completed or expired.
+    tokio::time::timeout(TEST_TIMEOUT, gone).await.expect("the link closes").unwrap();
     assert!(seen.upgrade().is_none());
 }
 
-/// What a command keeps is let go with its answer, whether or not anybody reads that, and wherever
-/// it was handled.
+/// A command's guard is released when it completes, on either node, even if the response is never
+/// read.
 #[tokio::test]
-async fn what_is_kept_is_let_go_with_the_answer() {
+async fn the_guard_is_released_with_the_response() {
     let (here, mut owner) = (Here::new(LONG).await, Owner::listen("owner").await);
     let link = Link::start(owner.member.clone(), here.context.clone());
     let mut session = owner.session().await;
@@ -340,11 +336,11 @@ async fn what_is_kept_is_let_go_with_the_answer() {
             true => session.answer(&request, handle(&here.another_node(), &request).await).await,
             false => session.say(&FromOwner::NoStorage).await,
         }
-        let deadline = tokio::time::Instant::now() + PATIENCE;
+        let deadline = tokio::time::Instant::now() + TEST_TIMEOUT;
         while seen.upgrade().is_some() {
             assert!(
                 tokio::time::Instant::now() < deadline,
-                "{id} is answered and still keeps something"
+                "{id} has completed but still holds its guard"
             );
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
@@ -352,9 +348,9 @@ async fn what_is_kept_is_let_go_with_the_answer() {
     assert_eq!(unread.len(), 2);
 }
 
-/// Nobody waits for an owner that could not be reached a moment ago.
+/// Commands do not wait for an owner that was just unreachable.
 #[tokio::test]
-async fn an_owner_that_is_not_there_is_not_waited_for() {
+async fn commands_do_not_wait_for_an_unreachable_owner() {
     let here = Here::new(LONG).await;
     for url in ["http://127.0.0.1:1", "http://", "nothing"] {
         let link = Link::start(
@@ -365,8 +361,8 @@ async fn an_owner_that_is_not_there_is_not_waited_for() {
     }
 }
 
-/// An owner that stood still for too long runs no bundle that it finds afterwards: its caller may
-/// have heard from another node that it did not happen.
+/// An owner that was paused for too long runs no bundle that it reads afterwards: another node may
+/// have returned a rejection to the caller.
 #[tokio::test]
 async fn bundles_that_come_late_are_not_run() {
     let here = Here::new(LONG).await;
@@ -390,10 +386,10 @@ async fn bundles_that_come_late_are_not_run() {
     }
 }
 
-/// Frames name a refusal by its place in the enum, so nodes of other versions would answer with the
-/// wrong one where a new one is put anywhere but last.
+/// Frames encode a failure by its variant index, so a new variant must be added last. Otherwise
+/// nodes of other versions would return the wrong failure.
 #[test]
-fn refusals_keep_their_numbers() {
+fn failures_keep_their_wire_numbers() {
     use quokka_core::batch::{Failure, HandlerFault, HandlerFaultKind};
     let all = [
         Failure::Erased,

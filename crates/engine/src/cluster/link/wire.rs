@@ -1,5 +1,5 @@
-//! Frames: a length, then a message by postcard. Several may share a chunk, and one may be spread
-//! over several.
+//! The wire format of links. A frame is a length followed by a postcard message. A chunk may hold
+//! several frames, and a frame may span several chunks.
 
 use crate::partition::{BundleError, Bundled, Command, CommandError, WhenFull};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -9,20 +9,20 @@ use serde::de::DeserializeOwned;
 use std::borrow::Cow;
 use std::time::Duration;
 
-/// The longest message: more than any request or answer that the limits of the configuration allow.
+/// The maximum message size. It exceeds any request or response that the settings allow.
 const MESSAGE_MAX: usize = 32 << 20;
 const LENGTH: usize = size_of::<u32>();
 
-/// What is sent to an owner.
+/// A message to an owner.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, serde::Deserialize)]
 pub enum ToOwner<'a> {
     /// Run a command.
     Command(Cow<'a, CommandRequest>),
-    /// Look up the recorded answer of a command.
+    /// Look up the recorded response of a command.
     LookUp {
-        /// Identifies the request; the answer repeats it.
+        /// Identifies the request. The response repeats it.
         number: u64,
-        /// How long the answer is waited for.
+        /// How long the sender waits for the response.
         timeout: Duration,
         entity_type: EntityType,
         entity_id: EntityId,
@@ -30,31 +30,31 @@ pub enum ToOwner<'a> {
     },
     /// A liveness check.
     Ping,
-    /// Run a bundle. Sent only where the owner takes them: see
+    /// Run a bundle. Sent only if the owner supports bundles: see
     /// [`TAKES_BUNDLES`](super::TAKES_BUNDLES).
     Bundle(Cow<'a, BundleRequest>),
-    /// Run a command of this caller. Sent only where the owner takes callers: see
+    /// Run a command for this caller. Sent only if the owner supports callers: see
     /// [`TAKES_CALLERS`](super::TAKES_CALLERS).
     CommandOf(Json, Cow<'a, CommandRequest>),
-    /// Run a bundle whose commands have these callers, in their order. Sent as the one before.
+    /// Run a bundle with these callers, one per command. Sent only if the owner supports callers.
     BundleOf(Vec<Option<Json>>, Cow<'a, BundleRequest>),
 }
 
 /// A bundle for its owner to run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, serde::Deserialize)]
 pub struct BundleRequest {
-    /// Identifies the request; the answer repeats it.
+    /// Identifies the request. The response repeats it.
     pub number: u64,
-    /// How long the answer is waited for.
+    /// How long the sender waits for the response.
     pub timeout: Duration,
-    /// As [`CommandRequest::trace_id`].
+    /// See [`CommandRequest::trace_id`].
     pub trace_id: Option<String>,
-    /// In their order.
+    /// The commands, in order.
     pub commands: Vec<Bundled>,
 }
 
 impl BundleRequest {
-    /// As it is sent, with the callers beside it.
+    /// Returns the wire message, which carries the callers separately.
     pub fn message(&self) -> ToOwner<'_> {
         if !have_callers(&self.commands) {
             return ToOwner::Bundle(Cow::Borrowed(self));
@@ -63,7 +63,7 @@ impl BundleRequest {
         ToOwner::BundleOf(callers, Cow::Borrowed(self))
     }
 
-    /// Gives the commands back the callers that came beside them.
+    /// Attaches the separately sent callers to the commands.
     pub fn with_callers(mut self, callers: Vec<Option<Json>>) -> BundleRequest {
         for (bundled, caller) in self.commands.iter_mut().zip(callers) {
             bundled.command.caller = caller;
@@ -80,21 +80,21 @@ pub fn have_callers(commands: &[Bundled]) -> bool {
 /// A command for its owner to run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, serde::Deserialize)]
 pub struct CommandRequest {
-    /// Identifies the request; the answer repeats it.
+    /// Identifies the request. The response repeats it.
     pub number: u64,
-    /// How long the answer is waited for.
+    /// How long the sender waits for the response.
     pub timeout: Duration,
-    /// What to do where the queue is full.
+    /// What to do if the queue is full.
     pub when_full: WhenFull,
-    /// The W3C trace that the command belongs to: its id, or a whole `traceparent` where spans are
-    /// wanted. Owners that make no spans only write the text into their log, whatever it is.
+    /// The command's W3C trace id, or a full `traceparent` if the trace is sampled. Owners that
+    /// export no spans only log the string.
     pub trace_id: Option<String>,
     pub entity_type: EntityType,
     pub command: Command,
 }
 
 impl CommandRequest {
-    /// As it is sent, with the caller beside it.
+    /// Returns the wire message, which carries the caller separately.
     pub fn message(&self) -> ToOwner<'_> {
         match &self.command.caller {
             None => ToOwner::Command(Cow::Borrowed(self)),
@@ -102,27 +102,27 @@ impl CommandRequest {
         }
     }
 
-    /// Gives the command back the caller that came beside it.
+    /// Attaches the separately sent caller to the command.
     pub fn with_caller(mut self, caller: Json) -> CommandRequest {
         self.command.caller = Some(caller);
         self
     }
 }
 
-/// What an owner sends. Answers have the numbers of their requests.
+/// A message from an owner. A response carries the number of its request.
 #[derive(Debug, Serialize, serde::Deserialize)]
 pub enum FromOwner {
-    /// What a command was answered.
+    /// The result of a command.
     Answer { number: u64, result: Result<(Answer, Replay), CommandError> },
-    /// What a look-up found.
+    /// The result of a lookup.
     Found { number: u64, result: Result<Option<Answer>, CommandError> },
-    /// The owner is there.
+    /// The response to a ping.
     Pong,
-    /// The owner takes no more; what it has taken it still answers.
+    /// The owner is shutting down. It still responds to requests that it has accepted.
     Leaving,
-    /// The owner cannot reach the database: whatever it has taken is better handled elsewhere.
+    /// The owner cannot reach the database, so its requests should be handled elsewhere.
     NoStorage,
-    /// What a bundle was answered.
+    /// The result of a bundle.
     BundleAnswer { number: u64, result: Result<(Vec<Answer>, Replay), BundleError> },
 }
 
@@ -138,22 +138,22 @@ pub fn write<T: Serialize>(chunk: &mut BytesMut, message: &T) -> Result<(), post
     Ok(())
 }
 
-/// Puts messages together from the chunks that come.
+/// Reassembles messages from chunks.
 #[derive(Default)]
 pub struct Reader(BytesMut);
 
-/// What came is no message of this version of quokka.
+/// The received bytes are not a message that this version understands.
 #[derive(Debug, thiserror::Error)]
-#[error("a message cannot be read")]
+#[error("cannot decode a link message")]
 pub struct Unreadable;
 
 impl Reader {
-    /// Takes a chunk.
+    /// Appends a received chunk.
     pub fn take(&mut self, chunk: &Bytes) {
         self.0.extend_from_slice(chunk);
     }
 
-    /// The next message that is whole.
+    /// Returns the next complete message.
     pub fn next<T: DeserializeOwned>(&mut self) -> Result<Option<T>, Unreadable> {
         let Some(length) = self.0.first_chunk::<LENGTH>() else { return Ok(None) };
         let length = u32::from_be_bytes(*length) as usize;
@@ -176,7 +176,7 @@ mod tests {
     use quokka_core::CommandName;
 
     #[test]
-    fn messages_are_found_wherever_the_chunks_end() {
+    fn messages_are_decoded_across_chunk_boundaries() {
         let look_up = |number| ToOwner::LookUp {
             number,
             timeout: Duration::from_millis(1500),
@@ -201,9 +201,9 @@ mod tests {
         }
     }
 
-    /// Nodes of the last version before callers write and read commands in this form.
+    /// The last version without callers writes and reads commands in this format.
     #[test]
-    fn commands_without_a_caller_keep_their_form() {
+    fn commands_without_a_caller_keep_their_wire_format() {
         let earlier = b"\0\x01\x02\0\0\0\x07account\x01a\x01k\0\x04open\x04null\0";
         let request = CommandRequest {
             number: 1,
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_message_is_refused() {
+    fn invalid_frames_are_rejected() {
         let mut reader = Reader::default();
         reader.take(&Bytes::from_static(b"GET / HTTP/1.1\r\n"));
         assert!(reader.next::<ToOwner<'_>>().is_err());
