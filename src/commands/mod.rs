@@ -16,6 +16,8 @@ pub(crate) mod explain;
 pub(crate) mod export;
 pub(crate) mod import;
 pub(crate) mod new;
+#[cfg(test)]
+mod reference;
 pub(crate) mod replay;
 pub(crate) mod reshape;
 pub(crate) mod send;
