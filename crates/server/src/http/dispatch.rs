@@ -95,7 +95,7 @@ pub async fn answer(
         page.allow(headers);
     }
     if let Some(request_span) = &request_span {
-        request_span.record_response(&response);
+        request_span.answered(&response);
     }
     response
 }

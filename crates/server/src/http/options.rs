@@ -9,44 +9,43 @@ use std::time::Duration;
 pub struct Options {
     /// This node's name, for `Quokka-Handled-By`.
     pub node: String,
-    /// Pages of other sites that may send requests from browsers; `*` for all.
+    /// The origins allowed to send cross-origin requests; `*` allows all.
     pub origins: Vec<String>,
-    /// Further names of a server that listens on loopback only, or is open and has the console on;
-    /// `*` for all.
+    /// Additional host names of a server that listens only on loopback, or that has the console
+    /// enabled without authentication; `*` allows all.
     pub hosts: Vec<String>,
     /// Whether `/console` is served.
     pub has_console: bool,
-    /// Whether 500 answers say what went wrong in a handler (`handlers.dev`).
+    /// Whether 500 responses include the details of a handler's failure (`handlers.dev`).
     pub tells_causes: bool,
-    /// The most bytes of one body.
+    /// The maximum size of a request body, in bytes.
     pub body_max: usize,
-    /// The most bytes of one line among many commands.
+    /// The maximum size of a line in a bulk request, in bytes.
     pub bulk_line_max: usize,
-    /// The most bytes of answers to many commands that wait in temporary files, of all requests
-    /// together.
+    /// The maximum total bytes of bulk responses buffered in temporary files.
     pub bulk_spill_max: u64,
-    /// How many commands of a stream are under way while others send single ones.
+    /// How many commands of a bulk request are in flight while other clients send single commands.
     pub bulk_window: usize,
-    /// The most commands of one bundle.
+    /// The maximum number of commands in a bundle.
     pub bundle_max: usize,
-    /// The most bytes of large answers to reads that wait for their clients to read them.
+    /// The maximum total bytes of large read responses that clients have not yet received.
     pub unread_max: usize,
-    /// How long a request's head may take from its first byte.
+    /// How long the request headers may take, from their first byte.
     pub header_timeout: Duration,
-    /// The most bytes of a request's head; at least 8 KiB.
+    /// The maximum size of the request line and headers, in bytes; at least 8 KiB.
     pub header_bytes_max: usize,
-    /// How long a body may take.
+    /// How long each KiB of a body may take.
     pub body_timeout: Duration,
-    /// How much one caller may ask for in a second; none for no limit.
+    /// The rate limit per caller and second, if any.
     pub caller_rate: Option<NonZeroU32>,
-    /// The most connections at once.
+    /// The maximum number of open connections.
     pub connections_max: usize,
-    /// How many open files are left to the rest of the program.
+    /// How many file descriptors are reserved for the rest of the process.
     pub files_reserved: u64,
-    /// How long a connection may be silent between requests.
+    /// How long a connection may be idle between requests.
     pub idle_timeout: Duration,
-    /// How long a stop may take.
+    /// How long a graceful shutdown may take.
     pub grace: Duration,
-    /// Begins connections over TLS; none where clients speak without.
+    /// Accepts TLS connections, or `None` for plain HTTP.
     pub tls: Option<Acceptor>,
 }

@@ -66,7 +66,7 @@ impl RequestSpan {
     }
 
     /// Records the status and headers of the response.
-    pub fn record_response<B>(&self, response: &Response<B>) {
+    pub fn answered<B>(&self, response: &Response<B>) {
         let mut span = self.span.lock();
         let Some(span) = span.as_mut() else { return };
         let status = response.status();

@@ -6,8 +6,8 @@ use quokka_platform::access::settings::{Auth, Role, Token};
 use quokka_platform::access::token;
 use serde_json::{Value, json};
 
-/// Those who ask. Their tokens are their names; `alice` is a customer, `stranger` has no token that
-/// the server knows.
+/// The callers, whose tokens equal their names. `alice` is a customer, and the server does not know
+/// the token of `stranger`.
 const CALLERS: [&str; 5] = ["admin", "service", "monitor", "alice", "stranger"];
 const ANYBODY: &str = "admin service monitor alice stranger";
 const KNOWN: &str = "admin service monitor alice";
@@ -27,7 +27,7 @@ fn auth() -> Auth {
     }
 }
 
-/// Status and body of an answer. What is posted is a number for the test's handlers.
+/// Returns the status and body of a response. A POST sends a number for the test's handlers.
 async fn ask(server: &Server, caller: &str, method: &str, path: &str, key: &str) -> (u16, String) {
     let mut request = server
         .client
@@ -48,7 +48,7 @@ async fn ask(server: &Server, caller: &str, method: &str, path: &str, key: &str)
 }
 
 #[tokio::test]
-async fn every_route_lets_in_only_those_who_may() {
+async fn every_route_admits_only_authorized_callers() {
     let server = start_for(&auth()).await;
     let cases = [
         ("GET /", ANYBODY),
@@ -102,7 +102,7 @@ async fn every_route_lets_in_only_those_who_may() {
         ("POST /v1/admin/archive/verify", "admin"),
         ("POST /v1/admin/archive/restore", "admin"),
         ("POST /v1/admin/handlers/reload", "admin"),
-        // Not even who may do everything is a node.
+        // Not even an admin may call the endpoints for nodes.
         ("POST /v1/cluster/heartbeat", ""),
         ("POST /v1/cluster/view", ""),
         ("POST /v1/cluster/archive", ""),
@@ -129,12 +129,12 @@ async fn every_route_lets_in_only_those_who_may() {
             && path.zip(resource).all(|(part, pattern)| part == pattern || pattern.starts_with('{'))
     };
     for resource in routes::resources() {
-        assert!(cases.iter().any(|(path, _)| is_of(path, resource)), "{resource} is not tried");
+        assert!(cases.iter().any(|(path, _)| is_of(path, resource)), "{resource} is not tested");
     }
 }
 
 #[tokio::test]
-async fn what_is_forbidden_and_what_is_missing_have_one_answer() {
+async fn forbidden_and_missing_resources_get_the_same_response() {
     let server = start_for(&auth()).await;
     assert_eq!(ask(&server, "admin", "POST", "/v1/entities/account/bob/add", "k").await.0, 200);
     let answers = [
@@ -156,14 +156,14 @@ async fn what_is_forbidden_and_what_is_missing_have_one_answer() {
     seen.dedup();
     let [(403, body)] = seen.as_slice() else { panic!("{seen:?}") };
     assert!(!body.contains("bob") && !body.contains("available"), "{body}");
-    // What there is besides is not listed either.
+    // An unknown path is still a 404.
     let (status, body) =
         ask(&server, "alice", "POST", "/v1/entities/account/alice/add/x", "").await;
     assert_eq!(status, 404, "{body}");
 }
 
 #[tokio::test]
-async fn a_customer_sees_own_events_only_and_follows_all_the_same() {
+async fn a_customer_follows_the_feed_and_sees_only_own_events() {
     let server = start_for(&auth()).await;
     for (entity, key) in [("bob", "1"), ("alice", "2"), ("zoe", "3"), ("alice", "4"), ("bob", "5")]
     {
@@ -183,7 +183,7 @@ async fn a_customer_sees_own_events_only_and_follows_all_the_same() {
         let ids = page["events"].as_array().unwrap().iter().map(|event| &event["entity_id"]);
         assert_eq!(ids.collect::<Vec<_>>(), ["alice", "alice"], "{path}");
     }
-    // A page that holds nothing of hers moves on past what others did.
+    // A page without her events still advances past the events of other entities.
     let token = read("/v1/feed").await["next_batch"].as_str().unwrap().to_owned();
     ask(&server, "admin", "POST", "/v1/entities/account/bob/add", "6").await;
     let page = read(&format!("/v1/feed?since={token}")).await;
@@ -202,7 +202,7 @@ async fn a_tenant_sees_the_entities_that_begin_with_its_name() {
         let path = format!("/v1/entities/account/{entity}/add");
         assert_eq!(ask(&server, "admin", "POST", &path, &format!("k{key}")).await.0, 200);
     }
-    // All pages of a path, of which each names where the next one begins.
+    // Reads all pages of a path, following the cursor.
     let read = async |path: &str, list: &str, next: &str, parameter: &str| {
         let (mut seen, mut from) = (Vec::new(), String::new());
         loop {
@@ -228,11 +228,11 @@ async fn a_tenant_sees_the_entities_that_begin_with_its_name() {
 }
 
 #[tokio::test]
-async fn a_known_command_id_gives_no_answer_of_another_command_away() {
+async fn a_reused_command_id_does_not_leak_the_response_of_another_command() {
     let server = start_for(&auth()).await;
     let path = "/v1/entities/account/alice";
     assert_eq!(ask(&server, "admin", "POST", &format!("{path}/open"), "secret").await.0, 200);
-    // Whoever may send both gets the recorded answer, with a mark.
+    // A caller that may send both commands gets the original response, marked as a mismatch.
     let (status, body) = ask(&server, "service", "POST", &format!("{path}/add"), "secret").await;
     assert!(status == 200 && body.contains(r#""sum":5"#), "{body}");
     let (status, body) = ask(&server, "alice", "POST", &format!("{path}/add"), "secret").await;
@@ -252,7 +252,7 @@ async fn a_known_command_id_gives_no_answer_of_another_command_away() {
 }
 
 #[tokio::test]
-async fn many_documents_are_read_only_where_each_may_be() {
+async fn a_batch_read_requires_permission_for_every_entity() {
     let server = start_for(&auth()).await;
     for id in ["alice", "bob"] {
         ask(&server, "admin", "POST", &format!("/v1/entities/account/{id}/add"), "").await;

@@ -50,15 +50,15 @@ use tokio::sync::mpsc::error::TryRecvError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-/// The most commands of one request that wait for their answers.
+/// The maximum number of commands in flight per request.
 const WINDOW: usize = 4096;
-/// The most bytes of lines that wait for their answers; one line may be longer.
+/// The maximum total size of the lines in flight. A single line may be longer.
 const WINDOW_BYTES: usize = 16 * 1024 * 1024;
-/// Answers are sent when they are this many bytes, even where more are ready.
+/// Results are flushed at this size, even if more are ready.
 const CHUNK_BYTES: usize = 32 * 1024;
-/// The most chunks that wait for the client to read them.
+/// The maximum number of chunks queued for the client.
 const CHUNKS: usize = 4;
-/// How many lines of a sampled request get spans: a body may have millions.
+/// How many lines of a sampled request get spans. A body may have millions of lines.
 const TRACED_LINES_MAX: u64 = 100;
 
 /// `POST /v1/commands`.
@@ -77,11 +77,11 @@ pub async fn run(
     let (chunks, sent) = mpsc::channel(CHUNKS);
     let (begun, has_begun) = oneshot::channel();
     let (body_read, is_body_read) = oneshot::channel();
-    // With the head, the task keeps the request's span open until the last answer.
+    // Holding the head keeps the request's span open until the last result.
     let head = parts.clone();
     let task = tokio::spawn(async move {
-        // It holds no more than the window: each slot has taken a place there, but for the last one
-        // of a body that is not read to its end.
+        // The window bounds this channel: every slot holds a permit, except the final slot of a
+        // body that ends early.
         let (slots, waiting) = mpsc::unbounded_channel();
         let (texts, made) = mpsc::channel(1);
         let (seen, is_full) = (LastSeen::now(), CancellationToken::new());
@@ -129,28 +129,26 @@ pub async fn run(
     let response = streamed("application/x-ndjson", sent, task);
     if parts.version == HttpVersion::HTTP_10 {
         // nginx uses this version for upstreams, and stops sending the body once the response has
-        // begun. Such a body always has a known length, so the answers are kept meanwhile.
+        // begun. Such a body always has a known length, so results are buffered meanwhile.
         let _ = is_body_read.await;
     } else if parts.version == HttpVersion::HTTP_11 && parts.headers.contains_key(EXPECT) {
-        // The client waits until it is asked for the body, and it is asked only while the answer
-        // has not begun.
+        // The client waits for `100 Continue`, which is only sent before the response begins.
         let _ = has_begun.await;
     }
     Ok(response)
 }
 
-/// The place of one line's answer.
+/// The pending result of one line.
 struct Slot {
-    /// The number of the line in the body, from 1; blank lines count.
+    /// The line number, starting at 1. Blank lines count.
     line: u64,
     outcome: Outcome,
-    /// The line's share of the [`Window`]; the last answer of a body that is not read to its end
-    /// needs none.
+    /// The line's share of the [`Window`]. The final slot of a body that ends early has none.
     _share: Option<Share>,
 }
 
 enum Outcome {
-    /// Known already.
+    /// The line failed before it was submitted.
     Failed(Problem),
     /// Submitted.
     Waiting(Box<Waiting>),
@@ -164,7 +162,7 @@ struct Waiting {
     command_id: CommandId,
 }
 
-/// What lines that wait for their answers may take: [`WINDOW`] places and [`WINDOW_BYTES`] bytes.
+/// Limits the lines in flight to [`WINDOW`] lines and [`WINDOW_BYTES`] bytes.
 struct Window {
     places: Arc<Semaphore>,
     bytes: Arc<Semaphore>,
@@ -178,11 +176,11 @@ struct Share {
 }
 
 impl Window {
-    /// Waits for room for a line of this many bytes.
+    /// Waits for capacity for a line of this size.
     async fn share(&self, bytes: usize, singles: &SingleCommands) -> Result<Share, Gone> {
         let bytes = u32::try_from(bytes.min(WINDOW_BYTES)).map_err(|_| Gone)?;
-        // Neither is ever closed: what waits here goes on when earlier lines are answered, or is
-        // dropped with the whole task.
+        // Neither semaphore is ever closed. The wait ends when earlier lines complete, or when the
+        // whole task is dropped.
         let _place = self.places.clone().acquire_owned().await.map_err(|_| Gone)?;
         let _bytes = self.bytes.clone().acquire_many_owned(bytes).await.map_err(|_| Gone)?;
         let _throttle = self.throttle.place(singles).await;
@@ -190,19 +188,19 @@ impl Window {
     }
 }
 
-/// Why a body is not read on.
+/// Why reading the body stops.
 enum Halt {
-    /// The client reads no more, or takes too long.
+    /// The client disconnected or timed out.
     Gone,
-    /// No more answers can be kept for the client.
+    /// No more results can be buffered for the client.
     Full,
 }
 
-/// What comes next of a body.
+/// The next piece of a body.
 enum Next {
     Data(Bytes),
     End,
-    /// It ends early, for this reason.
+    /// The body ended early, for this reason.
     Early(Problem),
 }
 
@@ -212,21 +210,20 @@ struct Reader<'a> {
     client_address: Option<IpAddr>,
     request_id: &'a RequestId,
     asker: Asker<'a>,
-    /// The same for lines that get no spans.
+    /// Used instead of `asker` for lines that get no spans.
     untraced: Asker<'a>,
     slots: mpsc::UnboundedSender<Slot>,
     window: Window,
     seen: &'a LastSeen,
-    /// Cancelled when no more answers can be kept.
+    /// Cancelled when no more results can be buffered.
     is_full: &'a CancellationToken,
-    /// Used when the first part of the body has come, or when none comes.
+    /// Signalled when the first part of the body arrives, or the body ends.
     begun: Option<oneshot::Sender<()>>,
     headers: &'a HeaderMap,
 }
 
 impl Reader<'_> {
-    /// Ends at the end of the body, when the client sends nothing for too long, when the client has
-    /// gone, or when the node stops.
+    /// Ends at the end of the body, on the idle timeout, on disconnect, or on shutdown.
     async fn run(mut self, mut body: impl RequestBody) {
         let mut lines = Lines::new(self.shared.app.options.bulk_line_max);
         loop {
@@ -269,13 +266,14 @@ impl Reader<'_> {
                 self.seen.note();
                 match frame.map(hyper::body::Frame::into_data) {
                     Ok(Ok(data)) => return Next::Data(data),
-                    // Trailers say nothing here.
+                    // Trailers are ignored.
                     Ok(Err(_)) => {}
                     Err(error) => {
-                        tracing::debug!(%error, request_id = self.request_id.as_str(), "the body of many commands broke off");
+                        let request_id = self.request_id.as_str();
+                        tracing::debug!(%error, request_id, "bulk request body is incomplete");
                         return Next::Early(Problem::new(
                             Code::MalformedJson,
-                            "the body broke off; nothing from this line on was run",
+                            "the body is incomplete; this line and later lines were not run",
                         ));
                     }
                 }
@@ -287,7 +285,8 @@ impl Reader<'_> {
             next = wait => next,
             () = self.shared.stop_reading.cancelled() => Next::Early(Problem::shutting_down()),
             () = self.seen.silence(self.shared.app.options.idle_timeout) => {
-                Next::Early(Problem::new(Code::RequestTimeout, "no more of the body came in time; nothing from this line on was run"))
+                let detail = "timed out waiting for the body; this line and later lines were not run";
+                Next::Early(Problem::new(Code::RequestTimeout, detail))
             }
         }
     }
@@ -302,7 +301,7 @@ impl Reader<'_> {
         };
         tokio::select! {
             () = self.shared.rates.pace(self.access, self.client_address) => {}
-            // It is told so at once.
+            // On shutdown, fail the line without waiting for the rate limit.
             () = self.shared.stop.cancelled() => {}
         }
         let asker = if number <= TRACED_LINES_MAX { self.asker } else { self.untraced };
@@ -313,21 +312,22 @@ impl Reader<'_> {
         if self.answer(number, outcome, Some(share)) { Ok(()) } else { Err(Halt::Gone) }
     }
 
-    /// False where the client has gone, so that no answers are sent any more.
+    /// Returns false if the client has disconnected.
     fn answer(&self, line: u64, outcome: Outcome, share: Option<Share>) -> bool {
         self.slots.send(Slot { line, outcome, _share: share }).is_ok()
     }
 
-    /// Says that the line and all behind it are not run, and reads the rest of the body, so that
-    /// the client comes to read its answers.
+    /// Reports that this line and all later lines were not run. Then discards the rest of the body,
+    /// so that the client starts reading its results.
     async fn refuse_the_rest(self, number: u64, mut body: impl RequestBody) {
         tracing::debug!(
             line = number,
             request_id = self.request_id.as_str(),
-            "no more answers can be kept for a client that does not read them"
+            "bulk result buffer is full and the client is not reading"
         );
-        let detail = "the answers before this line were not read in time, and this server keeps no more of them (limits.bulk_spill_max); nothing from this \
-                      line on was run. Send these lines again in another request, fewer at a time, or read answers while you send";
+        let detail = "earlier results were not read in time and the result buffer is full \
+                      (limits.bulk_spill_max); this line and later lines were not run. Resend \
+                      them in smaller requests, or read the results while sending";
         self.answer(number, Outcome::Failed(Problem::new(Code::Overloaded, detail)), None);
         while let Next::Data(_) = self.next(&mut body).await {}
     }
@@ -384,7 +384,7 @@ struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    /// Ends when all slots are answered, or when the client has gone.
+    /// Ends when all results are written, or when the client disconnects.
     async fn run(mut self, mut slots: mpsc::UnboundedReceiver<Slot>) {
         let _ = self.answer_all(&mut slots).await;
     }

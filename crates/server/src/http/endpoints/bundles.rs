@@ -21,13 +21,13 @@ use serde_json::value::RawValue;
 use std::collections::HashSet;
 use std::sync::Arc;
 
-/// How deep the request of a command stands in the body: inside the body, its list and the command.
+/// The nesting depth of a command's request: inside the body, the list and the command.
 const ENVELOPE_DEPTH: usize = 3;
 
 /// The body of a request.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Members<'a> {
+struct Fields<'a> {
     #[serde(borrow)]
     commands: Vec<&'a RawValue>,
 }
@@ -45,14 +45,14 @@ pub async fn run(
     request::check_content(&parts.headers, Media::Json)?;
     let text = shared.read_body(body, app.options.body_max).await?;
     let bundle = prepare(app, access, &text, &parts.headers, request_id)?;
-    // The request itself is counted as one.
+    // The request itself has already been counted as one.
     shared.rates.take_content(access, ClientAddress::of(parts), bundle.len() - 1)?;
-    // Before it happens: where the log loses it, the token is worth nothing.
+    // Read the identity first, so that the token is invalid if a log rollback loses the bundle.
     let log = app.partitions.log().identity();
     let asker = app.asker(parts, request_id.trace());
     let handled = app.cluster.router().run_bundle(bundle.clone(), asker).await;
     let result = handled.result.and_then(|(answers, replay)| {
-        // As [`commands::may_see`].
+        // The same check as `commands::may_see`.
         let is_hidden = |answer: &Arc<Answer>| {
             replay == Replay::Mismatch && !commands::allows_answer(access, answer)
         };
@@ -107,7 +107,7 @@ fn results_json(answers: &[Arc<Answer>], token: &str, identity: &LogIdentity) ->
     out + "}"
 }
 
-/// The commands of a body, each checked as if it came alone, and all of them together.
+/// Parses a bundle, and validates each command and the bundle as a whole.
 fn prepare(
     app: &App,
     access: &Access,
@@ -135,16 +135,16 @@ fn prepare(
     Ok(bundle)
 }
 
-/// Refuses a bundle in which only some of the commands that write have ids, or one entity has an id
-/// twice.
+/// Fails if only some of the writing commands have ids, or if an entity gets the same id twice.
 fn check_command_ids(bundle: &[(usize, &Bundled)]) -> Result<(), Problem> {
-    // Whoever sends the bundle again is known by the ids. With some of them missing, the bundle
-    // could neither be answered as before nor be distinguished from another one.
+    // A retry is recognized by its command ids. With some missing, the bundle could be neither
+    // replayed nor distinguished from another bundle.
     if let Some(&(index, bundled)) = bundle.iter().find(|(_, bundled)| bundled.command.is_fresh_id)
         && bundle.iter().any(|(_, bundled)| !bundled.command.is_fresh_id)
     {
         let problem = Problem::invalid_request(
-            "this command has no command_id and others of the bundle have one: give all of them one, or none",
+            "this command has no command_id, but others in the bundle do: set it on all commands \
+             or on none",
         );
         let Bundled { entity_type, command, .. } = bundled;
         return Err(problem
@@ -154,8 +154,9 @@ fn check_command_ids(bundle: &[(usize, &Bundled)]) -> Result<(), Problem> {
     let mut seen = HashSet::with_capacity(bundle.len());
     for &(index, Bundled { entity_type, command, .. }) in bundle {
         if !seen.insert((entity_type, &command.entity_id, &command.command_id)) {
-            let problem =
-                Problem::invalid_request("the entity gets this command id twice in the bundle");
+            let problem = Problem::invalid_request(
+                "the bundle uses this command id twice for the same entity",
+            );
             return Err(problem
                 .with_entity(entity_type, &command.entity_id)
                 .with_command(&command.command_id)
@@ -165,39 +166,41 @@ fn check_command_ids(bundle: &[(usize, &Bundled)]) -> Result<(), Problem> {
     Ok(())
 }
 
-/// Takes a body apart; a command that cannot be read has its problem in its place.
+/// Parses a body. An invalid command yields a problem at its index.
 fn parse(text: &Json, commands_max: usize) -> Result<Vec<Result<ParsedCommand, Problem>>, Problem> {
     if !text.as_str().starts_with('{') {
         return Err(Problem::invalid_request(
-            "the body is no JSON object; it should be {\"commands\":[…]}",
+            "the body must be a JSON object of the form {\"commands\":[…]}",
         ));
     }
-    let members: Members<'_> = serde_json::from_str(text.as_str())
-        .map_err(|error| Problem::wrong_fields("the body is no bundle", &error))?;
-    match members.commands.len() {
-        0 => Err(Problem::invalid_request("the bundle holds no commands")),
+    let fields: Fields<'_> = serde_json::from_str(text.as_str())
+        .map_err(|error| Problem::wrong_fields("invalid bundle", &error))?;
+    match fields.commands.len() {
+        0 => Err(Problem::invalid_request("the bundle contains no commands")),
         count if count > commands_max => {
             let problem = Problem::new(
                 Code::RequestTooLarge,
-                format!("the bundle holds {count} commands; at most {commands_max} are allowed"),
+                format!("the bundle contains {count} commands; at most {commands_max} are allowed"),
             );
             Err(problem.with_number("commands_max", commands_max as u64))
         }
-        _ => Ok(members.commands.iter().map(|command| parse_command(command.get())).collect()),
+        _ => Ok(fields.commands.iter().map(|command| parse_command(command.get())).collect()),
     }
 }
 
-/// Refuses references that no answer can fill.
+/// Fails on references that no response could satisfy.
 fn check_references(index: usize, request: &Json, from: &[Reference]) -> Result<(), Problem> {
     for Reference { to, command, at } in from {
         if *command >= index {
             return Err(Problem::invalid_request(format!(
-                "`from` has {to:?} from command {command}, which does not come before this one, command {index}: the first one is 0"
+                "`from` takes {to:?} from command {command}, which does not come before this one, \
+                 command {index}; indexes start at 0"
             )));
         }
         if let Some(wrong) = [to, at].into_iter().find(|place| pointer::names(place).is_none()) {
             return Err(Problem::invalid_request(format!(
-                "`from` has {to:?} from {at:?}, and {wrong:?} is no JSON pointer, such as \"/amount\""
+                "`from` takes {to:?} from {at:?}, but {wrong:?} is not a JSON pointer, such as \
+                 \"/amount\""
             )));
         }
     }
@@ -222,7 +225,8 @@ fn failed(
         }
         BundleError::TooLarge => Problem::new(
             Code::RequestTooLarge,
-            "the bundle is too large: its events, its responses or the values that `from` copies exceed the limit; nothing happened",
+            "the bundle is too large: its events, its responses or the values that `from` copies \
+             exceed the limit; nothing was changed",
         ),
         BundleError::TimedOut { limit } => Problem::bundle_timeout(limit),
         BundleError::Whole(error) => {
@@ -237,7 +241,7 @@ fn failed(
     }
 }
 
-/// The problem of a bundle that was refused because of one of its commands.
+/// The problem of a bundle that failed because of one of its commands.
 fn refused(
     (app, access): (&App, &Access),
     reason: Refusal,
@@ -255,7 +259,7 @@ fn refused(
             .with_causes(app.options.tells_causes)
     };
     let problem = match reason {
-        // Nobody can know any more whether the bundle happened before, so nothing is said of that.
+        // Erasure removed the evidence of an earlier commit, so do not claim that nothing changed.
         Refusal::Failed(Failure::Erased) => {
             return Problem::erased().with_entity(entity_type, entity_id);
         }
@@ -264,7 +268,7 @@ fn refused(
         Refusal::Reused(answer) => of_command(CommandError::Reused(answer)),
         Refusal::Rejected(rejection) => named(Problem::rejection(&rejection)),
         Refusal::Recorded(answer) => {
-            let detail = "this command id is recorded already, and not by this bundle";
+            let detail = "this command id was already used outside this bundle";
             named(
                 Problem::new(Code::CommandIdReused, detail).with_number("version", answer.version),
             )
@@ -294,25 +298,28 @@ mod tests {
     }
 
     #[test]
-    fn a_bundle_is_taken_apart() {
+    fn a_bundle_is_parsed() {
         let command = r#"{"entity_type":"account","entity_id":"a","command":"open","command_id":"k","request":null}"#;
         check(&format!(r#"{{"commands":[{command}]}}"#), "open");
         check(&format!(r#"{{"commands":[{command},{{"oops":1}}]}}"#), "open invalid-request");
         check(r#"{"commands":[1]}"#, "invalid-request");
-        check(r#"{"commands":[]}"#, "invalid-request: the bundle holds no commands");
+        check(r#"{"commands":[]}"#, "invalid-request: the bundle contains no commands");
         check(
             &format!(r#"{{"commands":[{command},{command},{command}]}}"#),
-            "request-too-large: the bundle holds 3 commands; at most 2 are allowed",
+            "request-too-large: the bundle contains 3 commands; at most 2 are allowed",
         );
-        check("[]", "invalid-request: the body is no JSON object; it should be {\"commands\":[…]}");
+        check(
+            "[]",
+            "invalid-request: the body must be a JSON object of the form {\"commands\":[…]}",
+        );
         check(
             r#"{"commands":5}"#,
-            "invalid-request: the body is no bundle: invalid type: integer `5`, expected a sequence",
+            "invalid-request: invalid bundle: invalid type: integer `5`, expected a sequence",
         );
         check(
             r#"{"commands":[],"more":1}"#,
-            "invalid-request: the body is no bundle: unknown field `more`, expected `commands`",
+            "invalid-request: invalid bundle: unknown field `more`, expected `commands`",
         );
-        check("{}", "invalid-request: the body is no bundle: missing field `commands`");
+        check("{}", "invalid-request: invalid bundle: missing field `commands`");
     }
 }

@@ -18,19 +18,19 @@ use quokka_platform::access::{Access, Right};
 use quokka_storage::log::{Found, When};
 use std::sync::Arc;
 
-/// What a command is for, as the caller wrote it.
+/// The target of a command, as the caller sent it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Target<'a> {
     /// The entity type.
     pub entity_type: &'a str,
-    /// The entity's id; none where the server is to make one.
+    /// The entity id, or `None` to generate one.
     pub entity_id: Option<&'a str>,
     /// The command's name.
     pub command: &'a str,
 }
 
-/// Checks a target against the handlers in force and what the caller may do, and makes the ids that
-/// were left out. The request is `null`.
+/// Checks a target against the active handlers and the caller's permissions, and generates missing
+/// ids. The returned command's request is `null`.
 pub fn prepare(
     types: &Types<'_>,
     identity: &LogIdentity,
@@ -48,8 +48,8 @@ pub fn prepare(
         .map(|id| EntityId::new(id, handler.entity_id_max()))
         .transpose()
         .map_err(|error| Problem::invalid_entity_id(&error))?;
-    // A name that no command can have goes the way of every unknown one: the command id may have
-    // been answered before.
+    // An invalid name is treated like any unknown command, because the command id may already have
+    // a recorded response.
     let name =
         CommandName::new(target.command).unwrap_or_else(|_| CommandName::trusted(target.command));
     let entity_id =
@@ -69,11 +69,10 @@ pub fn prepare(
     Ok((entity_type.clone(), command))
 }
 
-/// The id of an entity for which the caller gave none: made from the command id, so that a retry
-/// meets the same entity.
+/// Generates an entity id. It is derived from the command id, so that a retry reaches the same
+/// entity. Without a command id there are no retries, and the id is a fresh xid.
 ///
-/// Without a command id there is no retry, and the id is a new one. Written into databases: the
-/// rule must never change.
+/// Derived ids are stored in databases, so the derivation must never change.
 fn new_entity_id(
     identity: &LogIdentity,
     entity_type: &EntityType,
@@ -151,7 +150,7 @@ pub async fn run(
     Ok(response)
 }
 
-/// The request of a command, which is `null` where the body is empty.
+/// Reads the request of a command. An empty body is `null`.
 async fn read_request(
     shared: &Shared,
     parts: &Parts,
@@ -160,7 +159,7 @@ async fn read_request(
     if body.is_end_stream() {
         return Ok(Json::null());
     }
-    // A body that only turns out to be empty is no request, and needs no type.
+    // A body of unknown length may turn out to be empty, and then needs no `Content-Type`.
     if body.size_hint().lower() > 0 {
         request::check_content(&parts.headers, Media::Json)?;
     }
@@ -197,14 +196,14 @@ pub async fn look_up(
             Found::Event(_) | Found::Nothing | Found::Absent(_) | Found::NotThen(_) => {
                 Problem::new(
                     Code::CommandNotFound,
-                    "the entity never handled a command with this id",
+                    "the entity has no recorded command with this id",
                 )
             }
         };
     Err(problem.with_entity(entity_type, entity_id).with_command(&command_id))
 }
 
-/// Whether a caller may see a recorded answer: whoever may send the command, or read the history.
+/// Whether a caller may see a recorded response: it may send the command or read the history.
 pub fn allows_answer(access: &Access, answer: &Answer) -> bool {
     let entity_type = answer.position.partition.entity_type.as_str();
     let command = Right::Command { entity_type, name: answer.command.as_str() };
@@ -213,8 +212,7 @@ pub fn allows_answer(access: &Access, answer: &Answer) -> bool {
         .any(|right| access.allows_on(right, answer.entity_id.as_str()))
 }
 
-/// Keeps back the recorded answer of another command than the one that was sent, where the caller
-/// may not send that one.
+/// Withholds the recorded response of a different command from a caller that may not see it.
 pub fn may_see(
     access: &Access,
     (answer, replay): (Arc<Answer>, Replay),
@@ -225,7 +223,7 @@ pub fn may_see(
     Ok((answer, replay))
 }
 
-/// The problem of a command that has no recorded answer.
+/// The problem of a command that has no recorded response.
 pub fn failed(
     error: CommandError,
     entity_type: &EntityType,
@@ -235,7 +233,7 @@ pub fn failed(
     Problem::command(error).with_entity(entity_type, entity_id).with_command(command_id)
 }
 
-/// The same of a command by that name: where there is none, the problem lists those that there are.
+/// Like [`failed`], but lists the available commands if `name` is unknown.
 pub fn failed_by_name(
     error: CommandError,
     key: (&EntityType, &EntityId, &CommandId),
@@ -262,7 +260,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_made_entity_id_depends_on_type_and_command_id_and_is_an_xid() {
+    fn a_generated_entity_id_depends_on_type_and_command_id_and_is_an_xid() {
         let identity = LogIdentity::new([7; 32]);
         let id = |name: &str, key: &str| {
             new_entity_id(&identity, &EntityType::trusted(name), Some(&CommandId::trusted(key)))

@@ -11,7 +11,7 @@ use hyper::header::{
 };
 use hyper::http::request::Parts;
 
-/// What `/console` itself is.
+/// The file served at `/console`.
 const PAGE: &str = "index.html";
 /// The last three directives do not fall back to the first.
 const POLICY: &str =
@@ -46,8 +46,8 @@ const FILES: &[(&str, &str)] = files![
     "views.js",
 ];
 
-/// A script without the comments `/** … */` that have lines of their own. Those lines stay, empty,
-/// so that a browser names the lines of the source.
+/// Removes `/** … */` comments that occupy whole lines. The lines are left empty, so that line
+/// numbers in the browser match the source.
 fn without_types(script: &str) -> String {
     let (mut served, mut is_comment) = (String::new(), false);
     for line in script.lines() {
@@ -63,11 +63,11 @@ fn without_types(script: &str) -> String {
 /// `GET /console` and `GET /console/{file}`.
 pub fn file(app: &App, name: Option<&str>, parts: &Parts) -> HttpResult {
     if !app.options.has_console {
-        let detail = "the console is off; console.enabled = true turns it on";
+        let detail = "the console is disabled; set console.enabled = true to enable it";
         return Err(Problem::new(Code::NotFound, detail));
     }
-    // The page's addresses are relative, so that a proxy may put it under a prefix: they lead to
-    // the right places from `/console` only.
+    // The page uses relative URLs so that a proxy can serve it under a prefix. They resolve
+    // correctly only from `/console`.
     if matches!(name, Some("" | PAGE)) {
         return Ok(with_headers(status_only(MOVED), [(LOCATION, "../console")]));
     }

@@ -1,4 +1,5 @@
-//! Reads current documents, migrated to the newest shape: one, several by id, or a page of a type.
+//! Reads current documents, migrated to the newest schema version: one, several by id, or a page of
+//! a type.
 
 use super::reads::{self, PAGE_BYTES};
 use super::{listing, min_token};
@@ -16,7 +17,7 @@ use serde_json::json;
 use std::collections::{HashMap, HashSet};
 use std::fmt::Write;
 
-/// The most documents that one request names.
+/// The maximum number of documents in a batch read.
 const ENTITIES_MAX: usize = 1000;
 
 #[derive(Deserialize)]
@@ -29,7 +30,7 @@ fn shape_of(app: &App, entity_type: &EntityType) -> u32 {
     app.partitions.handlers().get(entity_type).map_or(0, |code| code.description().shape)
 }
 
-/// As [`quokka_engine::rules::Reshaper::read`]; from the replica, where that may answer.
+/// Like [`quokka_engine::rules::Reshaper::read`], but uses the replica if possible.
 async fn newest(
     app: &App,
     source: &Source,
@@ -108,7 +109,7 @@ pub async fn many(
     let source = min_token::source(app, parts.uri.query(), ["min"])?;
     request::check_content(&parts.headers, Media::Json)?;
     let wanted = parse(app, access, &shared.read_body(body, app.options.body_max).await?)?;
-    // The request itself is counted as one.
+    // The request itself has already been counted as one.
     shared.rates.take_content(access, ClientAddress::of(parts), wanted.len().saturating_sub(1))?;
     let turn = Outgoing::page_turn(parts, &shared.stop).await?;
     let mut found: HashMap<&EntityKey, Option<StoredEvent>> = HashMap::new();
@@ -153,15 +154,17 @@ fn write_found(out: &mut String, entity: &EntityKey, newest: Option<&StoredEvent
     let _ = write!(out, ",\"code\":\"{}\"}}", code.as_str());
 }
 
-/// The entities that a body names, where the caller may read all of them.
+/// Parses the entities in a body. The caller must be allowed to read all of them.
 fn parse(app: &App, access: &Access, body: &[u8]) -> Result<Vec<EntityKey>, Problem> {
-    let invalid = || Problem::invalid_request(r#"the body should be {"entities":["type/id", …]}"#);
+    let invalid = || Problem::invalid_request(r#"the body must be {"entities":["type/id", …]}"#);
     let text = Json::canonical(body).map_err(|error| Problem::malformed_json(&error))?;
     let wanted = text.parse().ok().filter(|_| text.as_str().starts_with('{'));
     let Wanted { entities } = wanted.ok_or_else(invalid)?;
     if entities.len() > ENTITIES_MAX {
-        let detail =
-            format!("{} entities are named; at most {ENTITIES_MAX} are allowed", entities.len());
+        let detail = format!(
+            "the request lists {} entities; at most {ENTITIES_MAX} are allowed",
+            entities.len()
+        );
         return Err(Problem::new(Code::RequestTooLarge, detail));
     }
     let types = app.types(access);

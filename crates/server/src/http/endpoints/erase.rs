@@ -41,7 +41,7 @@ pub async fn run(
         Err(EraseError::Store(error)) => Err(Problem::store(error)),
         Err(error) => Err(Problem::new(
             Code::StorageUnavailable,
-            "the entity is not wholly erased yet: send the request again; the log says why",
+            "the erasure is incomplete; retry the request, and check the server log for the cause",
         )
         .with_cause(error.to_string())),
     }

@@ -34,18 +34,18 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// The longest that a long poll waits.
+/// The maximum timeout of a long poll.
 const TIMEOUT_MAX: Duration = Duration::from_secs(300);
-/// How long a page goes on past events that its filter leaves out.
+/// How long a page may keep scanning events that its filter excludes.
 const READ_MAX: Duration = Duration::from_secs(10);
-/// How many events a stream reads at once, and of how many bytes: it holds them for as long as its
-/// client does not read.
+/// How many events, and how many bytes, a stream reads at once. They stay in memory until the
+/// client reads them.
 const STREAM_READ: usize = 100;
 const STREAM_READ_BYTES: usize = 256 * 1024;
 
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 
-/// What is asked for.
+/// The parsed query parameters.
 #[derive(Debug, PartialEq, Eq)]
 struct Query {
     scope: Scope,
@@ -56,7 +56,7 @@ struct Query {
     order: Order,
 }
 
-/// Answers a request for the feed.
+/// `GET /v1/feed`.
 pub async fn run(
     shared: &Arc<Shared>,
     access: &Access,
@@ -98,7 +98,7 @@ pub async fn run(
     }
 }
 
-/// The only entity whose events a caller may see, so that those of others need not be read.
+/// The entity, if the caller may see only one. Events of other entities then need not be read.
 fn only_entity(access: &Access, scope: &Scope) -> Option<EntityKey> {
     let Scope::Types(types) = scope else { return None };
     let [entity_type] = types.as_slice() else { return None };
@@ -113,7 +113,7 @@ fn only_entity(access: &Access, scope: &Scope) -> Option<EntityKey> {
     }
 }
 
-/// Whose events a caller may see, where that is not everybody's.
+/// A filter for the entities whose events the caller may see, or `None` if it may see all.
 fn entities(access: &Access, scope: &Scope) -> Option<Arc<EntityFilter>> {
     let Scope::Types(types) = scope else { return None };
     let sees_all =
@@ -162,7 +162,7 @@ fn query(types: &Types<'_>, access: &Access, text: Option<&str>) -> Result<Query
     };
     let order = reads::parse_order(order.as_deref())?;
     if order == Order::Descending && timeout.is_some() {
-        let detail = "with order=desc there is nothing to wait for";
+        let detail = "timeout cannot be used with order=desc";
         return Err(Problem::invalid_query("timeout", detail));
     }
     let timeout = match timeout.as_deref().map(parse_duration) {
@@ -171,20 +171,20 @@ fn query(types: &Types<'_>, access: &Access, text: Option<&str>) -> Result<Query
         Some(_) => {
             return Err(Problem::invalid_query(
                 "timeout",
-                "timeout must be a time from 0s to 5m, such as 30s",
+                "timeout must be a duration from 0s to 5m, such as 30s",
             ));
         }
     };
     Ok(Query { scope, since, limit: request::limit(limit.as_deref())?, timeout, rejected, order })
 }
 
-/// Known ones, each once.
+/// Resolves and deduplicates a comma-separated list of entity types.
 fn entity_types(types: &Types<'_>, names: &str) -> Result<Vec<EntityType>, Problem> {
     let mut found = BTreeSet::new();
     if names.is_empty() {
         return Err(Problem::invalid_query(
             "types",
-            "types names no entity type; left out, it means all of them",
+            "types must not be empty; omit it to select all entity types",
         ));
     }
     for name in names.split(',') {
@@ -194,7 +194,7 @@ fn entity_types(types: &Types<'_>, names: &str) -> Result<Vec<EntityType>, Probl
     Ok(found.into_iter().collect())
 }
 
-/// One page forwards, waited for where there is nothing yet.
+/// Returns a page in ascending order, waiting up to the timeout if there are no events yet.
 async fn page(
     shared: &Shared,
     access: &Access,
@@ -219,15 +219,14 @@ async fn page(
         let page =
             match follower.next(query.limit - events.len(), PAGE_BYTES - bytes, Tokens::None).await
             {
-                // A partition that cannot be read does not hold up what others have.
+                // An unreadable partition does not hold back the events of other partitions.
                 Err(FeedError::Store(StoreError::Corrupt(_))) if !events.is_empty() => break,
                 page => page.map_err(Problem::feed)?,
             };
         bytes += page.events.iter().map(|given| given.entry.weight()).sum::<usize>();
         events.extend(page.events);
         let is_full = events.len() >= query.limit || bytes >= PAGE_BYTES;
-        // What the filter leaves out is passed at once, so that a page that is not full is the end
-        // of the log.
+        // Keep scanning past filtered events, so that a partial page means the end of the log.
         let is_end = if page.has_more {
             Instant::now() >= reads_until
         } else {
@@ -260,7 +259,7 @@ async fn page(
     Ok(turn.with(uncached(body::response(out.into_bytes()))))
 }
 
-/// One page backwards.
+/// Returns a page in descending order.
 async fn page_back(feed: &Feed, query: Query, selection: Selection) -> HttpResult {
     let page = feed
         .back(query.scope, &query.since, selection, query.limit)
@@ -278,7 +277,7 @@ async fn page_back(feed: &Feed, query: Query, selection: Selection) -> HttpResul
     Ok(uncached(body::response(out.into_bytes())))
 }
 
-/// The first member of an answer, its object left open.
+/// Starts a response object with its `events` field, and leaves it open.
 fn events_json(events: &[Delivered]) -> String {
     let mut out =
         String::with_capacity(64 + events.iter().map(|given| given.entry.weight()).sum::<usize>());
@@ -293,7 +292,7 @@ fn events_json(events: &[Delivered]) -> String {
     out
 }
 
-/// Server-sent events, until the client or the node goes, or the client may follow no more.
+/// Server-sent events, until the client disconnects, its access ends, or the node shuts down.
 struct Stream {
     shared: Arc<Shared>,
     access: Access,
@@ -302,7 +301,7 @@ struct Stream {
 
 /// Why a stream ends.
 enum Ended {
-    /// The client reads no more, takes too long, or may follow no more.
+    /// The client disconnected, timed out, or lost access.
     Gone,
     Failed(FeedError),
 }
@@ -315,13 +314,13 @@ impl From<Gone> for Ended {
 
 impl Stream {
     fn begin(self, follower: Follower, request_id: RequestId) -> Response<Body> {
-        let (stop, patience) = (self.shared.stop.clone(), self.shared.app.options.idle_timeout);
-        EventStream::respond(stop, patience, |client| async move {
+        let (stop, idle_timeout) = (self.shared.stop.clone(), self.shared.app.options.idle_timeout);
+        EventStream::respond(stop, idle_timeout, |client| async move {
             match self.send_all(follower, &client).await {
                 Ok(()) => client.end().await,
                 Err(Ended::Gone) => {}
                 Err(Ended::Failed(error)) => {
-                    tracing::warn!(%error, request_id = request_id.as_str(), "a stream of the feed broke off")
+                    tracing::warn!(%error, request_id = request_id.as_str(), "feed stream failed")
                 }
             }
         })
@@ -329,7 +328,7 @@ impl Stream {
 
     async fn send_all(&self, mut follower: Follower, client: &EventStream) -> Result<(), Ended> {
         let Stream { shared, access, watch } = self;
-        // So that the client knows at once that it is connected, and where it stands.
+        // Confirm the connection and the starting position immediately.
         let mut sent_token = follower.token();
         let mut out = format!("id: {sent_token}\n: connected\n\n");
         loop {
@@ -367,7 +366,7 @@ impl Stream {
                 () = access.ended() => return Ok(()),
                 () = sleep(HEARTBEAT) => {
                     out.push_str(": still here\n");
-                    // An id alone moves the client past what was filtered.
+                    // An id without data advances the client past filtered events.
                     if follower.token() != sent_token {
                         sent_token = follower.token();
                         out = format!("id: {sent_token}\n{out}");
@@ -387,7 +386,7 @@ mod tests {
     use quokka_core::{EntityId, EntityKey};
 
     #[test]
-    fn queries_are_read_by_fixed_rules() {
+    fn queries_are_parsed_and_validated() {
         let account = EntityType::trusted("account");
         let access = Access::open();
         let known = Types::new(Arc::new(handlers()), &access);

@@ -26,7 +26,7 @@ struct Listed<'a> {
 /// `min` chooses the [`Source`].
 pub const PARAMETERS: [&str; 4] = ["after", "limit", "include", "min"];
 
-/// A page of the entities that the caller may read, and whether their states are asked for.
+/// Returns a page of the entities that the caller may read, and whether to include their states.
 pub async fn find(
     source: &Source,
     access: &Access,
@@ -57,7 +57,8 @@ pub fn respond(listing: &Listing) -> HttpResult {
     })
 }
 
-/// A page of those entities that a right is bound to. No id of another is in it, nor behind `next`.
+/// Lists the entities that a permission is limited to. Neither the page nor `next` reveals any
+/// other id.
 async fn within(
     source: &Source,
     entity_type: &EntityType,
@@ -67,8 +68,8 @@ async fn within(
 ) -> Result<Listing, StoreError> {
     let is_id = |bound: &&Bound| EntityId::new(bound.start(), ENTITY_ID_LIMIT).is_ok();
     let mut bounds: Vec<&Bound> = reach.bounds().filter(is_id).collect();
-    // Ids that begin alike are next to each other, so one bound comes after another or lies within
-    // it, where all of its ids have been passed already.
+    // Ids with a common prefix are contiguous, so each bound either follows the previous one or
+    // lies within it. In the second case its ids have already been listed.
     bounds.sort_by_key(|bound| (bound.start(), matches!(bound, Bound::Prefix(_))));
     let mut entities: Vec<(EntityId, Version)> = Vec::new();
     for bound in bounds {
@@ -95,7 +96,7 @@ async fn within(
     Ok(Listing { entities, next: None })
 }
 
-/// The entity with this id, where it exists and comes after the other.
+/// Lists the entity with this id, if it exists and sorts after `after`.
 async fn one(
     source: &Source,
     entity_type: &EntityType,

@@ -7,7 +7,7 @@ use quokka_core::feed_token::Cut;
 use quokka_core::{EntityKey, Partition, Position, ShardId};
 use quokka_storage::log::{Log, Source};
 
-/// Where a request may read entities. `known` are the parameters of its route.
+/// Chooses the primary or the replica for a read. `known` lists the route's parameters.
 pub fn source<const N: usize>(
     app: &App,
     query: Option<&str>,
@@ -27,13 +27,14 @@ pub fn source<const N: usize>(
     })
 }
 
-/// The last event of each partition that a token stands behind.
+/// The last event of each partition that a token covers.
 pub fn places(log: &Log, token: &str) -> Result<Vec<(Partition, u64)>, Problem> {
     let cut = Cut::read(token, &log.identity(), usize::from(log.shards().get()));
     let cut = cut.map_err(|_| {
         Problem::new(
             Code::InvalidToken,
-            "the token was not made by this database, or before it lost commits by a failover or was restored from a backup, or it was changed on its way",
+            "the token was issued by another database, was issued before a restore or a failover \
+             that lost commits, or was altered",
         )
     })?;
     Ok(match cut {

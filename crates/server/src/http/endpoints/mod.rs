@@ -1,7 +1,7 @@
 //! The endpoints for applications: commands, reads, the feed, views and the API's description.
 //!
 //! The dispatcher has checked the route's access requirement before it calls one. An endpoint
-//! checks rights again for every entity type or view that the query or the body names.
+//! checks permissions again for every entity type or view that the query or the body names.
 
 pub mod bulk;
 pub mod bundles;

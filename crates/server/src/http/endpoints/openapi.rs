@@ -20,7 +20,7 @@ use serde::Serialize;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
-/// A name that nothing has, so that only rules for all names allow it.
+/// An invalid name, which only wildcard access rules match.
 const ANY: &str = "*";
 
 /// `GET /v1/openapi.json`.
@@ -28,7 +28,7 @@ pub async fn openapi(app: &App, audience: Audience, access: &Access, parts: &Par
     request::parameters(parts.uri.query(), [])?;
     let (declared, access) = (active_modules(app), access.clone());
     let has_console = app.options.has_console;
-    // Hundreds of commands take longer than other requests should wait for this thread.
+    // With hundreds of commands, this takes too long to run on an async worker thread.
     let made = tokio::task::spawn_blocking(move || {
         text(&describe(&declared, audience, &access, has_console))
     });
@@ -36,10 +36,11 @@ pub async fn openapi(app: &App, audience: Audience, access: &Access, parts: &Par
     Ok(tagged(text, parts))
 }
 
-/// `GET /v1/schemas`. All or nothing: compared with a part, what is hidden would pass for new.
+/// `GET /v1/schemas`. Never filtered, because in a comparison hidden modules would look new.
 pub fn schemas(app: &App, access: &Access, parts: &Parts) -> HttpResult {
     if !knows_all(access) {
-        let detail = "this tells of all modules, so it takes command:*, read:* and view:*";
+        let detail =
+            "this endpoint describes all modules, so it requires command:*, read:* and view:*";
         return Err(Problem::new(Code::Forbidden, detail));
     }
     request::parameters(parts.uri.query(), [])?;
@@ -52,7 +53,7 @@ fn knows_all(access: &Access) -> bool {
         .all(|right| access.allows(right))
 }
 
-/// The types, retired ones as such without commands, and the views as readers see them.
+/// The entity types and the live views. Retired types are included without commands.
 fn active_modules(app: &App) -> Declared {
     let (handlers, views) = (app.partitions.handlers(), app.views.live());
     let views = views.iter().map(|(name, view)| (name, &*view.definition));
@@ -81,13 +82,13 @@ fn describe(declared: &Declared, audience: Audience, access: &Access, has_consol
     openapi::document(declared, &Code::ALL.iter().map(kind).collect::<Vec<_>>(), &reader)
 }
 
-/// Whether a caller is let in at a path with placeholders, for some values of them at least.
+/// Whether the caller may use a path template, for at least some values of its placeholders.
 fn may_ask(audience: Audience, access: &Access, needs: Needs<'_>) -> bool {
     audience.serves(&needs)
         && match needs {
             Needs::Node => false,
             Needs::Nothing | Needs::Caller | Needs::Reader => true,
-            // An id that the server makes is nobody's own.
+            // A generated id cannot match a permission that is limited to some entities.
             Needs::Right(right @ Right::Command { .. }) => access.reach(right) == Reach::Everything,
             Needs::Right(right) | Needs::On(right, _) => access.allows(right),
         }
@@ -97,7 +98,7 @@ fn text(document: &impl Serialize) -> Result<Vec<u8>, Problem> {
     serde_json::to_vec(document).map_err(|error| Problem::internal(error.to_string()))
 }
 
-/// A document with its hash for a tag, or 304 where the caller has it.
+/// Responds with a document and its hash as the `ETag`, or with 304 if the caller has it.
 pub fn tagged(text: Vec<u8>, parts: &Parts) -> Response<Body> {
     let tag = HEXLOWER.encode(&Sha256::digest(&text)[..16]);
     let mut response = body::response(text);
@@ -106,7 +107,7 @@ pub fn tagged(text: Vec<u8>, parts: &Parts) -> Response<Body> {
     }
     let headers = response.headers_mut();
     headers.extend(HeaderValue::try_from(format!("\"{tag}\"")).map(|tag| (ETAG, tag)));
-    // It is of one caller, and of the modules of this moment.
+    // The content depends on the caller and on the active modules.
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("private, no-cache"));
     response
 }
@@ -130,7 +131,7 @@ mod tests {
         let document = described(Audience::All);
         for (path, methods) in document["paths"].as_object().unwrap() {
             for method in methods.as_object().unwrap().keys().map(|name| name.to_uppercase()) {
-                assert!(routes::allow(path).contains(&method), "{method} {path} is not answered");
+                assert!(routes::allow(path).contains(&method), "{method} {path} is not routed");
             }
         }
         for route in ROUTES {
@@ -143,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn every_reference_leads_somewhere() {
+    fn every_reference_resolves() {
         let document = described(Audience::All);
         let text = document.to_string();
         let references: Vec<&str> = text.split(r##""$ref":"#"##).skip(1).collect();
@@ -154,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn each_address_describes_what_it_answers() {
+    fn each_address_describes_the_routes_it_serves() {
         let has = |audience| {
             let document = described(audience);
             ["/v1/feed", "/metrics", "/v1/openapi.json"].map(|it| document["paths"][it].is_object())

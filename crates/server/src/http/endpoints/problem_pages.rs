@@ -1,7 +1,7 @@
 //! Explains error codes, for `GET /problems/{code}` and `quokka explain`.
 //!
-//! The text is the code's section of `docs/reference/errors.md`, which is compiled in. A section may contain
-//! paragraphs, code spans and links, but no other Markdown.
+//! The text is the code's section of `docs/reference/errors.md`, which is compiled in. A section
+//! may contain paragraphs, code spans and links, but no other Markdown.
 
 use crate::http::protocol::{Code, HttpResult, Problem, body, request, with_headers};
 use crate::http::state::App;
@@ -12,28 +12,28 @@ use quokka_platform::access::{Access, Right};
 const ERRORS: &str = include_str!("../../../assets/docs/errors.md");
 const STYLE: &str = "body{font:1rem/1.5 system-ui;max-width:44rem;margin:2rem auto;padding:0 1rem}";
 
-/// What is said of one code.
+/// The explanation of one code.
 struct Page {
     heading: String,
     paragraphs: Vec<String>,
-    /// Follows the last paragraph. Written by modules, so it is no Markdown.
+    /// Follows the last paragraph. It comes from user modules, so it is not treated as Markdown.
     list: Vec<String>,
 }
 
-/// The text on a code, or a list of all codes. The error says that there is no such code.
+/// Explains a code, or lists all codes. Fails if the code is unknown.
 pub fn explain(code: Option<&str>) -> Result<String, String> {
     let Some(name) = code else {
         let mut all = Code::ALL.to_vec();
         all.sort_by_key(|code| code.status());
         return Ok(all.into_iter().map(heading).collect::<Vec<_>>().join("\n"));
     };
-    // The `type` of a problem will do as well.
+    // A problem's `type` is accepted too.
     let found = find(name.rsplit('/').next().unwrap_or(name));
     let found = found.or((name == "not-unique").then_some(Code::Rejected));
     found.map(|code| Page::of(code).text()).ok_or_else(|| {
         format!(
-            "there is no code {name:?}; `quokka explain` lists all. \
-             The codes of a handler's refusals stand within `rejected`"
+            "unknown error code {name:?}; `quokka explain` lists all codes. \
+             For the codes of a handler's rejections, see `rejected`"
         )
     })
 }
@@ -41,12 +41,12 @@ pub fn explain(code: Option<&str>) -> Result<String, String> {
 /// `GET /problems/{code}`.
 pub fn page(app: &App, access: &Access, name: &str, headers: &HeaderMap) -> HttpResult {
     let code = find(name).ok_or_else(|| {
-        Problem::new(Code::NotFound, "no problem has this code")
+        Problem::new(Code::NotFound, "unknown error code")
             .with_available(name, Code::ALL.iter().map(|code| code.as_str()))
     })?;
     let mut page = Page::of(code);
     if code == Code::Rejected {
-        page.add_refusals(app, access);
+        page.add_rejections(app, access);
     }
     let (text, media) = match request::prefers_html(headers) {
         true => (page.html(), "text/html; charset=utf-8"),
@@ -79,11 +79,11 @@ impl Page {
         Page { heading: heading(code), paragraphs, list: Vec::new() }
     }
 
-    /// Lists the declared refusals of the commands that the caller may send.
-    fn add_refusals(&mut self, app: &App, access: &Access) {
+    /// Lists the declared rejections of the commands that the caller may send.
+    fn add_rejections(&mut self, app: &App, access: &Access) {
         if matches!(access, Access::Nobody) {
             let hint =
-                "With a token, this page lists the refusals of the commands that it may send.";
+                "With a token, this page lists the rejections of the commands that you may send.";
             return self.paragraphs.push(hint.into());
         }
         for (entity_type, entity) in &Declared::of(&app.partitions.handlers(), []).entities {
@@ -96,7 +96,8 @@ impl Page {
             }
         }
         if !self.list.is_empty() {
-            let lead = "Commands here declare these; `/v1/openapi.json` has their details:";
+            let lead =
+                "The commands on this server declare these rejections; see `/v1/openapi.json`:";
             self.paragraphs.push(lead.into());
         }
     }
@@ -136,20 +137,36 @@ fn escaped(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }
 
-/// Links lead to files that a server does not have: they are named instead.
+/// Replaces links with repository paths, because the server does not serve the linked files.
 fn without_links(mut text: &str) -> String {
     let mut out = String::new();
     while let Some((before, rest)) = text.split_once("](")
         && let Some((before, words)) = before.rsplit_once('[')
         && let Some((target, rest)) = rest.split_once(')')
     {
-        let file = target.split('#').next().unwrap_or_default();
-        let file = file.strip_prefix("../").map_or_else(|| format!("docs/{file}"), str::to_owned);
+        let file = link_target(target);
         out.push_str(before);
         out.push_str(&if file.ends_with(words) { file } else { format!("{words} ({file})") });
         text = rest;
     }
     out + text
+}
+
+/// Resolves a link in `docs/reference/errors.md` to a path in the repository. URLs are unchanged.
+fn link_target(target: &str) -> String {
+    if target.contains("://") {
+        return target.to_owned();
+    }
+    let file = target.split('#').next().filter(|file| !file.is_empty()).unwrap_or("errors.md");
+    let mut path = vec!["docs", "reference"];
+    for part in file.split('/') {
+        if part == ".." {
+            path.pop();
+        } else {
+            path.push(part);
+        }
+    }
+    path.join("/")
 }
 
 #[cfg(test)]
@@ -177,15 +194,20 @@ mod tests {
     }
 
     #[test]
-    fn links_become_names_of_files() {
-        let text =
-            "`[http]` in [config/a.toml](../config/a.toml), [b.md](b.md) or [words](c.md#d).";
-        let expected = "`[http]` in config/a.toml, docs/b.md or words (docs/c.md).";
-        assert_eq!(without_links(text), expected);
+    fn links_become_repository_paths() {
+        for (text, expected) in [
+            ("`[http]` in [config/a.toml](../../config/a.toml).", "`[http]` in config/a.toml."),
+            ("[b.md](b.md) or [c.md](c.md)", "docs/reference/b.md or docs/reference/c.md"),
+            ("[words](../guides/c.md#d)", "words (docs/guides/c.md)"),
+            ("[words](#d)", "words (docs/reference/errors.md)"),
+            ("[words](https://e.test/f#g)", "words (https://e.test/f#g)"),
+        ] {
+            assert_eq!(without_links(text), expected);
+        }
     }
 
     #[test]
-    fn what_modules_wrote_is_no_markup() {
+    fn text_from_modules_is_escaped() {
         let page = Page { list: vec!["a.b: <i>&".into()], ..Page::of(Code::Rejected) };
         let html = page.html();
         assert!(html.contains("<li>a.b: &lt;i&gt;&amp;</li>"), "{html}");

@@ -30,7 +30,7 @@ pub const PAGE_BYTES: usize = 8 * 1024 * 1024;
 pub const OF_ENTITY: [&str; 3] = ["version", "at", "min"];
 const OF_HISTORY: [&str; 5] = ["after", "limit", "order", "include", "min"];
 
-/// An entity as a parameter names it, `type/id`, where the caller has the right on it.
+/// Parses a `type/id` parameter, and checks that the caller has the permission on that entity.
 pub fn entity_parameter<'t>(
     types: &Types<'_>,
     text: &'t str,
@@ -42,7 +42,7 @@ pub fn entity_parameter<'t>(
     types.entity(entity_type, entity_id, right(entity_type))
 }
 
-/// Which state a query asks for.
+/// The version or time that a query selects.
 pub fn when(query: Option<&str>) -> Result<When, Problem> {
     let [version, at, _] = request::parameters(query, OF_ENTITY)?;
     match (version, at) {
@@ -50,13 +50,13 @@ pub fn when(query: Option<&str>) -> Result<When, Problem> {
         (Some(text), None) => {
             let version = request::version(&text).filter(|version| *version > 0);
             version.map(When::Version).ok_or_else(|| {
-                Problem::invalid_query("version", "version must be a whole number from 1")
+                Problem::invalid_query("version", "version must be a positive integer")
             })
         }
         (None, Some(text)) => microseconds(&text).map(When::Time).ok_or_else(|| {
             Problem::invalid_query(
                 "at",
-                "at must be a time of RFC 3339 with its offset, such as 2025-10-26T01:00:00Z",
+                "at must be an RFC 3339 timestamp with an offset, such as 2025-10-26T01:00:00Z",
             )
         }),
         (Some(_), Some(_)) => {
@@ -65,8 +65,8 @@ pub fn when(query: Option<&str>) -> Result<When, Problem> {
     }
 }
 
-/// A time with its offset, as microseconds since 1970. Covers all four-digit years, as RFC 3339
-/// does.
+/// Parses a timestamp with an offset into microseconds since 1970. Covers all four-digit years, as
+/// RFC 3339 does.
 pub fn microseconds(text: &str) -> Option<i64> {
     let pieces = Pieces::parse(text).ok()?;
     let offset = pieces.to_numeric_offset()?;
@@ -76,11 +76,11 @@ pub fn microseconds(text: &str) -> Option<i64> {
 }
 
 pub fn entity_not_found(EntityKey { entity_type, entity_id }: &EntityKey) -> Problem {
-    Problem::new(Code::EntityNotFound, "there is no entity of that type and id")
+    Problem::new(Code::EntityNotFound, "no entity has this type and id")
         .with_entity(entity_type, entity_id)
 }
 
-/// An entity as it is, or was, stored.
+/// Reads an entity as stored, at its current or an earlier version.
 pub async fn entity(
     source: &Source,
     entity: &EntityKey,
@@ -107,7 +107,7 @@ pub async fn entity(
     Ok(respond(&entity.entity_type, &stored, headers))
 }
 
-/// An entity as this event left it.
+/// Responds with the entity's state after this event.
 pub fn respond(
     entity_type: &EntityType,
     stored: &StoredEvent,
@@ -125,7 +125,7 @@ pub fn respond(
     response
 }
 
-/// Begins the object of an entity.
+/// Starts the JSON object of an entity, and leaves it open.
 pub fn write_name(out: &mut String, entity_type: &EntityType, entity_id: &EntityId) {
     out.push_str("{\"entity_type\":");
     write_string(out, entity_type.as_str());
@@ -133,7 +133,7 @@ pub fn write_name(out: &mut String, entity_type: &EntityType, entity_id: &Entity
     write_string(out, entity_id.as_str());
 }
 
-/// Appends an entity as this event left it.
+/// Appends the entity's state after this event.
 pub fn write_entity(out: &mut String, entity_type: &EntityType, stored: &StoredEvent) {
     let StoredEvent { event, committed_at } = stored;
     let state = event.state.as_ref().map_or("null", Json::as_str);
@@ -148,7 +148,7 @@ pub fn write_entity(out: &mut String, entity_type: &EntityType, stored: &StoredE
     out.push('}');
 }
 
-/// What a page of history is asked to hold.
+/// The parameters of a page of history.
 #[derive(Debug, PartialEq, Eq)]
 struct Page {
     order: Order,
@@ -180,9 +180,8 @@ fn page(query: Option<&str>) -> Result<Page, Problem> {
     let order = parse_order(order.as_deref())?;
     let shows_state = includes_state(include.as_deref())?;
     let after = after.as_deref().map(|after| {
-        request::version(after).ok_or_else(|| {
-            Problem::invalid_query("after", "after must be a version, a whole number")
-        })
+        request::version(after)
+            .ok_or_else(|| Problem::invalid_query("after", "after must be a version number"))
     });
     Ok(Page {
         order,

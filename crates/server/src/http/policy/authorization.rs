@@ -14,14 +14,14 @@ pub enum Needs<'r> {
     Nothing,
     /// The caller is a node of this cluster. The endpoint checks that.
     Node,
-    /// The caller is authenticated. The endpoint checks rights for each item in the request.
+    /// The caller is authenticated. The endpoint checks permissions for each item in the request.
     Caller,
     /// Like `Caller`, but served at every listen address. The response depends on the caller's
-    /// rights and on the address.
+    /// permissions and on the address.
     Reader,
-    /// The caller has this right, at least on some entities.
+    /// The caller has this permission, at least on some entities.
     Right(Right<'r>),
-    /// The caller has this right on the entity with this id.
+    /// The caller has this permission on the entity with this id.
     On(Right<'r>, &'r str),
 }
 

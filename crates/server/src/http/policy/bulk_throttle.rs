@@ -74,15 +74,15 @@ mod tests {
     const FEW: usize = 8;
 
     #[tokio::test]
-    async fn a_stream_steps_back_while_others_send_single_commands() {
+    async fn a_bulk_request_is_throttled_while_others_send_single_commands() {
         let (singles, throttle) = (SingleCommands::default(), BulkThrottle::new(FEW));
         let take = || throttle.place(&singles).now_or_never();
-        let mut under_way: Vec<_> = (0..FEW + 9).map(|_| take().unwrap()).collect();
-        assert_eq!(under_way.iter().flatten().count(), FEW, "nobody else is there");
+        let mut in_flight: Vec<_> = (0..FEW + 9).map(|_| take().unwrap()).collect();
+        assert_eq!(in_flight.iter().flatten().count(), FEW, "not throttled yet");
         singles.note();
         assert!(take().is_none(), "it waits");
-        // The oldest is answered.
-        under_way.remove(0);
+        // The oldest command completes.
+        in_flight.remove(0);
         let next = take().flatten();
         assert!(next.is_some() && take().is_none());
     }

@@ -20,17 +20,16 @@ use quokka_platform::access::Access;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Stands for every name in the settings.
+/// The wildcard in `http.origins` and `http.hosts`.
 const ANY: &str = "*";
-/// Names under which no stranger can have a page: those of this machine, and those of private
-/// networks.
+/// Domains that an outsider cannot register: those of this machine and of private networks.
 const OWN_ENDINGS: [&str; 2] = [".localhost", ".internal"];
-/// What a proxy was asked for. No page can send it elsewhere without being allowed to first.
+/// The host requested from a proxy. A page cannot send it cross-origin without a preflight.
 const FORWARDED_HOST: &str = "x-forwarded-host";
 
-/// Distinguishes the requests of pages that may ask here from those of all others.
+/// Decides which browser requests are allowed.
 pub struct Browsers {
-    /// As `http.origins` and `http.hosts`.
+    /// `http.origins` and `http.hosts`.
     origins: Vec<String>,
     hosts: Vec<String>,
     /// `None` if the server accepts every host name.
@@ -43,11 +42,11 @@ pub struct Browsers {
 pub enum HostCheck {
     /// Only this machine can connect.
     Loopback,
-    /// The console brings browsers to where they reach it.
+    /// The console is enabled, so browsers are expected to reach the server.
     Console,
 }
 
-/// A page elsewhere that may ask here and read the answers.
+/// An origin that may send cross-origin requests and read the responses.
 pub struct Page(HeaderValue);
 
 impl Browsers {
@@ -59,8 +58,8 @@ impl Browsers {
         Browsers { origins, hosts, host_check, has_warned: AtomicBool::new(false) }
     }
 
-    /// Refuses requests of pages that have no business here. Gives back the page that can read the
-    /// answer only where its headers allow it ([`Page::allow`]).
+    /// Fails for a cross-site request from an origin that is not allowed. Returns an allowed
+    /// origin, whose responses need CORS headers ([`Page::allow`]).
     pub fn check(&self, parts: &Parts) -> Result<Option<Page>, Problem> {
         if self.host_check == Some(HostCheck::Loopback) {
             self.check_name(parts, HostCheck::Loopback)?;
@@ -75,9 +74,9 @@ impl Browsers {
         }) {
             return Ok(Some(Page(origin.clone())));
         }
-        let is_at_home = match text("sec-fetch-site") {
+        let is_same_origin = match text("sec-fetch-site") {
             Some("same-origin" | "none") => true,
-            // A link that somebody follows. The page that it stands on reads nothing.
+            // A user follows a link. The linking page cannot read the response.
             Some(_) => {
                 matches!(parts.method, Method::GET | Method::HEAD)
                     && text("sec-fetch-mode") == Some("navigate")
@@ -92,15 +91,16 @@ impl Browsers {
                     )
             }
         };
-        if is_at_home {
+        if is_same_origin {
             return Ok(None);
         }
-        let detail = "a page of another site sent this from a browser; name that site in http.origins where it may";
+        let detail =
+            "cross-origin browser request denied; to allow the origin, add it to http.origins";
         Err(Problem::new(Code::Forbidden, detail).with_text("origin", origin_text))
     }
 
-    /// The same once it is known who asks. A page has no token and is no node, so those who show
-    /// either go on under any name when the console is turned on.
+    /// Checks the host name after authentication, if the console is enabled. Authenticated callers
+    /// and nodes may use any name, because a foreign page has no credentials.
     pub fn check_caller(
         &self,
         parts: &Parts,
@@ -116,7 +116,7 @@ impl Browsers {
         Ok(())
     }
 
-    /// Refuses requests under a name that somebody elsewhere may have.
+    /// Fails if an outsider could own the request's host name.
     fn check_name(&self, parts: &Parts, why: HostCheck) -> Result<(), Problem> {
         match host(parts) {
             Some(host) if !self.is_own(host.host()) => Err(self.foreign_host(host.host(), why)),
@@ -124,7 +124,7 @@ impl Browsers {
         }
     }
 
-    /// Whether nobody elsewhere can have a page under this name.
+    /// Whether the host name is listed, or cannot belong to an outsider.
     fn is_own(&self, host: &str) -> bool {
         let name = host.trim_end_matches('.').to_ascii_lowercase();
         let is_address = name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
@@ -137,26 +137,28 @@ impl Browsers {
     fn foreign_host(&self, host: &str, why: HostCheck) -> Problem {
         let detail = match why {
             HostCheck::Loopback => {
-                "this server listens on loopback and does not go by this name; name it in http.hosts where a proxy passes it on"
+                "this server listens on loopback and does not accept this host name; if a proxy \
+                 forwards it, add it to http.hosts"
             }
             HostCheck::Console => {
-                "this server has the console on, asks for no token, and does not go by this name; name it in http.hosts"
+                "this server has the console enabled without authentication and does not accept \
+                 this host name; add it to http.hosts"
             }
         };
         if !self.has_warned.swap(true, Ordering::Relaxed) {
-            tracing::warn!(host, "refused a request: {detail}");
+            tracing::warn!(host, "request denied: {detail}");
         }
         Problem::new(Code::Forbidden, detail).with_text("host", host)
     }
 }
 
-/// What the client calls this server.
+/// The host that the client addressed.
 fn host(parts: &Parts) -> Option<Authority> {
     // HTTP/2 has it in the URI.
     parts.uri.authority().cloned().or_else(|| parts.headers.get(HOST)?.to_str().ok()?.parse().ok())
 }
 
-/// Whether a page is of the server that has this name. Proxies may speak TLS for it.
+/// Whether an origin has this host. The scheme is ignored, because a proxy may terminate TLS.
 fn is_of(origin: &str, host: Option<&Authority>) -> bool {
     origin
         .split_once("://")
@@ -165,7 +167,7 @@ fn is_of(origin: &str, host: Option<&Authority>) -> bool {
 }
 
 impl Page {
-    /// The answer to its question whether it may send a request, where this is one.
+    /// The preflight response, if the request is a preflight.
     pub fn preflight(&self, parts: &Parts) -> Option<Response<Body>> {
         if parts.method != Method::OPTIONS
             || !parts.headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD)
@@ -181,7 +183,7 @@ impl Page {
         Some(response)
     }
 
-    /// Lets it read an answer.
+    /// Adds the CORS headers that let this origin read the response.
     pub fn allow(&self, headers: &mut HeaderMap) {
         headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, self.0.clone());
         headers.insert(ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static("*"));
@@ -198,7 +200,7 @@ mod tests {
         Browsers::new(vec!["https://shop.example".into()], vec!["api.example".into()], host_check)
     }
 
-    /// `POST http://HOST/`, with headers as text.
+    /// A request to `/v1/commands` with this method, host and headers.
     fn asked(method: &str, host: &str, headers: &[(&str, &str)]) -> Parts {
         let mut request = Request::builder().method(method).uri("/v1/commands").header(HOST, host);
         for (name, value) in headers {
@@ -208,14 +210,14 @@ mod tests {
     }
 
     #[test]
-    fn only_pages_that_have_business_here_are_heard() {
+    fn only_same_origin_and_listed_origins_are_allowed() {
         let visit = [
             ("sec-fetch-site", "cross-site"),
             ("sec-fetch-mode", "navigate"),
             ("sec-fetch-dest", "document"),
         ];
         for (method, headers, expected) in [
-            // Clients that are no browsers.
+            // Clients that are not browsers.
             ("POST", &[][..], "own"),
             ("POST", &[("sec-fetch-site", "same-origin"), ("origin", "https://elsewhere")], "own"),
             ("GET", &[("sec-fetch-site", "none")], "own"),
@@ -261,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn on_loopback_no_other_name_counts() {
+    fn a_loopback_server_denies_foreign_host_names() {
         for host in [
             "localhost:9865",
             "127.0.0.1",
@@ -287,8 +289,8 @@ mod tests {
     }
 
     #[test]
-    fn an_open_server_with_the_console_goes_by_no_other_name() {
-        for (host_check, host, is_node, is_heard) in [
+    fn an_open_server_with_the_console_denies_foreign_host_names() {
+        for (host_check, host, is_node, is_allowed) in [
             (Some(HostCheck::Console), "evil.example", false, false),
             (Some(HostCheck::Console), "evil.example", true, true),
             (Some(HostCheck::Console), "api.example", false, true),
@@ -297,7 +299,7 @@ mod tests {
         ] {
             let (browsers, parts) = (browsers(host_check), asked("GET", host, &[]));
             let checked = browsers.check_caller(&parts, &Access::open(), || is_node);
-            assert_eq!(checked.is_ok(), is_heard, "{host} {is_node}");
+            assert_eq!(checked.is_ok(), is_allowed, "{host} {is_node}");
             // With `[auth]`, tokens decide.
             assert!(browsers.check(&parts).is_ok());
             assert!(browsers.check_caller(&parts, &Access::Nobody, || false).is_ok());
@@ -305,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_that_may_ask_is_told_so_before() {
+    fn an_allowed_origin_gets_a_preflight_response() {
         let wanted = [
             ("origin", "https://shop.example"),
             ("access-control-request-method", "POST"),

@@ -1,6 +1,6 @@
 //! Which requests are served: authorization, rate limits, cross-origin rules and listen addresses.
 //!
-//! Rights themselves are defined in `quokka_platform::access`.
+//! Permissions themselves are defined in `quokka_platform::access`.
 
 mod authorization;
 mod bulk_throttle;

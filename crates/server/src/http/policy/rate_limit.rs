@@ -14,41 +14,41 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::num::NonZeroU32;
 use std::time::Duration;
 
-/// How often those are forgotten who have asked for nothing lately.
-const FORGET_EVERY: Duration = Duration::from_secs(60);
+/// How often the entries of inactive callers are evicted.
+const EVICT_EVERY: Duration = Duration::from_secs(60);
 
 /// A request extension: the client's IP address. It is set only if there is a rate limit.
 #[derive(Debug, Clone, Copy)]
 pub struct ClientAddress(pub IpAddr);
 
 impl ClientAddress {
-    /// That of a request.
+    /// The address of a request's client.
     pub fn of(parts: &Parts) -> Option<IpAddr> {
         parts.extensions.get::<ClientAddress>().map(|ClientAddress(address)| *address)
     }
 }
 
-/// Counts what callers ask for.
+/// The rate limiter of all callers.
 pub struct Rates(Option<Limit>);
 
 struct Limit {
     limiter: DefaultKeyedRateLimiter<Key>,
     clock: DefaultClock,
-    /// How much may come at once: what a second has room for.
+    /// The burst size, which is one second's quota.
     burst: NonZeroU32,
 }
 
-/// Who is counted.
+/// The identity that a quota belongs to.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 enum Key {
     Caller(CompactString),
-    /// Of IPv6 the part that a provider gives to one customer.
+    /// For IPv6, the /64 prefix, which a provider assigns to one customer.
     Address(IpAddr),
 }
 
 impl Key {
     fn new(access: &Access, address: Option<IpAddr>) -> Option<Key> {
-        // Those of IPv4 may be written as if they were of IPv6.
+        // An IPv4 address may arrive in its IPv4-mapped IPv6 form.
         match (access.name(), address.map(|address| address.to_canonical())) {
             (Some(name), _) => Some(Key::Caller(name.into())),
             (None, Some(IpAddr::V6(address))) => {
@@ -61,7 +61,7 @@ impl Key {
 }
 
 impl Rates {
-    /// At most so many a second; none for no limit.
+    /// Allows `per_second` per caller. `None` disables the limit.
     pub fn new(per_second: Option<NonZeroU32>) -> Rates {
         Rates(per_second.map(|burst| Limit {
             limiter: RateLimiter::keyed(Quota::per_second(burst)),
@@ -70,8 +70,8 @@ impl Rates {
         }))
     }
 
-    /// Takes what a request holds besides itself, which was counted already. So there is room for it
-    /// at once, however much it is.
+    /// Charges for the items in a request that has already been counted itself. The charge is
+    /// capped so that request and items together fit into one burst.
     pub fn take_content(
         &self,
         access: &Access,
@@ -82,7 +82,7 @@ impl Rates {
         self.take(access, address, count.min(room))
     }
 
-    /// Takes so much at once, or says when to try again.
+    /// Charges `count` at once, or fails with the time to wait.
     pub fn take(
         &self,
         access: &Access,
@@ -93,7 +93,7 @@ impl Rates {
             return Ok(());
         }
         self.wait_for(access, address, count).map_or(Ok(()), |wait| {
-            let detail = "the caller asks for more in a second than this server allows (limits.caller_rate); this try did nothing";
+            let detail = "the caller exceeded its rate limit (limits.caller_rate); this attempt changed nothing";
             Err(Problem::new(Code::RateLimited, detail).with_retry_after(wait))
         })
     }
@@ -105,21 +105,22 @@ impl Rates {
         }
     }
 
-    /// None where so much was allowed, and is taken.
+    /// Charges `count` and returns `None` if the quota allows it. Otherwise returns the time to
+    /// wait.
     fn wait_for(&self, access: &Access, address: Option<IpAddr>, count: usize) -> Option<Duration> {
         let limit = self.0.as_ref()?;
         let key = Key::new(access, address)?;
-        // What is larger than a whole second's share takes all of it.
+        // A count above one second's quota uses the whole quota.
         let count = u32::try_from(count).ok().and_then(NonZeroU32::new).unwrap_or(limit.burst);
         let checked = limit.limiter.check_key_n(&key, count.min(limit.burst)).ok()?;
         checked.err().map(|refused| refused.wait_time_from(limit.clock.now()))
     }
 
-    /// Forgets those who have asked for nothing lately, until it is dropped.
+    /// Periodically evicts inactive callers, until the future is dropped.
     pub async fn forget(&self) {
         let Some(limit) = &self.0 else { return };
         loop {
-            tokio::time::sleep(FORGET_EVERY).await;
+            tokio::time::sleep(EVICT_EVERY).await;
             limit.limiter.retain_recent();
             limit.limiter.shrink_to_fit();
         }
@@ -131,21 +132,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_caller_has_a_share_of_its_own() {
+    fn each_caller_has_its_own_quota() {
         let rates = Rates::new(NonZeroU32::new(10));
         let address = |text: &str| Some(text.parse::<IpAddr>().unwrap());
         let takes = |address, count| rates.take(&Access::open(), address, count).is_ok();
         let one = address("10.0.0.1");
         assert!(takes(one, 7) && takes(one, 3) && !takes(one, 1));
-        assert!(takes(address("10.0.0.2"), 10), "another one");
-        // A network of IPv6 is one customer.
+        assert!(takes(address("10.0.0.2"), 10), "another caller");
+        // An IPv6 /64 network is one caller.
         assert!(takes(address("2001:db8::1"), 10) && !takes(address("2001:db8::2"), 1));
         assert!(takes(address("2001:db8:0:1::1"), 1));
-        // What is larger than a second's share is allowed once nothing else was.
+        // A count above one second's quota is allowed if the quota is unused.
         assert!(takes(address("10.0.0.3"), 5000) && !takes(address("10.0.0.3"), 1));
         let four = |last: u8| address(&format!("::ffff:10.1.0.{last}"));
         assert!(takes(four(1), 10) && takes(four(2), 10) && !takes(address("10.1.0.1"), 1));
-        // A request with its content, of which there may be more than a whole share.
+        // A request and its items, which may exceed the whole quota.
         let ten = address("10.2.0.1");
         assert!(takes(ten, 1) && rates.take_content(&Access::open(), ten, 5000).is_ok());
         assert!(!takes(ten, 1));

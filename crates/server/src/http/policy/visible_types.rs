@@ -1,7 +1,7 @@
 //! Looks up entity types on behalf of a caller.
 //!
-//! Every entity type that a request names is resolved here. A caller without the right gets the
-//! same response whether or not the type exists.
+//! Every entity type that a request names is resolved here. A caller without the permission gets
+//! the same response whether or not the type exists.
 
 use crate::http::protocol::Problem;
 use quokka_core::{CommandName, EntityId, EntityKey, EntityType};
@@ -9,27 +9,27 @@ use quokka_handler::{HandlerSet, Handlers};
 use quokka_platform::access::{Access, Right};
 use std::sync::Arc;
 
-/// The entity types that a caller may know of.
+/// The entity types that are visible to a caller.
 ///
-/// To be let go soon: the handler processes of a set live as long as somebody holds it.
+/// Drop it promptly: it keeps the processes of its handler set alive.
 pub struct Types<'a> {
     handlers: Arc<HandlerSet>,
     access: &'a Access,
 }
 
 impl Types<'_> {
-    /// Those of the handlers that the caller may know of.
+    /// Restricts `handlers` to the types that are visible to the caller.
     pub fn new(handlers: Arc<HandlerSet>, access: &Access) -> Types<'_> {
         Types { handlers, access }
     }
 
-    /// The type of this name, where the caller has the right, on some of its entities at least.
+    /// Looks up a type, if the caller has the permission on at least some of its entities.
     pub fn find(
         &self,
         name: &str,
         right: Right<'_>,
     ) -> Result<(&EntityType, &Arc<dyn Handlers>), Problem> {
-        // First the right: who has none learns nothing.
+        // Check the permission first, so that an unauthorized caller learns nothing.
         if !self.access.allows(right) {
             return Err(Problem::forbidden());
         }
@@ -38,7 +38,7 @@ impl Types<'_> {
             .ok_or_else(|| Problem::unknown_entity_type(name, self.all().map(EntityType::as_str)))
     }
 
-    /// The entity of this type and id, where the caller has the right on it.
+    /// Resolves an entity, if the caller has the permission on it.
     pub fn entity(&self, name: &str, id: &str, right: Right<'_>) -> Result<EntityKey, Problem> {
         let (entity_type, handlers) = self.find(name, right)?;
         if !self.access.allows_on(right, id) {
@@ -49,7 +49,7 @@ impl Types<'_> {
         Ok(EntityKey { entity_type: entity_type.clone(), entity_id })
     }
 
-    /// Refuses a command on an entity that it is not allowed on.
+    /// Fails unless the caller has the permission on the entity.
     pub fn check(&self, right: Right<'_>, entity_id: &EntityId) -> Result<(), Problem> {
         match self.access.allows_on(right, entity_id.as_str()) {
             true => Ok(()),
@@ -57,12 +57,12 @@ impl Types<'_> {
         }
     }
 
-    /// All types that the caller may know of.
+    /// All types that are visible to the caller.
     pub fn all(&self) -> impl Iterator<Item = &EntityType> {
         self.handlers.keys().filter(|name| self.access.knows_type(name.as_str()))
     }
 
-    /// The commands of a type that the caller may send; none where there is no such type.
+    /// The commands of a type that the caller may send, or `None` if the type does not exist.
     pub fn commands(&self, entity_type: &EntityType) -> Option<Vec<&CommandName>> {
         let commands = self.handlers.get(entity_type)?.commands().keys();
         let may_send = |name: &&CommandName| {
@@ -72,14 +72,14 @@ impl Types<'_> {
         Some(commands.filter(may_send).collect())
     }
 
-    /// Whether a command leaves no event.
+    /// Whether a command is read-only and appends no event.
     pub fn only_reads(&self, entity_type: &EntityType, command: &CommandName) -> bool {
         self.handlers
             .get(entity_type)
             .is_some_and(|found| found.description().reads.contains(command))
     }
 
-    /// Whether the type takes no commands any more.
+    /// Whether the type no longer accepts commands.
     pub fn is_retired(&self, entity_type: &EntityType) -> bool {
         self.handlers.get(entity_type).is_some_and(|handlers| handlers.is_retired())
     }

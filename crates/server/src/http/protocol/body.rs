@@ -13,10 +13,10 @@ use tokio_util::task::AbortOnDropHandle;
 /// With the value `no`, makes nginx pass a response on as it arrives.
 const ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 
-/// The body of an answer.
+/// A response body.
 pub struct Body {
     content: Content,
-    /// Dropped once a body that is still being made has been sent, or is given up.
+    /// Dropped when a streamed body ends or is abandoned.
     guard: Option<Box<dyn Any + Send + Sync>>,
 }
 
@@ -24,18 +24,18 @@ enum Content {
     /// Taken when sent.
     Whole(Bytes),
     InParts(InParts),
-    Made(Made),
+    Streamed(Streamed),
 }
 
-/// A whole body that is sent part by part, so that it shows how far its client has read.
+/// A complete body that is sent in parts, to track how much the client has read.
 struct InParts {
     rest: Bytes,
     bytes_max: usize,
     part: Box<dyn FnMut(Bytes) -> Bytes + Send + Sync>,
 }
 
-/// A body that a task makes. Dropping it, as happens when the client goes away, stops the task.
-struct Made {
+/// A body that a task produces. Dropping it, as a disconnect does, aborts the task.
+struct Streamed {
     chunks: mpsc::Receiver<Chunk>,
     _task: AbortOnDropHandle<()>,
 }
@@ -44,21 +44,21 @@ struct Made {
 pub enum Chunk {
     /// More of the body.
     Data(Bytes),
-    /// The end of the body. A body that ends without it is cut off, so that the client notices that
-    /// it is incomplete.
+    /// The end of the body. Without it the response is truncated, so the client can tell that it is
+    /// incomplete.
     End,
 }
 
-/// The task that makes the body ended before the end of the body.
+/// The producing task ended before the end of the body.
 #[derive(Debug, thiserror::Error)]
-#[error("the answer was cut short")]
+#[error("the response was truncated")]
 pub struct Truncated;
 
 impl Body {
-    /// A body made by `task`, which sends to the other end of `chunks`.
+    /// A body that `task` produces by sending to the other end of `chunks`.
     pub fn made(chunks: mpsc::Receiver<Chunk>, task: tokio::task::JoinHandle<()>) -> Body {
         Body {
-            content: Content::Made(Made { chunks, _task: AbortOnDropHandle::new(task) }),
+            content: Content::Streamed(Streamed { chunks, _task: AbortOnDropHandle::new(task) }),
             guard: None,
         }
     }
@@ -68,15 +68,14 @@ impl Body {
         Body::from(Bytes::new())
     }
 
-    /// Keeps `guard` until a body that is still being made has been sent; for a whole body the
-    /// guard is dropped at once.
+    /// Keeps `guard` until a streamed body has been sent. A complete body drops it immediately.
     pub fn hold(&mut self, guard: impl Send + Sync + 'static) {
-        if let Content::Made(_) = self.content {
+        if let Content::Streamed(_) = self.content {
             self.guard = Some(Box::new(guard));
         }
     }
 
-    /// Has a whole body sent in parts of at most `bytes_max` bytes, each as `part` gives it back.
+    /// Sends a complete body in parts of at most `bytes_max` bytes, each mapped through `part`.
     pub fn in_parts(
         mut self,
         bytes_max: usize,
@@ -92,22 +91,22 @@ impl Body {
         self
     }
 
-    /// How long a whole body is.
+    /// The length of a complete body, or `None` if it is streamed.
     pub fn len(&self) -> Option<usize> {
         match &self.content {
             Content::Whole(bytes) => Some(bytes.len()),
             Content::InParts(parts) => Some(parts.rest.len()),
-            Content::Made(_) => None,
+            Content::Streamed(_) => None,
         }
     }
 
-    /// The bytes of a whole body.
+    /// The bytes of a complete body.
     #[cfg(test)]
     pub fn bytes(&self) -> &[u8] {
         match &self.content {
             Content::Whole(bytes) => bytes,
             Content::InParts(parts) => &parts.rest,
-            Content::Made(_) => &[],
+            Content::Streamed(_) => &[],
         }
     }
 }
@@ -118,7 +117,7 @@ impl From<Bytes> for Body {
     }
 }
 
-/// A success with a JSON body.
+/// A 200 response with a JSON body.
 pub fn response(content: impl Into<Bytes>) -> Response<Body> {
     let mut response = Response::new(Body::from(content.into()));
     response.headers_mut().reserve(8);
@@ -126,7 +125,7 @@ pub fn response(content: impl Into<Bytes>) -> Response<Body> {
     response
 }
 
-/// A success whose body `task` sends while the client reads it.
+/// A 200 response whose body `task` streams.
 pub fn streamed(
     content_type: &'static str,
     chunks: mpsc::Receiver<Chunk>,
@@ -175,7 +174,7 @@ impl hyper::body::Body for Body {
                 let next = rest.split_to(rest.len().min(*bytes_max));
                 Poll::Ready(Some(Ok(Frame::data(part(next)))))
             }
-            Content::Made(made) => {
+            Content::Streamed(made) => {
                 let end = match ready!(made.chunks.poll_recv(cx)) {
                     Some(Chunk::Data(bytes)) => return Poll::Ready(Some(Ok(Frame::data(bytes)))),
                     Some(Chunk::End) => None,

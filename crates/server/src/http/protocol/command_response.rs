@@ -29,25 +29,25 @@ pub fn etag(version: Version) -> HeaderValue {
 
 /// A command id as a header.
 pub fn idempotency_key(command_id: &CommandId) -> (HeaderName, HeaderValue) {
-    // Command ids are printable ASCII, which every header may hold.
+    // Command ids are printable ASCII, which is valid in a header.
     (
         IDEMPOTENCY_KEY,
         HeaderValue::from_str(command_id.as_str()).unwrap_or(HeaderValue::from_static("-")),
     )
 }
 
-/// Says that a node passed the request on, and to which one.
+/// Adds the headers that name the forwarding node and the owner.
 pub fn mark_passed_on(response: &mut Response<Body>, by: &HeaderValue, owner: &NodeId) {
     let headers = response.headers_mut();
     headers.insert(FORWARDED, by.clone());
-    // Names of nodes are letters, digits and a few marks.
+    // Node names contain only characters that are valid in a header.
     headers.insert(
         HANDLED_BY,
         HeaderValue::from_str(owner.as_str()).unwrap_or(HeaderValue::from_static("-")),
     );
 }
 
-/// The HTTP answer.
+/// Builds the HTTP response.
 pub fn respond(
     answer: &Answer,
     replay: Replay,
@@ -72,7 +72,7 @@ pub fn respond(
     response
 }
 
-/// Says of a replay that it is one.
+/// Adds the headers that mark a replay.
 pub fn mark_replay(response: &mut Response<Body>, replay: Replay) {
     let headers = response.headers_mut();
     if replay != Replay::First {
@@ -83,8 +83,8 @@ pub fn mark_replay(response: &mut Response<Body>, replay: Replay) {
     }
 }
 
-/// Appends the answer as one line of an answer to many commands, newline included. A rejection
-/// names the line that it answers.
+/// Appends the result as a line of a bulk response, including the newline. A rejection includes the
+/// number of its request line.
 pub fn write_line(
     out: &mut String,
     answer: &Answer,
@@ -109,7 +109,7 @@ pub fn write_line(
     });
 }
 
-/// Appends the members of an accepted command's answer.
+/// Appends the fields of an accepted command's response.
 pub fn write_members(out: &mut String, answer: &Answer, identity: &LogIdentity) {
     out.push_str("\"entity_type\":");
     write_string(out, answer.position.partition.entity_type.as_str());
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn an_accepted_command_is_shown_in_the_order_of_the_contract() {
+    fn response_fields_are_in_the_documented_order() {
         let (status, shown, body, line) =
             self::shown(EventOutcome::Accepted, r#"{"balance":90}"#, Replay::First);
         let members = r#""entity_type":"account","entity_id":"a1","version":7,"command_id":"pay\"31","response":{"balance":90},"token":"TOKEN""#;
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replay_has_the_same_body_and_says_what_it_is() {
+    fn a_replay_has_the_same_body_and_is_marked() {
         for outcome in [EventOutcome::Accepted, EventOutcome::Rejected] {
             let first = shown(outcome, r#"{"code":"no","message":"x"}"#, Replay::First);
             for (replay, extra, end) in [
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rejection_is_a_problem_with_all_that_helps() {
+    fn a_rejection_is_a_problem_with_its_details_and_token() {
         let rejection = r#"{"code":"insufficient_funds","details":{"balance":1},"message":"balance \"too\" low"}"#;
         let (status, _, body, line) = shown(EventOutcome::Rejected, rejection, Replay::First);
         let rest = format!(

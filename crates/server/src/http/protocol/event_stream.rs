@@ -8,47 +8,48 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-/// How often a stream without events says that it is there.
+/// The interval between heartbeats on an idle stream.
 pub const HEARTBEAT: Duration = Duration::from_secs(10);
-/// The most bytes of one chunk.
+/// The maximum size of a chunk.
 pub const CHUNK_BYTES: usize = 64 * 1024;
-/// The most chunks that wait for the client to read them.
+/// The maximum number of chunks queued for the client.
 const CHUNKS: usize = 2;
 
-/// The way to one client. Dropped without [`EventStream::end`], it cuts the answer off.
+/// The stream to one client. Dropping it without [`EventStream::end`] truncates the response.
 pub struct EventStream {
     chunks: mpsc::Sender<Chunk>,
     stop: CancellationToken,
-    patience: Duration,
+    send_timeout: Duration,
 }
 
-/// The client reads no more, or takes too long.
+/// The client disconnected or timed out.
 #[derive(Debug)]
 pub struct Gone;
 
 impl EventStream {
-    /// An answer that `send_all` makes. It waits for its client for `patience`, and not once the
-    /// node is to `stop`.
+    /// A response that `send_all` produces. A blocked send fails after `send_timeout`, or as soon
+    /// as `stop` is cancelled.
     pub fn respond<F: Future<Output = ()> + Send + 'static>(
         stop: CancellationToken,
-        patience: Duration,
+        send_timeout: Duration,
         send_all: impl FnOnce(EventStream) -> F,
     ) -> Response<Body> {
         let (chunks, sent) = mpsc::channel(CHUNKS);
-        let task = tokio::spawn(send_all(EventStream { chunks, stop, patience }));
+        let task = tokio::spawn(send_all(EventStream { chunks, stop, send_timeout }));
         uncached(streamed("text/event-stream", sent, task))
     }
 
     pub async fn send(&self, events: impl Into<Bytes>) -> Result<(), Gone> {
         let mut rest = events.into();
-        // A large event goes in parts that share its memory, so that no more of them wait than one.
+        // Send a large event in slices that share its memory, so that only one such event is
+        // queued.
         while !rest.is_empty() {
             let chunk = Chunk::Data(rest.split_to(rest.len().min(CHUNK_BYTES)));
             tokio::select! {
                 biased;
                 sent = self.chunks.send(chunk) => sent.map_err(|_| Gone)?,
                 () = self.stop.cancelled() => return Err(Gone),
-                () = sleep(self.patience) => return Err(Gone),
+                () = sleep(self.send_timeout) => return Err(Gone),
             }
         }
         Ok(())

@@ -5,7 +5,7 @@ use super::body;
 use super::problem::{HttpResult, Problem};
 use serde::Serialize;
 
-/// A success that shows a document.
+/// A 200 response with a JSON document.
 pub fn respond(document: &impl Serialize) -> HttpResult {
     serde_json::to_vec(document)
         .map(body::response)

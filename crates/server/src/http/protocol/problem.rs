@@ -264,7 +264,7 @@ impl Problem {
     }
 
     /// Builds a raw HTTP/1.1 response for a connection that is closed afterwards.
-    pub fn raw_response(&self, date: Option<&str>) -> String {
+    pub fn whole_answer(&self, date: Option<&str>) -> String {
         let content = self.to_json(&RequestId::fresh());
         let status = self.0.code.status();
         let mut out = format!(

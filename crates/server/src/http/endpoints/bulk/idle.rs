@@ -4,33 +4,32 @@ use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-/// When the client was last seen to do something: to send a part of its body, or to take a part of
-/// its answer.
+/// When the client last sent part of its body or read part of the response.
 ///
-/// Time in which this process does not read what the client sends is not the client's silence.
+/// Time during which this process is not reading from the client does not count as idle.
 pub struct LastSeen(Mutex<State>);
 
 struct State {
     time: Instant,
-    /// Whether the client has to wait until this process reads on.
+    /// Whether the server has paused reading.
     is_kept_waiting: bool,
 }
 
-/// While it lives, the client is kept waiting.
+/// A guard that pauses the idle timer until it is dropped.
 pub struct KeptWaiting<'a>(&'a LastSeen);
 
 impl LastSeen {
-    /// Seen just now.
+    /// Starts the idle timer.
     pub fn now() -> LastSeen {
         LastSeen(Mutex::new(State { time: Instant::now(), is_kept_waiting: false }))
     }
 
-    /// Sees it again.
+    /// Records activity.
     pub fn note(&self) {
         self.set(None);
     }
 
-    /// Says that nothing more is read until the answer to this is dropped.
+    /// Pauses the idle timer until the returned guard is dropped.
     pub fn keep_waiting(&self) -> KeptWaiting<'_> {
         self.set(Some(true));
         KeptWaiting(self)
@@ -47,7 +46,7 @@ impl LastSeen {
         if state.is_kept_waiting { Instant::now() } else { state.time }
     }
 
-    /// Waits until the client has done nothing for the given time, counted from now.
+    /// Waits until the client has been idle for `time`, counting from now at the earliest.
     pub async fn silence(&self, time: Duration) {
         let step = time / 4;
         let mut begun = Instant::now();
@@ -60,7 +59,7 @@ impl LastSeen {
             let wake = end.min(now + step);
             sleep_until(wake).await;
             if Instant::now() > wake + step {
-                // This process was suspended. What the client did meanwhile has not been read yet.
+                // This process was suspended, so it has not yet seen the client's latest activity.
                 begun = Instant::now();
             }
         }

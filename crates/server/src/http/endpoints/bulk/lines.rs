@@ -13,15 +13,15 @@ use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
-/// Splits chunks of bytes into lines of at most `max` bytes; blank ones are left out, longer ones
-/// are skipped and refused.
+/// Splits chunks into lines of at most `max` bytes. Blank lines are skipped, and a longer line
+/// yields a problem.
 pub(super) struct Lines {
-    /// The start of a line whose end has not come yet.
+    /// The start of an incomplete line.
     partial: Vec<u8>,
-    /// Whether the line that is being read is too long already.
+    /// Whether the current line is already too long.
     is_skipping: bool,
     max: usize,
-    /// How many lines have ended so far: the number of the line that was given last.
+    /// The number of completed lines, which is also the number of the line returned last.
     pub(super) number: u64,
 }
 
@@ -30,8 +30,8 @@ impl Lines {
         Lines { partial: Vec::new(), is_skipping: false, max, number: 0 }
     }
 
-    /// The next line that ends in the chunk, which is left behind it; none once the chunk is used
-    /// up.
+    /// Consumes and returns the next line that ends in `chunk`, or `None` if the chunk is
+    /// exhausted.
     pub(super) fn next(&mut self, chunk: &mut Bytes) -> Option<Result<Bytes, Problem>> {
         while let Some(end) = memchr::memchr(b'\n', chunk) {
             let rest = chunk.split_to(end);
@@ -50,7 +50,7 @@ impl Lines {
         None
     }
 
-    /// The last line, where it does not end in a newline.
+    /// The last line, if it does not end in a newline.
     pub(super) fn finish(&mut self) -> Option<Result<Bytes, Problem>> {
         self.complete(Bytes::new())
     }
@@ -68,34 +68,34 @@ impl Lines {
             return Some(Err(problem.with_number("bytes_max", self.max as u64)));
         }
         let line = if start.is_empty() { rest } else { [&start, &*rest].concat().into() };
-        // Of any line: files are sent one after another.
+        // Any line can have a byte-order mark, because clients concatenate files.
         let line = without_mark(line);
         (!line.trim_ascii().is_empty()).then_some(Ok(line))
     }
 }
 
-/// One command among several, taken apart.
+/// A parsed command of a bulk request or a bundle.
 #[derive(Debug, PartialEq)]
 pub struct ParsedCommand {
     /// The entity's type.
     pub entity_type: String,
-    /// The entity; none where the server is to make an id.
+    /// The entity id, or `None` to generate one.
     pub entity_id: Option<String>,
     /// The command's name.
     pub command: String,
-    /// Its id; none where the server is to make one.
+    /// The command id, or `None` to generate one.
     pub command_id: Option<CommandId>,
     /// The request.
     pub request: Json,
     /// The version that the entity must have.
     pub if_version: Option<Version>,
-    /// What the request takes from other commands.
+    /// The values that the request copies from the responses of earlier commands.
     pub from: Vec<Reference>,
 }
 
 impl ParsedCommand {
-    /// Checks the command against the handlers in force and what the caller may do, and makes the
-    /// ids that were left out.
+    /// Checks the command against the active handlers and the caller's permissions, and generates
+    /// missing ids.
     pub fn prepare(
         self,
         app: &App,
@@ -103,9 +103,10 @@ impl ParsedCommand {
         headers: &HeaderMap,
     ) -> Result<(EntityType, Command), Problem> {
         if self.command_id.is_none() && headers.contains_key(IDEMPOTENCY_KEY) {
-            // Whoever sends that header means to send the request again safely, and without ids all
-            // of it would happen twice.
-            let detail = "an Idempotency-Key header counts for a request with one command; here each command has a command_id of its own, and this one has none";
+            // The header shows that the client expects safe retries, but without command ids a
+            // retry would run every command again.
+            let detail = "this command has no command_id; the Idempotency-Key header applies only \
+                          to single commands, so give each command its own command_id";
             return Err(Problem::invalid_request(detail));
         }
         let target = Target {
@@ -126,10 +127,10 @@ impl ParsedCommand {
     }
 }
 
-/// The members of a command as the caller writes them.
+/// The fields of a command, as the caller sends them.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Members<'a> {
+struct Fields<'a> {
     entity_type: String,
     entity_id: Option<String>,
     command: String,
@@ -141,50 +142,52 @@ struct Members<'a> {
     from: BTreeMap<String, (usize, String)>,
 }
 
-/// Reads `from`, and shows how it is written where it is not.
+/// Parses `from`. The error describes the expected format.
 fn sources<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<BTreeMap<String, (usize, String)>, D::Error> {
-    let form = "`from` is written {\"/amount\":[0,\"/balance\"]}: a place in this request, an earlier command, counted from 0, and a place in its response";
+    let form = "`from` must have the form {\"/amount\":[0,\"/balance\"]}: a pointer into this \
+                request, the zero-based index of an earlier command, and a pointer into its \
+                response";
     BTreeMap::deserialize(deserializer).map_err(|_| D::Error::custom(form))
 }
 
 pub(super) fn parse_line(line: &[u8]) -> Result<ParsedCommand, Problem> {
-    // The request stands one level inside the line, and may nest as deep as one that comes alone.
+    // The request is one level deep in the line, and may nest as deeply as a single command's.
     let line = Json::canonical_around(line, 1).map_err(|error| Problem::malformed_json(&error))?;
     let line = parse_command(line.as_str())?;
     if line.from.is_empty() {
         Ok(line)
     } else {
         Err(Problem::invalid_request(
-            "here each command stands alone: only in a bundle can one take something `from` others",
+            "`from` is only supported in bundles; bulk commands are independent",
         ))
     }
 }
 
-/// A command among several, from its canonical text.
+/// Parses a command of a bulk request or a bundle from its canonical JSON.
 pub fn parse_command(text: &str) -> Result<ParsedCommand, Problem> {
-    // An array would pass for the members in their order.
+    // serde would also accept an array of the fields in order.
     if !text.starts_with('{') {
-        return Err(Problem::invalid_request("the command is no JSON object"));
+        return Err(Problem::invalid_request("the command is not a JSON object"));
     }
-    let members: Members<'_> = serde_json::from_str(text)
-        .map_err(|error| Problem::wrong_fields("this is no command", &error))?;
+    let fields: Fields<'_> = serde_json::from_str(text)
+        .map_err(|error| Problem::wrong_fields("invalid command", &error))?;
     Ok(ParsedCommand {
-        entity_type: members.entity_type,
-        entity_id: members.entity_id,
-        command: members.command,
-        command_id: members
+        entity_type: fields.entity_type,
+        entity_id: fields.entity_id,
+        command: fields.command,
+        command_id: fields
             .command_id
             .map(|id| CommandId::new(&id))
             .transpose()
             .map_err(|error| Problem::invalid_command_id(&error))?,
-        // Part of a canonical text is canonical.
-        request: members
+        // A value inside canonical JSON is canonical.
+        request: fields
             .request
             .map_or_else(Json::null, |request| Json::trusted(request.get().to_owned())),
-        if_version: members.if_version,
-        from: members
+        if_version: fields.if_version,
+        from: fields
             .from
             .into_iter()
             .map(|(to, (command, at))| Reference { to, command, at })
@@ -246,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_is_taken_apart_and_its_request_is_canonical() {
+    fn a_line_is_parsed_and_its_request_is_canonical() {
         let line = parse_line(
             br#" {"request": {"b": 1e0, "a": "\u0041"}, "if_version": 3, "command_id": "k", "command": "c", "entity_id": "e", "entity_type": "t"} "#,
         )
@@ -264,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_line_leaves_out_is_made_or_null() {
+    fn omitted_fields_are_none_or_null() {
         let line = parse_line(br#"{"entity_type":"t","command":"c"}"#).unwrap();
         assert_eq!(
             (line.entity_id, line.command_id, line.request, line.if_version),
@@ -293,28 +296,29 @@ mod tests {
             (
                 r#"{"command":"c"}"#,
                 Code::InvalidRequest,
-                "this is no command: missing field `entity_type`",
+                "invalid command: missing field `entity_type`",
             ),
             (
                 r#"["t",null,"c",null,null,null]"#,
                 Code::InvalidRequest,
-                "the command is no JSON object",
+                "the command is not a JSON object",
             ),
-            ("7", Code::InvalidRequest, "the command is no JSON object"),
+            ("7", Code::InvalidRequest, "the command is not a JSON object"),
             (
                 r#"{"entity_type":7,"command":"c"}"#,
                 Code::InvalidRequest,
-                "this is no command: invalid type: integer `7`, expected a string",
+                "invalid command: invalid type: integer `7`, expected a string",
             ),
             (
                 r#"{"entity_type":"t","command":"c","comand_id":"k"}"#,
                 Code::InvalidRequest,
-                "this is no command: unknown field `comand_id`, expected one of `entity_type`, `entity_id`, `command`, `command_id`, `request`, `if_version`, `from`",
+                "invalid command: unknown field `comand_id`, expected one of `entity_type`, \
+                 `entity_id`, `command`, `command_id`, `request`, `if_version`, `from`",
             ),
             (
                 r#"{"entity_type":"t","command":"c","if_version":-1}"#,
                 Code::InvalidRequest,
-                "this is no command: invalid value: integer `-1`, expected u64",
+                "invalid command: invalid value: integer `-1`, expected u64",
             ),
             (
                 r#"{"entity_type":"t","command":"c","command_id":""}"#,

@@ -3,7 +3,7 @@
 //! For a client that sends all its lines first, an [`Outbox`] buffers up to [`MEMORY_MAX`] bytes in
 //! memory and the rest in an unnamed temporary file. The files of all requests share the node's
 //! [`DiskBudget`]. When the budget or the disk is exhausted, the outbox stops accepting results. If
-//! the client then reads nothing for [`PATIENCE`], it must be blocked on sending, and the outbox
+//! the client then reads nothing for [`STALL_TIMEOUT`], it must be blocked on sending, and the outbox
 //! reports that it is full. For other clients the outbox buffers nothing, and reports that after
 //! `limits.idle_timeout`.
 
@@ -21,32 +21,31 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-/// The most bytes of one request's answers in memory; one text more may be there.
+/// How many bytes of a request's results are buffered in memory. One more chunk may exceed it.
 const MEMORY_MAX: usize = 256 * 1024;
 /// How much is read from the file at once.
 const READ_BYTES: usize = 64 * 1024;
-/// How long the client may take nothing before a full outbox says so.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// How long the client may read nothing before a full outbox reports that it is full.
+const STALL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Takes texts and hands them to the body of the answer.
+/// Passes rendered results to the response body.
 pub struct Outbox<'a> {
-    /// The body of the answer.
+    /// The response body.
     pub chunks: mpsc::Sender<Chunk>,
-    /// The client.
+    /// The client's idle timer.
     pub seen: &'a LastSeen,
-    /// How long the client may do nothing while an answer waits for it.
+    /// How long the client may be idle while results are waiting for it.
     pub idle_timeout: Duration,
-    /// Where texts may be kept that the client does not take yet; where there is none, texts wait
-    /// at the sender.
+    /// The disk budget for results that the client has not read. Without one, the sender blocks.
     pub budget: Option<Arc<DiskBudget>>,
-    /// Cancelled when no more texts can be kept and the client takes none, or by the reader when it
-    /// has come to its end and need not know.
+    /// Cancelled when the buffer is full and the client is not reading, or by the reader once it
+    /// has finished and no longer needs to know.
     pub is_full: &'a CancellationToken,
 }
 
 impl Outbox<'_> {
-    /// Ends when all texts have been taken. Where the client stops reading, the body ends without
-    /// [`Chunk::End`], by which the client notices it.
+    /// Ends when all results are sent. If the client stops reading, the body ends without
+    /// [`Chunk::End`], so the client sees that it is truncated.
     pub async fn run(self, texts: mpsc::Receiver<Bytes>) {
         if self.send_all(texts).await.is_ok() {
             let _ = self.chunks.send(Chunk::End).await;
@@ -56,7 +55,7 @@ impl Outbox<'_> {
     async fn send_all(&self, mut texts: mpsc::Receiver<Bytes>) -> Result<(), Gone> {
         let mut backlog = Backlog::new(self.budget.clone());
         let mut is_open = true;
-        let patience = if self.budget.is_some() { PATIENCE } else { self.idle_timeout };
+        let stall_timeout = if self.budget.is_some() { STALL_TIMEOUT } else { self.idle_timeout };
         while is_open || !backlog.is_empty() {
             let has_room = backlog.make_room().await;
             let is_full = self.is_full.is_cancelled();
@@ -71,7 +70,7 @@ impl Outbox<'_> {
                     Some(text) => backlog.push(text),
                     None => is_open = false,
                 },
-                () = sleep(patience), if is_open && !has_room && !is_full => self.is_full.cancel(),
+                () = sleep(stall_timeout), if is_open && !has_room && !is_full => self.is_full.cancel(),
                 () = self.is_full.cancelled(), if !is_full => {}
                 () = self.seen.silence(self.idle_timeout), if !backlog.is_empty() && (is_full || self.budget.is_some()) => return Err(Gone),
             }
@@ -80,13 +79,13 @@ impl Outbox<'_> {
     }
 }
 
-/// Texts in their order: those in the file are older than those in memory.
+/// Buffered results in order. Those in the file are older than those in memory.
 struct Backlog {
     budget: Option<Arc<DiskBudget>>,
     file: Option<Arc<File>>,
-    /// The file could not be made or written, so it is not tried again.
+    /// Creating or writing the file failed, so it is not attempted again.
     is_broken: bool,
-    /// How much of the file has been handed on, and how long the file is.
+    /// The read offset in the file, followed by the file's length.
     read: u64,
     length: u64,
     memory: Vec<Bytes>,
@@ -115,7 +114,7 @@ impl Backlog {
         self.memory.push(text);
     }
 
-    /// Whether another text may be pushed; moves those in memory to the file where there are many.
+    /// Spills to the file if memory is full, and returns whether there is room for another chunk.
     async fn make_room(&mut self) -> bool {
         let Some(budget) = self.budget.clone() else { return self.is_empty() };
         if self.memory_bytes < MEMORY_MAX {
@@ -132,7 +131,7 @@ impl Backlog {
                 true
             }
             Err(error) => {
-                tracing::warn!(%error, "answers to many commands cannot be kept in a temporary file");
+                tracing::warn!(%error, "cannot buffer bulk results in a temporary file");
                 budget.give_back(self.memory_bytes as u64);
                 self.is_broken = true;
                 false
@@ -140,7 +139,7 @@ impl Backlog {
         }
     }
 
-    /// Writes the texts in memory behind what the file holds.
+    /// Appends the chunks in memory to the file.
     async fn write(&self) -> io::Result<Arc<File>> {
         let (file, texts, length) = (self.file.clone(), self.memory.clone(), self.length);
         let write = move || {
@@ -158,7 +157,7 @@ impl Backlog {
         spawn_blocking(write).await?
     }
 
-    /// The oldest bytes.
+    /// Removes and returns the oldest bytes.
     async fn pop(&mut self) -> Result<Bytes, Gone> {
         if self.read == self.length {
             let texts = std::mem::take(&mut self.memory);
@@ -169,7 +168,7 @@ impl Backlog {
             });
         }
         self.read_file().await.map_err(|error| {
-            tracing::error!(%error, "kept answers to many commands cannot be read back");
+            tracing::error!(%error, "cannot read buffered bulk results");
             Gone
         })
     }
@@ -194,7 +193,7 @@ impl Backlog {
         Ok(bytes.into())
     }
 
-    /// The file is empty, or about to be closed.
+    /// Returns the disk budget, once the file is empty or about to be closed.
     fn release(&mut self) {
         if let Some(budget) = &self.budget {
             budget.give_back(self.length);
@@ -215,10 +214,9 @@ mod tests {
     use rand::{RngExt, SeedableRng};
     use std::sync::atomic::Ordering;
 
-    /// Whatever is pushed and popped when, the bytes come out in their order, and in the end the
-    /// disk is free again.
+    /// Any interleaving of pushes and pops preserves the order and releases the disk budget.
     #[tokio::test]
-    async fn what_is_kept_comes_out_in_order() {
+    async fn buffered_bytes_come_out_in_order() {
         for seed in 0..20 {
             let mut random = rand_xoshiro::Xoshiro256PlusPlus::seed_from_u64(seed);
             let budget = Arc::new(DiskBudget::new(1 << 20));
@@ -254,7 +252,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_backlog_that_is_thrown_away_frees_its_part_of_the_disk() {
+    async fn a_dropped_backlog_releases_its_disk_budget() {
         let budget = Arc::new(DiskBudget::new(1 << 20));
         let mut backlog = Backlog::new(Some(budget.clone()));
         backlog.push(vec![0; MEMORY_MAX].into());

@@ -16,7 +16,7 @@ use quokka_storage::store::memory::MemoryStore;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// `a1` was opened, charged, and refused a charge; `a2` was refused at its opening.
+/// `a1` was opened and charged, then a charge was rejected. Opening `a2` was rejected.
 fn memory() -> Arc<MemoryStore> {
     let event =
         |event_id, id: &str, version, outcome, request: &str, state: Option<&str>| StoredEvent {
@@ -118,7 +118,7 @@ async fn an_entity_is_read_now_and_in_the_past() {
             expected,
             "{id} {query:?}"
         );
-        // Whatever is answered about the entity has passed one, and be it its newest version.
+        // Every response that reveals a version, even in a 404, has passed a durability barrier.
         let is_answered = expected.starts_with("200") || expected.ends_with("version-not-found");
         assert_eq!(
             store.barriers.load(Ordering::Relaxed),
@@ -191,7 +191,7 @@ async fn history_comes_in_pages_both_ways() {
 }
 
 #[tokio::test]
-async fn an_event_is_shown_in_the_order_of_the_contract() {
+async fn event_fields_are_in_the_documented_order() {
     let event = |version, request, rejected, second, state| {
         format!(
             r#"{{"version":{version},"event_id":{version},"command_id":"k{version}","command":"charge","request":{request},"response":"r{version}","rejected":{rejected},"handler_version":"0123456789abcdef","committed_at":"2023-11-14T22:13:{second}.000005Z"{state}}}"#
@@ -223,7 +223,7 @@ async fn an_event_is_shown_in_the_order_of_the_contract() {
     );
 }
 
-/// Who sent a command is shown with its event, and not with its answer.
+/// The caller of a command appears in its event, but not in the entity.
 #[tokio::test]
 async fn an_event_shows_its_caller() {
     let mut stored = memory().rows().remove(0);
@@ -244,7 +244,7 @@ async fn an_event_shows_its_caller() {
 }
 
 #[tokio::test]
-async fn a_page_of_large_events_ends_early_and_goes_on() {
+async fn a_page_of_large_events_ends_early_with_a_cursor() {
     let large = Json::trusted(format!("\"{}\"", "x".repeat(1 << 20)));
     let template = memory().rows().remove(0);
     let events = (1..=200).map(|version| {
@@ -276,7 +276,7 @@ async fn a_page_of_large_events_ends_early_and_goes_on() {
         query = format!("limit=1000&include=state&after={next}");
     }
     assert_eq!(seen, (1..=200).collect::<Vec<u64>>());
-    // States that nobody asked for neither take memory nor end a page.
+    // States that were not requested neither use memory nor count toward the page size.
     let bare = reads::history(&Source::primary(&log), &key("a1"), Some("limit=200")).await.unwrap();
     let bare: serde_json::Value = serde_json::from_slice(bare.body().bytes()).unwrap();
     assert_eq!(bare["events"].as_array().unwrap().len(), 200);
@@ -331,10 +331,10 @@ async fn a_version_that_is_known_to_be_durable_needs_no_barrier() {
     assert_eq!(store.barriers.load(Ordering::Relaxed), 0);
 }
 
-/// The database crashes between a read and its barrier, comes back without what was read, and lets
-/// the barrier pass.
+/// The database crashes between a read and its barrier, restarts without the rows that were read,
+/// and lets the barrier pass.
 #[tokio::test]
-async fn durable_before_response_what_a_crash_took_back_is_not_told() {
+async fn durable_before_response_events_lost_in_a_crash_are_not_returned() {
     let template = memory().rows().remove(0);
     let crashing = |crashes: usize| {
         let event = |version: u64| Event {

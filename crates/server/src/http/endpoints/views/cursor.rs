@@ -6,14 +6,14 @@ use quokka_core::token::{open_place, seal_place};
 use quokka_views::query::{Field, GroupField, GroupQuery, Ordering};
 use quokka_views::value::Value;
 
-/// What a page is ordered by, as numbers, and whether the largest comes first: columns by their
-/// places, keys as none, and what is worked out of groups from [`WORKED_OUT`] on.
+/// A sort order, as (field, descending) pairs. A column is its index, the key is `None`, and
+/// aggregates are numbered from [`AGGREGATE_BASE`].
 pub(super) type Signature = Vec<(Option<usize>, bool)>;
-/// Where a page ended: what it was ordered by, and what its last line held there.
+/// The end of a page: its sort order, and the sort values of its last row.
 type Place = (Signature, Vec<Value>);
 
-/// More than a view has columns.
-const WORKED_OUT: usize = 1000;
+/// Larger than any column index.
+const AGGREGATE_BASE: usize = 1000;
 
 pub(super) fn of_documents(order: &[Ordering]) -> Signature {
     let place = |field| if let Field::Column(column) = field { Some(column) } else { None };
@@ -23,10 +23,10 @@ pub(super) fn of_documents(order: &[Ordering]) -> Signature {
 pub(super) fn of_groups(query: &GroupQuery) -> Signature {
     let place = |field| match field {
         GroupField::Common(place) => query.by[place],
-        GroupField::Count => WORKED_OUT,
+        GroupField::Count => AGGREGATE_BASE,
         GroupField::Figure(place) => {
             let (figure, column) = query.figures[place];
-            WORKED_OUT * (2 + figure as usize) + column
+            AGGREGATE_BASE * (2 + figure as usize) + column
         }
     };
     let order = query.order.iter();
@@ -34,7 +34,7 @@ pub(super) fn of_groups(query: &GroupQuery) -> Signature {
 }
 
 pub(super) fn cursor(log: &LogIdentity, order: Signature, values: Vec<Value>) -> String {
-    // Such values can always be written.
+    // Serializing these values cannot fail.
     let place: Place = (order, values);
     seal_place(log, &postcard::to_stdvec(&place).unwrap_or_default())
 }
@@ -48,9 +48,11 @@ pub(super) fn read_cursor(
     let place =
         open_place(cursor, log).and_then(|place| postcard::from_bytes::<Place>(&place).ok());
     let values = place.filter(|(of, _)| of == order).map(|(_, values)| values);
-    values
-        .map(Some)
-        .ok_or_else(|| Problem::invalid_query("cursor", "the cursor is not of this query: send all other parameters as before, or leave it out to begin anew"))
+    values.map(Some).ok_or_else(|| {
+        let detail = "the cursor belongs to a different query: repeat all other parameters, or \
+                          omit the cursor to start over";
+        Problem::invalid_query("cursor", detail)
+    })
 }
 
 #[cfg(test)]

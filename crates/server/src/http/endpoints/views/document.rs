@@ -22,10 +22,10 @@ pub async fn document(
     query: Option<&str>,
 ) -> HttpResult {
     let view = view_for_document(app, access, name, query).await?;
-    // Read before the document, which then holds at least as much.
+    // Read the position first, so that the row is at least as recent as the token.
     let reached = app.views.position(&view).await.map_err(Problem::sink)?;
     let Some(document) = find(&view, access, key).await? else {
-        return Err(Problem::new(Code::NotInView, "the view has no document with this key")
+        return Err(Problem::new(Code::NotInView, "the view has no row with this key")
             .with_text("view", name)
             .with_text("key", key));
     };
@@ -34,7 +34,7 @@ pub async fn document(
     Ok(uncached(body::response(answer(&view, key, Some(&document), Some(&token)))))
 }
 
-/// The view, once it holds what the request waits for.
+/// Finds the view, and waits until it has caught up with `min`.
 pub(super) async fn view_for_document(
     app: &App,
     access: &Access,
@@ -46,7 +46,7 @@ pub(super) async fn view_for_document(
     Wait::new(min.map(|token| token.into_owned()), wait.as_deref())?.finish(app, access, view).await
 }
 
-/// The document, where it exists and the caller may see it.
+/// The row, if it exists and the caller may see it.
 pub(super) async fn find(
     view: &LiveView,
     access: &Access,
@@ -60,8 +60,7 @@ pub(super) async fn find(
     Ok(found.filter(|document| document.exists() && own.is_none_or(|own| own.holds(document))))
 }
 
-/// Reads a document, twice where that fails: a sink that was started again shows only when it is
-/// asked.
+/// Reads a row and retries once, because a restart of the sink is only detected by a request.
 async fn read(sink: &dyn Sink, key: &str) -> Result<Option<Document>, SinkError> {
     let read = match sink.read(&[key]).await {
         Err(SinkError::Unavailable(_)) => sink.read(&[key]).await,

@@ -22,12 +22,13 @@ use std::sync::Arc;
 pub async fn query(shared: &Shared, access: &Access, name: &str, parts: &Parts) -> HttpResult {
     let (app, text) = (&shared.app, parts.uri.query());
     let page = Page::new(view_for_query(app, access, name, text).await?, access, text)?;
-    // First the turn: whoever does not read its answers keeps no place from others.
+    // Wait for the connection's turn first, so that a client that is not reading holds no query
+    // slot.
     let turn = Outgoing::page_turn(parts, &shared.stop).await?;
     Ok(turn.with(uncached(body::response(page.read(app).await?))))
 }
 
-/// What a server would answer to a query of a view, or why it would refuse that.
+/// Runs a view query without a server. Returns the response body or the error detail.
 pub async fn page_of(
     view: Arc<LiveView>,
     log: &LogIdentity,
@@ -41,7 +42,7 @@ pub async fn page_of(
     answer.await.map_err(|problem| problem.detail().to_owned())
 }
 
-/// The view, once queries find there what this one waits for.
+/// Finds the view, and waits until queries see the events up to `min`.
 pub(super) async fn view_for_query(
     app: &App,
     access: &Access,
@@ -59,13 +60,13 @@ pub(super) async fn view_for_query(
     Ok(view)
 }
 
-/// What a caller's query asks of one generation of a view.
+/// A caller's query on one generation of a view.
 pub(super) struct Page {
     view: Arc<LiveView>,
     /// The view's sink, restricted to what the caller may see.
     sink: Arc<dyn Sink>,
     pub parameters: Parameters,
-    /// None for groups.
+    /// `None` for an aggregate query.
     plan: Option<Plan>,
 }
 
@@ -77,7 +78,8 @@ impl Page {
         let own = RowFilter::of(access, name, &view.definition)?;
         if !view.sink.answers_queries() {
             let detail = format!(
-                "the documents of this view are in {:?}, where they are read by their keys: /v1/views/{name}/KEY",
+                "the rows of this view are in sink {:?}, which only supports reads by key: \
+                 /v1/views/{name}/KEY",
                 view.definition.sink
             );
             return Err(Problem::new(Code::InvalidQuery, detail).with_text("view", name));
@@ -102,10 +104,10 @@ impl Page {
         }
     }
 
-    /// The answer, as JSON.
+    /// Runs the query and returns the response as JSON.
     pub async fn read(self, app: &App) -> Result<String, Problem> {
         let busy = || {
-            let detail = "more queries wait than this server answers in time; try again later";
+            let detail = "too many view queries are waiting; retry later";
             Problem::overloaded(detail)
         };
         let limit = request::limit(self.parameters.limit.as_deref())?;
@@ -197,16 +199,16 @@ async fn groups(
     Ok(finish_page(format!("{{\"groups\":[{}", shown.join(",")), next))
 }
 
-/// A group: what its documents have in common, and each kind of figures that was asked for.
+/// Renders a group: its grouping columns and the requested aggregates.
 fn group_json(query: &GroupQuery, names: &[&String], group: &Group, shows_count: bool) -> String {
-    let mut members = Vec::new();
+    let mut fields = Vec::new();
     if !query.by.is_empty() {
         let mut common = String::new();
         write_columns(&mut common, query.by.iter().map(|column| names[*column]).zip(&group.by));
-        members.push(common);
+        fields.push(common);
     }
     if shows_count {
-        members.push(format!("\"count\":{}", group.count));
+        fields.push(format!("\"count\":{}", group.count));
     }
     for (figure, name) in [
         (Figure::Sum, "sum"),
@@ -220,16 +222,16 @@ fn group_json(query: &GroupQuery, names: &[&String], group: &Group, shows_count:
             .map(|((_, column), value)| (names[*column], value))
             .peekable();
         if of_columns.peek().is_some() {
-            let mut member = format!("\"{name}\":{{");
-            write_columns(&mut member, of_columns);
-            member.push('}');
-            members.push(member);
+            let mut field_json = format!("\"{name}\":{{");
+            write_columns(&mut field_json, of_columns);
+            field_json.push('}');
+            fields.push(field_json);
         }
     }
-    format!("{{{}}}", members.join(","))
+    format!("{{{}}}", fields.join(","))
 }
 
-/// Ends a page that is open inside its list.
+/// Closes the list and the object of a page.
 fn finish_page(mut out: String, next: Option<String>) -> String {
     out.push_str("],\"next\":");
     match next {

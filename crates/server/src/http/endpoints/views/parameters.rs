@@ -6,25 +6,25 @@ use quokka_views::query::{self, Field, Figure, Filter, GroupField, GroupOrdering
 use quokka_views::value::{Kind, Value};
 use std::borrow::Cow;
 
-/// What the tokens of logs begin with.
+/// The prefix of log tokens.
 const TOKEN: &str = "s_";
-/// The members of a group besides what its documents have in common.
+/// The fields of a group other than its grouping columns.
 const FIGURES: [&str; 5] = ["count", "sum", "avg", "min", "max"];
-/// The most columns that an answer is ordered or grouped by, figures that it has, and values that
-/// documents are compared with: each of them costs the database time and memory.
+/// Limits on the sort or grouping columns, aggregates, comparisons, values and search words of a
+/// query. Each of them costs the database time and memory.
 const ORDER_MAX: usize = 8;
 const FIGURES_MAX: usize = 16;
 const TESTS_MAX: usize = 500;
 const VALUES_MAX: usize = 10_000;
 const WORDS_MAX: usize = 100;
 
-/// What a query asks for.
+/// A parsed view query.
 #[derive(Debug, Default)]
 pub(super) struct Parameters {
     pub(super) filter: Filter,
-    /// That of documents.
+    /// The sort order of rows.
     pub(super) order: Vec<Ordering>,
-    /// That of groups, with all columns of `by`.
+    /// The sort order of groups, including all columns of `by`.
     pub(super) group_order: Vec<GroupOrdering>,
     pub(super) by: Vec<usize>,
     pub(super) figures: Vec<(Figure, usize)>,
@@ -36,13 +36,12 @@ pub(super) struct Parameters {
 }
 
 impl Parameters {
-    /// Whether figures of groups are wanted, and not documents.
+    /// Whether the query returns aggregates rather than rows.
     pub(super) fn is_grouped(&self) -> bool {
         self.shows_count || !self.by.is_empty() || !self.figures.is_empty()
     }
 
-    /// Names that mean something else are columns where a comparison stands behind them:
-    /// `limit[eq]=5`.
+    /// Parses a query. A reserved name refers to a column if it has a comparison: `limit[eq]=5`.
     pub(super) fn read(
         definition: &Definition,
         query: Option<&str>,
@@ -67,7 +66,7 @@ impl Parameters {
                 },
             }
         }
-        // What may stand there depends on what is asked for.
+        // The valid sort fields depend on whether the query is grouped.
         for order in orders {
             if found.is_grouped() {
                 found.read_group_order(&order, definition)?;
@@ -75,7 +74,7 @@ impl Parameters {
                 found.read_order(&order, definition)?;
             }
         }
-        // The columns that groups have in common come last, which makes the order total.
+        // The grouping columns come last, which makes the order total.
         for ordering in GroupOrdering::by_columns(found.by.len()) {
             add_once(&mut found.group_order, ordering);
         }
@@ -97,7 +96,7 @@ impl Parameters {
     fn read_order(&mut self, value: &str, definition: &Definition) -> Result<(), Problem> {
         for (name, is_descending) in value.split(',').map(direction) {
             let (field, _) = comparable("order", name, definition)?;
-            // A column decides nothing the second time.
+            // A repeated column does not affect the order.
             if !self.order.iter().any(|known| known.field == field) {
                 self.order.push(Ordering { field, is_descending });
             }
@@ -105,16 +104,16 @@ impl Parameters {
         at_most("order", self.order.len(), ORDER_MAX, "columns")
     }
 
-    /// Groups are ordered by `count`, by figures such as `sum.total`, and by the columns of `by`.
-    /// Such a figure is one that is asked for.
+    /// Groups are sorted by `count`, by aggregates such as `sum.total`, and by the columns of `by`.
+    /// Sorting by an aggregate also selects it.
     fn read_group_order(&mut self, value: &str, definition: &Definition) -> Result<(), Problem> {
         for (name, is_descending) in value.split(',').map(direction) {
-            let worked_out = name.split_once('.');
+            let aggregate = name.split_once('.');
             let field = if name == "count" {
                 self.shows_count = true;
                 GroupField::Count
             } else if let Some((figure, column)) =
-                worked_out.and_then(|(name, column)| Some((figure_named(name)?, column)))
+                aggregate.and_then(|(name, column)| Some((figure_named(name)?, column)))
             {
                 GroupField::Figure(self.add_ordered_figure(figure, column, definition)?)
             } else {
@@ -123,13 +122,14 @@ impl Parameters {
                 GroupField::Common(place.ok_or_else(|| {
                     Problem::invalid_query(
                         "order",
-                        "groups are ordered by columns of by, by count, and by figures such as sum.price",
+                        "groups can be sorted by the columns in by, by count, and by aggregates \
+                         such as sum.price",
                     )
                 })?)
             };
             add_once(&mut self.group_order, GroupOrdering { field, is_descending });
         }
-        at_most("order", self.group_order.len(), ORDER_MAX, "columns and figures in its order")
+        at_most("order", self.group_order.len(), ORDER_MAX, "sort columns and aggregates")
     }
 
     fn add_ordered_figure(
@@ -138,12 +138,13 @@ impl Parameters {
         name: &str,
         definition: &Definition,
     ) -> Result<usize, Problem> {
-        // Engines compare no more than the beginnings of long texts where they sort.
+        // Database engines sort long strings by a prefix only.
         if definition.column(name).is_some_and(|(_, kind)| kind == Kind::String)
             && !definition.is_indexed(name)
         {
             let detail = format!(
-                "groups cannot be ordered by texts of {name}: it stands in no index, and may hold long ones"
+                "groups cannot be sorted by an aggregate of {name}: the column is not indexed, so \
+                 it may hold long strings"
             );
             return Err(Problem::invalid_query("order", detail));
         }
@@ -156,7 +157,7 @@ impl Parameters {
                 return Err(Problem::invalid_query(
                     "by",
                     format!(
-                        "groups have a member {name} of their own: give the column another name"
+                        "{name} is a reserved field of groups: rename the column to group by it"
                     ),
                 ));
             }
@@ -179,7 +180,7 @@ impl Parameters {
         if figure == Figure::Smallest && definition.column(first).is_none() {
             return Err(Problem::invalid_query(
                 "min",
-                "min is neither a token, which begins with s_, nor a column",
+                "min must be a token, which starts with s_, or a column",
             ));
         }
         for name in value.split(',') {
@@ -188,7 +189,7 @@ impl Parameters {
         Ok(())
     }
 
-    /// Adds a figure that is asked for, once; its place among them.
+    /// Selects an aggregate unless it is already selected, and returns its index.
     fn add_figure(
         &mut self,
         parameter: &str,
@@ -200,13 +201,13 @@ impl Parameters {
         if matches!(figure, Figure::Sum | Figure::Average)
             && !matches!(kind, Kind::Integer | Kind::Number)
         {
-            let detail = format!("{name} is no column of numbers");
+            let detail = format!("{name} is not a numeric column");
             return Err(Problem::invalid_query(parameter, detail));
         }
         let known = self.figures.iter().position(|known| *known == (figure, column));
         if known.is_none() {
             self.figures.push((figure, column));
-            at_most(parameter, self.figures.len(), FIGURES_MAX, "figures")?;
+            at_most(parameter, self.figures.len(), FIGURES_MAX, "aggregates")?;
         }
         Ok(known.unwrap_or(self.figures.len() - 1))
     }
@@ -236,12 +237,12 @@ fn figure_named(name: &str) -> Option<Figure> {
     })
 }
 
-/// What a part of an order names, and whether the largest comes first.
+/// Splits a sort term into its name and whether it is descending.
 fn direction(part: &str) -> (&str, bool) {
     part.strip_prefix('-').map_or((part, false), |name| (name, true))
 }
 
-/// Adds to an order, in which a field decides nothing the second time.
+/// Appends to a sort order, unless the field is already in it.
 fn add_once(order: &mut Vec<GroupOrdering>, ordering: GroupOrdering) {
     if order.iter().all(|known| known.field != ordering.field) {
         order.push(ordering);
@@ -260,11 +261,11 @@ fn searched_words(text: &str, definition: &Definition) -> Result<Vec<String>, Pr
     if definition.search.is_empty() {
         return Err(Problem::invalid_query(
             "q",
-            "the view names no columns to search (search: [\"column\"])",
+            "the view declares no searchable columns (search: [\"column\"])",
         ));
     }
     let words = query::words(text, definition)
-        .ok_or_else(|| Problem::invalid_query("q", "q holds no word"))?;
+        .ok_or_else(|| Problem::invalid_query("q", "q contains no words"))?;
     at_most("q", words.len(), WORDS_MAX, "words")?;
     Ok(words)
 }
@@ -283,7 +284,7 @@ fn add_tests(
     let (field, kind) = comparable(parameter, name, definition)?;
     let value = |text: &str| {
         kind.from_text(&with_plus_signs(kind, text)).ok_or_else(|| {
-            Problem::invalid_query(parameter, format!("{name} is {}", kind.expected()))
+            Problem::invalid_query(parameter, format!("{name} must be {}", kind.expected()))
         })
     };
     let test = match comparison {
@@ -301,7 +302,8 @@ fn add_tests(
         _ => {
             return Err(Problem::invalid_query(
                 parameter,
-                "comparisons are eq, gt, gte, lt, lte, in, is (with null), and prefix for texts: balance[gte]=10",
+                "the comparisons are eq, gt, gte, lt, lte, in, is (with null) and prefix (for \
+                 strings), as in balance[gte]=10",
             ));
         }
     };
@@ -309,8 +311,8 @@ fn add_tests(
     Ok(())
 }
 
-/// Cuts a list at its commas. A value in quotes may hold commas, and has its own quotes doubled; a
-/// quote that does not enclose a whole value is a part of it.
+/// Splits a list at commas. A quoted value may contain commas, and doubles its own quotes. A quote
+/// that does not enclose a whole value is literal.
 fn listed(list: &str) -> Vec<String> {
     let (mut values, mut rest) = (Vec::new(), Some(list));
     while let Some(text) = rest {
@@ -324,7 +326,7 @@ fn listed(list: &str) -> Vec<String> {
     values
 }
 
-/// The value in quotes that a list begins with, and what follows its comma.
+/// Parses a quoted value at the start of a list, and returns the rest after its comma.
 fn quoted(list: &str) -> Option<(String, Option<&str>)> {
     let text = list.strip_prefix('"')?;
     let mut from = 0;
@@ -343,8 +345,8 @@ fn quoted(list: &str) -> Option<(String, Option<&str>)> {
     }
 }
 
-/// Times and numbers hold plus signs, which many write as they are, and which were read as spaces:
-/// `2025-10-26T01:00:00+02:00`. The space of a time without one stands before its clock.
+/// Restores an unescaped `+` in a time or number, which was decoded as a space:
+/// `2025-10-26T01:00:00+02:00`. A space between the date and the time of day is kept.
 fn with_plus_signs(kind: Kind, text: &str) -> Cow<'_, str> {
     match (kind, text.rsplit_once(' ')) {
         (Kind::Time, Some((moment, offset))) if moment.contains(['T', 't', ' ']) => {
@@ -357,7 +359,7 @@ fn with_plus_signs(kind: Kind, text: &str) -> Cow<'_, str> {
     }
 }
 
-/// A column that values can be compared in.
+/// Looks up a column whose values can be compared.
 fn comparable(
     parameter: &str,
     name: &str,
@@ -366,7 +368,7 @@ fn comparable(
     match Field::find(name, definition) {
         Some((_, Kind::Json)) => Err(Problem::invalid_query(
             parameter,
-            format!("{name} holds documents, which have no order and cannot be compared"),
+            format!("{name} is a JSON column, which cannot be sorted or compared"),
         )),
         Some(found) => Ok(found),
         None => Err(no_column(parameter, name, definition)),
@@ -376,9 +378,10 @@ fn comparable(
 fn column(parameter: &str, name: &str, definition: &Definition) -> Result<(usize, Kind), Problem> {
     match comparable(parameter, name, definition)? {
         (Field::Column(column), kind) => Ok((column, kind)),
-        (Field::Key, _) => {
-            Err(Problem::invalid_query(parameter, "every document has a key of its own"))
-        }
+        (Field::Key, _) => Err(Problem::invalid_query(
+            parameter,
+            "the key is unique, so it cannot be grouped or aggregated",
+        )),
     }
 }
 
@@ -392,7 +395,7 @@ fn at_most(parameter: &str, count: usize, max: usize, what: &str) -> Result<(), 
     if count <= max {
         Ok(())
     } else {
-        Err(Problem::invalid_query(parameter, format!("a query has at most {max} {what}")))
+        Err(Problem::invalid_query(parameter, format!("a query may have at most {max} {what}")))
     }
 }
 
@@ -432,7 +435,7 @@ mod tests {
             groups.figures,
             [(Figure::Sum, 1), (Figure::Smallest, 1), (Figure::Smallest, 2)]
         );
-        // What groups are ordered by is asked for, too, wherever in the query it stands.
+        // Sorting by an aggregate selects it, wherever `order` appears in the query.
         let ordered = read("order=-sum.limit,count&by=owner,limit&order=-limit&avg=limit").unwrap();
         let ordering = |field, is_descending| GroupOrdering { field, is_descending };
         assert_eq!(
@@ -446,7 +449,7 @@ mod tests {
         );
         assert_eq!(ordered.figures, [(Figure::Average, 1), (Figure::Sum, 1)]);
         assert!(ordered.shows_count && ordered.order.is_empty());
-        // What is asked for again changes nothing.
+        // Repeated parameters have no further effect.
         let again = read(&format!("by=owner,owner&{}", ["min=limit"; 100].join("&"))).unwrap();
         assert_eq!((again.by.len(), again.figures.len()), (1, 1));
         let order = ["limit", "-limit"].repeat(500).join(",");
@@ -489,7 +492,7 @@ mod tests {
             (r#""a,b",c"#, &["a,b", "c"]),
             (r#"c,"a, ""b"", c""#, &["c", r#"a, "b", c"#]),
             (r#""","""""#, &["", "\""]),
-            // Not in quotes, so each is what it says.
+            // These values are not quoted, so their quotes are literal.
             (r#"5",6""#, &["5\"", "6\""]),
             (r#""a,b"#, &["\"a", "b"]),
             (r#""a"b,c"#, &["\"a\"b", "c"]),
@@ -502,25 +505,25 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_asked_is_told() {
+    fn invalid_queries_are_explained() {
         for (text, expected) in [
             ("ownr=bob", "no column \"ownr\""),
-            ("limit[eq]=x", "limit is a whole number"),
-            ("opened[gt]=tomorrow", "opened is a time"),
+            ("limit[eq]=x", "limit must be a"),
+            ("opened[gt]=tomorrow", "opened must be a"),
             ("owner[like]=x", "comparisons are"),
             ("limit[prefix]=1", "comparisons are"),
-            ("extra=1", "which have no order"),
-            ("sum=owner", "no column of numbers"),
-            ("by=key", "a key of its own"),
+            ("extra=1", "cannot be sorted or compared"),
+            ("sum=owner", "not a numeric column"),
+            ("by=key", "the key is unique"),
             ("order=x", "no column \"x\""),
             ("order=sum.limit", "no column \"sum.limit\""),
-            ("by=owner&order=limit", "ordered by columns of by, by count, and by figures"),
-            ("by=owner&order=sum.opened", "no column of numbers"),
-            ("by=owner&order=-max.owner", "stands in no index"),
-            ("q=%20", "q holds no word"),
+            ("by=owner&order=limit", "sorted by the columns in by, by count, and by aggregates"),
+            ("by=owner&order=sum.opened", "not a numeric column"),
+            ("by=owner&order=-max.owner", "is not indexed"),
+            ("q=%20", "q contains no words"),
             ("q=a&q=b", "more than once"),
             ("count=1", "count[eq]"),
-            ("min=abc", "neither a token"),
+            ("min=abc", "must be a token"),
             ("owner[is]=bob", "comparisons are"),
             (&["owner[gt]=a"; 501].join("&"), "at most 500 comparisons"),
             (&format!("limit[in]={}", ["1"; 10_001].join(",")), "at most 10000 values"),

@@ -14,7 +14,7 @@ use quokka_views::sink::Sink;
 use quokka_views::value::{Kind, Value};
 use std::sync::Arc;
 
-/// What all documents that the caller may see have in common.
+/// The condition that every row visible to the caller satisfies.
 #[derive(Debug, PartialEq)]
 pub(super) struct RowFilter {
     field: Field,
@@ -23,7 +23,7 @@ pub(super) struct RowFilter {
 }
 
 impl RowFilter {
-    /// None where the caller may see all documents.
+    /// Returns `None` if the caller may see all rows.
     pub(super) fn of(
         access: &Access,
         view: &str,
@@ -46,7 +46,7 @@ impl RowFilter {
                 tracing::warn!(
                     view,
                     column,
-                    "a role allows documents by a column that the view does not have, or that holds no text; they are kept back"
+                    "role restricts a view by a missing or non-string column; denying access"
                 );
                 Err(Problem::forbidden())
             }
@@ -81,7 +81,7 @@ impl RowFilter {
         Ok(sink.clone())
     }
 
-    /// Whether a document is one of them.
+    /// Whether the caller may see a row.
     pub(super) fn holds(&self, document: &Document) -> bool {
         let holds = |id: &str| self.bounds.iter().any(|bound| bound.holds(id));
         match self.field {

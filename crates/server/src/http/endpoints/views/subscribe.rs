@@ -1,8 +1,8 @@
 //! Subscriptions to a query or a row, as server-sent events: the current result, then each change.
 //!
 //! When the view may have changed, the query runs again, once for all its subscribers, and each
-//! event holds the complete result. Order, limits, aggregates and rights therefore work as in any
-//! query, a slow client skips outdated results, and a client needs no token to reconnect.
+//! event holds the complete result. Order, limits, aggregates and permissions therefore work as in
+//! any query, a slow client skips outdated results, and a client needs no token to reconnect.
 
 use super::document::{self, view_for_document};
 use super::page::{Page, view_for_query};
@@ -21,24 +21,24 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// The shortest time between two answers to a question, however many join.
+/// The minimum pause between two runs of a query, however many subscribers join.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
-/// How long a question rests, as a multiple of the time that its answer took.
+/// The pause after a run, as a multiple of the run's duration.
 const REST_FACTOR: u32 = 4;
-/// How long a question may fail before its streams end, and how often it is tried until then.
+/// How long a query may keep failing before its streams end, and the retry interval until then.
 const FAILING_MAX: Duration = Duration::from_secs(5);
 const RETRY_EVERY: Duration = Duration::from_millis(500);
 
-/// What is followed.
-struct Question {
+/// A query or row that has subscribers.
+struct LiveQuery {
     shared: Arc<Shared>,
-    /// Of whoever asked first. All who join may see the same documents.
+    /// The access of the first subscriber. All others may see the same rows.
     access: Access,
     view: EntityType,
-    /// None for a query.
+    /// `None` for a query.
     key: Option<String>,
     query: Option<String>,
-    /// Held while it is asked again.
+    /// Held during each rerun.
     turn: Turn,
 }
 
@@ -58,12 +58,13 @@ pub async fn follow(
         let view = view_for_query(app, access, name, query).await?;
         (view.clone(), Some(Page::new(view, access, query)?))
     };
-    // All that its answers depend on. Columns are named by their places in this generation.
+    // Everything that the results depend on. Columns are identified by their index in this
+    // generation.
     let own = RowFilter::of(access, name, &view.definition)?;
     let parameters = page.as_ref().map(|page| &page.parameters);
     let signature = format!("{:?}", (name, view.generation, own, key, parameters));
     let reads = page.map_or(Reads::Page, |page| page.reads());
-    let question = Question {
+    let question = LiveQuery {
         shared: shared.clone(),
         access: access.clone(),
         view: view.name.clone(),
@@ -72,11 +73,11 @@ pub async fn follow(
         turn: shared.subscriptions.turn(&view.definition.sink, reads),
     };
     let _turn = Outgoing::page_turn(parts, &shared.stop).await?;
-    let first = question.ask(view).await?;
+    let first = question.run(view).await?;
     if !shared.subscriptions.admits(&first) {
         return Err(no_room());
     }
-    let follower = Follower {
+    let follower = Subscriber {
         shared: shared.clone(),
         access: access.clone(),
         watch: Client::of(parts).watch(),
@@ -84,7 +85,7 @@ pub async fn follow(
         question: shared
             .subscriptions
             .questions
-            .join(signature, |answers, joined| question.ask_again(answers, joined)),
+            .join(signature, |answers, joined| question.rerun(answers, joined)),
     };
     Ok(EventStream::respond(shared.stop.clone(), app.options.idle_timeout, |client| async move {
         let _place = place;
@@ -95,12 +96,13 @@ pub async fn follow(
 }
 
 fn no_room() -> Problem {
-    let detail = "too many large answers are followed (limits.unread_max); ask for less";
+    let detail =
+        "subscription results exceed the memory limit (limits.unread_max); request less data";
     Problem::overloaded(detail)
 }
 
-impl Question {
-    async fn ask(&self, view: Arc<LiveView>) -> Result<Bytes, Problem> {
+impl LiveQuery {
+    async fn run(&self, view: Arc<LiveView>) -> Result<Bytes, Problem> {
         let answer = match &self.key {
             Some(key) => {
                 let found = document::find(&view, &self.access, key).await?;
@@ -113,8 +115,9 @@ impl Question {
         self.shared.subscriptions.event(&answer).ok_or_else(no_room)
     }
 
-    /// Asks whenever there are news or somebody joins, until nobody follows or it fails for long.
-    async fn ask_again(self, answers: watch::Sender<Option<Answer>>, joined: Arc<Notify>) {
+    /// Reruns the query when the view changes or a subscriber joins. Ends when no subscribers are
+    /// left, or after failing for [`FAILING_MAX`].
+    async fn rerun(self, answers: watch::Sender<Option<Answer>>, joined: Arc<Notify>) {
         let Shared { app, subscriptions, .. } = &*self.shared;
         let (views, name) = (app.views.clone(), self.view.clone());
         let tell_news = |news, _| async move { views.tell_news(&name, &news).await };
@@ -127,21 +130,21 @@ impl Question {
                 () = answers.closed() => return,
                 turn = self.turn.lock() => turn,
             };
-            // Else each would wait in its turn for a sink that hangs, and the last one for hours.
+            // Otherwise each query would wait in turn for a hung sink, the last one for hours.
             if turn.is_some_and(|given_up| given_up > waits_since) {
                 return;
             }
             news.mark_unchanged();
             let asked_at = Instant::now();
             let asked =
-                async { self.ask(find_view(app, &self.access, self.view.as_str()).await?).await };
+                async { self.run(find_view(app, &self.access, self.view.as_str()).await?).await };
             let asked = asked.await;
             if asked.is_err() && asked_at.elapsed() >= FAILING_MAX {
                 *turn = Some(Instant::now());
             }
             drop(turn);
             let Ok(event) = asked else {
-                // Clients that come back are told why.
+                // Clients get the error when they reconnect.
                 if failing_since.get_or_insert(asked_at).elapsed() >= FAILING_MAX {
                     return;
                 }
@@ -160,18 +163,18 @@ impl Question {
     }
 }
 
-/// One client.
-struct Follower {
+/// One subscriber.
+struct Subscriber {
     shared: Arc<Shared>,
     access: Access,
     watch: Watch,
-    /// When it had its first answer: what was asked before may be older than that.
+    /// When it got its first result. A run that started earlier may have an older result.
     since: Instant,
     question: Arc<Task<Option<Answer>>>,
 }
 
-impl Follower {
-    /// Until the client or the node goes, the client may follow no more, or there are no answers.
+impl Subscriber {
+    /// Runs until the client disconnects, its access ends, the query ends, or the node shuts down.
     async fn send_all(self, client: &EventStream, mut sent: Bytes) -> Result<(), Gone> {
         let mut answers = self.question.values.clone();
         let mut next = sent.clone();
@@ -187,7 +190,7 @@ impl Follower {
                     () = self.access.ended() => return Ok(()),
                 }
                 let newest = answers.borrow_and_update().clone();
-                // Also one that is the same takes the place of the last: all keep one copy.
+                // Replace even an equal result, so that all subscribers share one copy.
                 if let Some(answer) = newest.filter(|answer| answer.asked_at >= self.since)
                     && std::mem::replace(&mut sent, answer.event) != sent
                 {

@@ -11,9 +11,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a read waits for a view to have a token, where it does not say.
+/// The default time that a read waits for a view to catch up with a token.
 const WAIT: Duration = Duration::from_secs(2);
-/// The longest that one may wait.
+/// The maximum value of `wait`.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 pub async fn find_view(app: &App, access: &Access, name: &str) -> Result<Arc<LiveView>, Problem> {
@@ -34,7 +34,7 @@ pub async fn find_view(app: &App, access: &Access, name: &str) -> Result<Arc<Liv
     })
 }
 
-/// What a read waits for.
+/// The token that a read waits for, and its timeout.
 #[derive(Debug, PartialEq)]
 pub(super) struct Wait {
     pub(super) token: Option<String>,
@@ -49,14 +49,14 @@ impl Wait {
             Some(_) => {
                 return Err(Problem::invalid_query(
                     "wait",
-                    "wait must be a time from 0s to 1m, such as 2s",
+                    "wait must be a duration from 0s to 1m, such as 2s",
                 ));
             }
         };
         Ok(Wait { token, time })
     }
 
-    /// Waits until the view has the token; gives the view back as it is then.
+    /// Waits until the view has caught up with the token, and returns its live generation.
     pub(super) async fn finish(
         self,
         app: &App,
@@ -73,7 +73,7 @@ impl Wait {
                 let problem = Problem::new(
                     Code::ViewBehind,
                     format!(
-                        "the view has not got this far yet: {} events are missing",
+                        "the view is {} events behind the token; retry, or wait longer",
                         behind.events
                     ),
                 );

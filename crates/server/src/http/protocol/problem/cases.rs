@@ -311,12 +311,12 @@ impl Problem {
 /// The raw HTTP/1.1 response to a connection that exceeds the connection limit.
 pub fn too_many_connections() -> String {
     Problem::overloaded("the server has reached its connection limit; retry later")
-        .raw_response(None)
+        .whole_answer(None)
 }
 
 /// The raw HTTP/1.1 response to a plaintext request on a TLS port.
 pub fn tls_expected() -> String {
-    Problem::new(Code::MalformedHttp, "this port requires TLS; use an https URL").raw_response(None)
+    Problem::new(Code::MalformedHttp, "this port requires TLS; use an https URL").whole_answer(None)
 }
 
 /// The message of a rejection. Replays include the fallback, so it must never change.

@@ -119,7 +119,7 @@ impl Socket {
         }
         let (activity, has_line) = (&self.activity, self.has_line);
         let problem = self.problem.get_or_insert_with(|| {
-            reason(activity, found.status, has_line).raw_response(Some(&found.date)).into()
+            reason(activity, found.status, has_line).whole_answer(Some(&found.date)).into()
         });
         while !problem.is_empty() {
             match ready!(Pin::new(&mut self.stream).poll_write(cx, problem))? {
