@@ -1,9 +1,9 @@
 //! Sends an append until its outcome is known. Batches and groups of bundles both commit this way.
 //!
-//! If the connection is lost or the database does not respond in time, the rows may or may not be
-//! there, and may still arrive. A lookup cannot settle that. So the same rows are sent again until
-//! that succeeds or a key conflicts. They name the rows that they build on, so sending them again
-//! is safe even after a crash of the database.
+//! If the connection is lost or the database times out, the rows may be committed, or may still
+//! arrive later. A lookup cannot settle that, so the same rows are sent again until that succeeds
+//! or a key conflicts. The rows name the rows that they build on, so resending them is safe even
+//! after a database crash.
 
 use super::shared::Shared;
 use super::under_way;
@@ -43,7 +43,7 @@ impl Append<'_> {
     /// time since [`Append::begin`] once the rows are durable.
     ///
     /// After an unknown outcome, the error is either a conflict or [`AppendError::Unknown`]. The
-    /// latter means that the database now refuses the rows, so the outcome cannot be determined.
+    /// latter means that the database now rejects the rows, so the outcome cannot be determined.
     pub async fn append_until_known<F: Future<Output = Result<(), AppendError>>>(
         &mut self,
         send: impl Fn() -> F,

@@ -11,34 +11,34 @@ use tokio::time::Instant;
 
 /// The verdict on one command of a batch.
 pub(super) enum Verdict {
-    /// The command is recorded, now or by an earlier try.
+    /// The command has a response, from this attempt or an earlier one.
     Answer(Arc<Answer>, Replay),
-    /// The command did not happen.
+    /// The command failed and was not recorded.
     Failed(CommandError),
     /// The command has to wait for the next batch.
     Later,
-    /// The caller gave up before the command was claimed or run again: nobody waits for an answer.
+    /// The caller stopped waiting before the command was claimed or rerun.
     Abandoned,
-    /// The command may be recorded in an archived file, which is looked up beside the worker.
+    /// The command may be recorded in an archive file, which is searched outside the worker.
     Archived,
 }
 
 /// Commands that are decided together.
 #[derive(Default)]
 pub(super) struct Batch {
-    /// One for each command id.
+    /// One command per command id.
     pub first_attempts: Vec<Envelope>,
     verdicts: Vec<Option<Verdict>>,
-    /// Retries of a command id, with the index of its first attempt, whose answer they get.
+    /// Retries of a command id, with the index of the first attempt, whose response they share.
     retries: Vec<(usize, Envelope)>,
     by_id: HashMap<(EntityId, CommandId), usize>,
     pub taken: Taken,
-    /// Whether an append of unknown outcome has lost to a unique value: that may be given up, and
-    /// the append still come.
+    /// Whether an append with an unknown outcome conflicted on a unique value. The value can be
+    /// released, so that append may still commit.
     pub may_still_land: bool,
 }
 
-/// A batch that is to be answered.
+/// A batch whose responses are ready to be sent.
 pub(super) struct Decided {
     pub first_attempts: Vec<(Envelope, Verdict)>,
     /// Retries of a command id, with the index of its first attempt.
@@ -47,7 +47,7 @@ pub(super) struct Decided {
 
 impl Envelope {
     /// Whether command, request and precondition are the same.
-    pub fn is_same_try(&self, other: &Envelope) -> bool {
+    pub fn is_same_request(&self, other: &Envelope) -> bool {
         let (a, b) = (&self.command, &other.command);
         a.name == b.name && a.request == b.request && a.precondition == b.precondition
     }
@@ -65,12 +65,12 @@ impl Batch {
         self.verdicts.push(None);
     }
 
-    /// Whether a command is for that entity.
+    /// Returns whether the batch has a command for the entity.
     pub fn holds(&self, entity_id: &EntityId) -> bool {
         self.first_attempts.iter().any(|first| first.command.entity_id == *entity_id)
     }
 
-    /// Adds a retry of a command id that is in the batch already; gives other commands back.
+    /// Adds a retry of a command id that is already in the batch. Returns any other command.
     pub fn join(&mut self, envelope: Envelope) -> Option<Envelope> {
         let key = (envelope.command.entity_id.clone(), envelope.command.command_id.clone());
         match self.by_id.get(&key) {
@@ -83,8 +83,8 @@ impl Batch {
         }
     }
 
-    /// Claims the commands, so that their callers cannot give them up any more. False where some
-    /// were given up before, so that outcomes which were computed with them no longer count.
+    /// Claims the commands, so that their callers can no longer abandon them. Returns `false` if
+    /// any were already abandoned, which invalidates outcomes that were computed with them.
     pub fn claim(&mut self) -> bool {
         self.retries.retain(|(_, envelope)| envelope.claim());
         let mut are_all_there = true;
@@ -103,7 +103,7 @@ impl Batch {
         are_all_there
     }
 
-    /// The commands in their order, retries last, to be gathered again.
+    /// The commands in order, retries last, for requeueing.
     pub fn into_envelopes(self) -> impl Iterator<Item = Envelope> {
         self.first_attempts
             .into_iter()
@@ -118,7 +118,7 @@ impl Batch {
         (0..self.verdicts.len()).filter(|index| self.verdicts[*index].is_none()).collect()
     }
 
-    /// What the given commands are recorded under.
+    /// The keys under which the given commands are recorded.
     pub fn keys(&self, indices: &[usize]) -> Vec<(EntityId, CommandId)> {
         indices
             .iter()
@@ -127,7 +127,7 @@ impl Batch {
             .collect()
     }
 
-    /// The traces of those of the given commands that have one.
+    /// The traces of the given commands that are sampled.
     pub fn traces(&self, indices: &[usize]) -> impl Iterator<Item = &Arc<Trace>> {
         indices.iter().filter_map(|index| self.first_attempts[*index].trace.as_ref())
     }
@@ -140,8 +140,8 @@ impl Batch {
         self.verdicts[index] = Some(verdict);
     }
 
-    /// Fails commands whose deadline has passed; between two attempts nothing of them is under way.
-    /// Whether there were any.
+    /// Fails commands that are past their deadline, and returns whether there were any. Call it
+    /// only between attempts, when nothing is in flight.
     pub fn expire(&mut self, now: Instant) -> bool {
         let mut any = false;
         for (envelope, verdict) in self.first_attempts.iter().zip(&mut self.verdicts) {
@@ -155,8 +155,9 @@ impl Batch {
         any
     }
 
-    /// Between two attempts, gives up the commands that nobody waits for. A node that has passed
-    /// one on and lost its link goes on with later commands of that client, which it must not follow.
+    /// Between attempts, drops commands whose callers have gone. A node that forwarded a command
+    /// and lost its link continues with the client's later commands, so this one must not commit
+    /// after them.
     pub fn drop_unwanted(&mut self) {
         for index in self.undecided() {
             if self.first_attempts[index].is_unwanted()
@@ -167,7 +168,7 @@ impl Batch {
         }
     }
 
-    /// When the last caller stops waiting.
+    /// The latest deadline of any command.
     pub fn deadline(&self) -> Instant {
         self.first_attempts
             .iter()
@@ -182,39 +183,39 @@ impl Batch {
         }
     }
 
-    /// Moves the second half of the given commands to the next batch, and with them all that came
-    /// after the first of these: commands keep their order.
+    /// Defers the second half of the given commands to the next batch, along with every later
+    /// command, to preserve their order.
     pub fn halve(&mut self, indices: &[usize]) {
         if let Some(from) = indices.get(indices.len().div_ceil(2)) {
-            self.put_off_from(*from);
+            self.defer_from(*from);
         }
     }
 
-    /// Moves a command and all that came after it to the next batch, unless they are decided.
-    pub fn put_off_from(&mut self, from: usize) {
+    /// Defers a command and all later undecided ones to the next batch.
+    pub fn defer_from(&mut self, from: usize) {
         for verdict in self.verdicts.iter_mut().skip(from).filter(|verdict| verdict.is_none()) {
             *verdict = Some(Verdict::Later);
         }
     }
 
-    /// Whether some commands have to go to the next batch, before all that were gathered since.
+    /// Returns whether any command is deferred. It must precede those gathered since.
     pub fn has_later(&self) -> bool {
         let is_later = |verdict: &Option<Verdict>| matches!(verdict, Some(Verdict::Later));
         self.verdicts.iter().any(is_later)
-            || self.retries.iter().any(|(first, retry)| self.runs_itself(*first, retry))
+            || self.retries.iter().any(|(first, retry)| self.must_run(*first, retry))
     }
 
-    /// Whether a retry has to be run itself, because the first verdict does not answer it.
-    fn runs_itself(&self, first: usize, retry: &Envelope) -> bool {
+    /// Returns whether a retry must run, because the first attempt's verdict does not apply to it.
+    fn must_run(&self, first: usize, retry: &Envelope) -> bool {
         match &self.verdicts[first] {
             Some(Verdict::Answer(answer, _)) => !answer.is_recorded(),
             Some(Verdict::Archived) => false,
-            Some(Verdict::Failed(_)) => !self.first_attempts[first].is_same_try(retry),
+            Some(Verdict::Failed(_)) => !self.first_attempts[first].is_same_request(retry),
             Some(Verdict::Later | Verdict::Abandoned) | None => true,
         }
     }
 
-    /// The batch with every verdict in place.
+    /// Finalizes the verdicts.
     pub fn decided(self) -> Decided {
         let verdicts = self.verdicts.into_iter().map(|verdict| match verdict {
             Some(Verdict::Failed(_) | Verdict::Later) | None if self.may_still_land => {

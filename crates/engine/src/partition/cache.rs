@@ -1,9 +1,9 @@
-//! The caches of a node: the newest states of entities, and recent answers by command id. Both only
-//! save reads: a commit on a stale state is refused by the database's unique keys (see
-//! [`CachedState::archived`]), and an answer never changes.
+//! A node's caches: the newest entity states, and recent responses by command id. Both only save
+//! reads: the database's unique keys reject a commit on a stale state (see
+//! [`CachedState::archived`]), and a response never changes.
 //!
-//! What is kept carries the beginning of the log ([`quokka_storage::log::Published::beginning`]) at which it
-//! was noted: where the log went back since, it counts no more.
+//! Each entry records the log's [`beginning`](quokka_storage::log::Published::beginning) at the
+//! time it was cached, so a rollback of the log invalidates it.
 
 use super::snapshot::Snapshot;
 use quick_cache::Weighter;
@@ -14,9 +14,9 @@ use quokka_core::{
 };
 use std::sync::Arc;
 
-/// About how many bytes a cache entry takes besides its documents.
+/// The approximate size of a cache entry without its documents.
 const ENTRY_OVERHEAD: u64 = 160;
-/// The number of entries that the caches have room for at first.
+/// The initial capacity of each cache.
 const ENTRIES_EXPECTED: usize = 10_000;
 
 type StateKey = (EntityType, EntityId);
@@ -28,20 +28,19 @@ pub(super) struct CachedState {
     pub version: Version,
     pub state: Option<Json>,
     pub shape: u32,
-    /// As [`quokka_core::LoadedEntity::seen`].
+    /// See [`quokka_core::LoadedEntity::seen`].
     pub seen: Option<i64>,
-    /// How it is kept.
+    /// How the state is stored: its last whole row and the patches since.
     pub rows: StateRows,
-    /// Up to which event the partition was archived when it was the newest. Where more is archived
-    /// by now, the rows of newer versions may be gone, which would refuse whoever builds on this
-    /// one.
+    /// The end of the partition's archive when this state was the newest. If more has been archived
+    /// since, the rows of newer versions may be gone, and no key would reject a stale commit.
     pub archived: u64,
-    /// The beginning of the log.
+    /// The log's `beginning`, which changes after a rollback.
     pub beginning: u64,
 }
 
 impl CachedState {
-    /// An entity as the commit of a run left it.
+    /// The state of an entity after a run has committed.
     pub fn committed<H>(
         partition: &Partition,
         after: &LoadedEntity,
@@ -110,11 +109,11 @@ impl Caches {
         self.states.get(&(partition.entity_type.clone(), id.clone()))
     }
 
-    pub fn keep_state(&self, partition: &Partition, id: &EntityId, cached: CachedState) {
+    pub fn cache_state(&self, partition: &Partition, id: &EntityId, cached: CachedState) {
         self.states.insert((partition.entity_type.clone(), id.clone()), cached);
     }
 
-    pub fn forget_state(&self, partition: &Partition, id: &EntityId) {
+    pub fn evict_state(&self, partition: &Partition, id: &EntityId) {
         self.states.remove(&(partition.entity_type.clone(), id.clone()));
     }
 
@@ -130,8 +129,8 @@ impl Caches {
         Some(kept).filter(|(noted, _)| *noted == beginning).map(|(_, answer)| answer)
     }
 
-    /// Keeps an answer that is durable, and was committed or read after this beginning.
-    pub fn keep_answer(&self, beginning: u64, answer: &Arc<Answer>) {
+    /// Caches a durable response that was committed or read under this `beginning`.
+    pub fn cache_response(&self, beginning: u64, answer: &Arc<Answer>) {
         let key = (
             answer.position.partition.entity_type.clone(),
             answer.entity_id.clone(),
@@ -140,7 +139,7 @@ impl Caches {
         self.answers.insert(key, (beginning, answer.clone()));
     }
 
-    /// Drops what is remembered of some entities.
+    /// Evicts all entries of the matching entities.
     pub fn forget(&self, is_lost: impl Fn(&EntityId) -> bool) {
         self.states.retain(|(_, entity_id), _| !is_lost(entity_id));
         self.answers.retain(|(_, entity_id, _), _| !is_lost(entity_id));

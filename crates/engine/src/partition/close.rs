@@ -1,5 +1,4 @@
-//! Closes an entity that is to be erased: its last event says so, and from then on nothing comes to
-//! it.
+//! Closes an entity for erasure by appending a final event, after which it accepts no commands.
 
 use super::partitions::Partitions;
 use quokka_core::unique::Claims;
@@ -8,18 +7,17 @@ use quokka_storage::store::{AppendError, StoreError};
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// How often the event is tried to be appended beside other writers, and the pause between two
-/// tries.
-const TRIES_MAX: usize = 200;
+/// The maximum number of attempts to append the event, and the delay between them.
+const ATTEMPTS_MAX: usize = 200;
 const PAUSE: Duration = Duration::from_millis(20);
 
 impl Partitions {
-    /// Appends the last event of an entity, unless it is there; where it stands. None where the
-    /// entity has no event.
+    /// Appends an entity's final event unless it exists, and returns its position. Returns `None`
+    /// if the entity has no events.
     pub async fn close(&self, entity: &EntityKey) -> Result<Option<Place>, StoreError> {
         let (log, store) = (self.log(), self.store());
         let partition = log.partition_of(entity);
-        for _ in 0..TRIES_MAX {
+        for _ in 0..ATTEMPTS_MAX {
             log.refresh_catalog().await?;
             let catalog = log.catalog();
             let (fence, rules) = (catalog.fence, catalog.rules.get(&entity.entity_type));
@@ -61,10 +59,10 @@ impl Partitions {
                 Err(AppendError::Unavailable(reason)) => {
                     return Err(StoreError::Unavailable(reason));
                 }
-                // Somebody else was faster, or nobody knows: the next look tells.
+                // A conflict or an unknown outcome. The next read resolves it.
                 Err(_) => sleep(PAUSE).await,
             }
         }
-        Err(StoreError::Unavailable("the partition is written without a pause".into()))
+        Err(StoreError::Unavailable("the partition is too busy to close the entity".into()))
     }
 }

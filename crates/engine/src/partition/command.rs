@@ -1,4 +1,4 @@
-//! Commands and bundles as callers hand them in, and what callers are told.
+//! The request, result and error types of commands and bundles.
 
 use quokka_core::{
     Answer, CommandId, CommandName, EntityId, EntityType, EventOutcome, Failure, Json, Partition,
@@ -8,30 +8,30 @@ use quokka_storage::store::StoreError;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// One command as a caller sends it, its identifiers checked.
+/// A command from a caller, with validated identifiers.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Command {
-    /// Its entity.
+    /// The target entity.
     pub entity_id: EntityId,
-    /// Its id.
+    /// The command id (idempotency key).
     pub command_id: CommandId,
-    /// Whether the server made the id just now, so that no earlier try can exist.
+    /// Whether the server has just generated the id, so that no earlier attempt can exist.
     pub is_fresh_id: bool,
-    /// Its name, known or not.
+    /// The command name, which may be unknown.
     pub name: CommandName,
-    /// Its request.
+    /// The request body.
     pub request: Json,
-    /// What the caller demands of the entity.
+    /// A condition that the entity must meet.
     pub precondition: Option<Precondition>,
-    /// Who sent it: a small object whose `subject` names them, at most 1,000 bytes; none where the
-    /// server asks nobody who they are. Links carry it beside the command, since nodes of an
-    /// earlier version read commands without it.
+    /// The caller: an object of at most 1,000 bytes whose `subject` identifies them, or `None` if
+    /// the server does not authenticate. Links send it separately, because older nodes decode
+    /// commands without it.
     #[serde(skip)]
     pub caller: Option<Json>,
 }
 
 impl Command {
-    /// Its answer where it only read this version.
+    /// Builds the response of a read-only command that read this version.
     pub(super) fn unrecorded(
         &self,
         partition: &Partition,
@@ -51,49 +51,49 @@ impl Command {
         })
     }
 
-    /// How many bytes its documents take.
+    /// The size of the request and the caller, in bytes.
     pub fn documents_len(&self) -> usize {
         self.request.len() + self.caller.as_ref().map_or(0, Json::len)
     }
 }
 
-/// What to do where the queue is full.
+/// What to do if the queue is full.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum WhenFull {
-    /// Answer [`CommandError::Overloaded`] at once.
+    /// Fail immediately with [`CommandError::Overloaded`].
     Refuse,
-    /// Wait for a place, up to the command's deadline.
+    /// Wait for space, until the command's deadline.
     Wait,
 }
 
-/// Why there is no recorded answer.
+/// Why a command has no recorded response.
 #[derive(Debug, Clone, thiserror::Error, serde::Serialize, serde::Deserialize)]
 pub enum CommandError {
-    /// The command did not happen, and why.
+    /// The command failed and had no effect.
     #[error("the command failed")]
     Failed(Failure),
-    /// The command id was used for another command or request, and the operator wants that refused.
+    /// The command id was used for another command or request, and `refuse_reuse` is set.
     #[error("the command id was used before")]
     Reused(Box<Answer>),
-    /// No such entity type. It did not happen.
+    /// The entity type does not exist. The command had no effect.
     #[error("unknown entity type")]
     UnknownEntityType,
-    /// The queue is full, or the command waited in it until its deadline. It did not happen.
+    /// The queue is full, or the deadline passed in the queue. The command had no effect.
     #[error("overloaded")]
     Overloaded {
-        /// When to try again.
+        /// When to retry.
         retry_after: Duration,
     },
-    /// The server is stopping. It did not happen.
+    /// The server is shutting down. The command had no effect.
     #[error("shutting down")]
     ShuttingDown,
-    /// The database, or what runs handlers, is away. It did not happen.
+    /// The database or the handler processes are unavailable. The command had no effect.
     #[error("unavailable: {0}")]
     Unavailable(String),
-    /// It may have happened.
+    /// The command may have committed.
     #[error("outcome unknown")]
     OutcomeUnknown,
-    /// A fault of quokka. It did not happen.
+    /// An internal error. The command had no effect.
     #[error("internal: {0}")]
     Internal(String),
 }
@@ -109,7 +109,7 @@ impl From<StoreError> for CommandError {
     }
 }
 
-/// A recorded answer, first or again.
+/// A recorded response, and whether it is a replay.
 pub type CommandResult = Result<(Arc<Answer>, Replay), CommandError>;
 
 /// One command of a bundle.
@@ -119,63 +119,62 @@ pub struct Bundled {
     pub entity_type: EntityType,
     /// The command.
     pub command: Command,
-    /// What its request takes from earlier commands of the bundle.
+    /// The references from its request to earlier commands of the bundle.
     pub from: Vec<Reference>,
 }
 
-/// One member of a request, and where it comes from.
+/// A request field whose value is copied from an earlier response.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Reference {
-    /// Its place in the request: a JSON pointer.
+    /// The destination in the request, as a JSON pointer.
     pub to: String,
-    /// The command that answers it, by its place in the bundle.
+    /// The index of the source command in the bundle.
     pub command: usize,
-    /// Its place in that answer: a JSON pointer.
+    /// The source in that command's response, as a JSON pointer.
     pub at: String,
 }
 
-/// Why a bundle did not happen.
+/// Why a bundle failed.
 #[derive(Debug, Clone, thiserror::Error, serde::Serialize, serde::Deserialize)]
 pub enum BundleError {
-    /// One of its commands is refused. Nothing is recorded.
-    #[error("command {index} is refused")]
+    /// One of its commands failed or was rejected. Nothing is recorded.
+    #[error("command {index} failed")]
     Refused {
-        /// Which one, from 0.
+        /// The zero-based index of the command.
         index: usize,
-        /// Why.
+        /// The cause.
         reason: Refusal,
     },
-    /// Its events together are more than the database takes at once. Nothing is recorded.
+    /// Its events exceed the size of one append. Nothing is recorded.
     #[error("the bundle is too large")]
     TooLarge,
-    /// It found no end within its time limit. Nothing is recorded.
+    /// It did not finish within its timeout. Nothing is recorded.
     #[error("the bundle took too long")]
     TimedOut {
-        /// The limit.
+        /// The timeout.
         limit: Duration,
     },
-    /// The bundle as a whole: stopping, no database, outcome unknown.
+    /// An error of the whole bundle, such as a shutdown, an outage or an unknown outcome.
     #[error(transparent)]
     Whole(CommandError),
 }
 
-/// Why one command of a bundle is refused.
+/// Why one command caused its bundle to fail.
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 pub enum Refusal {
     /// The handler rejected it: `{code, message, details}`.
     Rejected(Json),
-    /// It fails.
+    /// The command failed.
     Failed(Failure),
     /// There is no such entity type.
     UnknownEntityType,
-    /// Its command id is recorded, and not by this bundle.
+    /// Its command id is already recorded outside this bundle.
     Recorded(Box<Answer>),
-    /// Its command id is recorded for another command or request, and the operator wants that
-    /// refused.
+    /// Its command id is recorded for another command or request, and `refuse_reuse` is set.
     Reused(Box<Answer>),
 }
 
-/// The answers of a bundle's commands, in order, and whether it happened now or before.
+/// The responses to a bundle's commands, in order, and whether they are a replay.
 pub type BundleResult = Result<(Vec<Arc<Answer>>, Replay), BundleError>;
 
 /// The time that handlers see: milliseconds since 1970.
@@ -184,8 +183,8 @@ pub(super) fn handler_time() -> i64 {
     #[cfg(test)]
     let now = {
         use std::sync::atomic::{AtomicI64, Ordering};
-        // A simulated second takes no time, and yet two tries of a command never come at the same
-        // moment.
+        // Simulated time does not advance this clock, but two attempts of a command must never see
+        // the same time.
         static LAST: AtomicI64 = AtomicI64::new(0);
         let next = |last: i64| now.max(last + 1);
         LAST.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |last| Some(next(last)))

@@ -10,31 +10,30 @@ use quokka_storage::store::{AppendError, StoreError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How often an append that the database aborted (deadlock, lock time-out) is sent again before
+/// How many times an append that the database aborted (deadlock, lock timeout) is retried before
 /// its commands fail as unavailable.
 const INTERRUPTIONS_MAX: u32 = 5;
-/// How often an append that stays undecided is logged.
+/// The interval between warnings about an append whose outcome stays unknown.
 const WARN_EVERY: Duration = Duration::from_secs(30);
 
 /// The outcome of an append.
 pub(super) enum Commit {
-    /// The events are durable; with the time that it took.
+    /// The events are durable. Holds the duration of the commit.
     Done(Duration),
-    /// A unique key is taken: these events were certainly not appended now, but an earlier try may
-    /// have appended them.
+    /// A unique key conflicted. This attempt appended nothing, but an earlier one may have.
     Taken {
-        /// Whether an earlier try of the same append had an unknown outcome, so that what took the
-        /// key may be the append itself.
+        /// Whether an earlier attempt of this append had an unknown outcome, so that the conflict
+        /// may be with that attempt.
         was_unknown: bool,
     },
-    /// Certainly not appended; fewer events at once may succeed.
+    /// Nothing was appended, but a smaller batch may succeed.
     TooMany,
-    /// Not tried again. The error says whether the events may have been appended.
+    /// No more retries. The error says whether the events may have been appended.
     GaveUp(CommandError),
 }
 
 impl Commit {
-    /// As a trace tells it.
+    /// The result to record in a trace.
     pub fn appended(&self) -> Appended {
         match self {
             Commit::Done(_) => Appended::Committed,
@@ -69,7 +68,7 @@ impl PartitionContext {
                     partition = %self.partition,
                     events = events.len(),
                     reason,
-                    "outcome of an append unknown; appending again until it is decided"
+                    "outcome of an append is unknown; retrying until it is known"
                 );
             }
             self.waits_for_storage.set(true);
@@ -104,7 +103,7 @@ impl PartitionContext {
                     return Commit::TooMany;
                 }
                 AppendError::TooLarge => {
-                    let reason = "the event is larger than a statement may be";
+                    let reason = "the event exceeds the maximum statement size";
                     break CommandError::Internal(reason.into());
                 }
                 AppendError::Refused(reason) => break CommandError::Internal(reason),

@@ -26,8 +26,8 @@ use tokio::time::timeout_at;
 pub(super) struct Found {
     /// Some commands were recorded already.
     pub any_found: bool,
-    /// Some entities have a newer version than the batch was run on, unique values other
-    /// holders, or fired commands no task.
+    /// An entity has a newer version than the batch ran on, a unique value has another holder, or
+    /// the task of a fired command is gone.
     pub any_moved: bool,
 }
 
@@ -49,7 +49,7 @@ impl PartitionContext {
         Ok(run)
     }
 
-    /// Sends the caller of a command its answer.
+    /// Sends a command's result to its caller.
     pub fn answer(&self, envelope: Envelope, verdict: Verdict) {
         let result = match verdict {
             Verdict::Answer(answer, quokka_core::Replay::Mismatch)
@@ -69,32 +69,32 @@ impl PartitionContext {
         envelope.answer(result);
     }
 
-    /// After a commit: gives the recorded commands their verdicts, and caches answers and new
+    /// After a commit, gives the recorded commands their verdicts and caches the responses and new
     /// states.
     pub fn accept(&self, batch: &mut Batch, run: &Run, indices: &[usize], events: &[Event]) {
         for (index, event) in indices.iter().zip(events) {
             let answer = Arc::new(Answer::of(&self.partition, event));
-            self.shared.caches.keep_answer(run.snapshot.read_start.beginning, &answer);
+            self.shared.caches.cache_response(run.snapshot.read_start.beginning, &answer);
             batch.decide(*index, Verdict::Answer(answer, Replay::First));
         }
         for EntityChange { before, after, .. } in
             run.bases.iter().filter(|base| base.after.version > base.before.version)
         {
             let cached = CachedState::committed(&self.partition, after, &run.snapshot);
-            self.shared.caches.keep_state(&self.partition, &before.id, cached);
+            self.shared.caches.cache_state(&self.partition, &before.id, cached);
         }
         // Commands that run again come after these events.
         if run.guards.is_some() {
             batch.taken = Default::default();
         }
         if let Some(from) = run.rest() {
-            batch.put_off_from(from);
+            batch.defer_from(from);
         }
     }
 
-    /// After a conflict: gives verdicts to the commands that are recorded already, and brings the
-    /// cached states up to date. Where there were neither, the same outcomes may be appended again
-    /// at a new head. `own` are the events that an append of unknown outcome may have left there.
+    /// After a conflict, replays the commands that are already recorded and refreshes the cached
+    /// states. If nothing was recorded or changed, the same outcomes may be appended at the new
+    /// head. `own` holds the events that an append with an unknown outcome may have committed.
     pub async fn reconcile(
         &self,
         batch: &mut Batch,
@@ -102,13 +102,13 @@ impl PartitionContext {
         own: &[Event],
     ) -> Result<Found, CommandError> {
         self.refresh_catalog().await?;
-        // The next try does not look up ids that the server has made.
+        // The next attempt does not look up server-generated ids.
         let is_fresh = |index: &usize| batch.first_attempts[*index].command.is_fresh_id;
         let may_hold_fresh = self.may_have_landed(own) && run.indices.iter().any(is_fresh);
         let is_outdated =
             run.snapshot.check(&self.shared.log, Accept::SameFence) == Err(Stale::Fence);
         if own.is_empty() && !may_hold_fresh && is_outdated {
-            // The next try looks beside the batch for what is in files, and keys protect the rest.
+            // The next attempt searches the archive separately, and unique keys cover the rest.
             return Ok(Found { any_found: false, any_moved: true });
         }
         let (archived, beginning) = (
@@ -121,7 +121,7 @@ impl PartitionContext {
         batch.drop_fired(&without_tasks);
         let ids: Vec<EntityId> = run.bases.iter().map(|base| base.before.id.clone()).collect();
         let Some(newest) = self.read_newest(&ids).await? else {
-            ids.iter().for_each(|id| self.shared.caches.forget_state(&self.partition, id));
+            ids.iter().for_each(|id| self.shared.caches.evict_state(&self.partition, id));
             return Ok(Found { any_found, any_moved: true });
         };
         let mut any_moved = are_taken || !without_tasks.is_empty();
@@ -143,24 +143,24 @@ impl PartitionContext {
                         archived,
                         beginning,
                     };
-                    self.shared.caches.keep_state(&self.partition, &id, cached);
+                    self.shared.caches.cache_state(&self.partition, &id, cached);
                 }
                 Some(State::Held { .. }) | None => {
-                    self.shared.caches.forget_state(&self.partition, &id)
+                    self.shared.caches.evict_state(&self.partition, &id)
                 }
             }
         }
         Ok(Found { any_found, any_moved })
     }
 
-    /// Whether an append that met a taken key may have taken it itself. Where only a gateway may have
-    /// sent it twice, its events are not `own`: another node may have made the very same ones, and
-    /// two callers must not both hear that they were first.
+    /// Returns whether an append may have conflicted with itself. If the only possible duplicate
+    /// comes from a proxy, the events are not `own`: another node may have written identical ones,
+    /// and two callers must not both get a response that is not marked as a replay.
     pub fn may_have_landed(&self, own: &[Event]) -> bool {
         !own.is_empty() || self.shared.store.may_repeat_appends()
     }
 
-    /// Learns who holds the unique values that a run wanted; whether any of that is new.
+    /// Looks up the holders of the unique values that a run claimed. Returns whether they changed.
     async fn look_up_holders(&self, batch: &mut Batch, run: &Run) -> Result<bool, CommandError> {
         let Some(claims) = run.guards.as_ref().and_then(|guards| guards.claims.first()) else {
             return Ok(false);
@@ -170,8 +170,9 @@ impl PartitionContext {
         Ok(std::mem::replace(&mut batch.taken.holders, holders) != batch.taken.holders)
     }
 
-    /// Puts aside the commands that may be recorded in archived files, where no key protects them;
-    /// whether there were any. Files may take long to read, so that is done beside the batch.
+    /// Sets aside the commands that may be recorded in archive files, where no unique key detects
+    /// them, and returns whether there were any. Files can be slow, so they are read outside the
+    /// batch.
     pub async fn put_archived_aside(
         &self,
         batch: &mut Batch,
@@ -195,9 +196,9 @@ impl PartitionContext {
         Ok(!archived.is_empty())
     }
 
-    /// Gives those of the commands that are recorded already their answers; whether there were any.
-    /// If these are too large to load at once, later commands go to the next batch.
-    /// `own` are the events that an append of unknown outcome may have left there.
+    /// Replays the commands that are already recorded, and returns whether there were any. If their
+    /// events are too large to load at once, later commands are deferred to the next batch. `own`
+    /// holds the events that an append with an unknown outcome may have committed.
     async fn answer_recorded(
         &self,
         batch: &mut Batch,
@@ -205,7 +206,7 @@ impl PartitionContext {
         own: &[Event],
     ) -> Result<bool, CommandError> {
         let (read_start, keys) = (self.shared.log.read_start(), batch.keys(indices));
-        // A command whose own append may have landed must not wait as if it had not been tried.
+        // A command whose append may have committed must not be deferred as if it had not run.
         let bytes_max = if own.is_empty() { RECORDED_BYTES_MAX } else { usize::MAX };
         let mut count = keys.len();
         let found = loop {
@@ -218,11 +219,11 @@ impl PartitionContext {
             }
         };
         let any_found = self.take_recorded(batch, &indices[..count], (read_start, found), own);
-        let rest = indices.get(count).map(|first| batch.put_off_from(*first));
+        let rest = indices.get(count).map(|first| batch.defer_from(*first));
         Ok(any_found || rest.is_some())
     }
 
-    /// Takes what was found since the start of a read.
+    /// Gives verdicts to the commands that a lookup found. Returns whether there were any.
     fn take_recorded(
         &self,
         batch: &mut Batch,
@@ -251,15 +252,15 @@ impl PartitionContext {
             } else {
                 answer.replay_for(&command.name, &command.request)
             };
-            self.shared.caches.keep_answer(read_start.beginning, &answer);
+            self.shared.caches.cache_response(read_start.beginning, &answer);
             batch.decide(*index, Verdict::Answer(answer, replay));
         }
         any_found
     }
 
-    /// Fails what is left of a batch. Where the database or the handlers are away, that says
-    /// nothing of earlier tries of the same command ids: these are looked up once, and where even
-    /// that cannot be done, nobody knows whether they are recorded.
+    /// Fails the undecided commands of a batch. An outage of the database or the handlers says
+    /// nothing about earlier attempts with the same ids, so those are looked up once. If that fails
+    /// too, the outcome is unknown.
     pub async fn fail_rest(&self, batch: &mut Batch, error: CommandError) {
         if matches!(error, CommandError::Unavailable(_)) {
             let tried: Vec<usize> = batch
@@ -291,8 +292,8 @@ impl PartitionContext {
         batch.fail_rest(error);
     }
 
-    /// Gives verdicts to the commands that failed or only read, as far as these results can be
-    /// confirmed (see `refusal`). The others stay undecided.
+    /// Gives verdicts to the commands that failed or only read, if their results can be confirmed
+    /// (see `refusal`). The others stay undecided.
     pub async fn confirm_unrecorded(
         &self,
         batch: &mut Batch,
@@ -304,7 +305,7 @@ impl PartitionContext {
         if failed.is_empty() {
             return Ok(());
         }
-        self.make_sure().await?;
+        self.check_for_rollback().await?;
         let known: Vec<usize> = failed
             .iter()
             .map(|at| run.indices[*at])
@@ -315,7 +316,7 @@ impl PartitionContext {
         let Some(changed) = self.read(|| self.shared.confirm_refusals(&basis).boxed()).await?
         else {
             for base in &run.bases {
-                self.shared.caches.forget_state(&self.partition, &base.before.id);
+                self.shared.caches.evict_state(&self.partition, &base.before.id);
             }
             return Ok(());
         };
@@ -340,7 +341,7 @@ impl PartitionContext {
         Ok(())
     }
 
-    /// What the outcomes at the positions `failed` of a run rest on.
+    /// Returns what the outcomes at the positions `failed` depend on.
     fn basis<'r>(
         &'r self,
         batch: &Batch,

@@ -1,4 +1,4 @@
-//! Commands that tasks have fired: one whose task is gone is dropped, without an event.
+//! Commands fired by tasks. If the task no longer exists, the command is dropped without an event.
 
 use super::batch::{Batch, Verdict};
 use super::command::CommandError;
@@ -13,7 +13,7 @@ use quokka_core::{Event, Failure, Partition};
 pub const TASK_IS_GONE: Failure = Failure::VersionMismatch { version: 0 };
 
 impl Batch {
-    /// Drops those of these commands, whose tasks are gone, that are not recorded.
+    /// Drops these commands, whose tasks are gone, unless they are already recorded.
     pub(super) fn drop_fired(&mut self, indices: &[usize]) {
         for index in indices {
             if !self.is_decided(*index) {
@@ -22,22 +22,22 @@ impl Batch {
         }
     }
 
-    /// Where a command comes behind one of the same batch that has ended its task, it is left for
-    /// the next batch, with all behind it; whether there is one. By then it is known whether the
-    /// task is gone indeed.
-    pub fn put_off_overtaken(
+    /// If an earlier command of the batch ends a fired command's task, defers the fired command and
+    /// all later ones. By the next batch it is known whether the task is really gone. Returns
+    /// whether anything was deferred.
+    pub fn defer_overtaken(
         &mut self,
         partition: &Partition,
         indices: &[usize],
         events: &[Event],
     ) -> bool {
-        first_overtaken(partition, events).map(|at| self.put_off_from(indices[at])).is_some()
+        first_overtaken(partition, events).map(|at| self.defer_from(indices[at])).is_some()
     }
 }
 
 impl PartitionContext {
-    /// After a conflict: the fired commands of a run whose tasks are gone. They may have taken them
-    /// themselves.
+    /// After a conflict, returns the fired commands of a run whose tasks are gone. An earlier
+    /// attempt of the same command may have removed the task.
     pub async fn without_tasks(
         &self,
         batch: &Batch,

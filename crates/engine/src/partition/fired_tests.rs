@@ -1,5 +1,5 @@
-//! Two nodes that both fire all tasks, also those that they saw long ago, on a simulated database
-//! that loses, delays and refuses appends, and crashes. A task runs once or is cancelled.
+//! Two nodes both fire all tasks, including stale ones, on a simulated database that loses, delays
+//! and rejects appends, and crashes. Every task runs exactly once or is cancelled.
 
 use super::simulation::{account, command, node_with};
 use super::{Command, CommandError, Partitions, TASK_IS_GONE, WhenFull};
@@ -69,7 +69,7 @@ fn cancelled(task: &TaskKey, pending: &Pending) -> Command {
     command(task.entity.entity_id.as_str(), firing.command_id().as_str(), CANCELLED)
 }
 
-/// Sends commands at once, so that they share batches; whether the task of each was gone.
+/// Sends commands concurrently, so that they share batches. Returns whether each task was gone.
 async fn send(node: &Partitions, commands: Vec<Command>) -> Vec<Option<bool>> {
     let mut sent = Vec::new();
     for command in commands {
@@ -96,27 +96,27 @@ async fn within_a_batch_the_order_of_commands_decides() {
         store.tasks().pop_first().unwrap()
     };
     let (task, pending) = set("1", "x a").await;
-    let told = send(&node, vec![change("a", "2", "x"), fired(&task, &pending, 0)]).await;
-    assert_eq!(told, [Some(false), Some(true)]);
+    let results = send(&node, vec![change("a", "2", "x"), fired(&task, &pending, 0)]).await;
+    assert_eq!(results, [Some(false), Some(true)]);
     let (task, pending) = set("2a", "x a").await;
-    let told = send(&node, vec![change("a", "2b", "*"), fired(&task, &pending, 0)]).await;
-    assert_eq!(told, [Some(false), Some(true)]);
+    let results = send(&node, vec![change("a", "2b", "*"), fired(&task, &pending, 0)]).await;
+    assert_eq!(results, [Some(false), Some(true)]);
     let (task, pending) = set("3", "x b").await;
-    let told = send(&node, vec![fired(&task, &pending, 0), change("a", "4", "x every")]).await;
-    assert_eq!(told, [Some(false); 2]);
+    let results = send(&node, vec![fired(&task, &pending, 0), change("a", "4", "x every")]).await;
+    assert_eq!(results, [Some(false); 2]);
     let (task, pending) = store.tasks().pop_first().unwrap();
-    let told = send(&node, vec![fired(&task, &pending, 0), fired(&task, &pending, 1)]).await;
-    assert_eq!(told, [Some(false), Some(true)]);
+    let results = send(&node, vec![fired(&task, &pending, 0), fired(&task, &pending, 1)]).await;
+    assert_eq!(results, [Some(false), Some(true)]);
     assert_eq!(store.tasks()[&task].planned, pending.planned + EVERY);
     let stale = send(&node, vec![cancelled(&task, &pending)]).await;
     let fresh = send(&node, vec![cancelled(&task, &store.tasks()[&task])]).await;
     assert_eq!((stale, fresh, store.tasks().len()), (vec![Some(true)], vec![Some(false)], 0));
 }
 
-/// Holds the log to the rules, without the code that stores do it by; how many runs it has.
+/// Checks the log against an independent model of tasks. Returns the number of task runs.
 fn check(seed: u64, store: &MemoryStore) -> usize {
-    // The version that set each task, and its next time where a run has told it. A repeating timer
-    // that is set again may keep an earlier version, until a run shows which.
+    // The version that set each task, and its next time if a run has revealed it. A repeating timer
+    // that is set again may keep an earlier version; the next run shows which.
     type Candidates = Vec<(u64, Option<i64>)>;
     let mut pending: HashMap<(EntityId, CommandName), (String, Candidates)> = HashMap::new();
     let mut runs = 0;
@@ -166,14 +166,14 @@ async fn simulate(seed: u64, faults: Faults) -> (usize, usize) {
                     _ => change(entity, &format!("{number}-{step}-{at}"), line),
                 });
             }
-            let told = send(&nodes[rng.random_range(0..2)], commands).await;
-            gone += told.iter().filter(|is_gone| **is_gone == Some(true)).count();
+            let results = send(&nodes[rng.random_range(0..2)], commands).await;
+            gone += results.iter().filter(|is_gone| **is_gone == Some(true)).count();
         }
         gone
     };
     let gone = join_all((0..4).map(client)).await.into_iter().sum();
     join_all(nodes.iter().map(Partitions::shut_down)).await;
-    // What may still land must not do harm either.
+    // Let delayed appends arrive, which must be harmless too.
     tokio::time::sleep(Duration::from_secs(1)).await;
     (check(seed, &store), gone)
 }

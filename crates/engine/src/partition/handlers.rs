@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-/// The fewest and the most commands of bundles in a call, how fast calls grow, and the duration up
-/// to which one counts as quick.
+/// The minimum and maximum number of bundle commands per handler call, the growth factor, and the
+/// duration below which a call counts as fast.
 const CALL_MIN: usize = 4;
 const CALL_MAX: usize = 1024;
 const CALL_GROWTH: usize = 4;
@@ -20,16 +20,15 @@ const CALL_TIME: Duration = Duration::from_millis(50);
 /// commands fail at once, although one may be invalid only because of another.
 const SINGLE_REFUSALS_MAX: usize = 4;
 
-/// The handlers of one entity type, and what counts their commands.
+/// The handlers of one entity type, with their command metrics.
 pub(super) struct ActiveHandlers {
     pub handlers: Arc<dyn Handlers>,
     pub counters: CommandCounters,
     targets: Arc<Targets>,
-    /// About how many bytes the largest states take that were seen lately.
+    /// The approximate size of the largest recent state.
     largest_state: AtomicUsize,
-    /// How many commands of bundles go to the handlers in one call. Each call occupies a handler
-    /// process until its last command is done, so calls grow only as long as they are quick:
-    /// between two calls, the process serves others.
+    /// The number of bundle commands per handler call. A call occupies a handler process until it
+    /// ends, so calls grow only while they stay fast. Between calls, the process serves other work.
     commands_per_call: AtomicUsize,
 }
 
@@ -60,12 +59,12 @@ impl ActiveHandlers {
         rules.held_by == 0 && keeps(&*self.handlers, rules)
     }
 
-    /// How many commands of bundles the next call may have.
+    /// The maximum number of bundle commands in the next call.
     pub fn commands_per_call(&self) -> usize {
         self.commands_per_call.load(Ordering::Relaxed)
     }
 
-    /// Notes how long a call with so many commands of bundles took.
+    /// Adjusts the call size after a call with `commands` commands.
     pub fn note_call(&self, commands: usize, took: Duration) {
         let most = self.commands_per_call();
         if took >= CALL_TIME {
@@ -126,13 +125,13 @@ impl ActiveHandlers {
         self.largest_state.store(bytes.max(before - before / 8), Ordering::Relaxed);
     }
 
-    /// How many bytes the states of so many entities take at most, as far as can be told.
+    /// Estimates an upper bound for the size of this many states.
     pub fn expected_bytes(&self, entities: usize) -> usize {
         self.largest_state.load(Ordering::Relaxed).saturating_mul(entities)
     }
 }
 
-/// Whether code has the shape and the unique values of these rules.
+/// Returns whether the handlers have the schema version and unique constraints of `rules`.
 pub fn keeps(handlers: &dyn Handlers, rules: &Rules) -> bool {
     let description = handlers.description();
     description.shape == rules.shape && description.unique == rules.unique

@@ -1,5 +1,5 @@
-//! The requests that wait for the worker of a partition: those in its queue, those that came back
-//! from a batch, and those behind a command that is likely to hang.
+//! The requests waiting for a partition's worker: queued ones, those deferred from a batch, and
+//! those behind a command that is likely to hang.
 
 use super::batch::{Batch, Decided, Verdict};
 use super::command::CommandError;
@@ -17,11 +17,10 @@ use tokio::sync::mpsc;
 pub(super) struct Inbox {
     context: Arc<PartitionContext>,
     requests: mpsc::Receiver<Request>,
-    /// Requests that had no room in the last batch, or waited for another command of the same id.
-    /// All of them are older than those in the queue.
+    /// Requests that did not fit in the last batch or waited for a command with the same id. All
+    /// are older than those in the queue.
     carried: VecDeque<Request>,
-    /// Commands that are likely to hang and are tried by themselves, and the requests that wait
-    /// behind them.
+    /// Commands that are likely to hang and run in isolation, and the requests behind them.
     quarantine: Quarantine,
 }
 
@@ -30,13 +29,13 @@ impl Inbox {
         Inbox { context, requests, carried: VecDeque::new(), quarantine: Quarantine::new() }
     }
 
-    /// How many requests can be gathered.
+    /// The number of requests that can be gathered.
     pub fn len(&self) -> usize {
         self.carried.len() + self.requests.len()
     }
 
-    /// Waits for the next request. False once the node has stopped taking commands and all that it
-    /// took have left.
+    /// Waits for the next request. Returns `false` once the node is shutting down and the inbox has
+    /// drained.
     pub async fn wait(&mut self) -> bool {
         let closing = self.context.shared.closing.clone();
         while self.carried.is_empty() {
@@ -62,8 +61,8 @@ impl Inbox {
         true
     }
 
-    /// Takes waiting requests, up to the limits of a batch, and answers at once the commands whose
-    /// answer is cached. Retries of commands in `committing` get the answers of that batch.
+    /// Takes waiting requests up to the batch limits, and replays cached responses immediately.
+    /// Retries of commands in `committing` join that batch.
     pub fn gather(&mut self, prepared: &mut Prepared, mut committing: Option<&mut Batch>) {
         let back = self.quarantine.ready();
         self.put_first(back);
@@ -97,7 +96,7 @@ impl Inbox {
         }
     }
 
-    /// Puts requests that were taken before in front of the others.
+    /// Returns requests to the front of the inbox.
     pub fn put_first(&mut self, requests: Vec<Request>) {
         for request in requests.into_iter().rev() {
             self.carried.push_front(request);
@@ -122,7 +121,7 @@ impl Inbox {
         let command = &envelope.command;
         if !command.is_fresh_id
             && let Some(answer) =
-                self.context.answer_in_memory(&command.entity_id, &command.command_id)
+                self.context.cached_response(&command.entity_id, &command.command_id)
         {
             let replay = answer.replay_for(&command.name, &command.request);
             if envelope.claim() {
@@ -132,8 +131,7 @@ impl Inbox {
         }
         let entity_id = envelope.command.entity_id.clone();
         if self.quarantine.is_full(&entity_id, self.context.shared.options.queue_max) {
-            // Requests that wait there are no longer in the queue, whose length is bounded; so this
-            // bounds them instead.
+            // These requests have left the bounded queue, so they need their own limit.
             self.context.answer(
                 envelope,
                 Verdict::Failed(CommandError::Overloaded { retry_after: RETRY_AFTER }),
@@ -160,8 +158,8 @@ impl Inbox {
         batch.add(envelope);
     }
 
-    /// Sends the callers of a batch their answers. What has none yet is put in front of the other
-    /// requests, which are younger.
+    /// Responds to the callers of a batch. Commands without a result return to the front of the
+    /// inbox, ahead of newer requests.
     pub fn answer(&mut self, batch: Decided, look_ups: Vec<LookUp>) {
         let mut again = Vec::new();
         for (first, retry) in batch.retries {
@@ -171,7 +169,7 @@ impl Inbox {
                     let replay = answer.replay_for(&retry.command.name, &retry.command.request);
                     self.context.answer(retry, Verdict::Answer(answer.clone(), replay));
                 }
-                Verdict::Failed(error) if first.is_same_try(&retry) => {
+                Verdict::Failed(error) if first.is_same_request(&retry) => {
                     self.context.answer(retry, Verdict::Failed(error.clone()))
                 }
                 Verdict::Archived => self.quarantine.look_up(&self.context, retry),
@@ -203,14 +201,10 @@ impl Inbox {
 }
 
 impl PartitionContext {
-    /// What the command was answered, where that is remembered and the log has surely not lost it
-    /// since. Not for the commands of tasks: if one of these comes again, its row is back, which is
-    /// often the first sign of a failover.
-    fn answer_in_memory(
-        &self,
-        entity_id: &EntityId,
-        command_id: &CommandId,
-    ) -> Option<Arc<Answer>> {
+    /// Returns the cached response, provided that the log has certainly not lost it. Commands of
+    /// tasks are excluded: if one arrives again, its task row is back, which is often the first
+    /// sign of a failover.
+    fn cached_response(&self, entity_id: &EntityId, command_id: &CommandId) -> Option<Arc<Answer>> {
         let log = &self.shared.log;
         self.shared
             .caches
@@ -223,7 +217,7 @@ impl PartitionContext {
         entity_id: &EntityId,
         command_id: &CommandId,
     ) -> Result<Option<Arc<Answer>>, CommandError> {
-        if let Some(answer) = self.answer_in_memory(entity_id, command_id) {
+        if let Some(answer) = self.cached_response(entity_id, command_id) {
             return Ok(Some(answer));
         }
         let mut found = self.find(&[(entity_id.clone(), command_id.clone())]).await?;

@@ -1,18 +1,16 @@
-//! Partitions: the queues in which commands wait, and the workers that run, commit and answer them
-//! in batches.
+//! Partitions: the command queues, and the workers that run and commit commands in batches.
 //!
-//! [`Partitions`] hands each command to the worker of its partition, which is started when first
-//! needed. One worker has one batch at the database at a time, and runs the next one meanwhile. It
-//! trusts its cached states and the head it remembers only as far as the database's keys confirm
-//! them, so a second worker for the same partition, on another node, costs both of them speed and
-//! nothing else.
+//! [`Partitions`] passes each command to the worker of its partition, which starts on first use. A
+//! worker commits one batch at a time and runs the next one meanwhile. The database's unique keys
+//! validate its cached states and head, so a second worker for the same partition on another node
+//! only costs performance.
 //!
-//! What a caller is told: an answer that is durable, a failure that surely left nothing behind, or
-//! [`CommandError::OutcomeUnknown`]. A caller who goes away changes nothing for anybody else.
+//! A caller gets a durable response, a failure that certainly had no effect, or
+//! [`CommandError::OutcomeUnknown`]. A caller that disconnects affects no other caller.
 //!
-//! Reading order: a command goes through `partitions` and `queue` to the `worker`, whose batch is
-//! run (`run`), appended (`commit`) and answered (`decide`). Bundles have their own scheduler, in
-//! `bundle`.
+//! Reading order: a command goes through `partitions` and `queue` to the `worker`, which runs its
+//! batch (`run`), appends it (`commit`) and responds (`decide`). Bundles have their own scheduler,
+//! in `bundle`.
 
 mod alarms;
 mod append;

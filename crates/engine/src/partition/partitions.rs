@@ -37,18 +37,18 @@ struct Inner {
     lacks_code_since: parking_lot::Mutex<Option<Instant>>,
 }
 
-/// Hands commands to the workers; a clone shares them.
+/// A handle to the node's partition workers. Clones share them.
 #[derive(Clone)]
 pub struct Partitions(Arc<Inner>);
 
 impl Partitions {
-    /// On a database without an archive.
+    /// Creates the partitions for a database without an archive.
     pub fn new(options: Options, store: Arc<dyn EventStore>, handlers: HandlerSet) -> Partitions {
         Partitions::on(Log::new(store.clone()), options, store, handlers)
     }
 
-    /// Workers are started when they are first needed. The tables of the entity types must exist,
-    /// and `log` be that of `store`.
+    /// Creates the partitions. Workers start on first use. The tables of the entity types must
+    /// exist, and `log` must be the log of `store`.
     pub fn on(
         log: Log,
         options: Options,
@@ -70,7 +70,7 @@ impl Partitions {
             closing: CancellationToken::new(),
             workers: TaskTracker::new(),
         };
-        // What is answered from memory rests on this.
+        // Cached responses are valid only while the log is watched for rollbacks.
         let (log, closing) = (shared.log.clone(), shared.closing.clone());
         shared.workers.spawn(async move { closing.run_until_cancelled_owned(log.watch()).await });
         let shared = Arc::new(shared);
@@ -86,8 +86,8 @@ impl Partitions {
         partitions
     }
 
-    /// Takes a place in the queue of the entity's partition. Commands of one entity are run in the
-    /// order in which this returns.
+    /// Queues a command for its partition. Commands for one entity run in the order in which these
+    /// calls return.
     pub async fn submit(
         &self,
         entity_type: &EntityType,
@@ -97,8 +97,8 @@ impl Partitions {
         self.submit_within(entity_type, command, when_full, self.timeout(), None).await
     }
 
-    /// As [`Partitions::submit`], for a caller who waits no longer than `timeout` and wants
-    /// something kept meanwhile.
+    /// Like [`Partitions::submit`], with a custom `timeout` and a guard that is held until the
+    /// command completes.
     pub async fn submit_within(
         &self,
         entity_type: &EntityType,
@@ -110,7 +110,7 @@ impl Partitions {
         self.submit_traced(entity_type, command, when_full, timeout, kept, None).await
     }
 
-    /// As [`Partitions::submit_within`], with spans where the command is `sampled`.
+    /// Like [`Partitions::submit_within`], with spans if the command is `sampled`.
     pub(crate) async fn submit_traced(
         &self,
         entity_type: &EntityType,
@@ -134,7 +134,7 @@ impl Partitions {
         Ok(pending)
     }
 
-    /// As [`Partitions::submit_within`] with [`WhenFull::Refuse`].
+    /// Like [`Partitions::submit_within`] with [`WhenFull::Refuse`].
     pub fn try_submit(
         &self,
         entity_type: &EntityType,
@@ -145,7 +145,7 @@ impl Partitions {
         self.try_submit_traced(entity_type, command, timeout, kept, None)
     }
 
-    /// As [`Partitions::try_submit`], with spans where the command is `sampled`.
+    /// Like [`Partitions::try_submit`], with spans if the command is `sampled`.
     pub(crate) fn try_submit_traced(
         &self,
         entity_type: &EntityType,
@@ -168,8 +168,8 @@ impl Partitions {
         Ok(pending)
     }
 
-    /// Gives a sampled command its trace. Only once it has a place: a full queue may be tried many
-    /// times.
+    /// Attaches a trace to a sampled command. Called only once it has a queue slot, because a full
+    /// queue may be retried many times.
     fn trace(&self, request: &mut Request, entity_type: &EntityType, sampled: Option<Sampled>) {
         if let (Some(sampled), Request::Command(envelope)) = (sampled, request) {
             let (handlers, waited) =
@@ -180,8 +180,8 @@ impl Partitions {
         }
     }
 
-    /// Puts a request into the place that it got in a queue. Counted first: the worker subtracts it
-    /// as soon as it is there.
+    /// Sends a request into its reserved slot. It is counted first, because the worker may subtract
+    /// it immediately.
     fn enter(
         &self,
         place: Result<mpsc::Permit<'_, Request>, mpsc::error::SendError<()>>,
@@ -199,7 +199,7 @@ impl Partitions {
         self.run_bundle_within(commands, self.bundle_timeout()).await
     }
 
-    /// As [`Partitions::run_bundle`], for a caller who waits no longer than `timeout`.
+    /// Like [`Partitions::run_bundle`], with a custom `timeout`.
     pub async fn run_bundle_within(
         &self,
         commands: Vec<Bundled>,
@@ -208,7 +208,7 @@ impl Partitions {
         self.run_bundle_traced(commands, timeout, None).await
     }
 
-    /// As [`Partitions::run_bundle_within`], with spans where the bundle is `sampled`.
+    /// Like [`Partitions::run_bundle_within`], with spans if the bundle is `sampled`.
     pub(crate) async fn run_bundle_traced(
         &self,
         commands: Vec<Bundled>,
@@ -218,8 +218,8 @@ impl Partitions {
         self.0.bundles.submit(commands, timeout, sampled).await
     }
 
-    /// What a command was answered, after all that was queued before on this node; none where it
-    /// never happened.
+    /// Looks up a command's recorded response, after all commands already queued on this node.
+    /// Returns `None` if the command was never recorded.
     pub async fn look_up(
         &self,
         entity: &EntityKey,
@@ -240,14 +240,14 @@ impl Partitions {
         self.0.handlers.load_full()
     }
 
-    /// Activates other handlers from the next batch on. Their tables must exist already.
+    /// Activates new handlers from the next batch on. Their tables must already exist.
     pub fn replace_handlers(&self, handlers: HandlerSet) {
         self.0.registry.replace_handlers(&handlers);
         self.0.handlers.store(Arc::new(handlers));
     }
 
-    /// The handlers of a type, once they keep its rules as this node knows them; none where it has
-    /// no code.
+    /// Waits until a type's handlers match its rules as known to this node, and returns them.
+    /// Returns `None` if the type has no code.
     pub async fn handlers_by_rules(
         &self,
         entity_type: &EntityType,
@@ -257,8 +257,8 @@ impl Partitions {
         Ok(found.map(|found| found.handlers.clone()))
     }
 
-    /// Notes whether some type takes no commands because its code does not satisfy its rules. Returns
-    /// whether that has lasted longer than loading another node's code takes.
+    /// Returns whether some type has been unable to accept commands, because its code does not
+    /// match its rules, for longer than it takes to load another node's code.
     pub fn check_code(&self) -> bool {
         let lacks_code = self.handlers().iter().any(|(entity_type, handlers)| {
             !handlers.is_retired() && !keeps(&**handlers, &self.log().rules(entity_type))
@@ -268,12 +268,12 @@ impl Partitions {
         since.is_some_and(|since| since.elapsed() > LOADING_MAX)
     }
 
-    /// Returns once commands wait for other rules of their type, or for handlers that keep them.
+    /// Completes when commands are waiting for a change of rules or for matching handlers.
     pub async fn waits_for_rules(&self) {
         self.0.shared.waits_for_rules.notified().await;
     }
 
-    /// Tells of tasks that this node has committed, and that are due soon.
+    /// Signals for tasks that this node has committed and that are due soon.
     pub fn alarms(&self) -> &Alarms {
         &self.0.shared.alarms
     }
@@ -287,24 +287,23 @@ impl Partitions {
         &self.0.shared.log
     }
 
-    /// How long callers wait for an answer.
+    /// The command timeout.
     pub fn timeout(&self) -> Duration {
         self.0.shared.options.timeout
     }
 
-    /// How long one bundle may take.
+    /// The bundle timeout.
     pub fn bundle_timeout(&self) -> Duration {
         self.0.shared.options.bundle_timeout
     }
 
-    /// Drops what is remembered of the entities in these shards, which others handle from now on.
-    /// Nothing depends on it; it only frees memory.
+    /// Evicts the cached entities of shards that have moved to other nodes. This only frees memory.
     pub fn forget(&self, is_lost: impl Fn(ShardId) -> bool) {
         let shards = self.0.shared.log.shards();
         self.0.shared.caches.forget(|entity_id| is_lost(shards.shard_of(entity_id)));
     }
 
-    /// How long the oldest append of this node has been under way; zero where there is none.
+    /// The age of this node's oldest append in flight, or zero if there is none.
     pub fn oldest_append(&self) -> Duration {
         self.0.shared.under_way.oldest()
     }
@@ -314,30 +313,30 @@ impl Partitions {
         self.0.shared.queued.load(Ordering::Relaxed) + self.0.bundles.queue_depth()
     }
 
-    /// How many commands work in the background may have under way, so that it fills no queue.
+    /// How many commands background work may have in flight without filling a queue.
     pub fn spare_places(&self) -> usize {
         self.0.shared.options.queue_max.div_ceil(2).max(1)
     }
 
-    /// How many wait in the fullest queue.
+    /// The length of the longest queue.
     pub fn longest_queue(&self) -> usize {
         self.0.registry.longest_queue()
     }
 
-    /// Takes no more commands, finishes those taken, returns when all are answered.
+    /// Stops accepting commands and waits until all accepted ones have completed.
     pub async fn shut_down(&self) {
         self.0.shared.closing.cancel();
         self.0.shared.workers.close();
         self.0.shared.workers.wait().await;
     }
 
-    /// The queue of an entity's partition; starts its worker where there is none.
+    /// The queue of an entity's partition. Starts its worker if necessary.
     fn queue(&self, entity_type: &EntityType, entity_id: &EntityId) -> Result<Queue, CommandError> {
         let shard = self.0.shared.log.shards().shard_of(entity_id);
         self.0.registry.queue(entity_type, shard)
     }
 
-    /// The same for commands, which retired types do not take.
+    /// Like `queue`, but fails for retired types, which accept no commands.
     fn queue_for_commands(
         &self,
         entity_type: &EntityType,

@@ -18,14 +18,14 @@ use std::sync::Arc;
 pub(super) struct Prepared {
     pub batch: Batch,
     pub look_ups: Vec<LookUp>,
-    /// The outcomes of its handlers so far, on the states that the batch before it leaves; none
-    /// where its handlers have not run.
+    /// The outcomes so far, based on the states that the previous batch writes. `None` if no
+    /// handlers have run.
     pub run: Option<Run>,
-    /// Commands of it that are being run.
+    /// The chunk that is currently running.
     running: Option<BoxFuture<'static, Result<FinishedChunk, CommandError>>>,
-    /// Running it ahead failed, so that all of it has to be run again.
+    /// Whether running ahead failed, so that the whole batch must run again.
     must_rerun: bool,
-    /// How many bytes its requests have.
+    /// The total size of its requests.
     pub bytes: usize,
 }
 
@@ -48,8 +48,8 @@ impl Prepared {
                 .is_none_or(|run| !run.is_full() && run.bytes_left(options.batch_bytes_max) > 0)
     }
 
-    /// Starts the handlers of the commands that have not been run yet. `ahead` holds the states
-    /// that the commit under way leaves, and `catalog` is the one that it builds on.
+    /// Starts the handlers for the commands that have not run yet. `ahead` holds the states that
+    /// the commit in flight writes, and `catalog` is the one that it builds on.
     pub fn start(
         &mut self,
         context: &Arc<PartitionContext>,
@@ -89,8 +89,7 @@ impl Prepared {
         self.running = Some(chunk.execute(context.clone(), handlers, false).boxed());
     }
 
-    /// Waits for the handlers that are running. The returned future may be dropped and called
-    /// again.
+    /// Waits for the running handlers. This method is cancel safe.
     pub async fn finish_running(&mut self) {
         let Some(running) = self.running.as_mut() else { return };
         let executed = running.await;
@@ -105,8 +104,8 @@ impl Prepared {
         }
     }
 
-    /// Its requests in their order, to be gathered again. Running handlers are not aborted, since
-    /// their process would then have to be replaced.
+    /// Returns its requests in order, for requeueing. Running handlers are not aborted, because
+    /// that would restart their process.
     pub async fn into_requests(mut self) -> Vec<Request> {
         self.finish_running().await;
         let look_ups = self.look_ups.into_iter().map(Request::LookUp);

@@ -1,17 +1,16 @@
-//! Commands that are likely to hang, tried beside the worker so that they hold up nobody else in
-//! their partition.
+//! Runs commands that are likely to hang outside the worker, so that they do not block their
+//! partition.
 //!
-//! A batch takes as long as its slowest command, and a command that hangs takes as long as the time
-//! limit lets it. Commands that the handlers suspect ([`quokka_handler::Handlers::is_suspect`]) are
-//! therefore not gathered into a batch at first. Each is run by itself in a task of its own. Where
-//! it fails there, that is its answer, after the same checks as for any failure. Where it comes to
-//! its end, nothing of that run counts: handlers are repeatable, and the command goes back to the
-//! worker, which runs it again and commits it like any other.
+//! A batch takes as long as its slowest command, and a hanging command runs until the time limit. A
+//! suspect command ([`quokka_handler::Handlers::is_suspect`]) therefore first runs alone in its own
+//! task. If it fails, that is its result, after the same checks as for any failure. If it
+//! completes, the run is discarded: handlers are deterministic, so the worker runs the command
+//! again and commits it like any other.
 //!
-//! Meanwhile all other requests for its entity wait behind it, so that they keep their order.
+//! Meanwhile, all other requests for its entity wait behind it to preserve their order.
 //!
-//! Commands that are likely to be recorded in archived files are looked up here, too. Nobody waits
-//! behind those: nearly all of them happened long ago.
+//! Commands that are probably recorded in archive files are looked up here too. Nothing waits
+//! behind those, because nearly all of them are replays of old commands.
 
 use super::batch::{Batch, Verdict};
 use super::command::CommandError;
@@ -23,29 +22,29 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
-/// The entities with a command that is being tried, each with the requests that wait behind it.
+/// The entities that have a command in quarantine, each with the requests waiting behind it.
 pub(super) struct Quarantine {
     waiting: HashMap<EntityId, Vec<Request>>,
-    /// How many commands are looked up.
+    /// The number of archive lookups in flight.
     looked_up: usize,
     ended: mpsc::UnboundedSender<Ended>,
     ends: mpsc::UnboundedReceiver<Ended>,
 }
 
-/// A try that is over; with the command where it goes back to the worker.
+/// A finished trial run or lookup, with the command if it returns to the worker.
 struct Ended {
-    /// Whose requests wait for it; none where it was a look-up.
+    /// The entity whose requests are waiting, or `None` for a lookup.
     entity_id: Option<EntityId>,
     envelope: Option<Envelope>,
 }
 
-/// Tells that a try is over when it is dropped, however that comes about.
-struct Try {
+/// Reports the end of a trial run or lookup when dropped, even after a panic.
+struct EndGuard {
     ended: Option<Ended>,
     sender: mpsc::UnboundedSender<Ended>,
 }
 
-impl Drop for Try {
+impl Drop for EndGuard {
     fn drop(&mut self) {
         if let Some(ended) = self.ended.take() {
             let _ = self.sender.send(ended);
@@ -63,13 +62,13 @@ impl Quarantine {
         self.waiting.is_empty() && self.looked_up == 0
     }
 
-    /// Whether that many requests wait behind a command of the entity.
+    /// Returns whether at least `max` requests are waiting behind the entity's command.
     pub fn is_full(&self, entity_id: &EntityId, max: usize) -> bool {
         self.waiting.get(entity_id).is_some_and(|waiting| waiting.len() >= max)
     }
 
-    /// Has a request wait behind the command of its entity that is being tried; gives it back where
-    /// there is none.
+    /// Queues a request behind its entity's quarantined command. Returns the request if there is
+    /// none.
     pub fn join(&mut self, entity_id: &EntityId, request: Request) -> Option<Request> {
         match self.waiting.get_mut(entity_id) {
             Some(waiting) => {
@@ -80,7 +79,7 @@ impl Quarantine {
         }
     }
 
-    /// Tries a command beside the worker. None of its entity's may be here or under way.
+    /// Starts a trial run. No other command for the entity may be quarantined or in flight.
     pub fn admit(
         &mut self,
         context: &Arc<PartitionContext>,
@@ -89,7 +88,7 @@ impl Quarantine {
     ) {
         let entity_id = envelope.command.entity_id.clone();
         self.waiting.insert(entity_id.clone(), Vec::new());
-        let mut ending = Try {
+        let mut ending = EndGuard {
             ended: Some(Ended { entity_id: Some(entity_id), envelope: None }),
             sender: self.ended.clone(),
         };
@@ -102,10 +101,10 @@ impl Quarantine {
         });
     }
 
-    /// Answers a command from an archived file; where it is in none, it goes back to the worker.
+    /// Replays a command from the archive. If it is not there, it returns to the worker.
     pub fn look_up(&mut self, context: &Arc<PartitionContext>, envelope: Envelope) {
         self.looked_up += 1;
-        let mut ending = Try {
+        let mut ending = EndGuard {
             ended: Some(Ended { entity_id: None, envelope: None }),
             sender: self.ended.clone(),
         };
@@ -118,7 +117,7 @@ impl Quarantine {
         });
     }
 
-    /// What comes back to the worker, in its order; waits for it.
+    /// Waits for the next requests that return to the worker, in order.
     pub async fn next(&mut self) -> Vec<Request> {
         match self.ends.recv().await {
             Some(ended) => self.release(ended),
@@ -126,7 +125,7 @@ impl Quarantine {
         }
     }
 
-    /// The same of all that is there already.
+    /// Like `next`, but takes all that are ready without waiting.
     pub fn ready(&mut self) -> Vec<Request> {
         let mut requests = Vec::new();
         while let Ok(ended) = self.ends.try_recv() {
@@ -148,8 +147,7 @@ impl Quarantine {
 }
 
 impl PartitionContext {
-    /// Tells the caller what the command was answered, if that is recorded anywhere; else gives it
-    /// back.
+    /// Replays the command if it is recorded anywhere, and otherwise returns it.
     async fn answer_from_archive(self: &Arc<Self>, mut envelope: Envelope) -> Option<Envelope> {
         let key = (envelope.command.entity_id.clone(), envelope.command.command_id.clone());
         let read_start = self.shared.log.read_start();
@@ -160,7 +158,7 @@ impl PartitionContext {
                     let answer = Arc::new(Answer::of(&self.partition, &event));
                     let replay =
                         answer.replay_for(&envelope.command.name, &envelope.command.request);
-                    self.shared.caches.keep_answer(read_start.beginning, &answer);
+                    self.shared.caches.cache_response(read_start.beginning, &answer);
                     Verdict::Answer(answer, replay)
                 }
                 None => {
@@ -169,14 +167,14 @@ impl PartitionContext {
                     return Some(envelope);
                 }
             },
-            // This try did nothing; an earlier one probably did.
+            // This attempt had no effect, but an earlier one is probably recorded.
             (Err(_), _) | (_, Err(_)) => Verdict::Failed(CommandError::OutcomeUnknown),
         };
         self.answer(envelope, verdict);
         None
     }
 
-    /// Runs one command for its failure alone. Gives it back where it has not failed for certain.
+    /// Runs one command only to see whether it fails. Returns it unless it definitely failed.
     async fn try_alone(
         self: &Arc<Self>,
         handlers: &Arc<ActiveHandlers>,
@@ -187,12 +185,12 @@ impl PartitionContext {
         }
         let mut batch = Batch::default();
         batch.add(envelope);
-        // Not claimed yet: while it runs, its caller may give up and know that nothing happened.
+        // Not claimed yet, so that a caller that times out meanwhile gets a definite failure.
         let run = self.run_all(&batch, handlers).await;
         if batch.claim()
             && let Ok(run) = run
         {
-            // What is not decided by this goes back to the worker.
+            // If it stays undecided, the command returns to the worker.
             let _ = self.confirm_unrecorded(&mut batch, run).await;
         }
         let (mut envelope, verdict) = batch.decided().first_attempts.pop()?;

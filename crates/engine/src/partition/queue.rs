@@ -1,11 +1,10 @@
 //! The two ends of a queued request: [`Envelope`] at the worker, [`Pending`] at the caller.
 //!
-//! One atomic decides between the caller's giving up and the worker's claim: a command that is
-//! abandoned while it is queued is never run, so the caller may be told that it did not happen;
-//! once the worker has claimed it, its outcome is unknown to a caller that gives up.
+//! One atomic decides the race between the caller's timeout and the worker's claim. A command that
+//! is abandoned while queued never runs, so its failure is definite. Once the worker has claimed
+//! it, a caller that times out gets an unknown outcome.
 //!
-//! A value that the caller wants kept while its command is under way ([`HeldUntilAnswered`]) is
-//! dropped by whichever end is done first.
+//! The command's guard ([`HeldUntilAnswered`]) is dropped by whichever end finishes first.
 
 use super::command::{Command, CommandError, CommandResult, handler_time};
 use super::trace::Trace;
@@ -18,11 +17,11 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// After what time a caller who met a full queue should try again.
+/// The retry delay suggested to a caller that finds the queue full.
 pub(super) const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// A value that is dropped when the command is answered, or given up by its caller; an answer that
-/// has not been read yet does not keep it.
+/// A guard that is dropped when the command completes or is abandoned, even if the response has not
+/// been read yet.
 pub type HeldUntilAnswered = Option<Box<dyn Send + Sync>>;
 
 const QUEUED: u8 = 0;
@@ -35,15 +34,15 @@ pub(super) enum Request {
     LookUp(LookUp),
 }
 
-/// Asks for the recorded answer of a command. It is queued like a command, so that all commands
-/// before it are decided first.
+/// A request for a command's recorded response. It is queued like a command, so that all earlier
+/// commands are decided first.
 pub(super) struct LookUp {
     pub entity_id: EntityId,
     pub command_id: CommandId,
     pub reply: oneshot::Sender<Found>,
 }
 
-/// The answer of a look-up.
+/// The result of a lookup.
 pub(super) type Found = Result<Option<Arc<Answer>>, CommandError>;
 
 /// What both ends of a command share.
@@ -62,25 +61,22 @@ impl Ticket {
 /// A queued command.
 pub(super) struct Envelope {
     pub command: Command,
-    /// The time that the handler sees, in milliseconds since 1970; the same whenever the command is
-    /// run again.
+    /// The time that the handler sees, in milliseconds since 1970. It is the same for all runs.
     pub now: i64,
     pub queued_at: Instant,
     pub deadline: Instant,
-    /// Whether its handler came to an end when it was tried in quarantine, so that it goes into a
-    /// batch.
+    /// Whether its trial run in quarantine completed, so that it may join a batch.
     pub is_cleared: bool,
     /// The fence under which a lookup found the command in no archive file.
     pub not_archived: Option<u64>,
-    /// None unless its request is sampled.
+    /// Set if the request is sampled.
     pub trace: Option<Arc<Trace>>,
     ticket: Arc<Ticket>,
     reply: oneshot::Sender<CommandResult>,
 }
 
 impl Envelope {
-    /// Claims the command for running. False where its caller has abandoned it; then it has to be
-    /// dropped.
+    /// Claims the command. Returns `false` if its caller has abandoned it; it must then be dropped.
     pub fn claim(&self) -> bool {
         self.ticket
             .place
@@ -88,17 +84,17 @@ impl Envelope {
             .is_ok()
     }
 
-    /// Whether its caller has gone before it was claimed.
+    /// Returns whether the caller stopped waiting before the command was claimed.
     pub fn is_abandoned(&self) -> bool {
         self.ticket.place.load(Ordering::Acquire) == ABANDONED
     }
 
-    /// Whether its caller has gone, also after it was claimed.
+    /// Returns whether the caller has stopped waiting, before or after the claim.
     pub fn is_unwanted(&self) -> bool {
         self.reply.is_closed()
     }
 
-    /// Takes the claim back. Allowed only while nothing of the command was sent to the database.
+    /// Releases the claim. Allowed only if nothing has been sent to the database for the command.
     pub fn release(&self) {
         self.ticket.place.store(QUEUED, Ordering::Release);
     }
@@ -108,7 +104,7 @@ impl Envelope {
             trace.command_answered(&result);
         }
         self.ticket.release_held();
-        // The receiver is gone where the caller has given up.
+        // This fails if the caller has stopped waiting.
         let _ = self.reply.send(result);
     }
 }
@@ -118,25 +114,26 @@ impl Envelope {
 pub(super) struct WaitsForStorage(AtomicBool);
 
 impl WaitsForStorage {
-    /// Notes whether the worker is waiting for the database to come back.
+    /// Records whether the worker is waiting for the database to recover.
     pub fn set(&self, waits_for_storage: bool) {
         self.0.store(waits_for_storage, Ordering::Relaxed);
     }
 
-    /// What the caller of a command that was never begun is told.
+    /// The error for a command that timed out in the queue.
     fn reason(&self, is_fresh_id: bool) -> CommandError {
         match (self.0.load(Ordering::Relaxed), is_fresh_id) {
             (true, true) => {
-                CommandError::Unavailable("the commands before it wait for the database".into())
+                CommandError::Unavailable("earlier commands are waiting for the database".into())
             }
-            // This try did nothing; but an earlier one may be recorded, and nobody could look.
+            // This attempt had no effect, but an earlier one may be recorded and cannot be looked
+            // up.
             (true, false) => CommandError::OutcomeUnknown,
             (false, _) => CommandError::Overloaded { retry_after: RETRY_AFTER },
         }
     }
 }
 
-/// A queued command, at the caller. Dropping it abandons the command where it has not been claimed.
+/// The caller's end of a queued command. Dropping it abandons the command unless it is claimed.
 pub struct Pending {
     deadline: Instant,
     is_fresh_id: bool,
@@ -146,7 +143,7 @@ pub struct Pending {
 }
 
 impl Pending {
-    /// Waits for the answer; never longer than the command's deadline.
+    /// Waits for the response, at most until the command's deadline.
     pub async fn answer(mut self) -> CommandResult {
         match tokio::time::timeout_at(self.deadline, &mut self.answer).await {
             Ok(Ok(result)) => result,
@@ -172,7 +169,7 @@ impl Drop for Pending {
     }
 }
 
-/// A command's two ends.
+/// Creates both ends of a command.
 pub(super) fn command(
     command: Command,
     deadline: Instant,
@@ -206,7 +203,7 @@ pub(super) fn command(
     )
 }
 
-/// A look-up's two ends.
+/// Creates both ends of a lookup.
 pub(super) fn look_up(
     entity_id: EntityId,
     command_id: CommandId,

@@ -1,10 +1,11 @@
-//! Confirms results that leave no event: failures, refused bundles and commands that only read.
-//! Batches and groups of bundles both do so before they respond.
+//! Confirms results that leave no event: failures, rejected bundles and read-only commands. Batches
+//! and groups of bundles both do so before they respond.
 //!
-//! No append validates such a result, so it may rest on an outdated cache, on replaced code, or on
-//! rows that a crash will take back. Also, an earlier attempt of the same command may be recorded.
-//! So the scheduler first looks up the command ids, and then calls [`Shared::confirm_refusals`]. If
-//! the entities are still unchanged at that point, the result was correct during the lookup.
+//! No append validates such a result, so it may depend on a stale cache, on replaced code, or on
+//! rows that a crash will roll back. An earlier attempt of the same command may also be recorded.
+//! The scheduler therefore looks up the command ids first, and then calls
+//! [`Shared::confirm_refusals`]. If the entities are still unchanged at that point, the result was
+//! correct during the lookup.
 
 use super::shared::Shared;
 use super::snapshot::{Accept, RunHandlers, Snapshot};
@@ -23,7 +24,7 @@ pub(super) struct ReadEntity<'r> {
     pub before: &'r LoadedEntity,
 }
 
-/// What the unrecorded results of a run rest on.
+/// What the unrecorded results of a run depend on.
 pub(super) struct Basis<'r, H> {
     pub snapshot: &'r Snapshot<H>,
     pub accept: Accept,
@@ -49,7 +50,7 @@ impl Shared {
             return Ok(None);
         }
         let changed = changed(&self.log, &basis.entities).await?;
-        changed.iter().for_each(|one| self.caches.forget_state(one.partition, &one.before.id));
+        changed.iter().for_each(|one| self.caches.evict_state(one.partition, &one.before.id));
         if basis.needs_barrier && !self.log.is_durable_since(basis.snapshot.read_start).await? {
             return Ok(None);
         }

@@ -45,8 +45,7 @@ impl Registry {
         let targets = Arc::new(Targets::new(handlers));
         let active = |found| Arc::new(ActiveHandlers::new(found, &targets));
         for (entity_type, queues) in &types {
-            // A type that is gone keeps its queues, so that a later return of it meets the same
-            // workers.
+            // A removed type keeps its queues, so that it reuses its workers if it returns.
             queues.handlers.store(handlers.get(entity_type).map(active));
         }
         for (entity_type, found) in handlers {

@@ -1,15 +1,15 @@
 //! One run of the handlers over the commands of a batch, in one or several chunks, and the events
 //! that result.
 //!
-//! The entities come from memory, or are read as their newest rows. A crash of the database may
-//! take back a row that was only read, and a failover may lose one that was committed. So each
-//! event says which rows it builds on ([`Needs`]), and its append fails where one of them is gone.
+//! Entities come from the cache or from their newest rows. A database crash may roll back a row
+//! that was only read, and a failover may lose a committed one. Each event therefore names the rows
+//! that it builds on ([`Needs`]), and its append fails if one of them is gone.
 //!
-//! Every accepted or rejected command makes one event: the next version of its entity, at the next
-//! event id of the partition. Where a state is large, the row holds only the change to it, a JSON
-//! Patch: the one that the handlers recorded, else the difference of the two texts; an empty one
-//! after a rejection. A row holds the whole state again once the changes since the last whole one
-//! weigh as much as the state itself, or are 500 ([`StateRows`]).
+//! Every accepted or rejected command produces one event: the next version of its entity, at the
+//! partition's next event id. For a large state, the row holds only a JSON Patch: the one that the
+//! handlers recorded, otherwise a diff of the two states, and an empty one after a rejection. The
+//! whole state is stored again once the patches since the last whole state are as large as the
+//! state itself, or number 500 ([`StateRows`]).
 
 use super::batch::Batch;
 use super::command::{Command, CommandError};
@@ -28,7 +28,7 @@ use quokka_handler::Ran;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// How often a batch runs for the unique values that its commands want, before it is made smaller.
+/// How many times a batch reruns to resolve conflicts on unique values before it is halved.
 const RUNS_MAX: u32 = 4;
 
 /// The outcomes of the handlers for commands of a batch. Nothing of them is committed yet.
@@ -40,14 +40,14 @@ pub(super) struct Run {
     pub entities: Vec<usize>,
     pub bases: Vec<EntityChange>,
     pub outcomes: Vec<Outcome>,
-    /// The unique values that they take and give up, once that is settled.
+    /// The unique values that they claim and release, once that is settled.
     pub guards: Option<Arc<Guards>>,
     /// Whether the last chunk was cut: see [`FinishedChunk`].
     is_cut: bool,
     /// Held until the run's states are written.
     shares: Vec<LargeShare>,
     numbers: HashMap<EntityId, usize>,
-    /// About how many bytes its rows take.
+    /// The approximate size of its rows.
     bytes: usize,
 }
 
@@ -56,15 +56,14 @@ pub(super) struct PendingChunk {
     indices: Vec<usize>,
     /// For each of them, its entity's index in `wanted`.
     entities: Vec<usize>,
-    /// The entities, as far as they are known.
+    /// The entities, with their states if already known.
     wanted: Vec<(EntityId, Option<LoadedEntity>)>,
     tasks: Vec<Invocation>,
     bytes_left: usize,
     traces: Vec<Arc<Trace>>,
 }
 
-/// A chunk that was run; only its first commands where the states of all would take too much
-/// memory.
+/// A chunk that has run. It is cut short if the states of all its commands need too much memory.
 pub(super) struct FinishedChunk {
     is_cut: bool,
     share: LargeShare,
@@ -75,7 +74,7 @@ pub(super) struct FinishedChunk {
 }
 
 impl PendingChunk {
-    /// The commands of the batch at `indices`; `known` gives entities that need not be read.
+    /// Creates a chunk of the commands at `indices`. `known` supplies entities that need no read.
     pub fn new(
         batch: &Batch,
         indices: Vec<usize>,
@@ -102,8 +101,8 @@ impl PendingChunk {
         PendingChunk { indices, entities, wanted, tasks, bytes_left, traces }
     }
 
-    /// Reads the entities that are not known and runs the handlers. Where the node works on many
-    /// large states, it `waits`, or runs nothing.
+    /// Reads the unknown entities and runs the handlers. If the node's budget for large states is
+    /// exhausted, it waits if `waits` is set, and otherwise runs nothing.
     pub async fn execute(
         mut self,
         context: Arc<PartitionContext>,
@@ -145,7 +144,7 @@ impl PendingChunk {
         drop(step);
         let mut bases = Vec::with_capacity(found.len());
         for ((before, is_read), state) in found.into_iter().zip(states) {
-            // How it is kept is known once its rows are made.
+            // `rows` is updated when the events are built.
             let after = LoadedEntity { state: state.map(State::Whole), ..before.clone() };
             bases.push(EntityChange { before, is_read, after });
         }
@@ -162,8 +161,8 @@ impl PendingChunk {
         })
     }
 
-    /// The entities, each with whether it was read from the database now; and whether there are
-    /// fewer commands than before, since the states of all would take too much memory.
+    /// Returns the entities, each with whether it was just read from the database, and whether the
+    /// chunk was cut because its states need too much memory.
     async fn read(
         &mut self,
         context: &PartitionContext,
@@ -177,7 +176,7 @@ impl PendingChunk {
                 break Vec::new();
             }
             let _step = Step::begin(Phase::Load, self.tasks.len(), &self.traces);
-            // What is surely too much is not even asked for.
+            // Skip a read that is expected to be too large.
             if (missing.len() == 1 || handlers.expected_bytes(missing.len()) <= STATES_BYTES_MAX)
                 && let Some(read) = context.read_newest(&missing).await?
             {
@@ -222,12 +221,12 @@ impl Run {
         }
     }
 
-    /// The entity as this run leaves it, where it touches it.
+    /// The entity's state after this run, if the run touches it.
     pub fn after(&self, id: &EntityId) -> Option<&LoadedEntity> {
         self.numbers.get(id).map(|number| &self.bases[*number].after)
     }
 
-    /// Adds a chunk that was run on the states that this run leaves.
+    /// Adds a chunk that ran on this run's resulting states.
     pub fn take(&mut self, executed: FinishedChunk) {
         self.is_cut = executed.is_cut;
         self.shares.push(executed.share);
@@ -241,7 +240,7 @@ impl Run {
                 self.bases.push(base);
             } else {
                 self.bases[number].after = base.after;
-                // It was read before these commands came.
+                // It was read before these commands arrived.
                 self.bases[number].is_read = false;
             }
             numbers.push(number);
@@ -257,13 +256,13 @@ impl Run {
         bytes_max.saturating_sub(self.bytes)
     }
 
-    /// Whether some commands found no room.
+    /// Returns whether some commands did not fit.
     pub fn is_full(&self) -> bool {
         self.is_cut || self.outcomes.iter().any(|outcome| matches!(outcome, Outcome::NoRoom))
     }
 
-    /// The first command of the batch that has to wait for the next one, with all that came after
-    /// it: commands keep their order. None where all were run, and where none was.
+    /// The index from which commands must be deferred to the next batch, to preserve their order.
+    /// `None` if all commands ran, or none did.
     pub fn rest(&self) -> Option<usize> {
         let no_room = self
             .outcomes
@@ -273,7 +272,7 @@ impl Run {
         no_room.or_else(|| self.indices.last().filter(|_| self.is_cut).map(|last| last + 1))
     }
 
-    /// Settles which unique values the outcomes take; false where the batch has to run again.
+    /// Settles which unique values the outcomes claim. Returns `false` if the batch must run again.
     pub fn claim(&mut self, batch: &mut Batch) -> bool {
         let Snapshot { catalog, handlers, .. } = &self.snapshot;
         let rules = catalog.rules.get(handlers.handlers.entity_type());
@@ -292,8 +291,7 @@ impl Run {
         true
     }
 
-    /// The events that the outcomes make, placed right after `head`, and their commands' indices in
-    /// the batch.
+    /// Builds the events, numbered from `head`, and returns them with their commands' indices.
     pub fn events(&mut self, batch: &Batch, head: Option<&Head>) -> (Vec<usize>, Vec<Event>) {
         let mut last = vec![0; self.bases.len()];
         for (at, entity) in self
@@ -340,7 +338,7 @@ impl Run {
     }
 }
 
-/// What the handlers are given of a command.
+/// Builds the handler invocation for a command.
 pub(super) fn task(entity: usize, command: &Command, now: i64) -> Invocation {
     let Command { command_id, name, request, caller, precondition, .. } = command;
     Invocation {
@@ -356,7 +354,7 @@ pub(super) fn task(entity: usize, command: &Command, now: i64) -> Invocation {
     }
 }
 
-/// About how many bytes of documents an outcome adds to the rows of its batch.
+/// The approximate number of bytes that an outcome adds to the rows of its batch.
 pub(super) fn weight(outcome: &Outcome) -> usize {
     ROW_OVERHEAD
         + outcome.tasks().map_or(0, Json::len)

@@ -1,4 +1,4 @@
-//! What the tasks of all partitions share, and what the tasks of one partition do.
+//! State shared by all partitions ([`Shared`]) and within one partition ([`PartitionContext`]).
 
 use super::alarms::Alarms;
 use super::cache::Caches;
@@ -23,41 +23,41 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
-/// The most bytes of states that one batch reads, and that large batches of all partitions work on
-/// at the same time. One entity's state may be larger.
+/// The maximum size of the states that one batch reads, and that all large batches together hold. A
+/// single state may be larger.
 pub(super) const STATES_BYTES_MAX: usize = 8 << 20;
-/// The most bytes of recorded events that one lookup loads: more than any one append has.
+/// The maximum size of the events that one lookup loads. It exceeds any single append.
 pub(super) const RECORDED_BYTES_MAX: usize = 12 << 20;
-/// From how many bytes of states on a batch is large.
+/// The state size from which a batch counts as large.
 pub(super) const LARGE_MIN: usize = 256 << 10;
-/// How long a batch waits for its share, and how long it keeps it: whoever is held up holds up
-/// nobody else for long.
+/// How long a batch waits for its share of the memory budget, and how long it may hold it, so that
+/// a stalled batch does not block others for long.
 const SHARE_WAIT_MAX: Duration = Duration::from_secs(3);
 const SHARE_KEPT_MAX: Duration = Duration::from_secs(3);
 
-/// How often writers look whether they may go on under the rules of their type.
+/// The interval at which blocked writers check the rules of their type.
 const RULES_PAUSE: Duration = Duration::from_millis(10);
 
 /// Settings of all workers.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// How long a caller waits for an answer.
+    /// The command timeout.
     pub timeout: Duration,
-    /// How long a bundle may take.
+    /// The bundle timeout.
     pub bundle_timeout: Duration,
-    /// The most commands that wait in one partition's queue.
+    /// The maximum number of commands in one partition's queue.
     pub queue_max: usize,
-    /// The most commands in one batch.
+    /// The maximum number of commands in one batch.
     pub batch_rows_max: usize,
-    /// The most bytes of rows in one batch.
+    /// The maximum size of the rows of one batch.
     pub batch_bytes_max: usize,
-    /// The most bytes that one row may take.
+    /// The maximum size of one row.
     pub row_bytes_max: usize,
-    /// Whether a command id that was used for something else is refused instead of answered.
+    /// Whether a command id that was used for a different request fails instead of being replayed.
     pub refuse_reuse: bool,
-    /// The most bytes of states and of answers kept in memory, each.
+    /// The maximum size of the state cache, and of the response cache.
     pub cache_bytes_max: u64,
-    /// How long a batch that surely did not happen is tried again before its callers are told.
+    /// How long a batch that definitely failed is retried before its callers get the error.
     pub retry_for: Duration,
 }
 
@@ -71,10 +71,11 @@ pub(super) struct Shared {
     pub caches: Caches,
     pub metrics: BatchMetrics,
     pub under_way: UnderWay,
-    /// [`STATES_BYTES_MAX`], in KiB: each state is in memory several times until it is written.
+    /// The memory budget of [`STATES_BYTES_MAX`], in KiB. A state is in memory several times until
+    /// it is written.
     pub large: Arc<Semaphore>,
     pub queued: AtomicUsize,
-    /// Told by whoever waits for other rules, or for code that keeps them.
+    /// Notified by writers that wait for a change of rules or for matching code.
     pub waits_for_rules: Notify,
     pub alarms: Alarms,
     pub closing: CancellationToken,
@@ -82,7 +83,7 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    /// Waits until the handlers of a type may write; none where it has none.
+    /// Waits until a type's handlers may write. Returns `None` if the type has no handlers.
     pub async fn wait_for_rules(
         &self,
         active: impl Fn() -> Option<Arc<ActiveHandlers>>,
@@ -95,12 +96,12 @@ impl Shared {
             };
             self.waits_for_rules.notify_one();
             let (handlers, entity_type) = (&*found.handlers, found.handlers.entity_type());
-            // A program cannot take the code of another one.
-            let is_in_vain =
+            // Compiled-in handlers cannot be replaced by another node's code.
+            let is_hopeless =
                 handlers.files().is_none() && !keeps(handlers, &self.log.rules(entity_type));
-            if is_in_vain || Instant::now() >= deadline {
+            if is_hopeless || Instant::now() >= deadline {
                 return Err(StoreError::Unavailable(format!(
-                    "{entity_type} has another `reshape` or `unique` than the code of this node"
+                    "the active `reshape` or `unique` of {entity_type} differs from this node's code"
                 )));
             }
             tokio::time::sleep(RULES_PAUSE).await;
@@ -118,25 +119,24 @@ impl Shared {
     }
 }
 
-/// A batch's share of [`Shared::large`]; none where its states are small, or others kept it waiting
-/// for too long.
+/// A batch's share of [`Shared::large`]. `None` if its states are small or the wait timed out.
 pub(super) type LargeShare = Option<DropGuard>;
 
-/// Others work on as many large states as the node may.
+/// The node's memory budget for large states is exhausted.
 pub(super) struct Busy;
 
 /// What the tasks of one partition share.
 pub(super) struct PartitionContext {
     pub shared: Arc<Shared>,
     pub partition: Partition,
-    /// The active handlers for the partition's entity type; none while the type is gone.
+    /// The active handlers for the partition's entity type, or `None` while it is removed.
     pub handlers: Arc<ArcSwapOption<ActiveHandlers>>,
     pub waits_for_storage: Arc<WaitsForStorage>,
 }
 
 impl PartitionContext {
-    /// The newest events of entities. They were only seen: what is built on them says so
-    /// ([`quokka_core::Needs`]). None where their documents are more than a batch may read.
+    /// Reads the newest events of entities. They may not be durable, so events that build on them
+    /// must name them ([`quokka_core::Needs`]). Returns `None` if they exceed the limit of a batch.
     pub async fn read_newest(
         &self,
         ids: &[EntityId],
@@ -153,15 +153,14 @@ impl PartitionContext {
         self.read(|| read().boxed()).await
     }
 
-    /// The newest event of the partition. It was only seen.
+    /// Reads the newest event of the partition, which may not be durable.
     pub async fn read_head(&self) -> Result<Option<Head>, CommandError> {
         let partition = std::slice::from_ref(&self.partition);
         Ok(self.read(|| self.shared.log.heads_of(partition).boxed()).await?.pop().flatten())
     }
 
-    /// Makes sure that what this node remembers of the log was looked for since a connection was
-    /// lost.
-    pub async fn make_sure(&self) -> Result<(), CommandError> {
+    /// Checks the log for a rollback, unless that has been done since a connection was last lost.
+    pub async fn check_for_rollback(&self) -> Result<(), CommandError> {
         if self.shared.log.is_sure() {
             Ok(())
         } else {
@@ -174,7 +173,7 @@ impl PartitionContext {
         self.read(|| self.shared.log.refresh_catalog().boxed()).await
     }
 
-    /// Which of these commands may be recorded in archived files.
+    /// Returns the indices of the commands that may be recorded in archive files.
     pub async fn maybe_archived(
         &self,
         catalog: &Catalog,
@@ -184,7 +183,7 @@ impl PartitionContext {
             .await
     }
 
-    /// Who holds these unique values.
+    /// Looks up the holders of these unique values.
     pub async fn holders(
         &self,
         index: &UniqueIndex,
@@ -193,7 +192,7 @@ impl PartitionContext {
         self.read(|| self.shared.log.holders(index, values).boxed()).await
     }
 
-    /// The events that commands made, without their states.
+    /// Looks up the events of commands, without their states.
     pub async fn find(
         &self,
         commands: &[(EntityId, CommandId)],
@@ -201,7 +200,7 @@ impl PartitionContext {
         self.read(|| self.shared.log.find(&self.partition.entity_type, commands).boxed()).await
     }
 
-    /// The same for several commands; none if their events take more than `bytes_max`.
+    /// Like `find`, but returns `None` if the events exceed `bytes_max`.
     pub async fn find_within(
         &self,
         commands: &[(EntityId, CommandId)],
@@ -215,8 +214,8 @@ impl PartitionContext {
         self.read(|| log.find_within(entity_type, commands, bytes_max).map(if_within).boxed()).await
     }
 
-    /// Takes the share for so many bytes of states. Where it does not wait, there may be none left
-    /// (`Err`).
+    /// Reserves `bytes` of the budget for large states. Unless `waits` is set, it fails if the
+    /// budget is exhausted.
     pub async fn large_share(&self, bytes: usize, waits: bool) -> Result<LargeShare, Busy> {
         if bytes < LARGE_MIN {
             return Ok(None);
@@ -240,7 +239,7 @@ impl PartitionContext {
         Ok(Some(is_done.drop_guard()))
     }
 
-    /// Reads until the database answers.
+    /// Retries a read while the database is unavailable, within the retry budget.
     pub async fn read<'r, T>(
         &self,
         read: impl Fn() -> BoxFuture<'r, Result<T, StoreError>>,

@@ -1,9 +1,9 @@
-//! Two nodes on one simulated database that loses, delays and refuses appends, and crashes:
-//! whatever happens, the log is right.
+//! Two nodes on one simulated database that loses, delays and rejects appends, and crashes. The log
+//! must stay correct throughout.
 //!
-//! Guards keys-decide, durable-before-response, original-response, dense-log, rollback-safe, no-trace
-//! and bounded. Time is simulated, so that a run takes milliseconds; a failing seed is named in the
-//! panic and can be run alone.
+//! Guards the invariants keys-decide, durable-before-response, original-response, dense-log,
+//! rollback-safe, no-trace and bounded. Time is simulated, so a run takes milliseconds. A panic
+//! names the failing seed, which can be run alone.
 
 use super::{Command, CommandError, CommandResult, Options, Partitions, Pending, WhenFull};
 use async_trait::async_trait;
@@ -23,7 +23,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// `add N` adds to the state and refuses to fall below zero, `open` creates, `break` fails.
+/// `add N` adds to the state and rejects a negative sum, `open` creates, `break` fails.
 struct Counter {
     description: Description,
     asked: AtomicUsize,
@@ -72,7 +72,7 @@ impl quokka_core::batch::Execute for Run<'_> {
         let amount: i64 = call.request.parse().map_err(|_| {
             Failure::InvalidRequest(vec![SchemaError {
                 pointer: String::new(),
-                message: "no number".into(),
+                message: "not a number".into(),
             }])
         })?;
         let sum = call.state.text().map_or(0, sum_of) + amount;
@@ -81,7 +81,7 @@ impl quokka_core::batch::Execute for Run<'_> {
                 rejection: Json::trusted(format!("{{\"code\":\"low\",\"message\":\"{sum}\"}}")),
             });
         }
-        // Large enough for its changes to be written in its place.
+        // Large enough to be stored as patches.
         let state = Json::trusted(format!("{{\"pad\":{:?},\"sum\":{sum}}}", "x".repeat(500)));
         Ok(Decision::Accept {
             unique: None,
@@ -98,7 +98,7 @@ impl Handlers for Counter {
         &self.description
     }
 
-    /// Suspicion changes nothing of what is answered, so here it falls on every fifth command.
+    /// Quarantine must not affect results, so every fifth command is suspect.
     fn is_suspect(&self, _: &EntityId, _: &CommandName) -> bool {
         self.asked.fetch_add(1, Ordering::Relaxed) % 5 == 4
     }
@@ -108,7 +108,7 @@ impl Handlers for Counter {
         let existed: Vec<bool> =
             work.tasks.iter().map(|task| work.entities[task.entity].state.is_some()).collect();
         let mut ran = Ran::whole(work, &mut Run(self));
-        // Some states are told as changes.
+        // Return some states as patches.
         for (outcome, _) in ran.outcomes.iter_mut().zip(existed).filter(|(_, existed)| *existed) {
             if let Outcome::Accepted { state, .. } = outcome
                 && let Change::Whole(text) = state
@@ -173,8 +173,8 @@ async fn run(node: &Partitions, command: Command) -> CommandResult {
     node.submit(&account(), command, WhenFull::Refuse).await?.answer().await
 }
 
-/// The answer as text, for tables.
-pub(super) async fn tell(node: &Partitions, entity: &str, id: &str, line: &str) -> String {
+/// Runs a command and formats its result for assertions.
+pub(super) async fn run_to_string(node: &Partitions, entity: &str, id: &str, line: &str) -> String {
     match run(node, command(entity, id, line)).await {
         Ok((answer, replay)) => format!("v{} {} {:?}", answer.version, answer.response, replay),
         Err(CommandError::Failed(failure)) => {
@@ -185,7 +185,7 @@ pub(super) async fn tell(node: &Partitions, entity: &str, id: &str, line: &str) 
 }
 
 #[tokio::test(start_paused = true)]
-async fn original_response_every_later_try_hears_it_whatever_it_asks() {
+async fn original_response_every_retry_gets_it_whatever_its_request() {
     let store = MemoryStore::simulated(1, 1, NO_FAULTS);
     let first = node(&store);
     let other = node(&store);
@@ -206,7 +206,7 @@ async fn original_response_every_later_try_hears_it_whatever_it_asks() {
         (&first, "6", "add x", "InvalidRequest"),
         (&first, "6", "add 1", "v5 7 First"),
     ] {
-        assert_eq!(tell(node, "a", id, line).await, expected, "{id} {line}");
+        assert_eq!(run_to_string(node, "a", id, line).await, expected, "{id} {line}");
     }
 }
 
@@ -214,8 +214,8 @@ async fn original_response_every_later_try_hears_it_whatever_it_asks() {
 async fn no_trace_a_stale_state_never_decides_a_failure() {
     let store = MemoryStore::simulated(2, 1, NO_FAULTS);
     let (first, other) = (node(&store), node(&store));
-    assert_eq!(tell(&first, "a", "1", "open 5").await, "v1 5 First");
-    assert_eq!(tell(&other, "a", "2", "add 1").await, "v2 6 First");
+    assert_eq!(run_to_string(&first, "a", "1", "open 5").await, "v1 5 First");
+    assert_eq!(run_to_string(&other, "a", "2", "add 1").await, "v2 6 First");
     let mut demanding = command("a", "3", "add 1");
     demanding.precondition = Some(Precondition::Version(2));
     let answer = run(&first, demanding).await.unwrap();
@@ -223,7 +223,7 @@ async fn no_trace_a_stale_state_never_decides_a_failure() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn duplicates_that_arrive_together_share_one_answer() {
+async fn concurrent_duplicates_share_one_response() {
     let store = MemoryStore::simulated(3, 1, NO_FAULTS);
     let node = node(&store);
     let mut tries = Vec::new();
@@ -241,7 +241,7 @@ async fn duplicates_that_arrive_together_share_one_answer() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_duplicate_of_a_failed_try_runs_where_it_asks_for_something_else() {
+async fn a_retry_of_a_failed_command_runs_if_its_request_differs() {
     let node = node(&MemoryStore::simulated(4, 1, NO_FAULTS));
     let mut tries = Vec::new();
     for line in ["break", "break", "add 3", "add 3"] {
@@ -250,7 +250,7 @@ async fn a_duplicate_of_a_failed_try_runs_where_it_asks_for_something_else() {
         );
     }
     let answers = futures_util::future::join_all(tries.into_iter().map(Pending::answer)).await;
-    let told: Vec<String> = answers
+    let observed: Vec<String> = answers
         .iter()
         .map(|answer| {
             answer.as_ref().map_or("failed".into(), |(answer, replay)| {
@@ -258,7 +258,7 @@ async fn a_duplicate_of_a_failed_try_runs_where_it_asks_for_something_else() {
             })
         })
         .collect();
-    assert_eq!(told, ["failed", "failed", "3 First", "3 Again"]);
+    assert_eq!(observed, ["failed", "failed", "3 First", "3 Again"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -290,7 +290,7 @@ async fn bounded_a_full_queue_refuses_and_an_abandoned_command_never_runs() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_look_up_is_answered_in_turn() {
+async fn a_lookup_waits_for_earlier_commands() {
     let node = node(&MemoryStore::simulated(6, 1, NO_FAULTS));
     let key = EntityKey { entity_type: account(), entity_id: EntityId::trusted("a") };
     assert!(node.look_up(&key, &CommandId::trusted("1")).await.unwrap().is_none());
@@ -301,19 +301,19 @@ async fn a_look_up_is_answered_in_turn() {
     pending.answer().await.unwrap();
 }
 
-/// What a client was told.
+/// The results that a client observed.
 #[derive(Default)]
-pub(super) struct Told {
+pub(super) struct Observed {
     pub answers: Vec<Arc<Answer>>,
-    /// Commands that surely did not happen, and were given up.
+    /// Commands that definitely failed and were not retried.
     pub refused: Vec<(EntityId, CommandId)>,
 }
 
-/// One client: sends commands one after another, each try to a node drawn anew, until it is
-/// answered or, sometimes, surely did not happen.
-pub(super) async fn client(number: u32, seed: u64, nodes: Arc<[Partitions; 2]>) -> Told {
+/// One client. It sends commands in sequence, each attempt to a random node, until it gets a
+/// response. Sometimes it stops after a definite failure.
+pub(super) async fn client(number: u32, seed: u64, nodes: Arc<[Partitions; 2]>) -> Observed {
     let mut rng = StdRng::seed_from_u64(seed ^ u64::from(number) << 32);
-    let mut told = Told::default();
+    let mut observed = Observed::default();
     for step in 0..25 {
         let entity = ["a", "b", "c"][rng.random_range(0..3)];
         let id = if rng.random_range(0..10) == 0 {
@@ -331,14 +331,14 @@ pub(super) async fn client(number: u32, seed: u64, nodes: Arc<[Partitions; 2]>) 
         loop {
             match run(&nodes[rng.random_range(0..2)], command(entity, &id, &line)).await {
                 Ok((answer, _)) => {
-                    told.answers.push(answer);
+                    observed.answers.push(answer);
                     break;
                 }
                 Err(CommandError::Failed(Failure::HandlerFailed(_))) if line == "break" => break,
                 Err(CommandError::Overloaded { .. } | CommandError::Unavailable(_))
                     if !is_doubtful && rng.random_range(0..3) == 0 =>
                 {
-                    told.refused.push((EntityId::trusted(entity), CommandId::trusted(&id)));
+                    observed.refused.push((EntityId::trusted(entity), CommandId::trusted(&id)));
                     break;
                 }
                 Err(
@@ -346,7 +346,7 @@ pub(super) async fn client(number: u32, seed: u64, nodes: Arc<[Partitions; 2]>) 
                     | CommandError::Unavailable(_)
                     | CommandError::OutcomeUnknown),
                 ) => {
-                    // A later "did not happen" speaks of that try alone.
+                    // A later definite failure applies only to its own attempt.
                     is_doubtful |= matches!(error, CommandError::OutcomeUnknown);
                     tokio::time::sleep(Duration::from_millis(rng.random_range(1..50))).await;
                 }
@@ -354,11 +354,11 @@ pub(super) async fn client(number: u32, seed: u64, nodes: Arc<[Partitions; 2]>) 
             }
         }
     }
-    told
+    observed
 }
 
-/// Everything that must hold of the table once all clients have their answers.
-pub(super) fn check_log(seed: u64, store: &MemoryStore, all: &Told) {
+/// Checks the log's invariants once all clients have their responses.
+pub(super) fn check_log(seed: u64, store: &MemoryStore, all: &Observed) {
     let rows = store.rows();
     let mut events: Vec<&Event> = rows.iter().map(|row| &row.event).collect();
     events.sort_by_key(|event| event.event_id);
@@ -386,23 +386,23 @@ pub(super) fn check_log(seed: u64, store: &MemoryStore, all: &Told) {
     }
     let recorded: HashMap<_, _> =
         events.iter().map(|event| ((&event.entity_id, &event.command_id), *event)).collect();
-    let mut told = HashSet::new();
+    let mut observed = HashSet::new();
     for answer in &all.answers {
         let event = recorded
             .get(&(&answer.entity_id, &answer.command_id))
-            .unwrap_or_else(|| panic!("seed {seed}: {answer:?} was told but is not there"));
+            .unwrap_or_else(|| panic!("seed {seed}: {answer:?} was returned but not recorded"));
         assert_eq!(
             **answer,
             Answer::of(&answer.position.partition, event),
-            "seed {seed}: what was told is what is there"
+            "seed {seed}: the response matches the recorded event"
         );
-        told.insert((answer.entity_id.clone(), answer.command_id.clone()));
+        observed.insert((answer.entity_id.clone(), answer.command_id.clone()));
     }
-    assert_eq!(told.len(), events.len(), "seed {seed}: nothing is there that nobody was told");
+    assert_eq!(observed.len(), events.len(), "seed {seed}: every event has a response");
     for (entity, command) in &all.refused {
         assert!(
             !recorded.contains_key(&(entity, command)),
-            "seed {seed}: {command} on {entity} was told not to have happened"
+            "seed {seed}: {command} on {entity} is recorded but was reported as failed"
         );
     }
 }
@@ -412,31 +412,35 @@ async fn simulate(seed: u64, faults: Faults) {
     let nodes = Arc::new([node(&store), node(&store)]);
     let clients: Vec<_> =
         (0..8).map(|number| tokio::spawn(client(number, seed, nodes.clone()))).collect();
-    let mut all = Told::default();
+    let mut all = Observed::default();
     for client in clients {
-        let told = client.await.unwrap();
-        all.answers.extend(told.answers);
-        all.refused.extend(told.refused);
+        let observed = client.await.unwrap();
+        all.answers.extend(observed.answers);
+        all.refused.extend(observed.refused);
     }
     for node in nodes.iter() {
         node.shut_down().await;
     }
-    // What may still land must not do harm either.
+    // Let delayed appends arrive, which must be harmless too.
     tokio::time::sleep(Duration::from_secs(1)).await;
     check_log(seed, &store, &all);
 }
 
-/// Everything that must hold of the table where the database lost events that clients were told of:
-/// whoever sends a command again hears what the log says now.
-async fn check_after_losses(seed: u64, store: &MemoryStore, nodes: &[Partitions; 2], all: &Told) {
-    // Whoever is still connected to a server that was changed behind its back notices within a
-    // second.
+/// Checks the log after the database lost acknowledged events: a retry gets the response that the
+/// log holds now.
+async fn check_after_losses(
+    seed: u64,
+    store: &MemoryStore,
+    nodes: &[Partitions; 2],
+    all: &Observed,
+) {
+    // A node that is still connected notices within a second that the server was replaced.
     tokio::time::sleep(Duration::from_millis(1100)).await;
     let mut answers = Vec::new();
-    for (number, told) in all.answers.iter().enumerate() {
+    for (number, observed) in all.answers.iter().enumerate() {
         let again = Command {
-            entity_id: told.entity_id.clone(),
-            command_id: told.command_id.clone(),
+            entity_id: observed.entity_id.clone(),
+            command_id: observed.command_id.clone(),
             ..command("a", "-", "add 1")
         };
         answers.push(loop {
@@ -452,13 +456,13 @@ async fn check_after_losses(seed: u64, store: &MemoryStore, nodes: &[Partitions;
         });
     }
     tokio::time::sleep(Duration::from_secs(1)).await;
-    check_log(seed, store, &Told { answers, refused: Vec::new() });
+    check_log(seed, store, &Observed { answers, refused: Vec::new() });
 }
 
-/// The database fails over to one that lacks its newest events, again and again, and the nodes live
-/// on.
+/// The database repeatedly fails over to a server that lacks the newest events, while the nodes
+/// keep running.
 #[tokio::test(start_paused = true)]
-async fn rollback_safe_a_log_that_went_back_goes_on_from_what_is_there() {
+async fn rollback_safe_the_log_continues_from_the_surviving_events() {
     for seed in 0..60 {
         let store = MemoryStore::simulated(
             seed,
@@ -473,7 +477,7 @@ async fn rollback_safe_a_log_that_went_back_goes_on_from_what_is_there() {
             tokio::time::sleep(Duration::from_millis(rng.random_range(1..60))).await;
             store.fail_over(rng.random_range(1..20), seed % 2 == 0);
         }
-        let mut all = Told::default();
+        let mut all = Observed::default();
         for client in clients {
             all.answers.extend(client.await.unwrap().answers);
         }
@@ -482,21 +486,21 @@ async fn rollback_safe_a_log_that_went_back_goes_on_from_what_is_there() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn keys_decide_two_owners_on_a_kind_database() {
+async fn keys_decide_two_owners_on_a_reliable_database() {
     for seed in 0..20 {
         simulate(seed, NO_FAULTS).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn keys_decide_two_owners_on_an_unkind_database() {
+async fn keys_decide_two_owners_on_a_faulty_database() {
     for seed in 0..60 {
         simulate(seed, MANY_FAULTS).await;
     }
 }
 
-/// Each of two nodes believes that it owns a hot entity. Whoever loses a race must not lose the
-/// next ones for that.
+/// Two nodes both act as the owner of a hot entity. Losing one race must not make a node lose the
+/// following ones.
 #[tokio::test(start_paused = true)]
 async fn two_owners_both_get_their_commands_through() {
     let counts: [AtomicUsize; 2] = Default::default();
@@ -525,10 +529,10 @@ async fn two_owners_both_get_their_commands_through() {
     assert!(one.min(other) * 3 > one + other, "{one} and {other} commands");
 }
 
-/// Commands that arrive while others commit are run ahead on states that may never come to be; that
-/// must not show in their order.
+/// Commands that arrive during a commit run ahead on states that may never commit. That must not
+/// affect their order.
 #[tokio::test(start_paused = true)]
-async fn commands_of_one_entity_are_run_in_the_order_in_which_they_were_taken() {
+async fn commands_of_one_entity_run_in_submission_order() {
     for seed in 0..60 {
         let store =
             MemoryStore::simulated(seed, 1, if seed % 2 == 0 { NO_FAULTS } else { MANY_FAULTS });
@@ -546,7 +550,7 @@ async fn commands_of_one_entity_are_run_in_the_order_in_which_they_were_taken() 
                 .submit(&account(), command(entity, &format!("{number:03}"), &line), WhenFull::Wait)
                 .await
                 .unwrap();
-            // Some callers hang up, before or after their command was begun.
+            // Some callers disconnect, before or after their command has started.
             if rng.random_range(0..20) > 0 {
                 pending.push(submitted);
             }
@@ -567,10 +571,9 @@ async fn commands_of_one_entity_are_run_in_the_order_in_which_they_were_taken() 
     }
 }
 
-/// A further try that asks for something else than a failed one runs itself, and before what came
-/// after it.
+/// A retry with a different request than the failed attempt runs itself, ahead of later commands.
 #[tokio::test(start_paused = true)]
-async fn a_try_that_runs_itself_keeps_its_place() {
+async fn a_retry_that_must_run_keeps_its_position() {
     for seed in 0..30 {
         let node = node(&MemoryStore::simulated(seed, 1, NO_FAULTS));
         let mut pending = Vec::new();
@@ -594,10 +597,10 @@ async fn a_try_that_runs_itself_keeps_its_place() {
     }
 }
 
-/// What was only run ahead has surely not happened, however long the batch before it is in doubt.
-/// But where callers chose the id, an earlier try may have.
+/// A command that has only run ahead has no effect, however long the previous batch is in doubt.
+/// With a client-chosen id, an earlier attempt may still be recorded.
 #[tokio::test(start_paused = true)]
-async fn a_command_that_was_only_run_ahead_did_not_happen() {
+async fn a_command_that_only_ran_ahead_has_no_effect() {
     for is_fresh_id in [true, false] {
         let node = node(&MemoryStore::simulated(1, 1, Faults { lost_before: 1000, ..NO_FAULTS }));
         let sent =
@@ -618,17 +621,17 @@ async fn a_command_that_was_only_run_ahead_did_not_happen() {
     }
 }
 
-/// Whoever sends a command again while the database is away is not told that nothing happened,
-/// since the first try may be recorded.
+/// A retry during a database outage gets no definite failure, because the first attempt may be
+/// recorded.
 #[tokio::test(start_paused = true)]
-async fn a_recorded_command_is_never_told_not_to_have_happened() {
+async fn a_recorded_command_is_never_reported_as_failed() {
     let store = MemoryStore::simulated(7, 1, NO_FAULTS);
-    assert_eq!(tell(&node(&store), "a", "pay", "add 1").await, "v1 1 First");
+    assert_eq!(run_to_string(&node(&store), "a", "pay", "add 1").await, "v1 1 First");
     let restarted = node(&store);
     *store.away_until.lock() = Some(Instant::now() + Duration::from_secs(60));
-    assert_eq!(tell(&restarted, "a", "pay", "add 1").await, "outcome unknown");
+    assert_eq!(run_to_string(&restarted, "a", "pay", "add 1").await, "outcome unknown");
     let fresh = Command { is_fresh_id: true, ..command("a", "new", "add 1") };
     assert!(matches!(run(&restarted, fresh).await, Err(CommandError::Unavailable(_))));
     tokio::time::sleep(Duration::from_secs(60)).await;
-    assert_eq!(tell(&restarted, "a", "pay", "add 1").await, "v1 1 Again");
+    assert_eq!(run_to_string(&restarted, "a", "pay", "add 1").await, "v1 1 Again");
 }

@@ -1,5 +1,5 @@
-//! What a run of the handlers builds on besides its entities, and the one check of whether that
-//! still holds. A stale run is discarded, and its commands run again on a new snapshot.
+//! The snapshot that a run builds on (catalog, log and handlers), and the only check of whether it
+//! is still valid. A stale run is discarded, and its commands run again on a new snapshot.
 
 use super::handlers::ActiveHandlers;
 use quokka_core::EntityType;
@@ -20,12 +20,12 @@ pub(super) struct Snapshot<H = Arc<ActiveHandlers>> {
 /// Which changes of the catalog a step tolerates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Accept {
-    /// All. For a run whose append checks the fence, or has done so.
+    /// Any change. For a run whose append checks the fence, or has done so.
     AnyCatalog,
     /// Those under which the handlers may still write. For a result that no append validates: a
     /// busy archiver changes the fence often, and must not starve commands that write nothing.
     CompatibleRules,
-    /// None.
+    /// No change.
     SameFence,
 }
 
@@ -91,7 +91,7 @@ mod tests {
 
     #[tokio::test]
     async fn each_step_tolerates_only_its_own_changes_of_the_catalog() {
-        // The current catalog has the fence 0 and the shape 0.
+        // The current catalog has fence 0 and schema version 0.
         let log = Log::new(MemoryStore::simulated(1, 1, NO_FAULTS));
         let (ok, fence) = (Ok(()), Err(Stale::Fence));
         let (rollback, rules) = (Err(Stale::Rollback), Err(Stale::Rules));

@@ -1,4 +1,4 @@
-//! The states in the rows of an entity: whole, or as the change from the version before.
+//! Encodes an entity's states for its event rows: whole, or as a patch to the previous version.
 
 use super::command::Command;
 use super::handlers::ActiveHandlers;
@@ -9,7 +9,7 @@ use quokka_core::{
     Version,
 };
 
-/// An entity as a run found it and as it leaves it.
+/// An entity before and after a run.
 pub(super) struct EntityChange {
     pub before: LoadedEntity,
     /// Whether it was read from the database for this run.
@@ -18,7 +18,7 @@ pub(super) struct EntityChange {
 }
 
 impl EntityChange {
-    /// Counts the version that an outcome of handlers of this shape makes.
+    /// Advances the version for an outcome of handlers with the schema version `shape`.
     pub fn count(&mut self, outcome: &Outcome, shape: u32) {
         let Some(kind) = outcome.event_outcome() else { return };
         self.after.version += 1;
@@ -29,12 +29,11 @@ impl EntityChange {
     }
 }
 
-/// The states in the rows of one entity, in order: whole, or as the change from the version before
-/// where that is smaller.
+/// Encodes the successive states of one entity: whole, or as a patch if that is smaller.
 pub(super) struct StateEncoder {
     pub version: Version,
     pub kept: StateRows,
-    /// The state now; none where it does not exist, or is known only as patches.
+    /// The current state, or `None` if it does not exist or is known only as patches.
     text: Option<Json>,
     exists: bool,
     shape: u32,
@@ -52,8 +51,8 @@ impl StateEncoder {
         }
     }
 
-    /// The event of the entity's next command, `is_last` in this run; none where it failed. Only
-    /// its partition knows the place of the event.
+    /// Builds the event for the entity's next command, or returns `None` if the command writes
+    /// none. `is_last` marks the entity's last event in this run. The caller assigns the event id.
     pub fn event(
         &mut self,
         entity: &EntityChange,
@@ -68,7 +67,7 @@ impl StateEncoder {
             Outcome::Rejected { rejection } => (EventOutcome::Rejected, rejection),
             Outcome::Read { .. } | Outcome::Failed(_) | Outcome::NoRoom => return None,
         };
-        // A rejection leaves the state in the shape that it had.
+        // A rejection keeps the state's schema version.
         if kind == EventOutcome::Accepted {
             self.shape = handlers.shape();
         }
@@ -103,8 +102,8 @@ impl StateEncoder {
         })
     }
 
-    /// The next row: the whole state or a patch. `last` is the state that the entity is left with,
-    /// given for its last row.
+    /// Encodes the next row as a whole state or a patch. For the entity's last row, `last` holds
+    /// its final state.
     pub fn next(
         &mut self,
         outcome: &Outcome,
@@ -132,7 +131,7 @@ impl StateEncoder {
         if let Some(last) = last {
             self.text = last.and_then(State::text).cloned();
         }
-        // Where the state is known only as changes, there is nothing else to write.
+        // If the state is known only as patches, a patch is the only option.
         let fits = |patch: &Json| {
             self.text
                 .as_ref()
@@ -150,9 +149,9 @@ mod tests {
     use quokka_core::EntityId;
 
     #[test]
-    fn a_lone_command_stores_what_it_changes_and_a_refusal_nothing() {
-        // Now and then the row is whole: reading the state takes at most twice its size, and at
-        // most 500 rows more.
+    fn a_command_stores_a_patch_and_a_rejection_an_empty_one() {
+        // Some rows hold the whole state, so that a read costs at most twice the state's size and
+        // at most 500 extra rows.
         for (size, bytes_max, expected) in
             [(10_000, 400_000, 50..=200), (100_000, 500_000, 500..=500)]
         {

@@ -1,8 +1,8 @@
 //! The spans of a command or bundle whose request is sampled.
 //!
-//! Such a one carries a [`Trace`], all others none. Whoever works for several of them at once holds
-//! a [`Step`] meanwhile, which does nothing unless one of them has a trace. The spans are sent when
-//! the trace is dropped. Nothing here decides anything, waits, or fails.
+//! Only sampled requests carry a [`Trace`]. Code that works for several requests at once holds a
+//! [`Step`], which does nothing unless one of them has a trace. The spans are exported when the
+//! trace is dropped. Tracing never affects results, blocks or fails.
 
 use super::command::{
     BundleError, BundleResult, Bundled, Command, CommandError, CommandResult, Refusal,
@@ -19,33 +19,33 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-/// The most steps that get spans: a command may lose many conflicts in a row.
+/// The maximum number of steps that get spans. A command may hit many conflicts in a row.
 const STEPS_MAX: usize = 32;
-/// The most entities of a bundle that are named.
+/// The maximum number of entities listed in a bundle's span.
 const IDS_MAX: usize = 32;
 
-/// The span below which a command or bundle is traced, and who takes the spans.
+/// The tracer and the parent span of a sampled command or bundle.
 #[derive(Clone, Copy)]
 pub(crate) struct Sampled(&'static Tracer, Parent);
 
 impl Sampled {
-    /// Of a request to this node, from the `trace_id` of [`crate::cluster::Asker::Client`].
+    /// For a request to this node, from the `trace_id` of [`crate::cluster::Asker::Client`].
     pub fn here(trace_id: Option<&str>) -> Option<Sampled> {
         let (text, tracer) = (trace_id?, Tracer::installed()?);
         Some(Sampled(tracer, Parent::local(Traceparent::parse(text)?)?))
     }
 
-    /// The same of a request to another node.
+    /// For a request that another node forwarded.
     pub fn elsewhere(trace_id: Option<&str>) -> Option<Sampled> {
         let (text, tracer) = (trace_id?, Tracer::installed()?);
         Some(Sampled(tracer, Parent::remote(Traceparent::parse(text)?)?))
     }
 }
 
-/// What has happened to one command or bundle.
+/// The recorded steps of one command or bundle.
 pub(super) struct Trace {
     tracer: &'static Tracer,
-    /// None once it is sent.
+    /// `None` once exported.
     noted: Mutex<Option<Noted>>,
 }
 
@@ -56,7 +56,7 @@ struct Noted {
     answered: Option<(CommandOutcome, SystemTime)>,
 }
 
-/// What is done for commands.
+/// The kind of a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Phase {
     Load,
@@ -67,11 +67,11 @@ pub(super) enum Phase {
 #[derive(Clone, Copy)]
 struct Done {
     phase: Phase,
-    /// For how many commands together.
+    /// The number of commands that shared the step.
     commands: usize,
     began: SystemTime,
     ended: SystemTime,
-    /// Of a commit.
+    /// Set for a commit.
     result: Option<Appended>,
 }
 
@@ -102,7 +102,7 @@ impl Appended {
     }
 }
 
-/// The name of a command where its type has it. Any other is a caller's text, perhaps an id.
+/// Returns the command name if the type defines it. Any other name is client input, perhaps an id.
 fn known<'a>(name: &'a CommandName, handlers: Option<&ActiveHandlers>) -> &'a str {
     let is_known = handlers.is_some_and(|found| found.handlers.commands().contains_key(name));
     if is_known { name.as_str() } else { "(unknown)" }
@@ -118,7 +118,7 @@ impl Trace {
         Arc::new(Trace { tracer, noted: Mutex::new(Some(noted)) })
     }
 
-    /// Of a command that has `waited` for its place in the queue.
+    /// Starts the trace of a command that has `waited` for a queue slot.
     pub fn of_command(
         Sampled(tracer, parent): Sampled,
         entity_type: &EntityType,
@@ -247,11 +247,11 @@ impl Done {
     }
 }
 
-/// Work that is under way for traced commands, until it is dropped.
+/// A step in progress for traced commands. It ends when dropped.
 pub(super) struct Step(Option<Box<(Vec<Arc<Trace>>, Done)>>);
 
 impl Step {
-    /// For so many `commands`, of which some may have `traces`.
+    /// Starts a step for this many `commands`, some of which may have `traces`.
     pub fn begin<'t>(
         phase: Phase,
         commands: usize,
@@ -282,7 +282,7 @@ impl Drop for Step {
         for trace in traces {
             trace.note(|noted| {
                 noted.runs += usize::from(done.phase == Phase::Handlers);
-                // The last one stays: it tells how the command ended.
+                // Always keep the last step, which shows how the command ended.
                 noted.steps.truncate(STEPS_MAX - 1);
                 noted.steps.push(*done);
             });

@@ -1,5 +1,5 @@
-//! Turns: whoever of this node appends to a partition has its turn there, so that neighbours cost
-//! each other no conflicts. Correctness does not need them.
+//! Turns: per-partition locks that serialize this node's appends, so that its workers and bundles
+//! do not conflict with each other. Correctness does not depend on them.
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, MaybeDone, join_all, maybe_done};
@@ -15,21 +15,20 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::task::coop::unconstrained;
 use tokio::time::timeout;
 
-/// Held by whoever of this node appends to a partition: its worker, or bundles.
+/// The lock that a worker or a group of bundles holds while it appends to a partition.
 #[derive(Debug, Default)]
 pub(super) struct Turn {
-    /// How often bundles have appended; a worker that sees another number than before runs anew
-    /// what it ran ahead.
+    /// Counts appends by bundles. A worker that sees it change reruns the batch that it ran ahead.
     pub bundle_appends: u64,
     /// The newest event of the partition that was seen committed, and the fence under which it was
     /// noted. `None` if it must be read.
     pub head: Option<(Option<Head>, u64)>,
 }
 
-/// The turns at all partitions that some bundles touch.
+/// The turns of all partitions that a group touches.
 pub(super) struct Turns(Vec<(Partition, OwnedMutexGuard<Turn>)>);
 
-/// The partitions at which somebody else has the turn for long.
+/// The partitions whose turns could not be taken in time.
 pub(super) struct Missing(Vec<(Partition, Pin<Box<MaybeDone<LockOwned>>>)>);
 
 type LockOwned = BoxFuture<'static, OwnedMutexGuard<Turn>>;
@@ -39,7 +38,7 @@ impl Missing {
         self.0.into_iter().map(|(partition, _)| partition)
     }
 
-    /// Returns once their turns were given back.
+    /// Waits until their turns are released.
     pub async fn wait(self) {
         // `join_all` drops each future as soon as it is done, and the turn with it.
         join_all(self.0.into_iter().map(|(_, turn)| turn)).await;
@@ -47,8 +46,8 @@ impl Missing {
 }
 
 impl Turns {
-    /// Waits for the turn at all partitions; where that takes too long, says at which. All who take
-    /// several share the `gate`.
+    /// Takes the turns of all partitions, or on timeout returns those that are missing. All callers
+    /// that take several turns must share the `gate`.
     pub async fn take(
         partitions: Vec<(Partition, Arc<Mutex<Turn>>)>,
         gate: &parking_lot::Mutex<()>,
@@ -58,10 +57,10 @@ impl Turns {
             .iter()
             .map(|(_, turn)| Box::pin(maybe_done(turn.clone().lock_owned().boxed())))
             .collect();
-        // Bundles enter the waiting queues of all their locks at one moment, under one mutex. So of
-        // two groups one is ahead of the other in every queue, and they cannot deadlock.
-        // `unconstrained`, since a task that has used up its budget would not enter a queue when it
-        // polls.
+        // A group joins the wait queues of all its locks atomically, under one mutex. Of two
+        // groups, the same one is therefore first in every queue, and they cannot deadlock.
+        // `unconstrained` is needed because a task that has used up its coop budget would not join
+        // a queue when polled.
         let take_places = poll_fn(|context| {
             let _others_wait = gate.lock();
             for turn in &mut waiting {
@@ -76,8 +75,7 @@ impl Turns {
                 partitions.into_iter().map(|(partition, _)| partition).zip(turns).collect(),
             ));
         }
-        // A partition that is held up must not hold up the other partitions, so their turns are
-        // given back.
+        // Release the turns already taken, so that a blocked partition does not block the others.
         let missing =
             partitions.into_iter().zip(waiting).filter_map(|((partition, _), mut turn)| {
                 turn.as_mut().take_output().is_none().then_some((partition, turn))
@@ -104,12 +102,12 @@ impl Turns {
         Ok((log.heads_of(&partitions).await?, false))
     }
 
-    /// Another writer may have appended, or an append of this one may be on its way.
-    pub fn forget_heads(&mut self) {
+    /// Invalidates the heads: another writer may have appended, or an append may be in flight.
+    pub fn invalidate_heads(&mut self) {
         self.0.iter_mut().for_each(|(_, turn)| turn.head = None);
     }
 
-    /// Gives the turns back after a commit.
+    /// Releases the turns after a commit.
     pub fn end(self, appends: &[(Partition, Vec<Event>)], fence: u64) {
         for (partition, mut turn) in self.0 {
             if let Some(last) = appends

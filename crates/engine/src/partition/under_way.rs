@@ -1,11 +1,11 @@
-//! Keeps track of appends that are under way.
+//! Tracks the appends in flight.
 
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// When the appends of this node that have not come back were sent first.
+/// The start times of this node's appends in flight.
 #[derive(Default)]
 pub struct UnderWay(Mutex<Appends>);
 
@@ -16,13 +16,13 @@ struct Appends {
 }
 
 impl UnderWay {
-    /// How long the oldest append has been under way, from its first try on; zero where there is
-    /// none. A transaction of somebody else that holds locks on a partition shows here.
+    /// The age of the oldest append since its first attempt, or zero if there is none. It reveals
+    /// another transaction that holds locks on a partition.
     pub fn oldest(&self) -> Duration {
         self.0.lock().since.values().min().map_or(Duration::ZERO, Instant::elapsed)
     }
 
-    /// Counts an append as under way until the guard is dropped.
+    /// Counts an append as in flight until the guard is dropped.
     pub fn begin(&self) -> Append<'_> {
         let mut appends = self.0.lock();
         let number = appends.next;
@@ -32,7 +32,7 @@ impl UnderWay {
     }
 }
 
-/// An append under way.
+/// An append in flight.
 pub struct Append<'u> {
     under_way: &'u UnderWay,
     number: u64,
@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn the_age_is_that_of_the_oldest_append_that_has_not_come_back() {
+    async fn reports_the_age_of_the_oldest_append_in_flight() {
         let under_way = UnderWay::default();
         let first = under_way.begin();
         tokio::time::advance(Duration::from_secs(3)).await;

@@ -1,20 +1,21 @@
-//! The unique values that the commands of a batch want.
+//! The unique values that the commands of a batch claim.
 //!
-//! A batch takes them for free, which costs no look. Where its append meets a taken key, or two of
-//! its commands want the same, it runs again, and those commands are told what they cannot have.
+//! A batch optimistically assumes that they are free, which saves a lookup. If its append
+//! conflicts, or two of its commands claim the same value, it runs again with the taken values
+//! passed to those commands.
 
 use quokka_core::unique::{Holders, Ledger, ValueHash};
 use quokka_core::{EntityId, Outcome};
 use std::collections::HashMap;
 
-/// What a batch has learned.
+/// The unique values that a batch knows to be taken.
 #[derive(Default)]
 pub(super) struct Taken {
-    /// What the database said last.
+    /// The holders from the last lookup.
     pub holders: Holders,
-    /// What others hold when a command comes, by its index in the batch.
+    /// The values that other entities hold when a command runs, by its index in the batch.
     for_command: HashMap<usize, Vec<ValueHash>>,
-    /// How often the batch had to run again.
+    /// The number of reruns so far.
     pub runs: u32,
 }
 
@@ -23,29 +24,29 @@ impl Taken {
         self.for_command.get(&index).cloned().unwrap_or_default()
     }
 
-    /// Follows the outcomes of a run. None where a command was told too little or too much: at
-    /// least the first of them is told the truth in the next run.
+    /// Validates the outcomes of a run. Returns `None` if a command ran with a wrong set of taken
+    /// values. The next run corrects at least the first such command.
     pub fn follow<'r>(
         &mut self,
         outcomes: impl Iterator<Item = (usize, &'r EntityId, &'r Outcome)>,
     ) -> Option<Ledger> {
-        let (mut ledger, mut stands) = (Ledger::new(&self.holders), true);
+        let (mut ledger, mut is_valid) = (Ledger::new(&self.holders), true);
         for (index, entity, outcome) in outcomes {
-            if let Some(told) = self.for_command.get_mut(&index) {
-                let count = told.len();
-                told.retain(|hash| ledger.is_taken(*hash, entity));
-                stands &= told.len() == count;
+            if let Some(assumed_taken) = self.for_command.get_mut(&index) {
+                let count = assumed_taken.len();
+                assumed_taken.retain(|hash| ledger.is_taken(*hash, entity));
+                is_valid &= assumed_taken.len() == count;
             }
             let Some(change) = outcome.unique() else { continue };
             match change.wanted().find(|value| ledger.is_taken(value.hash, entity)) {
                 Some(value) => {
                     self.for_command.entry(index).or_default().push(value.hash);
-                    stands = false;
+                    is_valid = false;
                 }
                 None => ledger.enter(entity, change),
             }
         }
-        self.runs += u32::from(!stands);
-        stands.then_some(ledger)
+        self.runs += u32::from(!is_valid);
+        is_valid.then_some(ledger)
     }
 }

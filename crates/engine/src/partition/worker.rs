@@ -1,14 +1,14 @@
 //! The worker of one partition: waits for a command, takes all others that are queued, runs and
-//! commits them as one batch, and answers their callers.
+//! commits them as one batch, and responds to their callers.
 //!
-//! While a batch commits, the next batch is gathered and its handlers run already, on the states
-//! that the first batch leaves if its commit succeeds. Nothing of the second batch is sent to the
-//! database before that; where the first commit fails in any way, the commands of the second batch
-//! go back to the queue in their old order. They are claimed only after the first commit, so until
-//! then a caller may give up and know that nothing happened.
+//! While a batch commits, the next one is gathered and run on the states that the first will write.
+//! Nothing of the second batch is sent to the database before the first commits. If that commit
+//! fails in any way, the second batch's commands return to the queue in their original order. They
+//! are claimed only after the first commit, so a caller that times out before then gets a definite
+//! failure.
 //!
-//! A command id that was answered lately is answered at once. A second try of a command id in the
-//! same batch waits for the first one's answer.
+//! A recently recorded command id is replayed immediately from the cache. A retry of a command id
+//! in the same batch waits for the first attempt's response.
 
 use super::batch::Batch;
 use super::command::CommandError;
@@ -33,30 +33,30 @@ use tokio::time::Instant;
 
 /// The assumed duration of a commit until one was measured.
 const COMMIT_EXPECTED: Duration = Duration::from_millis(5);
-/// The longest wait before the next try after a conflict with another writer.
+/// The maximum backoff after a conflict with another writer.
 const CONFLICT_WAIT_MAX: Duration = Duration::from_millis(200);
 /// While a batch commits, how often to check whether enough commands wait to be run, and the
 /// shortest time between two checks.
 const CHECKS_PER_COMMIT: u32 = 8;
 const CHECK_MIN: Duration = Duration::from_millis(1);
-/// Waiting commands are run once they are this part of the batch that commits. Fewer are not worth
-/// it: each run costs a message to a handler process.
+/// Waiting commands run ahead once there are 1/`CHUNKS_PER_BATCH` as many as in the committing
+/// batch. Fewer are not worth it, because each run costs a message to a handler process.
 const CHUNKS_PER_BATCH: usize = 4;
 
 /// The worker: owns the receiving end of the queue and what this node knows about the partition.
 pub(super) struct Worker {
     context: Arc<PartitionContext>,
     inbox: Inbox,
-    /// Locked while a batch is decided; `bundle_appends` is how many bundles had appended when this
-    /// worker held the lock last.
+    /// Locked while a batch is decided. `bundle_appends` is the turn's counter as of when this
+    /// worker last held the lock.
     turn: Arc<Mutex<Turn>>,
     bundle_appends: u64,
     /// [`Turn::head`], during a turn.
     head: Option<(Option<Head>, u64)>,
-    /// How long the last commit took, and how many conflicts came since.
+    /// The duration of the last commit, and the number of conflicts since.
     last_commit: Duration,
     conflicts: u32,
-    /// A batch whose commands all have a verdict that their callers have not been sent yet.
+    /// A decided batch whose responses have not been sent yet.
     decided: Option<(Batch, Vec<LookUp>)>,
 }
 
@@ -78,7 +78,7 @@ impl Worker {
         }
     }
 
-    /// Runs until the node stops taking commands and all that were taken are answered.
+    /// Runs until the node shuts down and all accepted commands have completed.
     pub async fn run(mut self) {
         let mut prepared = Prepared::default();
         loop {
@@ -96,7 +96,7 @@ impl Worker {
                 Err(_) => {
                     tracing::error!(
                         partition = %self.context.partition,
-                        "a batch broke down; its callers are told that the outcome is unknown"
+                        "batch panicked; its callers get outcome-unknown"
                     );
                     self.head = None;
                     Prepared::default()
@@ -112,8 +112,7 @@ impl Worker {
         let Prepared { mut batch, look_ups, mut run, .. } = prepared;
         self.head = turn.head.take();
         if turn.bundle_appends != self.bundle_appends {
-            // Bundles have appended since, perhaps to the entities that this batch was run ahead
-            // on.
+            // Bundles have appended since, possibly to entities that this batch ran ahead on.
             (self.bundle_appends, run) = (turn.bundle_appends, None);
         }
         let is_as_run = batch.claim() & !batch.expire(Instant::now());
@@ -143,8 +142,7 @@ impl Worker {
         }
         let are_most_waiting = next.batch.first_attempts.len() < self.inbox.len();
         if are_most_waiting && !next.is_empty() && next.can_grow(&self.context.shared.options) {
-            // They came too late to be run with the next batch, whose commit would be a small one
-            // without them.
+            // These arrived too late to run ahead, and the next commit would be small without them.
             self.answer_callers();
             self.inbox.gather(&mut next, None);
             next.start(&self.context, &HashMap::new(), &self.context.shared.log.catalog());
@@ -152,7 +150,7 @@ impl Worker {
         next
     }
 
-    /// Tries until every command of the batch has its verdict.
+    /// Retries until every command of the batch has a verdict.
     async fn decide(&mut self, batch: &mut Batch) {
         loop {
             batch.expire(Instant::now());
@@ -166,8 +164,7 @@ impl Worker {
         }
     }
 
-    /// One try to commit the batch. Commands that are decided by it have a verdict afterwards; the
-    /// others are left for another try.
+    /// Makes one attempt to commit the batch. Commands without a verdict afterwards need a retry.
     async fn attempt(
         &mut self,
         batch: &mut Batch,
@@ -176,15 +173,15 @@ impl Worker {
     ) -> Result<(), CommandError> {
         let context = self.context.clone();
         let log = &context.shared.log;
-        // What was run ahead may build on versions whose successors are archived by now, or that
-        // the log has lost.
+        // A run-ahead may build on versions that the log has lost, or whose successors are archived
+        // by now.
         let run = run.filter(|run| run.snapshot.check(log, Accept::SameFence).is_ok());
         if run.is_none() || self.head.is_none() {
             self.answer_callers();
         }
         let active = || context.handlers.load_full();
         let handlers = context.shared.wait_for_rules(active, batch.deadline()).await?;
-        // A type that was retired since its commands were taken runs them no more.
+        // The type may have been retired since the commands were queued.
         let handlers = handlers.ok_or(CommandError::UnknownEntityType)?;
         let mut run = match run {
             Some(run) => run,
@@ -202,7 +199,7 @@ impl Worker {
                 return Ok(());
             }
             let (indices, events) = run.events(batch, head.as_ref());
-            if batch.put_off_overtaken(&context.partition, &indices, &events) {
+            if batch.defer_overtaken(&context.partition, &indices, &events) {
                 return Ok(());
             }
             let events = Arc::new(events);
@@ -235,7 +232,7 @@ impl Worker {
         context.confirm_unrecorded(batch, run).await
     }
 
-    /// Makes a commit known to this node's readers of the log.
+    /// Publishes a commit to this node's log readers.
     fn publish(&mut self, run: &Run, events: &[Event]) {
         if let Some(last) = events.last().map(Head::from) {
             self.head = Some((Some(last.clone()), run.snapshot.catalog.fence));
@@ -245,9 +242,9 @@ impl Worker {
         }
     }
 
-    /// After a conflict: whether only the head of the partition has moved, so that the same outcomes
-    /// can be appended behind it. `own` are the events that an append of unknown outcome may have
-    /// left there.
+    /// After a conflict, returns whether only the partition's head has moved, so that the same
+    /// outcomes can be appended after it. `own` holds the events that an append with an unknown
+    /// outcome may have committed.
     async fn still_holds(
         &mut self,
         batch: &mut Batch,
@@ -255,11 +252,11 @@ impl Worker {
         own: &[Event],
     ) -> Result<bool, CommandError> {
         self.head = None;
-        // Before the look, not after it: what was read before a pause is old by its end, and the
-        // next try would be lost as well.
+        // Back off before the read, not after it, or the read would be stale and the next attempt
+        // would conflict too.
         self.back_off_after_conflict().await;
-        // The key may have been taken by an earlier try of this very append, so callers are in
-        // doubt where that cannot be looked up.
+        // The conflict may be with an earlier attempt of this append. If that cannot be looked up,
+        // the outcome is unknown.
         let found = self.context.reconcile(batch, run, own).await.map_err(|error| {
             if self.context.may_have_landed(own) { CommandError::OutcomeUnknown } else { error }
         })?;
@@ -272,9 +269,8 @@ impl Worker {
             && run.snapshot.check(&self.context.shared.log, Accept::SameFence).is_ok())
     }
 
-    /// Commits the events of a batch. Meanwhile the callers of the batch before it get their
-    /// answers, and the next batch is prepared on the states that this one leaves if its commit
-    /// succeeds.
+    /// Commits the events of a batch. Meanwhile, it responds to the callers of the previous batch
+    /// and prepares the next batch on this one's resulting states.
     async fn commit(
         &mut self,
         events: &Arc<Vec<Event>>,
@@ -292,8 +288,8 @@ impl Worker {
         });
         self.answer_callers();
         let committed = match next {
-            // Commands that had no room in this batch go first in the next one, and are known only
-            // after the commit.
+            // Commands that did not fit in this batch must come first in the next one, and are
+            // known only after the commit.
             Some(next) if !run.is_full() => {
                 let committed = self.prepare(&mut committing, batch, run, next).await;
                 if !matches!(committed, Ok(Commit::Done(_))) {
@@ -338,7 +334,7 @@ impl Worker {
         }
     }
 
-    /// Puts what was gathered too early back in front of the queue.
+    /// Returns a prepared batch's requests to the front of the queue.
     async fn requeue(&mut self, prepared: &mut Prepared) {
         let requests = std::mem::take(prepared).into_requests().await;
         self.inbox.put_first(requests);

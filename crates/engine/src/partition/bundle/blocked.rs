@@ -1,4 +1,4 @@
-//! Partitions that are blocked by a row lock of another program or by a slow batch.
+//! Partitions that are blocked by another database client's row lock or by a slow batch.
 //!
 //! A bundle that needs one would delay the rest of its group, so it runs alone. Only one bundle at
 //! a time probes whether the partition is free again.
@@ -9,32 +9,32 @@ use std::collections::HashMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long nobody tries.
-const HELD_FOR: Duration = Duration::from_secs(2);
+/// The interval between probes of a blocked partition.
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The partitions, and when the next one may try.
+/// The blocked partitions, each with the time of its next probe.
 #[derive(Default)]
 pub(super) struct BlockedPartitions(Mutex<HashMap<Partition, Instant>>);
 
-/// Whether a bundle may be tried.
+/// Whether a bundle may be attempted.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Leave {
-    /// Nothing that it needs is held up.
+pub(super) enum Admission {
+    /// None of its partitions is blocked.
     Free,
-    /// It is the one that tries.
+    /// It probes a blocked partition.
     Probe,
-    /// Not before this time.
+    /// It must wait until this time.
     Wait(Instant),
 }
 
 impl BlockedPartitions {
-    /// Notes that partitions are held up.
+    /// Marks partitions as blocked.
     pub fn hold(&self, partitions: impl IntoIterator<Item = Partition>) {
-        let until = Instant::now() + HELD_FOR;
+        let until = Instant::now() + PROBE_INTERVAL;
         self.0.lock().extend(partitions.into_iter().map(|partition| (partition, until)));
     }
 
-    /// Notes that something was committed there.
+    /// Unblocks partitions after a commit to them.
     pub fn release<'p>(&self, partitions: impl IntoIterator<Item = &'p Partition>) {
         let mut held = self.0.lock();
         if !held.is_empty() {
@@ -52,17 +52,17 @@ impl BlockedPartitions {
         self.0.lock().contains_key(partition)
     }
 
-    /// Whether a bundle that needs these partitions may be tried now.
-    pub fn leave(&self, partitions: &[Partition]) -> Leave {
+    /// Decides whether a bundle that needs these partitions may be attempted now.
+    pub fn admit(&self, partitions: &[Partition]) -> Admission {
         let (mut held, now) = (self.0.lock(), Instant::now());
         match partitions.iter().filter_map(|partition| held.get(partition).copied()).max() {
-            None => Leave::Free,
-            Some(until) if until > now => Leave::Wait(until),
+            None => Admission::Free,
+            Some(until) if until > now => Admission::Wait(until),
             Some(_) => {
                 for partition in partitions {
-                    held.entry(partition.clone()).and_modify(|until| *until = now + HELD_FOR);
+                    held.entry(partition.clone()).and_modify(|until| *until = now + PROBE_INTERVAL);
                 }
-                Leave::Probe
+                Admission::Probe
             }
         }
     }
@@ -74,16 +74,16 @@ mod tests {
     use quokka_storage::store::conformance::partition;
 
     #[tokio::test(start_paused = true)]
-    async fn one_tries_for_all() {
+    async fn only_one_bundle_probes_a_blocked_partition() {
         let held = BlockedPartitions::default();
         let (one, other) = ([partition(1), partition(2)], [partition(3)]);
         held.hold([partition(1)]);
-        assert!(matches!(held.leave(&one), Leave::Wait(_)));
-        assert_eq!(held.leave(&other), Leave::Free);
-        tokio::time::advance(HELD_FOR).await;
-        assert_eq!(held.leave(&one), Leave::Probe);
-        assert!(matches!(held.leave(&one), Leave::Wait(_)));
+        assert!(matches!(held.admit(&one), Admission::Wait(_)));
+        assert_eq!(held.admit(&other), Admission::Free);
+        tokio::time::advance(PROBE_INTERVAL).await;
+        assert_eq!(held.admit(&one), Admission::Probe);
+        assert!(matches!(held.admit(&one), Admission::Wait(_)));
         held.release(&one);
-        assert_eq!(held.leave(&one), Leave::Free);
+        assert_eq!(held.admit(&one), Admission::Free);
     }
 }

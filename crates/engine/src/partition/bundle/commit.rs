@@ -1,4 +1,4 @@
-//! Commits a group of bundles: appends its events in one transaction, and answers its callers.
+//! Commits a group of bundles: appends its events in one transaction and responds to the callers.
 
 use super::group::{AttemptResult, Group};
 use super::plan::Address;
@@ -20,13 +20,13 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-/// How often the outcomes of one run of the handlers are sent again at new event ids, where only
-/// the heads of the partitions have moved.
+/// How many times the outcomes of one run are appended again at new event ids if only the partition
+/// heads have moved.
 const APPENDS_MAX: u32 = 3;
-/// A partition that has not grown for so long before a bundle waited for a lock is the one that is
-/// held up.
+/// After a lock wait, a partition is considered blocked if it has had no commit since this long
+/// before the wait began.
 const QUIET: Duration = Duration::from_secs(2);
-/// An append that the database gave up sooner has not waited for a lock in vain.
+/// An append that the database aborts sooner than this hit a deadlock, not a lock timeout.
 const DEADLOCK_MAX: Duration = Duration::from_millis(500);
 
 type Appends = Vec<(Partition, Vec<Event>)>;
@@ -60,12 +60,12 @@ impl Group {
             if self.snapshot.check(&context.shared.log, Accept::AnyCatalog).is_err() {
                 return Ok(AttemptResult::Lost);
             }
-            turns.iter_mut().for_each(Turns::forget_heads);
+            turns.iter_mut().for_each(Turns::invalidate_heads);
             let on_unknown = |reason: &str| {
                 if !std::mem::replace(&mut is_logged, true) {
                     tracing::warn!(
                         reason,
-                        "outcome of bundles unknown; sending them again until it is decided"
+                        "outcome of a bundle append is unknown; retrying until it is known"
                     );
                 }
                 // Finding the outcome may take long, and correctness does not need the turns.
@@ -126,7 +126,7 @@ impl Group {
                 self.context.shared.log.refresh_catalog().await?;
                 AttemptResult::Lost
             }
-            // Guards lock in no common order, so they may deadlock, which is over at once.
+            // Guards lock rows in no fixed order and may deadlock, which resolves immediately.
             AppendError::Interrupted(_) if has_guards && sent.elapsed() < DEADLOCK_MAX => {
                 AttemptResult::Lost
             }
@@ -159,19 +159,18 @@ impl Group {
         }
     }
 
-    /// The heads as they are now, where nothing else has moved: then what the handlers made still
-    /// holds.
+    /// Returns the current heads if nothing else has changed, so that the outcomes are still valid.
     async fn moved_heads(&self, run: &BundleRun) -> Result<Option<Vec<Option<Head>>>, StoreError> {
-        let (recorded, is_still, heads) =
-            try_join3(self.look_up(|_| true), self.is_still(run), self.heads()).await?;
+        let (recorded, is_unchanged, heads) =
+            try_join3(self.look_up(|_| true), self.is_unchanged(run), self.heads()).await?;
         let are_new = recorded.iter().all(|(bundle, recorded)| {
-            self.bundles[*bundle].is_told() || matches!(recorded, Recorded::Nothing)
+            self.bundles[*bundle].has_responded() || matches!(recorded, Recorded::Nothing)
         });
-        Ok((are_new && is_still).then_some(heads))
+        Ok((are_new && is_unchanged).then_some(heads))
     }
 
-    /// After an append that waited for a lock, and others for it: they have at least as much time
-    /// before the next try of a bundle alone. Notes which partitions may be locked.
+    /// After a lone bundle's append timed out on a lock, marks the partitions that may be locked.
+    /// It then waits as long as the append took, so that the writers that it delayed can catch up.
     async fn wait_for_lock(&self, sent: Instant) {
         if !self.is_alone() {
             return;
@@ -183,7 +182,7 @@ impl Group {
         sleep_until(self.bundles[0].deadline.min(Instant::now() + sent.elapsed())).await;
     }
 
-    /// Makes a commit known to this node's readers of the log.
+    /// Publishes a commit to this node's log readers.
     fn publish(&self, appends: &Appends) {
         let published = self.context.shared.log.published();
         for (partition, events) in appends {
@@ -194,22 +193,22 @@ impl Group {
         }
     }
 
-    /// Answers the callers after a commit.
+    /// Responds to the callers after a commit.
     async fn answer(
         &mut self,
         mut run: BundleRun,
         appends: &Appends,
     ) -> Result<AttemptResult, StoreError> {
         self.context.blocked.release(&self.plan.partitions);
-        self.tell_accepted(appends);
-        if !self.tell_unrecorded(&mut run).await? {
+        self.respond_accepted(appends);
+        if !self.respond_unrecorded(&mut run).await? {
             run.unrecorded.keys().for_each(|bundle| self.bundles[*bundle].goes_alone = true);
         }
         Ok(AttemptResult::Done)
     }
 
-    /// Answers the bundles that the events are of.
-    fn tell_accepted(&mut self, appends: &Appends) {
+    /// Responds to the bundles that these events belong to.
+    fn respond_accepted(&mut self, appends: &Appends) {
         let numbers: HashMap<_, usize> = self
             .bundles
             .iter()
@@ -227,16 +226,16 @@ impl Group {
                 continue;
             };
             let answer = Arc::new(Answer::of(partition, event));
-            self.context.shared.caches.keep_answer(self.snapshot.read_start.beginning, &answer);
+            self.context.shared.caches.cache_response(self.snapshot.read_start.beginning, &answer);
             answers.entry(*bundle).or_default().insert(part.index, answer);
         }
         for (bundle, answers) in answers {
             let answers = self.with_conditions(bundle, answers.into_values());
-            self.tell(bundle, Ok((answers, Replay::First)));
+            self.respond(bundle, Ok((answers, Replay::First)));
         }
     }
 
-    /// The states that the bundles leave, for those who come next.
+    /// The states that the bundles write, for the next group.
     fn ahead_of(&self, run: &BundleRun) -> Ahead {
         let written =
             self.plan.entities.iter().enumerate().filter(|(entity, _)| run.is_written(*entity));

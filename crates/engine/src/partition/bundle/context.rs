@@ -10,9 +10,9 @@ use crate::partition::shared::Shared;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
-/// The most groups that run at once, which only happens if some are slow.
+/// The maximum number of concurrent groups. Groups overlap only if some are slow.
 const GROUPS_MAX: usize = 8;
-/// The most bundles that run alone at once.
+/// The maximum number of bundles that run alone concurrently.
 const ALONE_MAX: usize = 32;
 
 pub(in crate::partition) struct BundleContext {
@@ -36,7 +36,7 @@ impl BundleContext {
     }
 
     /// Sends the caller of a bundle its result.
-    pub(super) fn tell(&self, bundle: &mut Bundle, result: BundleResult) {
-        bundle.tell(|entity_type| self.registry.handlers_of(entity_type), result);
+    pub(super) fn respond(&self, bundle: &mut Bundle, result: BundleResult) {
+        bundle.respond(|entity_type| self.registry.handlers_of(entity_type), result);
     }
 }

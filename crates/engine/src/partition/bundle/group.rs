@@ -4,12 +4,13 @@
 //! transaction, under the same three unique keys as all others. If an entity has changed meanwhile,
 //! a key conflicts, and the bundles run again on the current states.
 //!
-//! Only for the append does a group take the turns of all its partitions, so that it causes no
-//! conflicts with this node's workers. If a worker was faster, the handlers run again during the
-//! turns, for at most [`HELD_RUN_MAX`], so that bundles for a hot entity do not starve.
+//! A group takes the turns (in-process locks) of its partitions only for the append, so that it
+//! does not conflict with this node's workers. If a worker was faster, the handlers run again while
+//! the turns are held, for at most [`HELD_RUN_MAX`], so that bundles for a hot entity do not
+//! starve.
 //!
-//! A refusal is serialized at the commit, in the order of the group. Entities that a refused bundle
-//! read and the group did not write must be unchanged before and after the commit.
+//! A rejection is serialized at the commit, in the order of the group. Entities that a rejected
+//! bundle read and the group did not write must be unchanged before and after the commit.
 
 use super::context::BundleContext;
 use super::plan::{Address, Plan};
@@ -33,47 +34,45 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 /// How long handlers may run while the workers of their partitions wait for their turn.
 const HELD_RUN_MAX: Duration = Duration::from_millis(50);
-/// How long a group, and a bundle alone, wait for the turn at some of their partitions while they
-/// have it at the others.
+/// How long a group, or a lone bundle, waits for its remaining turns while it holds the others.
 const GROUP_WAIT_MAX: Duration = Duration::from_secs(1);
 const ALONE_WAIT_MAX: Duration = Duration::from_millis(300);
-/// How long a group may always take before its append is sent, however soon the time limit of one
-/// of its bundles comes.
-const TRY_MIN: Duration = Duration::from_millis(500);
+/// The minimum time that a group gets to send its append, even if a bundle's deadline is sooner.
+const ATTEMPT_MIN: Duration = Duration::from_millis(500);
 
-/// Bundles that are tried together.
+/// Bundles that are attempted together.
 pub(super) struct Group {
     pub(super) context: Arc<BundleContext>,
     pub bundles: Vec<Bundle>,
     pub(super) plan: Plan,
-    /// That of the current attempt.
+    /// The snapshot of the current attempt.
     pub(super) snapshot: Snapshot<HandlersByType>,
-    /// Whether it tries a partition that is held up, and leaves the turns to others meanwhile.
+    /// Whether it probes a blocked partition, in which case it takes no turns.
     pub is_probe: bool,
-    /// Told as soon as its append is sent, so that the next group can run on what this one leaves.
-    /// None for a bundle that runs by itself.
+    /// Signalled when the append is sent, so that the next group can run on this one's states.
+    /// `None` for a lone bundle.
     pub next: Option<oneshot::Sender<()>>,
-    /// What the group before it leaves, where it has run on that.
+    /// The previous group's uncommitted states, if this group ran on them.
     ahead: Option<Arc<Ahead>>,
 }
 
-/// How a try ended, for the bundles that have no answer yet.
+/// How an attempt ended, for the bundles that have no result yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum AttemptResult {
-    /// Nothing was in its way. What has no answer has to be tried again.
+    /// There was no conflict. Bundles without a result must be retried.
     Done,
     /// Another writer changed an entity or took a position in the log first.
     Lost,
-    /// There are too many for one try.
+    /// The group is too large for one attempt.
     TooMany,
-    /// Some partitions are held up, which is noted. The bundles that do not need them may go on.
+    /// Some partitions were marked as blocked. Bundles that do not need them may continue.
     Blocked,
-    /// A partition is held up, by a long batch or by a row lock of another program, or a handler is
-    /// slow. Each try delays others, so these bundles go alone, and their tries become rarer.
+    /// A long batch or another client's row lock blocks a partition, or a handler is slow. Each
+    /// attempt delays other work, so these bundles are retried alone, with backoff.
     HeldUp,
 }
 
-/// The result of the first part of a try, before its append is sent.
+/// The result of the first part of an attempt, before its append is sent.
 enum Prepared {
     Ended(AttemptResult),
     Ready { run: Box<BundleRun>, heads: Vec<Option<Head>>, turns: Option<Turns> },
@@ -94,7 +93,7 @@ impl Group {
         self.bundles.len() == 1
     }
 
-    /// Notes work for the bundles that are traced, until it is dropped.
+    /// Records a span for the traced bundles, until the result is dropped.
     pub(super) fn step(&self, phase: Phase) -> Step {
         let traces = self.bundles.iter().filter_map(|bundle| bundle.trace.as_ref());
         Step::begin(phase, self.plan.commands.len(), traces)
@@ -104,12 +103,12 @@ impl Group {
         &self.plan.entities[self.plan.commands[number].entity].partition
     }
 
-    pub(super) fn tell(&mut self, bundle: usize, result: BundleResult) {
-        self.context.tell(&mut self.bundles[bundle], result);
+    pub(super) fn respond(&mut self, bundle: usize, result: BundleResult) {
+        self.context.respond(&mut self.bundles[bundle], result);
     }
 
-    /// Tells a bundle alone what is wrong with it. Of a group, it may be the fault of any; and one
-    /// that may be recorded is looked up first, by the next try.
+    /// Fails a lone bundle with `error`. In a group, any bundle may be the cause, and a bundle that
+    /// may be recorded must be looked up first, so both cases are retried instead.
     pub(super) fn blame(&mut self, error: BundleError) -> AttemptResult {
         let is_first =
             self.bundles[0].is_first.load(Ordering::Relaxed) || self.bundles[0].is_unknown;
@@ -121,19 +120,19 @@ impl Group {
         } else {
             error
         };
-        self.tell(0, Err(error));
+        self.respond(0, Err(error));
         AttemptResult::Done
     }
 
-    /// Until when a try may go on that has sent nothing.
+    /// The deadline of an attempt that has not sent its append.
     fn limit(&self) -> Instant {
         let first =
             self.bundles.iter().map(|bundle| bundle.deadline).min().unwrap_or_else(Instant::now);
-        if self.is_alone() { first } else { first.max(Instant::now() + TRY_MIN) }
+        if self.is_alone() { first } else { first.max(Instant::now() + ATTEMPT_MIN) }
     }
 
-    /// Tries to run and commit the bundles, and answers those that it can. A time limit ends a try
-    /// only before its append is sent; after that, only a definite answer of the database does.
+    /// Attempts to run and commit the bundles, and responds to those that get a result. A deadline
+    /// ends an attempt only before its append is sent; after that, only a definite outcome does.
     pub async fn attempt(&mut self) -> Result<AttemptResult, StoreError> {
         let types: BTreeSet<_> = self.plan.partitions.iter().map(|one| &one.entity_type).collect();
         for entity_type in types {
@@ -150,7 +149,7 @@ impl Group {
             rules.is_some_and(|rules| rules.index.is_some())
         };
         self.ahead = self.context.latest_ahead.get().filter(|ahead| {
-            // Holders of unique values are read from the database, which lacks what is ahead.
+            // Unique values are looked up in the database, which lacks the uncommitted states.
             self.next.is_some()
                 && !self.plan.partitions.iter().any(has_unique)
                 && self.plan.entities.iter().any(|place| ahead.holds(&place.partition, &place.id))
@@ -164,8 +163,7 @@ impl Group {
         }
     }
 
-    /// The first part of a try: everything up to its append. Nothing is sent to the database that
-    /// could commit.
+    /// The first part of an attempt: everything before its append. It writes nothing.
     async fn prepare(
         &mut self,
         mut left_out: BTreeMap<usize, LeftOut>,
@@ -173,20 +171,20 @@ impl Group {
         if self.snapshot.check(&self.context.shared.log, Accept::AnyCatalog).is_err() {
             return Ok(Prepared::Ended(AttemptResult::Lost));
         }
-        // A database that does not answer is told as `storage-unavailable`, not as a time limit of
-        // the bundle. What it said before says more.
+        // An unresponsive database is reported as `storage-unavailable`, not as a bundle timeout.
+        // Its previous error, if any, is more informative.
         let trouble = self.bundles[0].trouble.clone();
         let silent = |_| {
             Err(StoreError::Unavailable(
-                trouble.unwrap_or_else(|| "no answer within the bundle's time limit".into()),
+                trouble.unwrap_or_else(|| "no response within the bundle timeout".into()),
             ))
         };
         let reading = async {
-            let looks_first = self.looks_first().await?;
-            try_join(self.look_up(|bundle| looks_first[bundle]), self.read(true)).await
+            let lookup_first = self.lookup_first().await?;
+            try_join(self.look_up(|bundle| lookup_first[bundle]), self.read(true)).await
         };
         let (recorded, found) = timeout_at(self.limit(), reading).await.unwrap_or_else(silent)?;
-        self.bundles.iter_mut().for_each(|bundle| bundle.looks_first = true);
+        self.bundles.iter_mut().for_each(|bundle| bundle.lookup_first = true);
         for (bundle, recorded) in recorded {
             if !self.take_recorded(bundle, recorded, found.as_deref(), &mut left_out).await? {
                 return Ok(Prepared::Ended(AttemptResult::Lost));
@@ -201,7 +199,7 @@ impl Group {
         let began = Instant::now();
         let mut run = self.execute(found, left_out).await?;
         self.note_left_out(&run);
-        if !run.has_events() && self.ahead.is_none() && self.tell_unrecorded(&mut run).await? {
+        if !run.has_events() && self.ahead.is_none() && self.respond_unrecorded(&mut run).await? {
             return Ok(Prepared::Ended(AttemptResult::Done));
         }
         let is_quick = began.elapsed() < HELD_RUN_MAX;
@@ -215,11 +213,11 @@ impl Group {
             }
             None => (self.heads().await?, false),
         };
-        // The group before it had the turn at the entities that both touch, so it is decided by
-        // now, unless nobody knows what became of it.
+        // The previous group held the turns of the entities that both touch, so it has finished by
+        // now, unless its outcome is unknown.
         let stands = self.ahead.take().is_none_or(|ahead| ahead.is_committed());
-        let is_still = stands && (are_own || self.is_still(&run).await?);
-        if run.has_events() && is_still && !self.has_moved(&run) {
+        let is_unchanged = stands && (are_own || self.is_unchanged(&run).await?);
+        if run.has_events() && is_unchanged && !self.has_moved(&run) {
             return Ok(Prepared::Ready { run: Box::new(run), heads, turns });
         }
         if !is_quick {
@@ -229,12 +227,12 @@ impl Group {
         let too_slow = if self.is_alone() { AttemptResult::Lost } else { AttemptResult::TooMany };
         let mut run = {
             let mut again = std::pin::pin!(async {
-                // Where they have grown to more than can be read, the next try tells.
-                let found = self.read(is_still).await?.ok_or(StoreError::TooLarge)?;
+                // If the states have grown too large to read, the next attempt reports it.
+                let found = self.read(is_unchanged).await?.ok_or(StoreError::TooLarge)?;
                 self.execute(found, left_out).await
             });
             let Ok(run) = timeout(HELD_RUN_MAX, &mut again).await else {
-                // Handlers that run are left to end: their process would have to be replaced.
+                // Let the handlers finish, because aborting them would restart their process.
                 drop(turns);
                 again.await?;
                 return Ok(Prepared::Ended(too_slow));
@@ -245,13 +243,13 @@ impl Group {
         if run.has_events() {
             return Ok(Prepared::Ready { run: Box::new(run), heads, turns });
         }
-        // Still during the turns, so that no neighbour changes what the refusals rest on.
-        let are_told = self.tell_unrecorded(&mut run).await?;
+        // Keep the turns, so that no local writer changes the states behind the rejections.
+        let are_confirmed = self.respond_unrecorded(&mut run).await?;
         drop(turns);
-        Ok(Prepared::Ended(if are_told { AttemptResult::Done } else { AttemptResult::Lost }))
+        Ok(Prepared::Ended(if are_confirmed { AttemptResult::Done } else { AttemptResult::Lost }))
     }
 
-    /// Waits for the turn at all partitions; without any for a probe.
+    /// Takes the turns of all partitions. A probe takes none.
     async fn take_turns(&self) -> Result<Option<Turns>, AttemptResult> {
         if self.is_probe {
             return Ok(None);
@@ -283,7 +281,7 @@ impl Group {
         self.context.shared.log.heads_of(&partitions).await
     }
 
-    /// Has the bundles run alone that the others cannot wait for.
+    /// Marks the bundles that the run left out because they must run alone.
     fn note_left_out(&mut self, run: &BundleRun) {
         for (bundle, _) in
             run.left_out.iter().filter(|(_, left_out)| **left_out == LeftOut::RunsAlone)
@@ -302,8 +300,7 @@ impl Group {
         BundleRun::new(plan, bundles, found, left_out, &context.shared, snapshot).await
     }
 
-    /// The active handlers for all types. Bundles with a type that is not there have their
-    /// answer.
+    /// Returns the active handlers of all types, and fails bundles that name an unknown type.
     fn handlers(&mut self) -> (HandlersByType, BTreeMap<usize, LeftOut>) {
         let (mut handlers, mut left_out): (HandlersByType, BTreeMap<usize, LeftOut>) =
             Default::default();
@@ -320,11 +317,11 @@ impl Group {
                 }
             }
             if let Some(index) = unknown {
-                self.tell(
+                self.respond(
                     bundle,
                     Err(BundleError::Refused { index, reason: Refusal::UnknownEntityType }),
                 );
-                left_out.insert(bundle, LeftOut::Told);
+                left_out.insert(bundle, LeftOut::Responded);
             }
         }
         self.plan.note_reads(&self.bundles, |Bundled { entity_type, command, .. }| {
@@ -335,8 +332,8 @@ impl Group {
         (handlers, left_out)
     }
 
-    /// The entities, as this node remembers them where it may, else as the database has them now.
-    async fn read(&self, may_remember: bool) -> Result<Option<Vec<LoadedEntity>>, StoreError> {
+    /// Loads the entities, from the cache if allowed and otherwise from the database.
+    async fn read(&self, may_use_cache: bool) -> Result<Option<Vec<LoadedEntity>>, StoreError> {
         let _step = self.step(Phase::Load);
         let shared = &self.context.shared;
         let known = |Address { partition, id, .. }: &Address| {
@@ -346,14 +343,14 @@ impl Group {
         };
         self.plan
             .read(&shared.log, &self.snapshot.catalog, |place| {
-                if may_remember && !place.is_condition { known(place) } else { None }
+                if may_use_cache && !place.is_condition { known(place) } else { None }
             })
             .await
     }
 
-    /// Whether the entities are still as the run found them, so that there was a moment at which
-    /// all of them were so together.
-    pub(super) async fn is_still(&self, run: &BundleRun) -> Result<bool, StoreError> {
+    /// Returns whether the entities are unchanged since the run read them, which proves that it saw
+    /// a consistent snapshot.
+    pub(super) async fn is_unchanged(&self, run: &BundleRun) -> Result<bool, StoreError> {
         Ok(changed(&self.context.shared.log, &self.entities_read(run, |_| true)).await?.is_empty())
     }
 
@@ -370,7 +367,7 @@ impl Group {
         (0..run.entities.len()).filter(|number| wanted(*number)).map(entity).collect()
     }
 
-    /// Whether this node has committed a newer version of an entity since the run found it.
+    /// Returns whether this node has committed a newer version of an entity since the run read it.
     fn has_moved(&self, run: &BundleRun) -> bool {
         let caches = &self.context.shared.caches;
         run.entities.iter().zip(&self.plan.entities).any(|(touched, place)| {
@@ -381,17 +378,17 @@ impl Group {
         })
     }
 
-    /// Forgets what this node remembers of the entities: another one has written them.
+    /// Evicts the entities from the cache, because another node may have written them.
     pub(super) fn forget(&self) {
         self.plan
             .entities
             .iter()
-            .for_each(|place| self.context.shared.caches.forget_state(&place.partition, &place.id));
+            .for_each(|place| self.context.shared.caches.evict_state(&place.partition, &place.id));
     }
 
-    /// Answers the bundles that were refused or only read, as far as these results can be confirmed
-    /// (see `refusal`). Returns whether all could.
-    pub(super) async fn tell_unrecorded(
+    /// Responds to bundles that were rejected or only read, if their results can be confirmed (see
+    /// `refusal`). Returns whether all were confirmed.
+    pub(super) async fn respond_unrecorded(
         &mut self,
         run: &mut BundleRun,
     ) -> Result<bool, StoreError> {
@@ -432,8 +429,8 @@ impl Group {
                 if self.bundles[bundle].may_still_land {
                     result = result.or(Err(BundleError::Whole(CommandError::OutcomeUnknown)));
                 }
-                self.tell(bundle, result);
-                run.left_out.insert(bundle, LeftOut::Told);
+                self.respond(bundle, result);
+                run.left_out.insert(bundle, LeftOut::Responded);
             }
         }
         Ok(run.unrecorded.is_empty())

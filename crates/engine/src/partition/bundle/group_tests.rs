@@ -1,5 +1,5 @@
-//! Bundles that wait at one moment, on a simulated database: they go together, and each is told
-//! what it would be told alone.
+//! Tests groups on a simulated database: waiting bundles commit together, and each gets the result
+//! that it would get alone.
 
 use super::tests::{Slow, bundled, told};
 use crate::partition::simulation::node_with;
@@ -16,8 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A bundle in a line: entities with what is added to each, such as `a+5 b-1`, or with the command
-/// whose answer is added, such as `a+5 b=0`.
+/// Parses a bundle. `a+5 b-1` adds amounts to entities, and `a+5 b=0` adds the response of command
+/// 0 to `b`.
 fn parse(text: &str, id: &str) -> Vec<Bundled> {
     let command = |(number, word): (usize, &str)| {
         if let Some((entity, command)) = word.split_once('=') {
@@ -41,7 +41,7 @@ fn parse(text: &str, id: &str) -> Vec<Bundled> {
     text.split(' ').enumerate().map(command).collect()
 }
 
-/// Sends bundles so that all but the first wait at one moment, and go together.
+/// Sends bundles so that all but the first are queued together and form one group.
 async fn send(node: &Partitions, bundles: &[&str]) -> Vec<BundleResult> {
     join_all(
         bundles
@@ -61,36 +61,35 @@ fn sums(store: &MemoryStore) -> BTreeMap<EntityId, String> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_bundle_of_a_group_is_told_what_it_would_be_told_alone() {
+async fn each_bundle_of_a_group_gets_the_result_it_would_get_alone() {
     for (bundles, expected, left) in [
-        // One after another on a shared entity, each with an entity of its own.
+        // In sequence on a shared entity, each with an entity of its own.
         (
             &["a+5", "a+1 b+1", "a+1 c+1", "a+1 d+1"][..],
             &["First 5", "First 6 1", "First 7 1", "First 8 1"][..],
             "a8 b1 c1 d1",
         ),
-        // Refused first, last, and on its own entity: the others run as if it had not been there.
+        // Rejected first, last, and on its own entity: the others are unaffected.
         (
             &["a+5", "a-9 b+1", "a-3 c+1", "a-3 d+1", "a-2 e+1"],
             &["First 5", "0 Rejected", "First 2 1", "0 Rejected", "First 0 1"],
             "a0 c1 e1",
         ),
         (&["a+5", "a+1 b-1", "a+1 c+1"], &["First 5", "1 Rejected", "First 6 1"], "a6 c1"),
-        // Refused after it has changed what others share: it is decided by itself.
+        // Rejected after it changed a shared entity: it is decided alone.
         (
             &["a+5 z+1", "a+1 z-9", "a+1 z+1", "a+1 z+1"],
             &["First 5 1", "1 Rejected", "First 6 2", "First 7 3"],
             "a7 z3",
         ),
         (&["a+5", "a+x b+1", "a+1 c+1"], &["First 5", "0 Failed", "First 6 1"], "a6 c1"),
-        // What an earlier command has answered, also where that is shared and others come in
-        // between.
+        // References to earlier responses, including on a shared entity with interleaving.
         (
             &["a+5", "a+1 b=0 c=1", "a+1 a=0 d=1", "a+1 e=0 f+1"],
             &["First 5", "First 6 6 6", "First 7 14 14", "First 15 15 1"],
             "a15 b6 c6 d14 e15 f1",
         ),
-        // All of them.
+        // The whole group is rejected.
         (&["a+5", "a-9 b+1", "a-8 c+1"], &["First 5", "0 Rejected", "0 Rejected"], "a5"),
     ] {
         let store = MemoryStore::simulated(1, 2, NO_FAULTS);
@@ -103,10 +102,10 @@ async fn each_bundle_of_a_group_is_told_what_it_would_be_told_alone() {
     }
 }
 
-/// The event holds what the command was given, and whoever sends it again hears the same, by
-/// reference or not.
+/// The event stores the filled request, so a retry gets the original response whether or not it
+/// uses a reference.
 #[tokio::test(start_paused = true)]
-async fn original_response_a_bundle_with_references_is_known_again() {
+async fn original_response_a_bundle_with_references_is_replayed() {
     let store = MemoryStore::simulated(1, 2, NO_FAULTS);
     let node = node_with(&store, Slow::with(&Arc::default(), Duration::ZERO), |_| {});
     for (text, expected) in [
@@ -126,7 +125,7 @@ async fn original_response_a_bundle_with_references_is_known_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_bundle_that_is_sent_twice_at_once_happens_once() {
+async fn concurrent_duplicates_of_a_bundle_commit_once() {
     let store = MemoryStore::simulated(1, 2, NO_FAULTS);
     let node = node_with(&store, Slow::with(&Arc::default(), Duration::ZERO), |_| {});
     let results =
@@ -136,10 +135,9 @@ async fn a_bundle_that_is_sent_twice_at_once_happens_once() {
     assert_eq!(told, ["Again 2 2", "Again 2 2", "First 1 1", "First 2 2", "First 3 3"]);
 }
 
-/// A thousand callers at once, all with the same entity, on a database that takes long for each
-/// commit.
+/// A thousand concurrent callers share one entity, on a database with slow commits.
 #[tokio::test(start_paused = true)]
-async fn a_rush_goes_together() {
+async fn a_burst_of_bundles_is_committed_in_groups() {
     let store = MemoryStore::simulated(1, 4, NO_FAULTS);
     let node = node_with(&store, Slow::with(&Arc::default(), Duration::ZERO), |options| {
         options.queue_max = 10_000
@@ -156,7 +154,7 @@ async fn a_rush_goes_together() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_has_no_room_in_the_line_is_told_at_once() {
+async fn a_full_queue_fails_bundles_immediately() {
     let store = MemoryStore::simulated(1, 1, NO_FAULTS);
     let node = node_with(&store, Slow::with(&Arc::default(), Duration::ZERO), |options| {
         options.queue_max = 20
@@ -179,7 +177,7 @@ async fn what_has_no_room_in_the_line_is_told_at_once() {
     assert!((10..=12).contains(&done.len()), "{}", done.len());
 }
 
-/// A refused bundle, and how many rows there were when it was sent and when it was answered.
+/// A rejected bundle, with the row counts at its request and at its response.
 type Refused = (Vec<Bundled>, usize, usize);
 
 async fn client(
@@ -223,7 +221,7 @@ fn moments(store: &MemoryStore) -> Vec<(usize, Vec<Moment>)> {
     firsts.push(rows.len());
     let (mut now, mut all) = (Moment::new(), vec![(0, vec![Moment::new()])]);
     for ends in firsts.windows(2) {
-        // Ids of bundles rise in the order in which they came, and so they are run.
+        // Bundle ids increase in arrival order, which is also the execution order.
         let mut bundles: BTreeMap<&str, Vec<&StoredEvent>> = BTreeMap::new();
         for stored in &rows[ends[0]..ends[1]] {
             bundles
@@ -253,13 +251,13 @@ fn is_refused(commands: &[Bundled], at: &Moment) -> bool {
     })
 }
 
-/// Whoever is refused could have been refused alone, at some moment between its question and its
-/// answer.
+/// Every rejected bundle would also be rejected alone, at some point between its request and its
+/// response.
 #[tokio::test(start_paused = true)]
-async fn every_refusal_has_its_moment() {
+async fn rejections_are_linearizable() {
     let mut count = 0;
     for seed in 0..60 {
-        // What a crash takes back would take the moment with it.
+        // No crashes: a rollback would remove the state that justified a rejection.
         let store = MemoryStore::simulated(
             seed,
             1 + (seed % 3) as u16,
@@ -276,8 +274,8 @@ async fn every_refusal_has_its_moment() {
             join_all(clients).await.into_iter().flat_map(Result::unwrap).collect();
         let moments = moments(&store);
         for (commands, from, to) in &refused {
-            // The last moment of the commit before the question counts, and all of those up to the
-            // answer.
+            // Consider the final state of the last commit before the request, and every state up to
+            // the response.
             let begins = moments.iter().rposition(|(rows, _)| rows <= from).unwrap();
             let last = moments[begins].1.last().into_iter();
             let mut between = last.chain(
@@ -296,10 +294,9 @@ async fn every_refusal_has_its_moment() {
     assert!(count > 1000, "{count}");
 }
 
-/// More than one append takes: those behind it wait no longer than it takes to find out which one
-/// it is.
+/// A bundle that exceeds the append limit delays the others only until it has been identified.
 #[tokio::test(start_paused = true)]
-async fn a_bundle_that_is_too_large_holds_up_nobody() {
+async fn an_oversized_bundle_does_not_block_others() {
     let store = MemoryStore::simulated(4, 2, NO_FAULTS);
     let node = node_with(&store, Slow::with(&Arc::default(), Duration::ZERO), |options| {
         options.queue_max = 1000
@@ -321,8 +318,8 @@ async fn a_bundle_that_is_too_large_holds_up_nobody() {
     assert!(started.elapsed() < Duration::from_millis(500), "{:?}", started.elapsed());
 }
 
-/// A server that has just started does not know the bundle, and finds more in it now than fits:
-/// that is no reason to say that it did not happen.
+/// A restarted server receives a retry that has become too large. It must not report that the
+/// bundle was not recorded.
 #[tokio::test(start_paused = true)]
 async fn original_response_a_recorded_bundle_is_never_too_large() {
     let store = MemoryStore::simulated(5, 2, NO_FAULTS);
@@ -337,10 +334,9 @@ async fn original_response_a_recorded_bundle_is_never_too_large() {
     assert!(told(&again).starts_with("Mismatch 1 1"), "{}", told(&again));
 }
 
-/// A bundle that hangs, or waits for a database that is away, is one of many; what is behind it
-/// goes on.
+/// A bundle that hangs or waits for the database does not block the bundles behind it.
 #[tokio::test(start_paused = true)]
-async fn a_slow_bundle_holds_up_nobody_for_long() {
+async fn a_slow_bundle_does_not_block_others_for_long() {
     let store = MemoryStore::simulated(3, 4, NO_FAULTS);
     let node = node_with(&store, Slow::with(&Arc::default(), Duration::ZERO), |options| {
         options.queue_max = 10_000

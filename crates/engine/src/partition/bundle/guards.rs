@@ -1,5 +1,6 @@
-//! The conditions of a group's append besides the keys of its events: unique values, and entities
-//! that are only read. One lookup before the append finds the holders of all unique values.
+//! The guards of a group's append, in addition to the keys of its events: unique values, and
+//! entities that are only read. One lookup before the append finds the holders of all unique
+//! values.
 
 use super::plan::Plan;
 use crate::partition::state_encoder::EntityChange;
@@ -8,8 +9,8 @@ use quokka_core::{EntityKey, Json, Outcome, Unchanged};
 use quokka_storage::log::Log;
 use quokka_storage::store::StoreError;
 
-/// Gives unique values out to these bundles in their order. Returns what they claim, and the
-/// commands that are rejected, by their numbers.
+/// Assigns unique values to these bundles in order. Returns their claims, and the rejected commands
+/// by number.
 pub(super) async fn claim(
     log: &Log,
     plan: &Plan,
@@ -57,7 +58,7 @@ pub(super) async fn claim(
     Ok((claims.collect(), rejected))
 }
 
-/// The entities that these outcomes have seen, and that none of them changes.
+/// The entities that these outcomes read without changing them.
 pub(super) fn unchanged(
     plan: &Plan,
     outcomes: &[Option<Outcome>],

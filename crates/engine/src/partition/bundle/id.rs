@@ -1,10 +1,9 @@
 //! Bundle ids: four bytes of time, five of a counter, and three of a hash of the commands' keys.
-//! The ids of one process sort in the order in which they were made.
+//! The ids of one process sort in creation order.
 //!
-//! No index finds the events of a bundle by its id. If a request finds only some of its command ids
-//! recorded, the hash tells whether another bundle has used them, which is the caller's mistake, or
-//! this one, which means that the database has lost events. Ids of versions up to 0.7.0 have no
-//! hash, and always count as another bundle's.
+//! Events are not indexed by bundle id. If only some command ids of a request are recorded, the
+//! hash shows whether another bundle used them (a client error) or this one did (the database has
+//! lost events). Ids from versions up to 0.7.0 have no hash and always count as another bundle's.
 
 use crate::partition::command::{Bundled, handler_time};
 use quokka_core::BundleId;
@@ -33,7 +32,7 @@ pub(super) fn is_of(id: &BundleId, commands: &[Bundled]) -> bool {
 fn hash(commands: &[Bundled]) -> [u8; 3] {
     let mut hash = Sha256::new();
     for Bundled { entity_type, command, .. } in commands {
-        // An id that the server has made differs from one attempt to the next.
+        // A server-generated id differs between attempts.
         let id = if command.is_fresh_id { "" } else { command.command_id.as_str() };
         for part in [entity_type.as_str(), command.entity_id.as_str(), id] {
             hash.update(part);

@@ -1,4 +1,4 @@
-//! Looks up the command ids of a group, and answers the bundles that are recorded already.
+//! Looks up the command ids of a group and replays the bundles that are already recorded.
 //!
 //! Ids are looked up before a run only if they are likely to be recorded or may be archived.
 //! Otherwise the unique keys detect them during the append, which costs new bundles nothing.
@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// How many command ids of one bundle a lookup has if their events are too large to load at once.
+/// The maximum command ids per bundle in one lookup, if the events are too large to load at once.
 const LOOKUP_COMMANDS_MAX: usize = 8;
 
 impl Group {
@@ -31,16 +31,16 @@ impl Group {
         (command.entity_id.clone(), command.command_id.clone())
     }
 
-    /// Which bundles are looked up before they run: those that are likely to be recorded, and those
-    /// that may be in archived files, where no key tells.
-    pub(super) async fn looks_first(&self) -> Result<Vec<bool>, StoreError> {
-        let (shared, all) = (&self.context.shared, self.context.queue.looks_first());
-        let mut looks_first: Vec<bool> =
-            self.bundles.iter().map(|bundle| all || bundle.looks_first).collect();
+    /// Selects the bundles to look up before they run: those that are likely to be recorded, and
+    /// those that may be in archive files, where no unique key detects them.
+    pub(super) async fn lookup_first(&self) -> Result<Vec<bool>, StoreError> {
+        let (shared, all) = (&self.context.shared, self.context.queue.lookup_first());
+        let mut lookup_first: Vec<bool> =
+            self.bundles.iter().map(|bundle| all || bundle.lookup_first).collect();
         let mut in_files: BTreeMap<&Partition, Vec<usize>> = BTreeMap::new();
         for (number, Part { bundle, index, .. }) in self.plan.commands.iter().enumerate() {
             let command = &self.bundles[*bundle].commands[*index].command;
-            if looks_first[*bundle] || command.is_fresh_id {
+            if lookup_first[*bundle] || command.is_fresh_id {
                 continue;
             }
             let partition = self.partition_of(number);
@@ -54,7 +54,7 @@ impl Group {
                 )
                 .is_some()
             {
-                looks_first[*bundle] = true;
+                lookup_first[*bundle] = true;
             } else if self.snapshot.catalog.end(partition) > 0 {
                 in_files.entry(partition).or_default().push(number);
             }
@@ -64,13 +64,13 @@ impl Group {
             for found in
                 shared.log.maybe_archived(&self.snapshot.catalog, partition, &commands).await?
             {
-                looks_first[self.plan.commands[numbers[found]].bundle] = true;
+                lookup_first[self.plan.commands[numbers[found]].bundle] = true;
             }
         }
-        Ok(looks_first)
+        Ok(lookup_first)
     }
 
-    /// What is recorded of the command ids of some bundles; durable where it is anything.
+    /// Looks up the command ids of the wanted bundles. Any events returned are durable.
     pub(super) async fn look_up(
         &self,
         wanted: impl Fn(usize) -> bool,
@@ -87,8 +87,8 @@ impl Group {
             if parts.len() == known {
                 break;
             }
-            // It may have been committed between two looks; what was seen of it then is all to be
-            // seen in the next. The events may be large, so they are not held twice.
+            // The bundle may have committed between two queries, in which case the next lookup sees
+            // all of it. Free the events first, because they may be large.
             found.clear();
             found = self.find(&wanted).await?;
         }
@@ -105,7 +105,7 @@ impl Group {
         Ok(recorded.collect())
     }
 
-    /// The events that their commands made, durable, by the numbers of the plan's commands.
+    /// The durable events of the wanted bundles, indexed by command number in the plan.
     async fn find(
         &self,
         wanted: impl Fn(usize) -> bool,
@@ -117,10 +117,10 @@ impl Group {
         self.find_in_parts(&wanted, LOOKUP_COMMANDS_MAX, usize::MAX).await
     }
 
-    /// Each lookup has at most so many commands of one bundle, and so many bytes.
+    /// Limits each lookup to `commands_max` commands per bundle and to `bytes_max` bytes.
     ///
     /// Events that are too large to be those of one bundle were recorded separately. The lookup of
-    /// that bundle stops there, so it is refused like any that reuses some command ids.
+    /// that bundle stops there, so it fails like any bundle that reuses some command ids.
     async fn find_in_parts(
         &self,
         wanted: &impl Fn(usize) -> bool,
@@ -132,10 +132,9 @@ impl Group {
         for (number, Part { bundle, index, reads, .. }) in self.plan.commands.iter().enumerate() {
             let of = &self.bundles[*bundle];
             let Bundled { entity_type, command, .. } = &of.commands[*index];
-            // An id that the server has just made is not there, unless this bundle brought it
-            // there.
+            // A server-generated id can only have been recorded by this bundle.
             let may_be_there = of.is_unknown || of.may_have_landed || !command.is_fresh_id;
-            if !reads && wanted(*bundle) && !of.is_told() && may_be_there {
+            if !reads && wanted(*bundle) && !of.has_responded() && may_be_there {
                 lookups.entry((index / commands_max, entity_type)).or_default().push(number);
             }
         }
@@ -158,8 +157,8 @@ impl Group {
         Ok(found)
     }
 
-    /// The answers to all commands of a bundle that has happened, from those that are recorded.
-    /// What the others read is not, so they tell nothing: the answer has to be the same for ever.
+    /// Builds the responses to all commands of a committed bundle from the recorded ones. Read-only
+    /// commands return null: what they read is not recorded, and a replay must be identical.
     pub(super) fn with_conditions(
         &self,
         bundle: usize,
@@ -207,7 +206,7 @@ impl Group {
         Ok(true)
     }
 
-    /// Answers a bundle whose command ids are recorded. False where it has to be looked at again.
+    /// Responds to a bundle whose command ids are recorded. Returns `false` if it needs a retry.
     pub(super) async fn take_recorded(
         &mut self,
         bundle: usize,
@@ -215,7 +214,7 @@ impl Group {
         found: Option<&[LoadedEntity]>,
         left_out: &mut BTreeMap<usize, LeftOut>,
     ) -> Result<bool, StoreError> {
-        if self.bundles[bundle].is_told() {
+        if self.bundles[bundle].has_responded() {
             return Ok(true);
         }
         let commands = self.plan.of_bundle(bundle);
@@ -234,8 +233,8 @@ impl Group {
                 )
             }
             Recorded::Some { index, event } => {
-                // The other commands may have been recorded, too, on an entity that was erased
-                // since.
+                // The other commands may have been recorded on an entity that has since been
+                // erased.
                 let is_erased = |number: usize| {
                     found.is_some_and(|found| found[self.plan.commands[number].entity].is_erased)
                 };
@@ -274,8 +273,8 @@ impl Group {
                 }
             }
         };
-        self.tell(bundle, result);
-        left_out.insert(bundle, LeftOut::Told);
+        self.respond(bundle, result);
+        left_out.insert(bundle, LeftOut::Responded);
         Ok(true)
     }
 }

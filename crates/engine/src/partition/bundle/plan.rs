@@ -1,4 +1,4 @@
-//! What the bundles of a group touch: entities, partitions, and the order of their commands.
+//! The plan of a group: the entities and partitions that it touches, and its command order.
 
 use super::request::Bundle;
 use crate::partition::command::Bundled;
@@ -8,40 +8,40 @@ use quokka_storage::store::StoreError;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
 
-/// The most bytes of states that are read for a run.
+/// The maximum total size of the states read for one run.
 const STATES_BYTES_MAX: usize = 16 << 20;
-/// From how many entities on it is worth a look which of them are new.
+/// From this many entities on, it pays to check first which of them are new.
 const MANY: usize = 8;
-/// What bundles touch, known before anything is read.
+/// What a group touches, computed before anything is read.
 pub(super) struct Plan {
-    /// The entities, each once.
+    /// The distinct entities.
     pub entities: Vec<Address>,
     /// The commands, one bundle after another.
     pub commands: Vec<Part>,
-    /// Where each bundle's commands begin there, and the end of the last one.
+    /// The index of each bundle's first command in `commands`, followed by the total count.
     pub firsts: Vec<usize>,
     pub partitions: BTreeSet<Partition>,
-    /// Commands of one entity type that go to the handlers one after another.
+    /// Each step is a list of commands of one entity type. Steps run in order.
     pub steps: Vec<Vec<usize>>,
 }
 
-/// Where an entity's events are.
+/// The location of an entity's events.
 pub(super) struct Address {
     pub partition: Partition,
     pub id: EntityId,
     /// Whether several of the bundles touch it.
     pub is_shared: bool,
-    /// Whether a command only reads it: no event of that one confirms what is remembered.
+    /// Whether a command only reads it. No event then validates a cached state.
     pub is_condition: bool,
 }
 
-/// A command: the number of its bundle, its place there, and the number of its entity.
+/// A command: its bundle's number, its index in the bundle, and its entity's number.
 #[derive(Clone, Copy)]
 pub(super) struct Part {
     pub bundle: usize,
     pub index: usize,
     pub entity: usize,
-    /// Whether it only reads, by the handlers of this try.
+    /// Whether the command is read-only, according to this attempt's handlers.
     pub reads: bool,
 }
 
@@ -53,8 +53,8 @@ impl Plan {
         let mut numbers: HashMap<(&EntityType, &EntityId), (usize, usize)> = HashMap::new();
         let (mut entities, mut commands, mut firsts): (Vec<Address>, Vec<Part>, Vec<usize>) =
             Default::default();
-        // Commands that take something from others come after them, and so does what follows on the
-        // same entity.
+        // A command runs after the commands that it references, and so do later commands for its
+        // entity.
         let (mut levels, mut levels_of_entities): (Vec<usize>, Vec<usize>) = Default::default();
         for (bundle, Bundle { commands: of_bundle, .. }) in bundles.iter().enumerate() {
             firsts.push(commands.len());
@@ -93,12 +93,12 @@ impl Plan {
         self.firsts[bundle]..self.firsts[bundle + 1]
     }
 
-    /// The numbers of those that leave events.
+    /// The numbers of a bundle's commands that write events.
     pub fn writing(&self, bundle: usize) -> impl Iterator<Item = usize> {
         self.of_bundle(bundle).filter(|number| !self.commands[*number].reads)
     }
 
-    /// Notes which commands only read.
+    /// Marks the read-only commands.
     pub fn note_reads(&mut self, bundles: &[Bundle], reads: impl Fn(&Bundled) -> bool) {
         for part in &mut self.commands {
             part.reads = reads(&bundles[part.bundle].commands[part.index]);
@@ -106,7 +106,7 @@ impl Plan {
         }
     }
 
-    /// Some of the entities by their types: their numbers and their ids.
+    /// The numbers and ids of the wanted entities, grouped by type.
     fn by_type(
         &self,
         wanted: impl Fn(usize) -> bool,
@@ -122,8 +122,8 @@ impl Plan {
         by_type
     }
 
-    /// The entities as they are `known`, else as the database has them now; none where those are
-    /// more than may be read.
+    /// Loads the entities from `known` or else from the database. Returns `None` if they exceed the
+    /// size limit.
     pub async fn read(
         &self,
         log: &Log,
@@ -160,7 +160,7 @@ impl Plan {
     }
 }
 
-/// The commands as they go to the handlers. Those of a bundle alone stay in their order.
+/// Groups the commands into steps. The commands of a lone bundle keep their order.
 fn steps(
     entities: &[Address],
     commands: &[Part],

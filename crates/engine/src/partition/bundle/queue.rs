@@ -8,44 +8,44 @@ use parking_lot::Mutex;
 use std::collections::{HashSet, VecDeque};
 use tokio::time::Instant;
 
-/// The most commands of a group, and of a bundle that goes in one.
+/// The maximum number of commands in a group, and in a bundle that may join a group.
 const GROUP_MAX: usize = 1000;
 const SHORT_MAX: usize = 100;
-/// How many groups look first whether their commands are recorded, after one that lost its append
-/// to such a command.
-const LOOKS: u32 = 32;
+/// After an append conflicts with a recorded command, this many groups look up their command ids
+/// before they run.
+const EAGER_LOOKUPS: u32 = 32;
 
-/// The bundles that wait to be tried.
+/// The bundles waiting for an attempt.
 #[derive(Default)]
 pub(super) struct BundleQueue(Mutex<Waiting>);
 
 #[derive(Default)]
 struct Waiting {
     bundles: VecDeque<Bundle>,
-    /// How many commands they have together.
+    /// Their total number of commands.
     commands: usize,
-    /// Whether somebody takes them from here.
+    /// Whether a task is serving the queue.
     is_served: bool,
-    /// How often a group has failed in a row: the more, the smaller the next one is.
+    /// The number of consecutive failed groups. Each failure halves the next group.
     failures: u32,
-    /// Why the last group could not be tried.
+    /// Why the last group could not be attempted.
     trouble: Option<String>,
-    /// How many groups still look first whether their commands are recorded.
-    looks: u32,
+    /// How many more groups look up their command ids first.
+    eager_lookups: u32,
 }
 
-/// What is taken from the queue at one moment.
+/// The bundles taken from the queue in one call.
 #[derive(Default)]
 pub(super) struct Taken {
     pub group: Vec<Bundle>,
-    /// Bundles that would hold up others: long ones, those with a command that is likely to hang or
-    /// with large states, and those that could not be decided in a group.
+    /// Bundles that would delay others: long ones, those with large states or a command that is
+    /// likely to hang, and those that could not be decided in a group.
     pub alone: Vec<Bundle>,
 }
 
 impl BundleQueue {
-    /// Puts bundles in front of all that came later, to whichever node: those that are new here,
-    /// and those that were tried. Whether somebody has to take them from here.
+    /// Inserts new or retried bundles in deadline order, so that they precede those that arrived
+    /// later at any node. Returns whether the caller must start a task to serve the queue.
     pub fn put(&self, bundles: Vec<Bundle>) -> bool {
         let mut waiting = self.0.lock();
         for bundle in bundles {
@@ -58,7 +58,7 @@ impl BundleQueue {
         waiting.begin_serving()
     }
 
-    /// Notes how a try ended: how often one has failed in a row.
+    /// Records the result of an attempt. Returns the number of consecutive failures.
     pub fn note(&self, is_done: bool, trouble: Option<String>) -> u32 {
         let mut waiting = self.0.lock();
         waiting.failures = if is_done { 0 } else { waiting.failures.saturating_add(1) };
@@ -66,25 +66,24 @@ impl BundleQueue {
         waiting.failures
     }
 
-    /// Notes that a group has lost its append to a key: more of those who come now may be callers
-    /// who ask again.
+    /// Records that an append conflicted on a key, which suggests that more retries will arrive.
     pub fn note_taken(&self) {
-        self.0.lock().looks = LOOKS;
+        self.0.lock().eager_lookups = EAGER_LOOKUPS;
     }
 
-    /// Whether the next group looks first whether its commands are recorded.
-    pub fn looks_first(&self) -> bool {
+    /// Returns whether the next group looks up its command ids first.
+    pub fn lookup_first(&self) -> bool {
         let mut waiting = self.0.lock();
-        let before = waiting.looks;
-        waiting.looks = before.saturating_sub(1);
+        let before = waiting.eager_lookups;
+        waiting.eager_lookups = before.saturating_sub(1);
         before > 0
     }
 
-    /// Takes those whose time is up.
+    /// Removes the bundles that are past their deadline.
     pub fn take_late(&self) -> Vec<Bundle> {
         let (mut late, now) = (Vec::new(), Instant::now());
         let mut waiting = self.0.lock();
-        // They came in this order.
+        // The queue is sorted by deadline.
         while waiting.bundles.front().is_some_and(|bundle| bundle.deadline <= now) {
             late.extend(waiting.take_first());
         }
@@ -94,9 +93,9 @@ impl BundleQueue {
         late
     }
 
-    /// Takes what goes together from the front. None where nobody waits; from then on, nobody takes
-    /// from here. `weigh` tells about how many bytes the states of a bundle take, or none where one
-    /// of its commands is likely to hang.
+    /// Takes the next group from the front. If the queue is empty, returns `None` and marks it as
+    /// not served. `weigh` estimates the size of a bundle's states, or returns `None` if the bundle
+    /// must run alone.
     pub fn take(&self, weigh: impl Fn(&Bundle) -> Option<usize>) -> Option<Taken> {
         let mut waiting = self.0.lock();
         if waiting.bundles.is_empty() {
@@ -115,7 +114,7 @@ impl BundleQueue {
                     (entity_type.clone(), command.entity_id.clone(), command.command_id.clone())
                 };
                 (commands, bytes) = (commands + bundle.commands.len(), bytes + weight);
-                // The second try of a bundle is answered once the first one is decided.
+                // A duplicate waits until the first attempt is decided.
                 let is_there = bundle.commands.iter().any(|one| ids.contains(&key(one)));
                 if !taken.group.is_empty()
                     && (is_there || commands > most || bytes > STATES_BYTES_MAX)
@@ -124,14 +123,14 @@ impl BundleQueue {
                 }
                 ids.extend(bundle.commands.iter().map(key));
             }
-            // Nothing has happened of those whose callers have gone.
+            // Bundles whose callers have gone are dropped without effect.
             let bundle = waiting.take_first().filter(|bundle| !bundle.is_abandoned());
             if weight.is_some() { taken.group.extend(bundle) } else { taken.alone.extend(bundle) }
         }
         Some(taken)
     }
 
-    /// How many commands wait.
+    /// The number of queued commands.
     pub fn commands(&self) -> usize {
         self.0.lock().commands
     }

@@ -11,15 +11,15 @@ use quokka_core::patch::{Draft, PatchError};
 use quokka_core::pointer::Finder;
 use std::collections::HashMap;
 
-/// More than the events of any bundle take together: twice the largest append of any store.
+/// An upper bound on the size of a bundle's events: twice the largest append of any store.
 pub(super) const BUNDLE_BYTES_MAX: usize = 16 << 20;
-/// How many elements or members the insertions of all references may shift.
+/// How many array elements or object fields all insertions together may shift.
 const SHIFTS_MAX: usize = 50_000_000;
 
 /// Why a request cannot be filled.
 #[derive(Debug)]
 pub(super) enum FillError {
-    /// A reference names nothing, or does not fit the request.
+    /// A reference points to no value, or does not fit the request.
     Invalid(SchemaError),
     /// The references copy more bytes, or shift more elements, than allowed.
     TooLarge,
@@ -27,12 +27,12 @@ pub(super) enum FillError {
 
 /// Fills several requests within one budget.
 pub(super) struct Filler {
-    /// The most bytes that the references of one request may copy.
+    /// The maximum bytes that the references of one request may copy.
     request_bytes_max: usize,
     /// How many bytes the references of all remaining requests may copy.
     bytes_left: usize,
     shifts_left: usize,
-    /// By the address of the response. Holding the response keeps that address unique.
+    /// Keyed by the address of the response. Holding the response keeps that address unique.
     finders: HashMap<usize, (Json, Finder)>,
 }
 
@@ -46,7 +46,7 @@ impl Filler {
         }
     }
 
-    /// The request with the values of all references.
+    /// Returns the request with all references resolved.
     pub fn fill<'r>(
         &mut self,
         request: &Json,
@@ -60,7 +60,7 @@ impl Filler {
         let bytes_max = self.request_bytes_max.min(self.bytes_left);
         for Reference { to, command, at } in references {
             let Some(value) = response_of(*command).and_then(|json| self.find(json, at)) else {
-                let message = format!("the response of command {command} has no {at:?} to put");
+                let message = format!("the response of command {command} has no value at {at:?}");
                 return Err(FillError::Invalid(SchemaError { pointer: to.clone(), message }));
             };
             copied += value.len();
@@ -96,7 +96,7 @@ impl Filler {
     }
 }
 
-/// The request with the values of all references, which may take up to 16 MiB together.
+/// Returns the request with all references resolved. They may copy up to 16 MiB in total.
 pub fn fill<'r>(
     request: &Json,
     references: &[Reference],
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_is_filled_from_answers() {
+    fn a_request_is_filled_from_earlier_responses() {
         let responses = [Json::trusted(r#"{"price":12.5,"seats":["a1","a2"]}"#), Json::null()];
         let from =
             |to: &str, command, at: &str| Reference { to: to.into(), command, at: at.into() };
@@ -153,9 +153,9 @@ mod tests {
             (
                 "{}",
                 vec![from("/a", 0, "/prize")],
-                r#"/a the response of command 0 has no "/prize" to put"#,
+                r#"/a the response of command 0 has no value at "/prize""#,
             ),
-            ("{}", vec![from("/a", 2, "")], r#"/a the response of command 2 has no "" to put"#),
+            ("{}", vec![from("/a", 2, "")], r#"/a the response of command 2 has no value at """#),
             (
                 "{}",
                 vec![from("/a/b", 0, "")],
@@ -164,11 +164,11 @@ mod tests {
         ] {
             let filled =
                 fill(&Json::trusted(request), &references, |command| responses.get(command));
-            let told = filled.map_or_else(
+            let actual = filled.map_or_else(
                 |error| format!("{} {}", error.pointer, error.message),
                 |filled| filled.to_string(),
             );
-            assert_eq!(told, expected);
+            assert_eq!(actual, expected);
         }
     }
 }

@@ -1,8 +1,8 @@
 //! A bundle that a caller waits for: its commands, what is known about earlier attempts, and its
 //! response.
 //!
-//! A bundle has happened if all its command ids are recorded. If only some are, they were used
-//! outside of it, or the database has lost the others (see `id`).
+//! A bundle is committed if all its command ids are recorded. If only some are, they were used
+//! outside the bundle, or the database has lost the others (see `id`).
 
 use super::id;
 use super::references::{BUNDLE_BYTES_MAX, Filler};
@@ -21,36 +21,36 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// A bundle that somebody waits for.
+/// A pending bundle.
 pub(super) struct Bundle {
-    /// The bundle id in its events, the same however often its handlers run.
+    /// The bundle id stored in its events. It is the same for all attempts.
     pub id: BundleId,
     pub commands: Vec<Bundled>,
-    /// The time that the handlers see, the same however often they run: milliseconds since 1970.
+    /// The time that handlers see, in milliseconds since 1970. It is the same for all attempts.
     pub now: i64,
     pub deadline: Instant,
     began: Instant,
-    /// Whether it was tried at all.
+    /// Whether it has been attempted.
     pub was_tried: bool,
-    /// Whether the next try looks first whether its command ids are recorded. Otherwise their keys
-    /// tell when it is appended, which costs those who are new nothing.
-    pub looks_first: bool,
+    /// Whether the next attempt looks up its command ids first. Otherwise the unique keys detect
+    /// duplicates during the append, which costs new bundles nothing.
+    pub lookup_first: bool,
     /// Whether an append was sent whose outcome is not known, so that the bundle may be committed.
     pub is_unknown: bool,
-    /// Whether an append met a key that a repetition of it may have taken.
+    /// Whether an append conflicted on a key that a duplicate of the same append may have taken.
     pub may_have_landed: bool,
-    /// As [`crate::partition::batch::Batch::may_still_land`].
+    /// See [`crate::partition::batch::Batch::may_still_land`].
     pub may_still_land: bool,
-    /// Whether it is known that no earlier try of the same command ids is recorded.
+    /// Whether it is known that no earlier attempt with the same command ids is recorded.
     pub is_first: AtomicBool,
-    /// Whether it runs by itself from now on, since it was in the way of others.
+    /// Whether it runs alone from now on, because it delayed others.
     pub goes_alone: bool,
-    /// Why the last try could not be made, where the database did not answer or no handler process
-    /// could be started.
+    /// Why the last attempt failed, if the database was unavailable or no handler process could be
+    /// started.
     pub trouble: Option<String>,
-    /// None unless its request is sampled, and once it has its answer.
+    /// Set while a sampled bundle has no response.
     pub trace: Option<Arc<Trace>>,
-    /// None once it has its answer.
+    /// `None` once the response has been sent.
     caller: Option<oneshot::Sender<BundleResult>>,
 }
 
@@ -62,7 +62,7 @@ pub(super) enum Recorded {
 }
 
 impl Recorded {
-    /// What was found of each command that leaves an event, with its place in the bundle.
+    /// Classifies the lookup results of the commands that write events, each with its index.
     pub fn of(found: Vec<(usize, Option<StoredEvent>)>) -> Recorded {
         if !found.is_empty() && found.iter().all(|(_, event)| event.is_some()) {
             return Recorded::All(found.into_iter().filter_map(|(_, event)| event).collect());
@@ -85,7 +85,7 @@ impl Bundle {
             deadline: began + limit,
             began,
             was_tried: false,
-            looks_first: false,
+            lookup_first: false,
             is_unknown: false,
             may_have_landed: false,
             may_still_land: false,
@@ -98,32 +98,32 @@ impl Bundle {
         }
     }
 
-    /// Whether its caller has an answer.
-    pub fn is_told(&self) -> bool {
+    /// Returns whether the response has been sent.
+    pub fn has_responded(&self) -> bool {
         self.caller.is_none()
     }
 
-    /// Whether its caller has gone.
+    /// Returns whether the caller has stopped waiting.
     pub fn is_abandoned(&self) -> bool {
         self.caller.as_ref().is_some_and(oneshot::Sender::is_closed)
     }
 
-    /// Answers the caller, and counts each command as what became of it.
-    pub fn tell(
+    /// Sends the result to the caller and counts each command's outcome.
+    pub fn respond(
         &mut self,
         handlers_of: impl Fn(&EntityType) -> Option<Arc<ActiveHandlers>>,
         result: BundleResult,
     ) {
         let Some(caller) = self.caller.take() else { return };
         for (index, Bundled { entity_type, command, .. }) in self.commands.iter().enumerate() {
-            let told = match &result {
+            let command_result = match &result {
                 Ok((answers, replay)) => answers
                     .get(index)
                     .cloned()
                     .map(|answer| (answer, *replay))
                     .ok_or(CommandError::OutcomeUnknown),
                 Err(BundleError::Whole(error)) => Err(error.clone()),
-                // Those beside the refused one did not happen either.
+                // The other commands of a failed bundle have no effect either.
                 Err(BundleError::Refused { reason: Refusal::Failed(failure), index: refused })
                     if *refused == index =>
                 {
@@ -137,22 +137,22 @@ impl Bundle {
             };
             if let Some(handlers) = handlers_of(entity_type) {
                 let time = self.began.elapsed();
-                handlers.counters.count(&command.name, metrics::outcome(&told), time);
+                handlers.counters.count(&command.name, metrics::outcome(&command_result), time);
                 handlers.counters.name_if_slow(&command.entity_id, &command.name, time);
             }
         }
         if let Some(trace) = self.trace.take() {
             trace.bundle_answered(&result);
         }
-        // The receiver is gone where the caller has given up.
+        // This fails if the caller has stopped waiting.
         let _ = caller.send(result);
     }
 
-    /// The answer where its time limit comes before it is committed.
+    /// The error to return if the deadline passes before the bundle commits.
     pub fn given_up(&self, limit: Duration) -> BundleError {
         match &self.trouble {
             _ if self.is_unknown => BundleError::Whole(CommandError::OutcomeUnknown),
-            // This try did nothing; an earlier one may have.
+            // This attempt had no effect, but an earlier one may be recorded.
             Some(_) if !self.is_first.load(Ordering::Relaxed) => {
                 BundleError::Whole(CommandError::OutcomeUnknown)
             }
@@ -162,7 +162,7 @@ impl Bundle {
         }
     }
 
-    /// The answer where it is recorded, with these events and so these answers to its commands.
+    /// The result of a bundle that is already recorded with these events and responses.
     pub fn replay(
         &self,
         shared: &Shared,
@@ -190,8 +190,8 @@ impl Bundle {
             if !answer.is_recorded() {
                 continue;
             }
-            shared.caches.keep_answer(beginning, answer);
-            // What came from a command that only read is recorded nowhere but in the request.
+            shared.caches.cache_response(beginning, answer);
+            // A value from a read-only command is recorded only in the request that used it.
             let mut from = from.clone();
             for reference in &mut from {
                 if answers.get(reference.command).is_some_and(|source| !source.is_recorded()) {

@@ -1,11 +1,11 @@
 //! One run of the handlers for a group: the states that it read, the outcomes, and their events.
 //! A run has no effect until its events are appended.
 //!
-//! A command sees one entity, so only the order on each entity matters. Commands for entities that
-//! only one bundle touches run first; then those for shared entities, bundle after bundle. The
-//! changes of a refused bundle are dropped. If it had changed a shared entity, later bundles have
-//! seen that, so it is left out and the others run again. A bundle that is alone runs in its own
-//! order and stops at its first refusal.
+//! A command sees one entity, so only the order per entity matters. Commands for entities that only
+//! one bundle touches run first, followed by those for shared entities, bundle by bundle. The
+//! changes of a rejected or failed bundle are dropped. If it changed a shared entity, later bundles
+//! have seen that change, so it is left out and the others run again. A lone bundle runs in its own
+//! order and stops at its first rejection or failure.
 
 use super::guards;
 use super::plan::{Part, Plan};
@@ -27,41 +27,41 @@ use quokka_storage::store::StoreError;
 use std::collections::{BTreeMap, HashMap};
 use tokio::time::Instant;
 
-/// About how many calls a long bundle makes at most: each of them may have to wait for a free
-/// process.
+/// The approximate maximum number of handler calls for a long bundle. Each call may have to wait
+/// for a free process.
 const CALLS_MAX: usize = 32;
-/// How often the handlers run until no bundle has to be left out any more.
+/// The maximum number of runs while bundles keep being left out.
 const RUNS_MAX: usize = 3;
 
-/// What the handlers made of bundles.
+/// The result of running the handlers for a group.
 pub(super) struct BundleRun {
     /// One for each of the plan's entities.
     pub entities: Vec<EntityChange>,
-    /// By the numbers of the plan's commands: those of the bundles that can happen.
+    /// The outcomes of the bundles that can commit, by command number in the plan.
     outcomes: Vec<Option<Outcome>>,
-    /// The requests that take something from other commands, by their numbers.
+    /// Requests with resolved references, by command number.
     filled: HashMap<usize, Json>,
-    /// The unique values that the outcomes take and give up.
+    /// The unique values that the outcomes claim and release.
     pub claims: Vec<Claims>,
-    /// The answers of bundles that leave no event: they cannot happen, or only read.
+    /// The results of bundles that write no event: failed, rejected or read-only ones.
     pub unrecorded: BTreeMap<usize, BundleResult>,
-    /// Bundles that are no part of it. Those that have to run alone are told apart.
+    /// Bundles that are excluded from this run, with the reason.
     pub left_out: BTreeMap<usize, LeftOut>,
 }
 
-/// What becomes of a bundle that is left out.
+/// Why a bundle is excluded from a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum LeftOut {
-    /// It has its answer.
-    Told,
-    /// It runs by itself.
+    /// It already has its response.
+    Responded,
+    /// It must run alone.
     RunsAlone,
-    /// There was no room for it.
+    /// It did not fit and waits for another group.
     Waits,
 }
 
 impl BundleRun {
-    /// Runs the handlers on the entities as they were found.
+    /// Runs the handlers on the loaded entities.
     pub async fn new(
         plan: &Plan,
         bundles: &[Bundle],
@@ -99,7 +99,7 @@ impl BundleRun {
         Ok(run)
     }
 
-    /// As it is before anything has run.
+    /// Resets the run to its initial state.
     fn begin(&mut self, plan: &Plan) {
         self.entities.iter_mut().for_each(|touched| touched.after = touched.before.clone());
         self.outcomes = vec![None; plan.commands.len()];
@@ -111,12 +111,12 @@ impl BundleRun {
         self.unrecorded.contains_key(&bundle) || self.left_out.contains_key(&bundle)
     }
 
-    /// Whether any bundle can happen.
+    /// Returns whether any bundle can commit.
     pub fn has_events(&self) -> bool {
         self.outcomes.iter().any(Option::is_some)
     }
 
-    /// Whether a bundle that can happen changes the entity.
+    /// Returns whether a bundle that can commit changes the entity.
     pub fn is_written(&self, entity: usize) -> bool {
         let EntityChange { before, after, .. } = &self.entities[entity];
         after.version > before.version
@@ -163,7 +163,7 @@ impl BundleRun {
         Ok(())
     }
 
-    /// Refuses the bundles that want a unique value which another entity holds.
+    /// Rejects the bundles that claim a unique value held by another entity.
     async fn claim(
         &mut self,
         plan: &Plan,
@@ -186,7 +186,7 @@ impl BundleRun {
         Ok(())
     }
 
-    /// Makes the answers of the bundles whose commands all only read.
+    /// Builds the results of the bundles that contain only read-only commands.
     fn answer_readers(&mut self, plan: &Plan, bundles: &[Bundle]) {
         for (bundle, Bundle { commands, .. }) in bundles.iter().enumerate() {
             let answers = plan.of_bundle(bundle).zip(commands).map(|(number, bundled)| {
@@ -204,7 +204,7 @@ impl BundleRun {
         }
     }
 
-    /// Takes what a request has from earlier commands.
+    /// Resolves a request's references to earlier commands.
     fn fill(&mut self, plan: &Plan, bundles: &[Bundle], number: usize, filler: &mut Filler) {
         let Part { bundle, index, .. } = plan.commands[number];
         let Bundled { command, from, .. } = &bundles[bundle].commands[index];
@@ -227,7 +227,7 @@ impl BundleRun {
         }
     }
 
-    /// Runs commands of one type; returns how many bytes of rows are left for those after them.
+    /// Runs commands of one type. Returns the remaining byte budget for rows.
     async fn call(
         &mut self,
         plan: &Plan,
@@ -257,7 +257,7 @@ impl BundleRun {
             entities: touched.iter().map(|entity| self.entities[*entity].after.clone()).collect(),
             tasks,
             done: 0,
-            // All of it has to go at once, however much a batch may hold.
+            // A bundle is one append, so the batch size limit does not apply.
             bytes_left,
             row_bytes_max: shared.options.row_bytes_max,
             after_refusal: AfterRefusal::EndBundle,
@@ -293,19 +293,19 @@ impl BundleRun {
         Ok(bytes_left.saturating_sub(used))
     }
 
-    /// Notes that a bundle cannot happen because of one of its commands, or has no room.
+    /// Fails a bundle because of one of its commands. A `reason` of `None` means it does not fit.
     fn refuse(&mut self, plan: &Plan, number: usize, reason: Option<Refusal>) {
         let Part { bundle, index, .. } = plan.commands[number];
         if self.is_out(bundle) {
             return;
         }
-        let has_company = plan.firsts.len() > 2;
+        let is_in_group = plan.firsts.len() > 2;
         let was_seen = plan.of_bundle(bundle).any(|number| {
             matches!(self.outcomes[number], Some(Outcome::Accepted { .. }))
                 && plan.entities[plan.commands[number].entity].is_shared
         });
         match reason {
-            None if has_company => drop(self.left_out.insert(bundle, LeftOut::Waits)),
+            None if is_in_group => drop(self.left_out.insert(bundle, LeftOut::Waits)),
             None => drop(self.unrecorded.insert(bundle, Err(BundleError::TooLarge))),
             Some(_) if was_seen => drop(self.left_out.insert(bundle, LeftOut::RunsAlone)),
             Some(reason) => {
@@ -314,7 +314,7 @@ impl BundleRun {
         }
     }
 
-    /// Drops what bundles that cannot happen have changed. Nobody else has seen that.
+    /// Discards the changes of failed bundles. No other bundle has seen them.
     fn drop_refused(&mut self, plan: &Plan) -> Result<(), StoreError> {
         for (number, Part { bundle, entity, .. }) in plan.commands.iter().enumerate() {
             if !self.is_out(*bundle) {
@@ -331,8 +331,8 @@ impl BundleRun {
         Ok(())
     }
 
-    /// The events of the bundles that can happen: each partition's right after its head, the
-    /// partitions in their order.
+    /// Builds the events of the bundles that can commit, in partition order, numbered from each
+    /// partition's head.
     pub fn events(
         &mut self,
         plan: &Plan,

@@ -34,11 +34,11 @@ impl Ahead {
         self.states.get(&(partition.clone(), id.clone())).cloned()?.loaded(partition, id, snapshot)
     }
 
-    /// Notes the commit, for those who come next. Whoever has built on it sees that before it gets
-    /// its turn.
+    /// Caches the states and marks them as committed. A group that built on them sees this before
+    /// it gets its turns.
     pub fn commit(&self, caches: &Caches) {
         for ((partition, id), state) in &self.states {
-            caches.keep_state(partition, id, state.clone());
+            caches.cache_state(partition, id, state.clone());
         }
         self.is_committed.store(true, Ordering::Release);
     }
@@ -48,11 +48,11 @@ impl Ahead {
     }
 }
 
-/// Where the group that was sent last shows what it leaves.
+/// The states of the group that was sent last.
 #[derive(Default)]
 pub(super) struct LatestAhead(ArcSwapOption<Ahead>);
 
-/// Takes back what was shown when it is dropped.
+/// Withdraws the published states when dropped.
 pub(super) struct UntilDropped<'s>(&'s LatestAhead, Arc<Ahead>);
 
 impl LatestAhead {
@@ -69,7 +69,7 @@ impl LatestAhead {
 impl Drop for UntilDropped<'_> {
     fn drop(&mut self) {
         let UntilDropped(LatestAhead(shown), ahead) = self;
-        // Another group may have shown its own since.
+        // Another group may have published its own states since.
         shown.rcu(|now| now.clone().filter(|now| !Arc::ptr_eq(now, ahead)));
     }
 }

@@ -4,7 +4,7 @@
 //! Bundles that would delay others run alone, concurrently with the groups: long ones, those with
 //! large states or a command that is likely to hang, and those that need a blocked partition.
 
-use super::blocked::Leave;
+use super::blocked::Admission;
 use super::context::BundleContext;
 use super::group::{AttemptResult, Group};
 use super::queue::Taken;
@@ -26,15 +26,15 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 /// How long the caller waits beyond the time limit for the outcome of an append that was sent
 /// before it.
 pub const BUNDLE_LATE_MAX: Duration = Duration::from_secs(1);
-/// How long the queue waits for a group before the next one goes: two at once may want the same
-/// entities, and then one of them has run in vain.
-const GO_ON_AFTER: Duration = Duration::from_millis(500);
-/// While a group commits, the next one runs once this part of its commands waits, and how often
-/// that is looked at. Fewer would not be worth a commit of their own.
+/// How long the queue waits for a group before it starts the next one. Concurrent groups may
+/// conflict, which wastes one run.
+const GROUP_WAIT_MAX: Duration = Duration::from_millis(500);
+/// While a group commits, the next one starts when 1/`AHEAD_PART` as many commands are waiting,
+/// checked at the interval below. Fewer are not worth their own commit.
 const AHEAD_PART: usize = 2;
-const LOOK_AHEAD_EVERY: Duration = Duration::from_millis(1);
-/// How often it is looked whose time is up.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const AHEAD_POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// The interval between checks for expired deadlines.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl BundleContext {
     /// Queues a bundle and waits for its result.
@@ -54,7 +54,7 @@ impl BundleContext {
         });
         let deadline = bundle.deadline;
         if self.queue.commands() >= self.shared.options.queue_max {
-            self.tell(
+            self.respond(
                 &mut bundle,
                 Err(BundleError::Whole(CommandError::Overloaded { retry_after: RETRY_AFTER })),
             );
@@ -74,14 +74,14 @@ impl BundleContext {
         }
     }
 
-    /// Tries one group after another, until nobody waits.
+    /// Attempts one group after another until the queue is empty.
     async fn serve_queue(self: Arc<Self>) {
         loop {
             for mut bundle in self.queue.take_late() {
                 self.give_up(&mut bundle);
             }
-            // Whoever's time is up is told also where all groups are held up.
-            let Ok(Ok(place)) = timeout(LOOK_EVERY, self.groups.clone().acquire_owned()).await
+            // Time out, so that deadlines are enforced even if all groups are blocked.
+            let Ok(Ok(place)) = timeout(POLL_INTERVAL, self.groups.clone().acquire_owned()).await
             else {
                 continue;
             };
@@ -99,7 +99,7 @@ impl BundleContext {
                     context.try_group(group, next).await;
                     drop(place);
                 });
-                let _ = timeout(GO_ON_AFTER, self.wait_for_next(trying, is_sent, enough)).await;
+                let _ = timeout(GROUP_WAIT_MAX, self.wait_for_next(trying, is_sent, enough)).await;
             }
         }
     }
@@ -114,7 +114,7 @@ impl BundleContext {
         let may_run = is_sent.await.is_ok();
         while !may_run || self.queue.commands() < enough {
             let look =
-                async { if may_run { sleep(LOOK_AHEAD_EVERY).await } else { pending().await } };
+                async { if may_run { sleep(AHEAD_POLL_INTERVAL).await } else { pending().await } };
             tokio::select! {
                 _ = &mut trying => return,
                 () = look => {}
@@ -122,14 +122,14 @@ impl BundleContext {
         }
     }
 
-    /// How many commands of bundles are waiting.
+    /// The number of queued bundle commands.
     pub fn queue_depth(&self) -> usize {
         self.queue.commands()
     }
 
     fn give_up(&self, bundle: &mut Bundle) {
-        let told = bundle.given_up(self.shared.options.bundle_timeout);
-        self.tell(bundle, Err(told));
+        let error = bundle.given_up(self.shared.options.bundle_timeout);
+        self.respond(bundle, Err(error));
     }
 
     fn partition_of(&self, Bundled { entity_type, command, .. }: &Bundled) -> Partition {
@@ -139,7 +139,7 @@ impl BundleContext {
         }
     }
 
-    /// About how many bytes the states of a bundle take; none where it would hold up a group.
+    /// Estimates the size of a bundle's states. Returns `None` if the bundle would delay a group.
     fn weigh(&self, bundle: &Bundle) -> Option<usize> {
         if !self.blocked.is_empty()
             && bundle.commands.iter().any(|command| self.blocked.holds(&self.partition_of(command)))
@@ -157,16 +157,15 @@ impl BundleContext {
         Some(bytes)
     }
 
-    /// Tries a group, and sees to those that have no answer afterwards.
+    /// Attempts a group and reschedules the bundles that get no result.
     async fn try_group(self: Arc<Self>, bundles: Vec<Bundle>, next: oneshot::Sender<()>) {
         let mut group = Group::new(self.clone(), bundles);
         group.next = Some(next);
         let tried = group.attempt().await;
-        // Where nobody could be told anything, somebody takes all the room: smaller groups show
-        // who.
+        // If no bundle got a result, one of them uses up the size limit. Smaller groups isolate it.
         let is_done = match tried {
             Ok(AttemptResult::Done) => {
-                group.bundles.iter().any(|bundle| bundle.is_told() || bundle.goes_alone)
+                group.bundles.iter().any(|bundle| bundle.has_responded() || bundle.goes_alone)
             }
             _ => matches!(tried, Ok(AttemptResult::Blocked)),
         };
@@ -182,8 +181,7 @@ impl BundleContext {
         let go_alone = match tried {
             Ok(AttemptResult::Done | AttemptResult::TooMany | AttemptResult::Blocked) => false,
             Ok(AttemptResult::Lost) => {
-                // Before the next look, not after it: what was read before a pause is old by its
-                // end.
+                // Back off before the next read, not after it, or the read would be stale.
                 if failures > 1 {
                     Backoff::short().wait().await;
                 }
@@ -195,15 +193,15 @@ impl BundleContext {
             }
             Ok(AttemptResult::HeldUp) | Err(StoreError::TooLarge | StoreError::Corrupt(_)) => true,
         };
-        let left = group.bundles.into_iter().filter(|bundle| !bundle.is_told());
+        let left = group.bundles.into_iter().filter(|bundle| !bundle.has_responded());
         let (alone, others): (Vec<Bundle>, Vec<Bundle>) =
             left.partition(|bundle| go_alone || bundle.goes_alone);
         alone.into_iter().for_each(|bundle| self.run_alone(bundle));
         self.serve(self.queue.put(others));
     }
 
-    /// Notes why a bundle could not be tried, and answers it where its time is up. A try that the
-    /// time limit has ended says nothing new.
+    /// Records why a bundle could not be attempted, and fails it if its deadline has passed. An
+    /// attempt that the deadline cut short keeps the previous reason.
     fn note_trouble(&self, bundle: &mut Bundle, trouble: Option<&String>) {
         let is_late = bundle.deadline <= Instant::now();
         if trouble.is_some() || !is_late {
@@ -215,25 +213,25 @@ impl BundleContext {
     }
 
     fn run_alone(self: &Arc<Self>, bundle: Bundle) {
-        drop(self.shared.workers.spawn(self.clone().try_until_told(bundle)));
+        drop(self.shared.workers.spawn(self.clone().retry_alone(bundle)));
     }
 
-    /// Waits until a bundle may run by itself; none where its time is up before that. Tells whether
-    /// it tries a partition that is held up.
-    async fn wait_for_place(&self, bundle: &Bundle) -> Option<(OwnedSemaphorePermit, bool)> {
+    /// Waits until a bundle may run alone. Returns its permit and whether it probes a blocked
+    /// partition, or `None` if the deadline passes first.
+    async fn wait_for_permit(&self, bundle: &Bundle) -> Option<(OwnedSemaphorePermit, bool)> {
         let partitions: Vec<Partition> =
             bundle.commands.iter().map(|command| self.partition_of(command)).collect();
         loop {
             let place =
                 timeout_at(bundle.deadline, self.alone.clone().acquire_owned()).await.ok()?.ok()?;
-            match self.blocked.leave(&partitions) {
-                Leave::Free => return Some((place, false)),
-                Leave::Probe => return Some((place, true)),
-                Leave::Wait(until) => {
+            match self.blocked.admit(&partitions) {
+                Admission::Free => return Some((place, false)),
+                Admission::Probe => return Some((place, true)),
+                Admission::Wait(until) => {
                     drop(place);
                     timeout_at(
                         bundle.deadline,
-                        sleep_until(until.min(Instant::now() + LOOK_EVERY)),
+                        sleep_until(until.min(Instant::now() + POLL_INTERVAL)),
                     )
                     .await
                     .ok()?;
@@ -242,13 +240,13 @@ impl BundleContext {
         }
     }
 
-    /// Tries one bundle until it is answered or its time is up.
-    async fn try_until_told(self: Arc<Self>, mut bundle: Bundle) {
-        bundle.looks_first = true;
+    /// Retries one bundle until it has a result or its deadline passes.
+    async fn retry_alone(self: Arc<Self>, mut bundle: Bundle) {
+        bundle.lookup_first = true;
         let mut group = Group::new(self.clone(), vec![bundle]);
         let (mut long, mut short) = (Backoff::new(), Backoff::short());
         loop {
-            let Some((place, is_probe)) = self.wait_for_place(&group.bundles[0]).await else {
+            let Some((place, is_probe)) = self.wait_for_permit(&group.bundles[0]).await else {
                 return self.give_up(&mut group.bundles[0]);
             };
             group.is_probe = is_probe;
@@ -259,7 +257,7 @@ impl BundleContext {
                 bundle,
                 if let Err(StoreError::Unavailable(reason)) = &tried { Some(reason) } else { None },
             );
-            if bundle.is_told() {
+            if bundle.has_responded() {
                 return;
             }
             let backoff = match tried {
@@ -267,16 +265,16 @@ impl BundleContext {
                 | Err(StoreError::TooLarge) => &mut short,
                 Ok(AttemptResult::HeldUp | AttemptResult::Blocked)
                 | Err(StoreError::Unavailable(_)) => &mut long,
-                // An earlier try may be recorded where it cannot be read.
+                // An earlier attempt may be recorded in the unreadable part of the log.
                 Err(StoreError::Corrupt(_))
                     if bundle.is_unknown || !bundle.is_first.load(Ordering::Relaxed) =>
                 {
                     return self
-                        .tell(bundle, Err(BundleError::Whole(CommandError::OutcomeUnknown)));
+                        .respond(bundle, Err(BundleError::Whole(CommandError::OutcomeUnknown)));
                 }
                 Err(StoreError::Corrupt(reason)) => {
                     return self
-                        .tell(bundle, Err(BundleError::Whole(CommandError::Internal(reason))));
+                        .respond(bundle, Err(BundleError::Whole(CommandError::Internal(reason))));
                 }
             };
             if timeout_at(bundle.deadline, backoff.wait()).await.is_err() {

@@ -1,7 +1,9 @@
-//! Bundles on a simulated database, in simulated time: whole or not at all, once, and in nobody's
-//! way.
+//! Tests bundles on a simulated database, in simulated time: they are atomic and idempotent, and do
+//! not block other commands.
 
-use crate::partition::simulation::{Told, account, check_log, command, node, node_with, tell};
+use crate::partition::simulation::{
+    Observed, account, check_log, command, node, node_with, run_to_string,
+};
 use crate::partition::{
     BundleError, BundleResult, Bundled, Command, CommandError, Partitions, Refusal, WhenFull,
 };
@@ -31,7 +33,7 @@ pub(super) async fn run(node: &Partitions, commands: &[(&str, &str, &str)]) -> B
         .await
 }
 
-/// What a bundle is told, as text, for tables.
+/// Formats a bundle's result for assertions.
 pub(super) fn told(result: &BundleResult) -> String {
     match result {
         Ok((answers, replay)) => format!(
@@ -126,7 +128,7 @@ impl Handlers for Slow {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_command_that_nobody_waits_for_is_not_run_again_behind_later_ones() {
+async fn an_abandoned_command_is_not_retried_after_later_ones() {
     for (is_awaited, expected) in [(true, &["later", "first"][..]), (false, &["later"])] {
         let (store, runs) = (MemoryStore::simulated(1, 1, NO_FAULTS), Arc::default());
         let owner = node_with(&store, Slow::with(&runs, Duration::from_secs(1)), |_| {});
@@ -134,7 +136,7 @@ async fn a_command_that_nobody_waits_for_is_not_run_again_behind_later_ones() {
         tokio::time::sleep(STEP).await;
         assert_eq!(runs.load(Ordering::Relaxed), 1, "it is claimed");
         let _awaited = is_awaited.then_some(first.unwrap());
-        tell(&node(&store), "a", "later", "add 1").await;
+        run_to_string(&node(&store), "a", "later", "add 1").await;
         tokio::time::sleep(Duration::from_secs(5)).await;
         let rows = store.rows();
         let ids: Vec<&str> = rows.iter().map(|row| row.event.command_id.as_str()).collect();
@@ -143,7 +145,7 @@ async fn a_command_that_nobody_waits_for_is_not_run_again_behind_later_ones() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_bundle_stops_at_its_first_refusal() {
+async fn a_bundle_stops_at_its_first_failure() {
     let runs = Arc::new(AtomicUsize::new(0));
     let store = MemoryStore::simulated(1, 1, NO_FAULTS);
     let node = node_with(&store, Slow::set(&runs), |_| {});
@@ -165,9 +167,9 @@ async fn a_bundle_stops_at_its_first_refusal() {
     assert_eq!(store.rows().len(), 3);
 }
 
-/// Each event says who sent its command: one that was refused, and those of a bundle, too.
+/// Every event records its caller, including rejections and the events of a bundle.
 #[tokio::test(start_paused = true)]
-async fn events_say_who_sent_their_commands() {
+async fn events_record_their_callers() {
     let store = MemoryStore::simulated(13, 1, NO_FAULTS);
     let node = node(&store);
     let caller = |name: &str| Some(Json::trusted(format!("{{\"subject\":\"{name}\"}}")));
@@ -194,7 +196,7 @@ async fn events_say_who_sent_their_commands() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_bundle_that_takes_too_long_is_told_so_and_leaves_nothing() {
+async fn a_bundle_that_times_out_writes_nothing() {
     let store = MemoryStore::simulated(2, 1, NO_FAULTS);
     let node = node_with(&store, Slow::set(&Arc::default()), |options| {
         options.bundle_timeout = Duration::from_secs(1)
@@ -213,14 +215,14 @@ async fn a_bundle_that_takes_too_long_is_told_so_and_leaves_nothing() {
     assert!(node.run_bundle(commands[..5].to_vec()).await.is_ok());
 }
 
-/// A long bundle goes to the handlers in several calls, each on what the one before it left,
-/// whether states are told whole or as changes.
+/// A long bundle takes several handler calls, each on the states from the previous call, whether
+/// those are returned whole or as patches.
 #[tokio::test(start_paused = true)]
 async fn a_long_bundle_is_run_in_its_order() {
     let store = MemoryStore::simulated(11, 1, NO_FAULTS);
     let node = node(&store);
     let mut rng = StdRng::seed_from_u64(11);
-    let mut all = Told::default();
+    let mut all = Observed::default();
     all.answers.extend(
         run(&node, &[("a", "1", "add 1"), ("b", "1", "add 1"), ("c", "1", "add 1")])
             .await
@@ -242,9 +244,9 @@ async fn a_long_bundle_is_run_in_its_order() {
     check_log(11, &store, &all);
 }
 
-/// What was sent when the time limit came may happen: nobody is told that it did not.
+/// An append that is in flight at the deadline may commit, so it is never reported as failed.
 #[tokio::test(start_paused = true)]
-async fn a_bundle_that_was_sent_is_never_told_not_to_have_happened() {
+async fn a_bundle_in_flight_is_never_reported_as_failed() {
     for (append_ms, expected) in [(1_500, "First 1 2"), (5_000, "outcome unknown")] {
         let store = MemoryStore::simulated(8, 1, NO_FAULTS);
         let node = node_with(&store, Slow::set(&Arc::default()), |options| {
@@ -259,10 +261,9 @@ async fn a_bundle_that_was_sent_is_never_told_not_to_have_happened() {
     }
 }
 
-/// What the database refused is what the log has to say, also where the time limit comes while the
-/// next try reads.
+/// The database's error is reported even if the deadline passes while the next attempt reads.
 #[tokio::test(start_paused = true)]
-async fn the_reason_is_told_whenever_the_time_limit_comes() {
+async fn the_database_error_is_reported_whenever_the_deadline_passes() {
     for limit_ms in (1_000..1_400).step_by(25) {
         let store = MemoryStore::simulated(12, 1, Faults { unavailable: 1000, ..NO_FAULTS });
         let node = node_with(&store, Slow::set(&Arc::default()), |options| {
@@ -277,9 +278,9 @@ async fn the_reason_is_told_whenever_the_time_limit_comes() {
     }
 }
 
-/// Where the database is away, or silent, that is what is told.
+/// An unavailable or unresponsive database is reported as such.
 #[tokio::test(start_paused = true)]
-async fn a_database_that_is_away_is_no_fault_of_the_bundle() {
+async fn an_unavailable_database_is_not_reported_as_a_bundle_timeout() {
     for is_silent in [false, true] {
         let store = MemoryStore::simulated(10, 1, NO_FAULTS);
         let node = node(&store);
@@ -288,7 +289,7 @@ async fn a_database_that_is_away_is_no_fault_of_the_bundle() {
         } else {
             *store.away_until.lock() = Some(Instant::now() + Duration::from_secs(60));
         }
-        // Where callers chose the ids, an earlier try may be recorded.
+        // With client-chosen ids, an earlier attempt may be recorded.
         let mut commands = vec![bundled("a", "1", "add 1"), bundled("b", "1", "add 2")];
         let result = node.run_bundle(commands.clone()).await;
         assert!(
@@ -305,7 +306,7 @@ async fn a_database_that_is_away_is_no_fault_of_the_bundle() {
     }
 }
 
-/// A node that stops finishes the bundles that it has taken, and takes no more.
+/// A node that shuts down finishes its accepted bundles and accepts no more.
 #[tokio::test(start_paused = true)]
 async fn a_node_that_stops_finishes_its_bundles() {
     let store = MemoryStore::simulated(9, 1, NO_FAULTS);
@@ -323,10 +324,10 @@ async fn a_node_that_stops_finishes_its_bundles() {
     assert_eq!(told(&run(&node, &[("a", "2", "add 1")]).await), "shutting down");
 }
 
-/// While a bundle's handlers run for a second, commands of the same entity are answered in the time
-/// of their own; and the bundle that met them runs again on what they left.
+/// While a bundle's handlers run for a second, commands for the same entity are not delayed. The
+/// bundle then runs again on their result.
 #[tokio::test(start_paused = true)]
-async fn a_bundle_whose_handlers_run_holds_up_nobody() {
+async fn slow_bundle_handlers_do_not_block_commands() {
     let store = MemoryStore::simulated(3, 1, NO_FAULTS);
     let node = node_with(&store, Slow::set(&Arc::default()), |options| {
         options.bundle_timeout = Duration::from_secs(60)
@@ -342,7 +343,7 @@ async fn a_bundle_whose_handlers_run_holds_up_nobody() {
         let started = Instant::now();
         let id = format!("s{number}");
         assert_eq!(
-            tell(&node, "a", &id, "add 100").await,
+            run_to_string(&node, "a", &id, "add 100").await,
             format!("v{} {} First", number + 1, (number + 1) * 100)
         );
         assert!(started.elapsed() < 2 * STEP, "{:?}", started.elapsed());
@@ -351,7 +352,7 @@ async fn a_bundle_whose_handlers_run_holds_up_nobody() {
     assert_eq!(told(&bundle.await.unwrap()), format!("First {}", expected.join(" ")));
 }
 
-/// A bundle beside an entity that is always in use gets through where its handlers are quick.
+/// A bundle with fast handlers commits even if one of its entities is under constant load.
 #[tokio::test(start_paused = true)]
 async fn a_quick_bundle_does_not_starve() {
     let store = MemoryStore::simulated(4, 1, NO_FAULTS);
@@ -360,7 +361,7 @@ async fn a_quick_bundle_does_not_starve() {
         let node = node.clone();
         tokio::spawn(async move {
             for step in 0..100 {
-                tell(&node, "hot", &format!("{client}-{step}"), "add 1").await;
+                run_to_string(&node, "hot", &format!("{client}-{step}"), "add 1").await;
             }
         })
     });
@@ -372,18 +373,17 @@ async fn a_quick_bundle_does_not_starve() {
                 .starts_with("First")
         );
     }
-    assert!(load.iter().any(|client| !client.is_finished()), "the bundles ran beside the load");
+    assert!(load.iter().any(|client| !client.is_finished()), "the load should outlast the bundles");
     for client in load {
         client.await.unwrap();
     }
     assert_eq!(store.rows().len(), 820);
 }
 
-/// Where another node appends to the same partition, but not to the bundle's entities, what the
-/// handlers made is sent again at new event ids; the handlers run again only after the last of
-/// these tries.
+/// If another node appends to the same partition but not to the bundle's entities, the outcomes are
+/// appended again at new event ids. The handlers run again only after the last such retry.
 #[tokio::test(start_paused = true)]
-async fn a_bundle_that_only_met_other_entities_is_not_run_again() {
+async fn a_position_conflict_does_not_rerun_the_handlers() {
     for (rivals, expected) in [(0, 2), (1, 2), (3, 2), (4, 4)] {
         let runs = Arc::new(AtomicUsize::new(0));
         let store = MemoryStore::simulated(12, 1, NO_FAULTS);
@@ -432,7 +432,7 @@ async fn bundles_record_their_commits_and_conflicts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_bundle_whose_ids_were_used_for_something_else_is_refused_where_the_operator_wants_it() {
+async fn a_bundle_with_reused_ids_fails_if_so_configured() {
     for (refuse, expected) in [(false, "Mismatch 1 2"), (true, "1 Reused")] {
         let node = node_with(
             &MemoryStore::simulated(5, 1, NO_FAULTS),
@@ -450,14 +450,14 @@ async fn a_bundle_whose_ids_were_used_for_something_else_is_refused_where_the_op
     }
 }
 
-/// A bundle that may have happened.
+/// A bundle with an unknown outcome.
 type Open = (Vec<Bundled>, Vec<(EntityId, CommandId)>);
 
-/// One client of bundles: each is sent, to a node drawn anew, until it is answered, is refused, or
-/// surely did not happen.
-async fn client(number: u32, seed: u64, nodes: Arc<[Partitions; 2]>) -> (Told, Vec<Open>) {
+/// One client. It sends each bundle to a random node until it commits, is rejected or definitely
+/// fails.
+async fn client(number: u32, seed: u64, nodes: Arc<[Partitions; 2]>) -> (Observed, Vec<Open>) {
     let mut rng = StdRng::seed_from_u64(seed ^ u64::from(number) << 32);
-    let (mut told, mut open) = (Told::default(), Vec::new());
+    let (mut told, mut open) = (Observed::default(), Vec::new());
     for step in 0..12 {
         let id = format!("b{number}-{step}");
         let from = rng.random_range(0..3);
@@ -486,7 +486,7 @@ async fn client(number: u32, seed: u64, nodes: Arc<[Partitions; 2]>) -> (Told, V
                     ),
                 ) => {
                     if is_doubtful {
-                        // What is told now speaks of this try alone.
+                        // This failure applies only to the latest attempt.
                         open.push((commands, keys));
                     } else {
                         told.refused.extend(keys);
@@ -510,7 +510,7 @@ async fn simulate(seed: u64) {
             tokio::spawn(crate::partition::simulation::client(number, seed, nodes.clone()))
         })
         .collect();
-    let mut all = Told::default();
+    let mut all = Observed::default();
     let mut open = Vec::new();
     for client in clients {
         let (told, may_be) = client.await.unwrap();
@@ -559,16 +559,16 @@ async fn simulate(seed: u64) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn keys_decide_bundles_of_two_nodes_on_an_unkind_database() {
+async fn keys_decide_bundles_of_two_nodes_on_a_faulty_database() {
     for seed in 0..60 {
         simulate(seed).await;
     }
 }
 
-/// The database fails over to one that lacks its newest events, again and again. A bundle that is
-/// lost is lost as a whole, and handled anew where it is sent again.
+/// The database repeatedly fails over to a server that lacks the newest events. A bundle is lost
+/// either entirely or not at all, and runs again if it is resent.
 #[tokio::test(start_paused = true)]
-async fn rollback_safe_no_half_of_a_bundle_is_left() {
+async fn rollback_safe_no_partial_bundle_remains() {
     for seed in 0..40 {
         let store = MemoryStore::simulated(seed, 1 + (seed % 3) as u16, NO_FAULTS);
         let nodes = Arc::new([node(&store), node(&store)]);
@@ -583,10 +583,9 @@ async fn rollback_safe_no_half_of_a_bundle_is_left() {
         for client in clients {
             told.extend(client.await.unwrap().0.answers);
         }
-        // Whoever is still connected to a server that was changed behind its back notices within a
-        // second.
+        // A node that is still connected notices within a second that the server was replaced.
         tokio::time::sleep(Duration::from_millis(1100)).await;
-        let mut all = Told::default();
+        let mut all = Observed::default();
         for (number, pair) in told.chunks(2).enumerate() {
             let again = pair.iter().map(|answer| {
                 bundled(
@@ -611,7 +610,7 @@ async fn rollback_safe_no_half_of_a_bundle_is_left() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn original_response_a_bundle_is_told_the_same_by_every_node() {
+async fn original_response_every_node_replays_a_bundle_identically() {
     let store = MemoryStore::simulated(7, 1, NO_FAULTS);
     let (first, other) = (node(&store), node(&store));
     let commands = [("a", "1", "add 5"), ("b", "1", "add 7"), ("a", "2", "add -1")];
