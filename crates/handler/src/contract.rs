@@ -1,4 +1,4 @@
-//! What quokka asks of handlers, whatever they are written in.
+//! The interface that handlers implement, whatever their language.
 
 use async_trait::async_trait;
 use quokka_core::batch::Execute;
@@ -16,55 +16,55 @@ pub struct Description {
     pub entity_type: EntityType,
     /// The version of the code.
     pub version: HandlerVersion,
-    /// The commands, each with the entities that it is for.
+    /// The commands, and whether each one creates entities.
     pub commands: BTreeMap<CommandName, Creates>,
-    /// The longest entity id of this type.
+    /// The maximum length of an entity id.
     pub entity_id_max: usize,
-    /// The commands that only read.
+    /// The read-only commands.
     pub reads: BTreeSet<CommandName>,
-    /// How many functions its `reshape` has.
+    /// The schema version: the number of migration functions in `reshape`.
     pub shape: u32,
-    /// Changes with the functions of `unique`; none where it has none.
+    /// A hash of the `unique` functions, or `None` if there are none.
     pub unique: Option<String>,
-    /// What tells those functions apart.
+    /// Identifies the individual `reshape` and `unique` functions.
     pub functions: Functions,
-    /// What its documents look like.
+    /// The schemas of states, requests and responses.
     pub schemas: Schemas,
 }
 
-/// The JSON Schemas of an entity type, as they were written.
+/// The JSON Schemas of an entity type, as written in its code.
 #[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Schemas {
-    /// Of its states.
+    /// The state schema.
     pub state: Option<Json>,
-    /// Of its commands.
+    /// The schemas of each command.
     pub commands: BTreeMap<CommandName, CommandSchemas>,
 }
 
-/// Those of one command.
+/// The JSON Schemas of one command.
 #[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct CommandSchemas {
-    /// Of its requests.
+    /// The request schema.
     pub request: Option<Json>,
-    /// Of its responses.
+    /// The response schema.
     pub response: Option<Json>,
-    /// Of the details of its rejections, by their codes; none where it does not declare them.
+    /// The schema of the details of each rejection code, or `None` if `rejects` is not declared.
     pub rejects: Option<BTreeMap<String, Json>>,
 }
 
 /// The functions of `reshape` and `unique`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Functions {
-    /// Their texts without white space; none of code that is part of a program.
+    /// The source of each `reshape` function, without whitespace. Empty for Rust handlers.
     pub reshape: Vec<String>,
-    /// Their names.
+    /// The names of the `unique` functions.
     pub unique: Vec<String>,
 }
 
 /// The handlers of one entity type, at one version of their code.
 #[async_trait]
 pub trait Handlers: Send + Sync + 'static {
-    /// What is known of the type before any command runs.
+    /// Describes the type and its commands.
     fn description(&self) -> &Description;
 
     /// The entity type.
@@ -77,17 +77,17 @@ pub trait Handlers: Send + Sync + 'static {
         &self.description().version
     }
 
-    /// The commands it knows.
+    /// The commands, and whether each one creates entities.
     fn commands(&self) -> &BTreeMap<CommandName, Creates> {
         &self.description().commands
     }
 
-    /// The longest entity id of this type.
+    /// The maximum length of an entity id.
     fn entity_id_max(&self) -> usize {
         self.description().entity_id_max
     }
 
-    /// Its module and all that this imports, by their paths; none where it is part of a program.
+    /// The source of the module and all its imports, by path. `None` for Rust handlers.
     fn files(&self) -> Option<&BTreeMap<String, String>> {
         None
     }
@@ -97,40 +97,40 @@ pub trait Handlers: Send + Sync + 'static {
         &[]
     }
 
-    /// What in its code cannot work as it is meant, in words. It is served all the same.
+    /// Lint warnings about the code. They do not prevent it from being served.
     fn warnings(&self) -> &[String] {
         &[]
     }
 
-    /// Whether the type's code is gone: its entities are read, and it takes no commands.
+    /// Whether the type's code was removed. Its entities remain readable, but it has no commands.
     fn is_retired(&self) -> bool {
         false
     }
 
-    /// Whether a command is likely to hang on this entity, as it did lately here or elsewhere.
-    /// Asked for every command, so it must be quick.
+    /// Whether a command is likely to hang on this entity, because it recently did so on this or
+    /// other entities. Called for every command, so it must be fast.
     fn is_suspect(&self, _entity_id: &EntityId, _command: &CommandName) -> bool {
         false
     }
 
-    /// Runs all tasks of the batch, in order, by the rule of [`Work::run_next`].
+    /// Runs all commands of the batch in order, as specified by [`Work::run_next`].
     ///
-    /// Ends within the limits given for handlers, whatever a handler does. Fails as a whole only
-    /// where no handler could be run at all (no process can be started); nothing has happened then.
+    /// JavaScript handlers are stopped at their resource limits. The call as a whole fails only if
+    /// no handler could run, for example because no process can be started. It then has no effect.
     async fn run(&self, work: Work) -> Result<Ran, HandlersUnavailable>;
 }
 
-/// What a run of a batch made.
+/// The result of running a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ran {
-    /// One for each task.
+    /// One outcome per command.
     pub outcomes: Vec<Outcome>,
-    /// Each entity's whole state after the last task; none where it does not exist.
+    /// The full state of each entity after the last command, or `None` if it does not exist.
     pub states: Vec<Option<Json>>,
 }
 
 impl Ran {
-    /// Runs all tasks of a batch by handlers that tell every state as a whole.
+    /// Runs a batch with handlers that always return full states, never patches.
     pub fn whole(mut work: Work, handlers: &mut (impl Execute + ?Sized)) -> Ran {
         let outcomes = std::iter::from_fn(|| work.run_next(handlers)).collect();
         let states = work
@@ -142,16 +142,16 @@ impl Ran {
     }
 }
 
-/// No handler can be run now; trying again later may help.
+/// Handlers cannot run at the moment. A retry may succeed.
 #[derive(Debug, Clone, thiserror::Error)]
-#[error("handlers cannot be run: {0}")]
+#[error("cannot run handlers: {0}")]
 pub struct HandlersUnavailable(pub String);
 
-/// The handlers of all entity types: what a reload replaces as a whole.
+/// The handlers of all entity types. A reload replaces the whole set.
 pub type HandlerSet = BTreeMap<EntityType, Arc<dyn Handlers>>;
 
-/// [`Description::unique`] of functions with these names and texts. Indents and ends of lines do
-/// not count.
+/// Computes [`Description::unique`] from the names and sources of the functions. Indentation and
+/// line endings do not affect the hash.
 pub(super) fn name_unique<'f>(
     functions: impl Iterator<Item = (&'f str, &'f str)>,
 ) -> Option<String> {

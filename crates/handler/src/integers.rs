@@ -1,9 +1,9 @@
-//! Where a schema says `format: "int64"` or `"uint64"`: those members are `BigInt` in handlers,
-//! whatever their size.
+//! Finds the fields that a schema declares as `format: "int64"` or `"uint64"`. Handlers receive
+//! them as `BigInt`, regardless of their value.
 //!
-//! A place in a document is described by several parts of a schema at once (references, `allOf`,
-//! `anyOf` …). A [`Place`] is the set of those parts from which a format can still be reached; it
-//! is empty for most members, and then nothing below has to be looked at.
+//! Several subschemas can apply to one location in a document (`$ref`, `allOf`, `anyOf` and so on).
+//! A [`Place`] is the set of those subschemas from which such a format is still reachable. It is
+//! empty for most fields, so their contents need no inspection.
 
 use super::path::Step;
 use jsonschema::{Keyword, ValidationError};
@@ -11,7 +11,7 @@ use regex::Regex;
 use serde_json::{Map, Number, Value};
 use std::collections::BTreeMap;
 
-/// The formats, with the smallest and the largest integer of each.
+/// The formats, with the minimum and maximum of each.
 const FORMATS: [(&str, i128, i128); 2] =
     [("int64", i64::MIN as i128, i64::MAX as i128), ("uint64", 0, u64::MAX as i128)];
 
@@ -19,12 +19,12 @@ fn range(format: &str) -> Option<&'static (&'static str, i128, i128)> {
     FORMATS.iter().find(|(name, ..)| *name == format)
 }
 
-/// The keyword `format`: numbers must be integers of the format where it is one of these, and any
-/// other format is a remark.
+/// The `format` keyword. For `int64` and `uint64`, a number must be an integer in range. Any other
+/// format is only an annotation.
 pub struct Format(Option<&'static (&'static str, i128, i128)>);
 
 impl Format {
-    /// With the keyword's value.
+    /// Creates the validator from the keyword's value.
     pub fn new(value: &Value) -> Format {
         Format(value.as_str().and_then(range))
     }
@@ -38,7 +38,7 @@ impl<'i> Keyword<'i> for Format {
     fn validate(&self, instance: &'i Value) -> Result<(), ValidationError<'i>> {
         match self.0 {
             Some((name, least, most)) if !self.is_valid(instance) => Err(ValidationError::custom(
-                format!("{instance} is no {name} (an integer from {least} to {most})"),
+                format!("{instance} is not a valid {name} (an integer from {least} to {most})"),
             )),
             _ => Ok(()),
         }
@@ -52,30 +52,30 @@ impl<'i> Keyword<'i> for Format {
     }
 }
 
-/// The parts of a schema that lead to integers of 64 bits.
+/// The subschemas that lead to 64-bit integers.
 #[derive(Debug)]
 pub struct Integers {
     parts: Vec<Part>,
     root: Vec<usize>,
 }
 
-/// One part of a schema, by what it says of members and elements. The lists hold whole sets: what
-/// `$ref`, `allOf` and the like add is among them.
+/// A subschema, reduced to what applies to its fields and elements. Each list is closed under
+/// `$ref`, `allOf` and similar keywords.
 #[derive(Debug, Default)]
 struct Part {
     is_big: bool,
     properties: BTreeMap<String, Vec<usize>>,
     patterns: Vec<(Regex, Vec<usize>)>,
-    /// For members that neither `properties` nor `patternProperties` name.
+    /// For fields that match neither `properties` nor `patternProperties`.
     other_members: Vec<usize>,
     prefix_items: Vec<Vec<usize>>,
-    /// For elements behind those of `prefixItems`.
+    /// For elements after those of `prefixItems`.
     other_items: Vec<usize>,
     /// For every element.
     all_items: Vec<usize>,
 }
 
-/// A place in a document.
+/// A location in a document.
 #[derive(Debug, Clone)]
 pub struct Place<'a> {
     integers: &'a Integers,
@@ -83,9 +83,10 @@ pub struct Place<'a> {
 }
 
 impl Integers {
-    /// Finds the integers of a schema that is known to be valid; none where it has no such format.
-    /// An error names a reference that cannot be followed, by its text: only such as stay inside
-    /// the schema can, by a pointer (`#/$defs/cents`) or an anchor (`#cents`).
+    /// Finds the 64-bit integers of a valid schema, or returns `None` if it has none.
+    ///
+    /// The error is a reference that cannot be resolved. Only references within the schema are
+    /// supported: a pointer (`#/$defs/cents`) or an anchor (`#cents`).
     pub fn of(schema: &Value) -> Result<Option<Integers>, String> {
         let mut reading =
             Reading { schema, known: BTreeMap::new(), raw: Vec::new(), unknown_reference: None };
@@ -122,17 +123,17 @@ impl Integers {
         }
     }
 
-    /// Whether it depends on an element's index what it is.
+    /// Whether the type of any array element depends on its index.
     pub fn are_positional(&self) -> bool {
         self.parts.iter().any(|part| part.prefix_items.iter().any(|element| !element.is_empty()))
     }
 
-    /// The top of a document.
+    /// The root of a document.
     pub fn root(&self) -> Place<'_> {
         Place { integers: self, parts: self.root.clone() }
     }
 
-    /// The place that a path leads to.
+    /// The location at a path.
     pub fn at<'s>(&self, path: impl IntoIterator<Item = &'s Step>) -> Place<'_> {
         path.into_iter().fold(self.root(), |place, step| match step {
             Step::Key(name) => place.member(name),
@@ -147,12 +148,12 @@ impl Place<'_> {
         self.parts.iter().any(|part| self.integers.parts[*part].is_big)
     }
 
-    /// Whether there is no such integer here and below.
+    /// Whether no 64-bit integer can occur at or below this location.
     pub fn is_empty(&self) -> bool {
         self.parts.is_empty()
     }
 
-    /// The member of that name.
+    /// The location of the field with this name.
     pub fn member(&self, name: &str) -> Self {
         let mut parts = Vec::new();
         for part in self.parts.iter().map(|part| &self.integers.parts[*part]) {
@@ -177,7 +178,7 @@ impl Place<'_> {
         self.with(parts)
     }
 
-    /// Any member that `properties` does not name.
+    /// The location of any field that is not listed in `properties`.
     pub fn unnamed_members(&self) -> Self {
         let mut parts = Vec::new();
         for part in self.parts.iter().map(|part| &self.integers.parts[*part]) {
@@ -187,7 +188,7 @@ impl Place<'_> {
         self.with(parts)
     }
 
-    /// The element at that index.
+    /// The location of the element at this index.
     pub fn element(&self, index: usize) -> Self {
         let mut parts = Vec::new();
         for part in self.parts.iter().map(|part| &self.integers.parts[*part]) {
@@ -204,11 +205,11 @@ impl Place<'_> {
     }
 }
 
-/// A part as it is read: by the numbers of the parts that stand below it.
+/// A subschema as parsed, with the indexes of its direct children.
 #[derive(Debug, Default)]
 struct Raw {
     is_big: bool,
-    /// Parts that speak of the same place.
+    /// Subschemas that apply to the same location.
     same_place: Vec<usize>,
     properties: BTreeMap<String, usize>,
     patterns: Vec<(String, usize)>,
@@ -220,7 +221,7 @@ struct Raw {
 
 struct Reading<'a> {
     schema: &'a Value,
-    /// The parts that have a number, by their addresses.
+    /// The index of each visited subschema, by address.
     known: BTreeMap<*const Value, usize>,
     raw: Vec<Raw>,
     unknown_reference: Option<String>,
@@ -284,7 +285,7 @@ impl<'a> Reading<'a> {
     }
 }
 
-/// Where a reference leads in its schema.
+/// Resolves a reference within its schema.
 pub fn follow<'a>(schema: &'a Value, reference: &str) -> Option<&'a Value> {
     let fragment =
         percent_encoding::percent_decode_str(reference.strip_prefix('#')?).decode_utf8().ok()?;
@@ -295,7 +296,7 @@ pub fn follow<'a>(schema: &'a Value, reference: &str) -> Option<&'a Value> {
     }
 }
 
-/// The part with that anchor.
+/// Finds the subschema with this anchor.
 fn anchored<'a>(value: &'a Value, name: &str) -> Option<&'a Value> {
     match value {
         Value::Object(members)
@@ -311,7 +312,7 @@ fn anchored<'a>(value: &'a Value, name: &str) -> Option<&'a Value> {
     }
 }
 
-/// A part and all that speak of the same place.
+/// A subschema and, transitively, all that apply to the same location.
 fn with_same_place(raw: &[Raw], part: usize) -> Vec<usize> {
     let mut found = vec![part];
     let mut at = 0;
@@ -326,7 +327,7 @@ fn with_same_place(raw: &[Raw], part: usize) -> Vec<usize> {
     found
 }
 
-/// From which parts a format can be reached.
+/// For each subschema, whether a 64-bit format is reachable from it.
 fn leading(raw: &[Raw], all: &[Vec<usize>]) -> Vec<bool> {
     let mut leads: Vec<bool> = raw.iter().map(|part| part.is_big).collect();
     loop {
@@ -368,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn formats_are_found_wherever_a_schema_speaks_of_a_place() {
+    fn formats_are_found_in_every_applicable_subschema() {
         let big = json!({ "format": "int64" });
         let by_reference = json!({ "$ref": "#/$defs/cents" });
         let schema = json!({
@@ -423,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn references_that_cannot_be_followed_are_told_where_they_matter() {
+    fn unresolvable_references_fail_only_in_schemas_with_int64() {
         let reference = json!({ "$ref": "other.json#/x" });
         assert_eq!(
             Integers::of(&json!({ "properties": { "a": { "format": "int64" }, "b": reference } }))

@@ -1,10 +1,10 @@
-//! Finds keywords that JSON Schema does not have: `maximun` demands nothing, and nobody would
-//! notice.
+//! Finds unknown JSON Schema keywords. A typo such as `maximun` would otherwise be ignored
+//! silently.
 
 use quokka_core::batch::SchemaError;
 use serde_json::{Map, Value};
 
-/// Keywords with a schema.
+/// Keywords whose value is a schema.
 const ONE: &[&str] = &[
     "additionalProperties",
     "contains",
@@ -18,9 +18,9 @@ const ONE: &[&str] = &[
     "unevaluatedItems",
     "unevaluatedProperties",
 ];
-/// Keywords with a list of schemas.
+/// Keywords whose value is a list of schemas.
 const LIST: &[&str] = &["allOf", "anyOf", "oneOf", "prefixItems"];
-/// Keywords with schemas by names.
+/// Keywords whose value maps names to schemas.
 pub const NAMED: &[&str] = &[
     "$defs",
     "definitions",
@@ -29,7 +29,7 @@ pub const NAMED: &[&str] = &[
     "patternProperties",
     "properties",
 ];
-/// All others, of the vocabularies of 2020-12 and the two that it took over from before.
+/// The remaining keywords of draft 2020-12. Two older ones are in [`NAMED`].
 pub const OTHER: &[&str] = &[
     "$anchor",
     "$dynamicAnchor",
@@ -63,7 +63,7 @@ pub const OTHER: &[&str] = &[
     "type",
     "uniqueItems",
 ];
-/// Keywords that demand nothing: of JSON Schema, OpenAPI, editors and generators of forms.
+/// Annotation keywords of JSON Schema, OpenAPI, editors and form generators.
 const DESCRIBING: &[&str] = &[
     "$comment",
     "comment",
@@ -93,21 +93,20 @@ const DESCRIBING: &[&str] = &[
     "writeOnly",
     "xml",
 ];
-/// How alike two names must be, from 0 to 1, for one to be taken for a misspelling of the other.
+/// The minimum similarity, from 0 to 1, for suggesting a keyword as the intended spelling.
 const LIKENESS_MIN: f64 = 0.6;
 
-/// Whether a keyword has a schema, or a list of them.
+/// Whether a keyword's value is a schema or a list of schemas.
 pub fn holds_schemas(keyword: &str) -> bool {
     ONE.contains(&keyword) || LIST.contains(&keyword)
 }
 
-/// The first keyword that does not exist, with its place. Names that start with `x-` are left to
-/// whoever writes schemas.
+/// Finds the first unknown keyword. Names that start with `x-` are allowed as extensions.
 pub fn unknown(schema: &Value) -> Option<SchemaError> {
     find(schema, &mut String::new())
 }
 
-/// Takes out what only describes, so that nothing is refused for the way in which that is written.
+/// Removes annotations, so that a malformed annotation never makes a schema invalid.
 pub fn drop_descriptions(schema: &mut Value) {
     let Some(keywords) = schema.as_object_mut() else { return };
     keywords.retain(|keyword, value| !describes(keyword, value));
@@ -125,7 +124,8 @@ pub fn drop_descriptions(schema: &mut Value) {
     }
 }
 
-/// `tags: { type: "array" }` does not: it is a property that has slipped out of `properties`.
+/// Whether a keyword is an annotation. `tags: { type: "array" }` is not: it is a property that was
+/// misplaced outside `properties`.
 fn describes(keyword: &str, value: &Value) -> bool {
     let has_type =
         value["type"].as_str().is_some_and(|name| name.parse::<jsonschema::JsonType>().is_ok());
@@ -182,14 +182,14 @@ fn message(name: &str) -> String {
         return r#"JSON Schema has no keyword "nullable"; write type: ["string", "null"]"#.into();
     }
     if DESCRIBING.contains(&name) {
-        return format!(r#"{name:?} holds a schema; does it belong into "properties"?"#);
+        return format!(r#"{name:?} contains a schema; did you mean to put it in "properties"?"#);
     }
     let known = ONE.iter().chain(LIST).chain(NAMED).chain(OTHER).chain(DESCRIBING);
     match quokka_core::spelling::nearest(name, known.copied(), LIKENESS_MIN) {
         Some(nearest) => {
             format!("JSON Schema has no keyword {name:?}; did you mean {nearest:?}?")
         }
-        None => format!("JSON Schema has no keyword {name:?}; names that start with x- are free"),
+        None => format!("JSON Schema has no keyword {name:?}; prefix custom keywords with x-"),
     }
 }
 
@@ -199,7 +199,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn keywords_that_do_not_exist_are_found_where_a_schema_stands() {
+    fn unknown_keywords_are_found_in_every_subschema() {
         for (schema, pointer, nearest) in [
             (json!({ "maximun": 1 }), "/maximun", "maximum"),
             (
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn a_property_outside_of_properties_is_not_taken_for_a_description() {
+    fn a_misplaced_property_is_not_treated_as_an_annotation() {
         for (mut schema, refused) in [
             (json!({ "properties": {}, "tags": { "type": "array" } }), Some("/tags")),
             (json!({ "items": { "title": { "type": "string" } } }), Some("/items/title")),
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_looks_like_a_keyword_is_left_alone() {
+    fn property_names_and_data_are_not_treated_as_keywords() {
         for schema in [
             json!(true),
             json!({ "properties": { "maximun": true, "zzz": {} }, "x-anything": { "maximun": 1 } }),

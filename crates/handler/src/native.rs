@@ -1,13 +1,13 @@
 //! Handlers written in Rust: functions from a request and a state to a response or a rejection.
 //!
-//! They run in the server, a whole batch at a time on a thread of the runtime's blocking pool: a
-//! slow handler then delays nothing but its own partition, and the hop to that thread is paid once
-//! per batch. A panic is a failure of that command alone. There is no limit on time and memory: a
-//! Rust handler is trusted like the rest of the program.
+//! They run in the server process, one batch at a time, on the runtime's blocking thread pool. A
+//! slow handler therefore delays only its own partition, and the thread switch is paid once per
+//! batch. A panic fails only the command that caused it. There are no time or memory limits: a Rust
+//! handler is trusted like the rest of the binary.
 //!
-//! The state is read into the handler's own type and written back from it. Members that the type
-//! does not know are kept as they were, so an older program does not drop what a newer one has
-//! stored.
+//! The state is deserialized into the handler's own type, and serialized again afterwards. Fields
+//! that the type does not declare are preserved, so an older version does not drop what a newer one
+//! has stored.
 
 mod context;
 mod merge;
@@ -37,7 +37,10 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-/// A business rule's "no": recorded, and answered to every retry.
+/// A handler's decision to reject a command, for example because of insufficient funds.
+///
+/// Changes to the state are discarded. The rejection is recorded as an event, and every retry of
+/// the command gets the same rejection.
 #[derive(Debug, Clone)]
 pub struct Rejection {
     code: String,
@@ -46,12 +49,15 @@ pub struct Rejection {
 }
 
 impl Rejection {
-    /// A rejection. The code is a letter followed by at most 63 letters, digits and `_ . : -`.
+    /// Creates a rejection with a machine-readable code and a human-readable message.
+    ///
+    /// The code must be a letter followed by at most 63 letters, digits and `_ . : -`. If a handler
+    /// returns a rejection with an invalid code, the command fails instead.
     pub fn new(code: impl Into<String>, message: impl Into<String>) -> Rejection {
         Rejection { code: code.into(), message: message.into(), details: Ok(Json::null()) }
     }
 
-    /// The rejection with details for programs.
+    /// Attaches machine-readable details. The command fails if they cannot be serialized as JSON.
     #[must_use]
     pub fn details(self, details: impl Serialize) -> Rejection {
         Rejection { details: Json::from_serialize(&details), ..self }
@@ -62,7 +68,7 @@ impl Rejection {
         let is_part =
             |character: char| character.is_ascii_alphanumeric() || "_.:-".contains(character);
         if !rest.is_some_and(|rest| rest.len() < 64 && rest.chars().all(is_part)) {
-            return Err(exception(format!("{:?} is no code of a rejection", self.code)));
+            return Err(exception(format!("{:?} is not a valid rejection code", self.code)));
         }
         let details = self
             .details
@@ -79,17 +85,20 @@ impl Rejection {
     }
 }
 
-/// A function that can handle a command: `Fn(Request, &mut State) -> Result<Response, Rejection>`,
-/// or the same with a [`&Context`](Context) as third argument.
+/// A function that can handle a command.
+///
+/// This is implemented for every `Fn(Request, &mut State) -> Result<Response, Rejection>`, with or
+/// without a [`&Context`](Context) as the third argument. `Signature` distinguishes the two forms,
+/// and is inferred.
 pub trait Handle<Signature>: Send + Sync + 'static {
-    /// What it takes.
+    /// The type that the request is deserialized into.
     type Request: DeserializeOwned;
-    /// What it works on.
+    /// The type that the entity's state is deserialized into.
     type State: DeserializeOwned + Serialize + 'static;
-    /// What it answers.
+    /// The type of the response.
     type Response: Serialize;
 
-    /// Calls it.
+    /// Handles one command.
     fn handle(
         &self,
         request: Self::Request,
@@ -142,7 +151,16 @@ struct Command {
     request: Option<Schema>,
 }
 
-/// An entity type whose commands are Rust functions.
+/// A builder for an entity type whose handlers are Rust functions.
+///
+/// A handler takes the request, a mutable reference to the state and optionally a [`Context`]. It
+/// returns a response or a [`Rejection`]. It may run more than once for a command, so it should be
+/// deterministic and have no side effects. A panic fails only that command.
+///
+/// Stored fields that the state type does not declare are preserved. The builder methods never
+/// fail: [`Entity::build`] reports all errors together.
+///
+/// # Examples
 ///
 /// ```
 /// # use quokka_handler::native as quokka;
@@ -155,7 +173,8 @@ struct Command {
 ///     Ok(())
 /// }
 /// fn charge(amount: u64, account: &mut Account) -> Result<u64, Rejection> {
-///     let too_low = || Rejection::new("insufficient_funds", "balance too low").details(account.balance);
+///     let too_low =
+///         || Rejection::new("insufficient_funds", "balance too low").details(account.balance);
 ///     account.balance = account.balance.checked_sub(amount).ok_or_else(too_low)?;
 ///     Ok(account.balance)
 /// }
@@ -172,18 +191,18 @@ pub struct Entity {
     errors: Vec<String>,
 }
 
-/// What is wrong with an [`Entity`].
+/// The error returned when the definition of an [`Entity`] is invalid.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("entity type {entity_type}: {}", .errors.join("; "))]
 pub struct EntityError {
-    /// Its name.
+    /// The name of the entity type.
     pub entity_type: String,
-    /// All that is wrong.
+    /// All errors in the definition.
     pub errors: Vec<String>,
 }
 
 impl Entity {
-    /// An entity type without commands. What is wrong with it is told by [`Entity::build`].
+    /// Creates an entity type with this name and no commands.
     pub fn new(entity_type: impl Into<String>) -> Entity {
         let entity_id_max = ENTITY_ID_DEFAULT_MAX;
         Entity {
@@ -198,13 +217,15 @@ impl Entity {
         }
     }
 
-    /// Adds a command for entities that exist.
+    /// Adds a command that changes an existing entity. It fails if the entity does not exist.
     #[must_use]
     pub fn command<Signature, H: Handle<Signature>>(self, name: &str, handler: H) -> Entity {
         self.add(name, Creates::Never, handler, || None)
     }
 
-    /// Adds a command that makes an entity; its state starts as the default one.
+    /// Adds a command that creates an entity. It fails if the entity already exists.
+    ///
+    /// The handler starts from the state type's [`Default`] value.
     #[must_use]
     pub fn creates<Signature, H: Handle<Signature>>(self, name: &str, handler: H) -> Entity
     where
@@ -213,7 +234,9 @@ impl Entity {
         self.add(name, Creates::Always, handler, || Some(H::State::default()))
     }
 
-    /// Adds a command for both: entities that exist, and new ones.
+    /// Adds a command that changes an entity, and creates it if it does not exist.
+    ///
+    /// For a new entity, the handler starts from the state type's [`Default`] value.
     #[must_use]
     pub fn creates_if_missing<Signature, H: Handle<Signature>>(
         self,
@@ -226,8 +249,10 @@ impl Entity {
         self.add(name, Creates::IfMissing, handler, || Some(H::State::default()))
     }
 
-    /// Adds a command that only reads an entity that exists: it leaves no event, and what it
-    /// changes is dropped.
+    /// Adds a read-only command for an existing entity.
+    ///
+    /// It records no event, and changes to the state are discarded. It fails if the handler deletes
+    /// the entity, or sets or cancels a task.
     #[must_use]
     pub fn reads<Signature, H: Handle<Signature>>(mut self, name: &str, handler: H) -> Entity {
         self = self.command(name, handler);
@@ -237,8 +262,10 @@ impl Entity {
         self
     }
 
-    /// Adds a function that brings stored states into the next shape. Never remove one that was
-    /// served.
+    /// Appends a migration that converts a stored state to the next schema version.
+    ///
+    /// The schema version is the number of migrations, and they run in the order in which they were
+    /// added. Never remove a migration that has been deployed.
     #[must_use]
     pub fn reshape(
         mut self,
@@ -248,8 +275,11 @@ impl Entity {
         self
     }
 
-    /// Lets only one entity have what this function makes of its state; `None` is for all. Give it
-    /// another name when you change it, so that stored states are looked at again.
+    /// Adds a unique constraint: no two entities of this type may have the same `value`.
+    ///
+    /// An entity for which `value` returns `None` is exempt. Only the name identifies the
+    /// constraint, so rename it whenever you change the function. Otherwise stored states are not
+    /// indexed again.
     #[must_use]
     pub fn unique<S: DeserializeOwned, V: Serialize>(
         mut self,
@@ -260,13 +290,16 @@ impl Entity {
             write(&value(read(state, Failure::StateInvalid)?), Failure::StateInvalid)
         };
         if self.unique.insert(name.to_owned(), Box::new(of_text)).is_some() {
-            self.errors.push(format!("the unique value {name} is there twice"));
+            self.errors.push(format!("the unique constraint {name} is defined twice"));
         }
         self
     }
 
-    /// Names the code, to be stored with each event: up to 16 characters. Without it, the name is
-    /// made from quokka's version and the commands.
+    /// Sets the handler version that is stored with each event: 1 to 16 printable ASCII characters,
+    /// without spaces.
+    ///
+    /// The default is a hash of the quokka version, the schema version, and the names of the type,
+    /// its commands and its unique constraints. It does not change when only a handler's body does.
     #[must_use]
     pub fn version(mut self, version: impl Into<String>) -> Entity {
         let version = version.into();
@@ -281,32 +314,33 @@ impl Entity {
         self
     }
 
-    /// Allows entity ids of up to `length` characters; at most 64.
+    /// Sets the maximum length of an entity id, from 1 to 64 characters.
     #[must_use]
     pub fn entity_id_max(mut self, length: usize) -> Entity {
         if !(1..=ENTITY_ID_LIMIT).contains(&length) {
-            self.errors.push(format!(
-                "the longest entity id must be from 1 to {ENTITY_ID_LIMIT} characters"
-            ));
+            self.errors
+                .push(format!("the maximum entity id length must be from 1 to {ENTITY_ID_LIMIT}"));
         }
         self.entity_id_max = length;
         self
     }
 
-    /// Demands of every new state that it keeps a JSON Schema.
+    /// Validates every new state against a JSON Schema. A command that violates it fails.
     #[must_use]
     pub fn state_schema(mut self, schema: &serde_json::Value) -> Entity {
         self.state = self.schema("the state", schema);
         self
     }
 
-    /// Demands of every request of a command, added before, that it keeps a JSON Schema.
+    /// Validates the requests of a command against a JSON Schema, before its handler runs.
+    ///
+    /// The command must already have been added.
     #[must_use]
     pub fn request_schema(mut self, command: &str, schema: &serde_json::Value) -> Entity {
         let schema = self.schema(&format!("requests of {command}"), schema);
         match self.commands.get_mut(command) {
             Some(command) => command.request = schema,
-            None => self.errors.push(format!("there is no command {command} to have a schema")),
+            None => self.errors.push(format!("cannot set the schema of unknown command {command}")),
         }
         self
     }
@@ -317,9 +351,7 @@ impl Entity {
                 .map_err(|error| format!("{} at {:?}", error.message, error.pointer))
         });
         compiled
-            .map_err(|error| {
-                self.errors.push(format!("the JSON Schema of {what} is wrong: {error}"))
-            })
+            .map_err(|error| self.errors.push(format!("invalid JSON Schema for {what}: {error}")))
             .ok()
     }
 
@@ -336,19 +368,24 @@ impl Entity {
             Ok(name) => {
                 let command = Command { creates, reads: false, run, request: None };
                 if self.commands.insert(name.clone(), command).is_some() {
-                    self.errors.push(format!("the command {name} is there twice"));
+                    self.errors.push(format!("the command {name} is defined twice"));
                 }
             }
         }
         self
     }
 
-    /// The handlers, ready to serve.
+    /// Validates the definition and returns the handlers. `random` seeds [`Context::random`].
+    ///
+    /// # Errors
+    ///
+    /// Fails if the type has no commands, if a name, version, id length or schema is invalid, or if
+    /// a command or unique constraint is defined twice. The error lists every problem.
     pub fn build(self, random: RandomKey) -> Result<Arc<dyn Handlers>, EntityError> {
         let Entity { name, version, entity_id_max, commands, state, reshape, unique, mut errors } =
             self;
         if commands.is_empty() && errors.is_empty() {
-            errors.push("there is no command".into());
+            errors.push("at least one command is required".into());
         }
         let entity_type = EntityType::new(&name).map_err(|error| errors.push(error.to_string()));
         let (Ok(entity_type), true) = (entity_type, errors.is_empty()) else {
@@ -396,21 +433,21 @@ fn default_version<'p>(parts: impl Iterator<Item = &'p str>) -> String {
     version
 }
 
-/// Calls a handler: texts in, texts out.
+/// Deserializes the request and state, calls a handler, and serializes the result.
 fn call<Signature, H: Handle<Signature>>(
     handler: &H,
     new: fn() -> Option<H::State>,
     context: &Context<'_>,
 ) -> Result<Decision, Failure> {
     let request = read(context.call.request, Failure::InvalidRequest)?;
-    // A state without any member is that of a new entity, or as good as that.
+    // An empty object is treated as the state of a new entity.
     let before =
-        context.call.state.text().ok_or_else(|| exception("the state is held elsewhere".into()))?;
+        context.call.state.text().ok_or_else(|| exception("the state is not loaded".into()))?;
     let (mut state, stored) = match new().filter(|_| *before == Json::empty_object()) {
         Some(state) => (state, None),
         None => (read(before, Failure::StateInvalid)?, Some(before)),
     };
-    // What the type makes of the stored state, to tell what it does not know from what the handler
+    // Round-trip the stored state, to distinguish unknown fields from those that the handler
     // removes.
     let known = stored.map(|_| write(&state, Failure::StateInvalid)).transpose()?;
     let response = match handler.handle(request, &mut state, context) {
@@ -450,7 +487,7 @@ fn write<T: Serialize>(
     Json::from_serialize(value).map_err(|error| invalid(failure, "", error))
 }
 
-/// A path into a document as a JSON pointer.
+/// Converts a path into a JSON pointer.
 fn pointer(path: &serde_path_to_error::Path) -> String {
     use serde_path_to_error::Segment;
     let mut pointer = String::new();

@@ -3,9 +3,9 @@
 /// One step of a path into a document.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// To the member of an object.
+    /// A field of an object.
     Key(String),
-    /// To the element of an array.
+    /// An element of an array.
     Index(usize),
 }
 

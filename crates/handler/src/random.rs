@@ -1,25 +1,25 @@
-//! Random numbers that a command gets again when it is run again.
+//! Deterministic random numbers: a command gets the same sequence whenever it runs.
 //!
-//! The sequence depends on a secret of the database and on the command's identity alone, so it is
-//! the same on every node and in every release, and nobody outside can foretell it. It must never
-//! change.
+//! The sequence depends only on the database's secret and the command's identity. It is the same on
+//! every node and in every release, and cannot be predicted without the secret. The algorithm must
+//! never change.
 
 use quokka_core::{CommandId, EntityId, EntityType, LogIdentity};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use rand_xoshiro::rand_core::{Rng, SeedableRng};
 use serde::{Deserialize, Serialize};
 
-/// The secret from which commands get their random numbers; made from the database's.
+/// The secret that seeds the random numbers of commands. It is derived from the database's secret.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RandomKey([u8; 32]);
 
 impl RandomKey {
-    /// The key of a database.
+    /// Derives the key of a database.
     pub fn of(log: &LogIdentity) -> RandomKey {
         RandomKey(log.derive("handlers", &[b"random"]))
     }
 
-    /// The random numbers of one command.
+    /// Returns the random number generator of one command.
     pub fn dice(
         &self,
         entity_type: &EntityType,
@@ -35,7 +35,7 @@ impl RandomKey {
     }
 }
 
-/// Shows nothing of the secret.
+/// Redacts the secret.
 impl std::fmt::Debug for RandomKey {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("RandomKey(..)")
@@ -47,7 +47,7 @@ impl std::fmt::Debug for RandomKey {
 pub struct Dice(Xoshiro256PlusPlus);
 
 impl Dice {
-    /// The next number, at least 0 and below 1, with 53 bits.
+    /// Returns the next number in `[0, 1)`, with 53 random bits.
     pub fn next_unit(&mut self) -> f64 {
         (self.0.next_u64() >> 11) as f64 / (1_u64 << 53) as f64
     }
@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn the_sequence_is_the_one_that_states_were_made_with() {
+    fn the_sequence_never_changes() {
         assert_eq!(first(7, "account", "a", "c-1"), PINNED);
     }
 
@@ -76,7 +76,7 @@ mod tests {
     const PINNED: [f64; 2] = [0.4865196421858069, 0.8626471901523732];
 
     #[test]
-    fn every_part_of_the_identity_counts() {
+    fn every_part_of_the_identity_affects_the_sequence() {
         let all = [
             first(7, "account", "a", "c-1"),
             first(8, "account", "a", "c-1"),

@@ -1,5 +1,5 @@
-//! Entity types whose code is gone and whose events are still there: they are read, and take no
-//! commands.
+//! Retired entity types, whose code was removed but whose events remain. They are readable, and
+//! accept no commands.
 
 use super::{Description, Handlers, HandlersUnavailable, Ran};
 use async_trait::async_trait;
@@ -8,15 +8,15 @@ use quokka_core::ids::ENTITY_ID_LIMIT;
 use quokka_core::{CommandName, Creates, EntityType, Failure, HandlerVersion, Work};
 use std::collections::BTreeMap;
 
-/// What stands in the place of a retired type's handlers.
+/// The placeholder handlers of a retired type.
 pub struct Retired {
     description: Description,
 }
 
 impl Retired {
-    /// For that type.
+    /// Creates the placeholder for a type.
     pub fn new(entity_type: EntityType) -> Retired {
-        // Whatever the limit for ids was, ids of the greatest length can be read.
+        // The type's own id limit is unknown, so allow the maximum length.
         let description = Description {
             entity_type,
             version: HandlerVersion("retired".into()),
@@ -32,7 +32,7 @@ impl Retired {
     }
 }
 
-/// Knows no command.
+/// An executor without commands.
 struct NoCommands;
 
 impl Execute for NoCommands {

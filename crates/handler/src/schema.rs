@@ -1,9 +1,9 @@
 //! JSON Schema 2020-12, compiled once and checked per document.
 //!
-//! References stay inside the schema: nothing is fetched. `pattern` runs on an engine whose time is
-//! linear in the text, so look-around and back-references are refused when the schema is loaded.
-//! `format` is an annotation, as the standard has it by default, except for `int64` and `uint64`
-//! (see [`super::integers`]); use `pattern` where a text must be checked.
+//! References must stay inside the schema, and nothing is fetched. `pattern` uses a linear-time
+//! regular expression engine, so look-around and backreferences are errors when the schema is
+//! loaded. `format` is only an annotation, as the standard specifies by default, except for `int64`
+//! and `uint64` (see [`super::integers`]). Use `pattern` to validate a string.
 
 use super::integers::{Format, Integers};
 use super::path::Step;
@@ -22,26 +22,25 @@ pub struct Schema {
     whole: Validator,
     text: Json,
     source: Value,
-    /// Where integers are to be `BigInt`; none where nothing says so.
+    /// The `BigInt` fields, or `None` if the schema declares none.
     integers: Option<Integers>,
-    /// Whether each part of the schema means the same by itself, with `$defs` beside it.
+    /// Whether each subschema keeps its meaning when compiled alone with `$defs`.
     is_local: bool,
-    /// Validators of parts of the schema, by their place in it; none where a part cannot be
-    /// compiled by itself.
+    /// Validators of subschemas, by pointer. `None` if a subschema cannot be compiled alone.
     parts: Mutex<BTreeMap<String, Option<Arc<Validator>>>>,
 }
 
-/// A change of one member or element of a container.
+/// A change to one field or element of a container.
 #[derive(Debug, Clone, Copy)]
 pub enum Edit<'a> {
-    /// It is there now, with the given JSON text.
+    /// It was set to this JSON value.
     Put(&'a Step, &'a str),
-    /// It is gone. Elements after it have moved up.
+    /// It was removed. Later array elements have shifted down.
     Remove(&'a Step),
 }
 
 impl Schema {
-    /// Compiles a schema; on error, what is wrong at which part of the schema.
+    /// Compiles a schema. An error points to the invalid part of the schema.
     pub fn compile(schema: &Json) -> Result<Schema, SchemaError> {
         let mut value: serde_json::Value = schema
             .parse()
@@ -69,7 +68,10 @@ impl Schema {
             return Err(unknown);
         }
         let integers = Integers::of(&value).map_err(|reference| {
-            let message = format!("the reference {reference} cannot be followed beside format int64 or uint64; use a pointer such as #/$defs/cents");
+            let message = format!(
+                "cannot resolve the reference {reference} in a schema with format int64 or \
+                 uint64; use a pointer such as #/$defs/cents"
+            );
             SchemaError { pointer: String::new(), message }
         })?;
         Ok(Schema {
@@ -82,17 +84,17 @@ impl Schema {
         })
     }
 
-    /// Where integers are to be `BigInt`; none where nothing says so.
+    /// The `BigInt` fields, or `None` if the schema declares none.
     pub fn integers(&self) -> Option<&Integers> {
         self.integers.as_ref()
     }
 
-    /// As it was written.
+    /// The schema as written.
     pub fn text(&self) -> Json {
         self.text.clone()
     }
 
-    /// Checks a document; on error, the first of its faults, each with a JSON pointer.
+    /// Validates a document. On failure, returns the first errors, each with a JSON pointer.
     pub fn check(&self, document: &Json) -> Result<(), Vec<SchemaError>> {
         let value: serde_json::Value = document.parse().map_err(|error| {
             vec![SchemaError { pointer: String::new(), message: error.to_string() }]
@@ -105,11 +107,11 @@ impl Schema {
 }
 
 impl Schema {
-    /// Whether a document that was valid surely still is, after a change of the container at
-    /// `path`. False says nothing: [`Schema::check`] does.
+    /// Whether a valid document is certain to stay valid after a change to the container at `path`.
+    /// False is inconclusive: call [`Schema::check`].
     ///
-    /// Takes as long as checking the new value. Sure only where everything that the schema says of
-    /// the containers on the way is said of each member by itself.
+    /// This validates only the new value. It is conclusive only if the schema constrains each child
+    /// of every container on the path independently.
     pub fn stays_valid(&self, path: &[Step], edit: Edit<'_>) -> bool {
         if !self.is_local {
             return false;
@@ -149,8 +151,8 @@ impl Schema {
         }
     }
 
-    /// The part of the schema that says all there is to say of a member of a container of which
-    /// `here` says all.
+    /// Finds the subschema that fully describes a child, given that `here` fully describes its
+    /// container.
     fn descend<'a>(&'a self, here: &'a Value, step: &Step, place: &mut String) -> Descent<'a> {
         if *here == Value::Bool(true) {
             return Descent::Anything;
@@ -181,14 +183,14 @@ impl Schema {
         }
     }
 
-    /// A schema's keywords, where all of them speak of members one by one, or of what no change of
-    /// a member changes.
+    /// The keywords of a schema, if each one constrains children independently or is unaffected by
+    /// changes to them.
     fn container<'a>(
         &'a self,
         mut here: &'a Value,
         place: &mut String,
     ) -> Option<&'a Map<String, Value>> {
-        // A chain of references that is longer goes round in circles.
+        // Treat a longer chain of references as a cycle.
         for _ in 0..8 {
             let keywords = here.as_object()?;
             let Some(reference) = keywords.get("$ref") else {
@@ -212,7 +214,7 @@ impl Schema {
         None
     }
 
-    /// The validator of a part of the schema.
+    /// The validator of a subschema.
     fn part(&self, part: &Value, place: String) -> Option<Arc<Validator>> {
         let mut parts = self.parts.lock();
         if let Some(known) = parts.get(&place) {
@@ -228,23 +230,23 @@ impl Schema {
     }
 }
 
-/// Where a step leads in a schema.
+/// The subschema for a path step.
 enum Descent<'a> {
     To(&'a Value),
-    /// Nothing is said of what is there.
+    /// The value is unconstrained.
     Anything,
-    /// More is said than one place tells.
+    /// No single subschema fully describes the value.
     Unsure,
 }
 
-/// Keywords that say something of the members of a container one by one, or of nothing that changes
-/// with them.
+/// Keywords that constrain the children of a container independently, or are unaffected by changes
+/// to them.
 const LOCAL: &[&str] = &["type", "properties", "additionalProperties", "items", "required"];
-/// Keywords that demand nothing, and that [`keywords::drop_descriptions`] leaves.
+/// Keywords that impose no constraint here, and that [`keywords::drop_descriptions`] keeps.
 const ANNOTATIONS: &[&str] = &["$schema", "$defs", "default", "format"];
 
-/// Whether all references in a schema lead into the `$defs` of its top, and nothing changes what
-/// they mean.
+/// Whether all references point into the top-level `$defs`, and no keyword changes how they
+/// resolve.
 fn is_local(schema: &Value, is_top: bool) -> bool {
     match schema {
         Value::Object(members) => members.iter().all(|(name, member)| {
@@ -324,11 +326,11 @@ mod tests {
         let errors = schema.check(&json(r#"{"b":-1}"#)).unwrap_err();
         assert_eq!(
             (errors[0].pointer.as_str(), errors[0].message.as_str()),
-            ("/b", "-1 is no uint64 (an integer from 0 to 18446744073709551615)")
+            ("/b", "-1 is not a valid uint64 (an integer from 0 to 18446744073709551615)")
         );
     }
 
-    /// A path and a key below it as a pointer.
+    /// Calls [`Schema::stays_valid`] with the path and the key given as one pointer.
     fn stays_valid(schema: &Schema, pointer: &str, value: Option<&str>) -> bool {
         let step = |part: &str| {
             part.parse()
@@ -340,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_are_checked_by_the_part_of_the_schema_that_is_about_them() {
+    fn changes_are_validated_against_their_subschema() {
         let schema = Schema::compile(&json(
             r##"{"type":"object","title":"t","properties":{"a":{"type":"integer"},"words":{"type":"array","items":{"$ref":"#/$defs/word"}},
                  "by/name":{"additionalProperties":{"$ref":"#/$defs/person"},"type":"object"},"few":{"maxItems":3,"items":true},"free":true,
@@ -482,14 +484,14 @@ mod tests {
         proptest! {
             #![proptest_config(ProptestConfig { cases: 2000, failure_persistence: None, max_global_rejects: 1 << 20, ..ProptestConfig::default() })]
             #[test]
-            fn what_surely_stays_valid_is_valid(
+            fn incremental_validation_is_sound(
                 root in schema(), definition in schema(), document in document(), value in document(), name in key(), number in 0..64_usize, removes in any::<bool>(),
             ) {
                 let mut root = root;
                 if let Some(root) = root.as_object_mut() {
                     root.insert("$defs".into(), json!({ "d": definition }));
                 }
-                // A definition that is only a reference to itself is refused.
+                // A definition that only refers to itself does not compile.
                 let Ok(schema) = Schema::compile(&Json::from_serialize(&root).unwrap()) else { return Ok(()) };
                 prop_assume!(schema.check(&Json::from_serialize(&document).unwrap()).is_ok());
                 let mut found = Vec::new();
@@ -523,7 +525,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_schemas_are_refused_with_their_place() {
+    fn invalid_schemas_are_reported_with_a_pointer() {
         for (schema, pointer) in [
             (r#"{"properties":{"a":{"type":"whole"}}}"#, "/properties/a/type"),
             (r#"{"required":"a"}"#, "/required"),

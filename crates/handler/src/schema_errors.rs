@@ -8,11 +8,11 @@ use quokka_core::Json;
 use quokka_core::batch::SchemaError;
 use serde_json::Value;
 
-/// The most errors reported for one document.
+/// The maximum number of errors reported for one document.
 const ERRORS_MAX: usize = 20;
-/// The longest text of one error, in characters: it may quote the document.
+/// The maximum length of a message, in characters. It may quote the document.
 const MESSAGE_MAX: usize = 300;
-/// The longest pointer of one error. A longer one is replaced by that of an ancestor.
+/// The maximum length of a pointer. A longer one is replaced by that of an ancestor.
 const POINTER_BYTES_MAX: usize = 4096;
 /// About how many bytes the validator needs for one error, without its pointer.
 const ERROR_BYTES: usize = 256;

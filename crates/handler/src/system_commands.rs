@@ -1,4 +1,4 @@
-//! Runs chores on stored states, and records nothing.
+//! Runs system commands on stored states as a dry run, without recording anything.
 
 use super::contract::{Handlers, HandlersUnavailable};
 use quokka_core::batch::SchemaError;
@@ -8,21 +8,22 @@ use quokka_core::{
     SystemCommand, Work,
 };
 
-/// How many states one call has: commands may wait for its process meanwhile.
+/// The maximum number of states per batch. Commands may be waiting for the same process.
 const STATES_MAX: usize = 250;
-/// The most bytes of one state: more than a row may take.
+/// The maximum size of one state. It is above the size limit of a row.
 const STATE_BYTES_MAX: usize = 16 << 20;
 
-/// What a chore made of a state.
+/// The result of a system command on one state.
 #[derive(Debug, Clone)]
 pub struct Made {
-    /// In the shape that was asked for.
+    /// The state, migrated to the requested schema version.
     pub state: Json,
-    /// Its unique values, where the chore tells them.
+    /// Its unique values, if the system command computes them.
     pub values: Vec<UniqueValue>,
 }
 
-/// What a chore makes of the state of each event on its way to a shape, or why that does not fit.
+/// Runs a system command on the state of each event, migrating it to schema version `shape`.
+/// Returns a result or an error message for each.
 pub async fn run(
     handlers: &dyn Handlers,
     system_command: SystemCommand,
@@ -45,7 +46,7 @@ pub async fn run(
             done: 0,
             bytes_left: usize::MAX,
             row_bytes_max: STATE_BYTES_MAX,
-            // So they share no call with commands, which have other limits.
+            // This keeps the batch out of calls shared with commands, which have other limits.
             after_refusal: AfterRefusal::EndBundle,
             ended: None,
             shape,

@@ -28,7 +28,7 @@ impl Targets {
         Targets(handlers.iter().map(|(name, code)| (name.clone(), target(code))).collect())
     }
 
-    /// The failure of a command that has set a task which cannot run.
+    /// Returns a failure if the command has set a task that cannot run.
     pub fn refuse(
         &self,
         owner: &EntityType,
@@ -43,7 +43,7 @@ impl Targets {
         })
     }
 
-    /// Says why a task that an entity of type `owner` has set cannot run.
+    /// Checks that a task set by an entity of type `owner` can run.
     pub fn check(&self, owner: &EntityType, task: &Wanted) -> Result<(), String> {
         match task {
             Wanted::Call(OutsideCall { then: None, .. }) => Ok(()),
@@ -82,7 +82,7 @@ impl Target {
         schema.check(request).map_err(|errors| {
             let first = errors.first().map(ToString::to_string).unwrap_or_default();
             let entity_type = self.code.entity_type();
-            format!("the request does not fit the schema of {entity_type}.{command}: {first}")
+            format!("the request does not match the schema of {entity_type}.{command}: {first}")
         })
     }
 }

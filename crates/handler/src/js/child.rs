@@ -1,13 +1,12 @@
-//! The handler process: what runs when the server's own program is started again with
-//! [`SUBCOMMAND`].
+//! The handler process: the server binary, started with [`SUBCOMMAND`].
 //!
-//! Two threads. One reads messages and runs JavaScript; the other, [`watch`], looks at the first
-//! one from outside: it asks the engine to stop a command that has used up its CPU time, ends the
-//! whole process where the engine does not stop (a native loop), reports outcomes every second, and
-//! ends the process when the server is gone. Between batches both sleep.
+//! It has two threads. One reads messages and runs JavaScript. The other, [`watch`], is a watchdog:
+//! it interrupts a command that exceeds its CPU time, kills the process if the engine ignores the
+//! interrupt (in a native loop), sends outcomes every second, and exits when the server is gone.
+//! Both sleep between batches.
 //!
-//! The process keeps nothing that could be lost. Whenever it ends, the server knows which outcomes
-//! it had reported, and has the other commands run by another process.
+//! The process holds nothing that cannot be rebuilt. If it dies, the server knows which outcomes it
+//! has received, and runs the remaining commands in another process.
 
 use super::engine::Engine;
 use super::process::protocol::Message;
@@ -20,29 +19,28 @@ use std::os::fd::AsFd;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-/// The stack of the JavaScript thread: what JavaScript may use, and as much again for native code
-/// under it.
+/// The stack size of the JavaScript thread: the JavaScript limit, plus room for native code.
 const THREAD_STACK: usize = 4 << 20;
 
-/// Runs the handler process; returns only on errors. Call it before anything else where the first
-/// argument is [`SUBCOMMAND`].
+/// Runs the handler process, and returns only on error. If the first argument is [`SUBCOMMAND`],
+/// call this before anything else.
 pub fn child_main() -> ExitCode {
     close_inherited();
     match start() {
         Ok(never) => match never {},
         Err(error) => {
-            eprintln!("the handler process cannot start: {error}");
+            eprintln!("cannot start the handler process: {error}");
             ExitCode::FAILURE
         }
     }
 }
 
-/// Closes all files but the three pipes: whoever has started the server may have left some open,
-/// which a handler could read.
-#[allow(unsafe_code, reason = "there is no safe way to close a file that nobody here has opened")]
+/// Closes all file descriptors except the three pipes. The server may have inherited others, which
+/// a handler must not be able to read.
+#[allow(unsafe_code, reason = "there is no safe way to close inherited file descriptors")]
 fn close_inherited() {
-    // SAFETY: the process has just begun, so nothing in it refers to these files. An old kernel
-    // refuses, and changes nothing.
+    // SAFETY: the process has just started, so nothing in it owns these descriptors. On an old
+    // kernel the call fails and has no effect.
     let _ = unsafe { libc::syscall(libc::SYS_close_range, 3, libc::c_uint::MAX, 0) };
 }
 
@@ -54,10 +52,10 @@ fn start() -> Result<std::convert::Infallible, String> {
     let script = move || {
         let served = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| serve(&for_script)));
         if let Ok(Err(error)) = &served {
-            // Not `eprintln`, which panics where the server has closed the other end.
+            // `eprintln` would panic if the server has closed the pipe.
             let _ = writeln!(std::io::stderr(), "{error}");
         }
-        // The server closed the pipe, or something is broken beyond repair here.
+        // The server closed the pipe, or an unrecoverable error occurred.
         end_process()
     };
     let first =
@@ -66,12 +64,12 @@ fn start() -> Result<std::convert::Infallible, String> {
     watch(&shared)
 }
 
-/// Answers messages until the server closes the pipe.
+/// Handles messages until the server closes the pipe.
 fn serve(shared: &Arc<Shared>) -> Result<(), String> {
     let mut input = std::io::stdin().lock();
     let mut buffer = Vec::new();
     let Some(Message::Load(load)) = read(&mut input, &mut buffer)? else {
-        return Err("the first message loads nothing".into());
+        return Err("the first message must load the modules".into());
     };
     if getppid().map(Pid::as_raw_nonzero).map(|pid| pid.get().unsigned_abs()) != Some(load.parent) {
         return Ok(());
@@ -81,7 +79,8 @@ fn serve(shared: &Arc<Shared>) -> Result<(), String> {
         Ok(()) => {}
         Err(error) if load.needs_filter => {
             return Err(format!(
-                "this system does not confine handlers ({error}); to run them all the same, set handlers.sandbox to \"optional\""
+                "cannot sandbox handlers on this system ({error}); to run them without a \
+                 sandbox, set handlers.sandbox to \"optional\""
             ));
         }
         Err(error) => eprintln!("handlers run without a system call filter: {error}"),
@@ -89,14 +88,14 @@ fn serve(shared: &Arc<Shared>) -> Result<(), String> {
     let mut engine = Engine::load(load, shared)?;
     while let Some(message) = read(&mut input, &mut buffer)? {
         let Message::Run { module, flush, keep, work } = message else {
-            return Err("modules are loaded only once".into());
+            return Err("the modules are already loaded".into());
         };
         engine.run(module, flush, keep, work.into_owned())?;
     }
     Ok(())
 }
 
-/// Reads a message; none where the server has closed the pipe.
+/// Reads a message, or returns `None` if the server has closed the pipe.
 fn read(input: &mut impl Read, buffer: &mut Vec<u8>) -> Result<Option<Message<'static>>, String> {
     let mut length = [0; 4];
     if let Err(error) = input.read_exact(&mut length) {

@@ -1,4 +1,4 @@
-//! Loads modules into processes of their own.
+//! Loads modules into a new pool of handler processes.
 
 use super::engine;
 use super::language::sources::{Sources, module_file};
@@ -15,18 +15,18 @@ use std::path::Path;
 use std::sync::Arc;
 use tracing::warn;
 
-/// Why a folder of modules cannot be used.
+/// Why a directory of modules cannot be loaded.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum LoadError {
-    /// The sources are wrong; all that was found, one a line.
+    /// The sources have errors. All of them are displayed, one per line.
     #[error("{}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))]
     Sources(Vec<Problem>),
     /// No handler process could be started.
-    #[error("handlers cannot be run: {0}")]
+    #[error("cannot run handlers: {0}")]
     Process(String),
 }
 
-/// Loads a folder of modules. On any error nothing is left running.
+/// Loads a directory of modules. On error, no process is left running.
 pub async fn load(folder: &Path, options: &Options) -> Result<HandlerSet, LoadError> {
     let path = folder.to_owned();
     let read = tokio::task::spawn_blocking(move || Sources::read(&path)).await;
@@ -35,7 +35,7 @@ pub async fn load(folder: &Path, options: &Options) -> Result<HandlerSet, LoadEr
     load_sources(&sources, &folder.display().to_string(), options).await
 }
 
-/// Loads modules that were read before; `label` names the processes in a list of processes.
+/// Loads modules that were already read. `label` identifies the processes in `ps` output.
 pub async fn load_sources(
     sources: &Sources,
     label: &str,
@@ -53,7 +53,7 @@ pub async fn load_without_logging(
     options: &Options,
 ) -> Result<HandlerSet, LoadError> {
     let needed = sources.needed();
-    let mut passed_over = passed_over(sources, &needed);
+    let mut ignored_files = ignored_files(sources, &needed);
     let message = Message::Load(Load {
         parent: std::process::id(),
         files: needed,
@@ -66,7 +66,7 @@ pub async fn load_without_logging(
         resident_min: options.resident_min,
         plain_after_useless: options.plain_after_useless,
     });
-    // Processes are started in another folder, so a relative path is made absolute; a bare name is
+    // Processes start in a different directory, so make a relative path absolute. A bare name is
     // looked up in PATH as usual.
     let is_path = options.program.components().nth(1).is_some();
     let program =
@@ -99,7 +99,7 @@ pub async fn load_without_logging(
         problems.push(engine::too_slow(module_file(&sources.files, name)));
     }
     if !problems.is_empty() {
-        // Modules that share a broken import tell of the same problem.
+        // Modules that share a broken import report the same problem.
         problems.sort();
         problems.dedup();
         return Err(LoadError::Sources(problems));
@@ -110,7 +110,7 @@ pub async fn load_without_logging(
         warn!(
             file,
             reason = message,
-            "every command of this module gets an engine of its own, which is slow"
+            "this module needs a new JavaScript engine for every command, which is slow"
         );
     }
     let pool = Pool::new(start, options.processes.get(), worker);
@@ -119,7 +119,7 @@ pub async fn load_without_logging(
             let version = HandlerVersion(sources.version(entity_type, &manifest.imports).into());
             let (mut imports, mut mistakes) = (manifest.imports, manifest.mistakes);
             imports.insert(module_file(&sources.files, entity_type.as_str()));
-            mistakes.append(&mut passed_over);
+            mistakes.append(&mut ignored_files);
             let files = imports.iter().filter_map(|file| sources.files.get_key_value(file));
             let files = files.map(|(file, text)| (file.clone(), text.clone())).collect();
             let folder = label.trim_end_matches('/');
@@ -144,14 +144,14 @@ pub async fn load_without_logging(
     Ok(modules.collect())
 }
 
-/// The files of TypeScript that lie where modules do, and are not served.
-fn passed_over(sources: &Sources, needed: &BTreeMap<String, String>) -> Vec<Problem> {
+/// Warnings for top-level TypeScript files that are not served.
+fn ignored_files(sources: &Sources, needed: &BTreeMap<String, String>) -> Vec<Problem> {
     let mut found = Vec::new();
     for file in sources.files.keys().filter(|file| !needed.contains_key(*file)) {
         let Ok(name) = EntityType::new(file.trim_end_matches(".ts")) else { continue };
         let message = match sources.modules.contains(&name) {
-            true => format!("is not served, since there is {name}.js"),
-            false => "is not served, since it has no `export const commands`".into(),
+            true => format!("is not served, because {name}.js takes precedence"),
+            false => "is not served, because it has no `export const commands`".into(),
         };
         found.push(Problem { file: file.clone(), place: None, message });
     }

@@ -1,19 +1,20 @@
-//! Handlers in JavaScript: a folder of modules, run in processes of their own.
+//! JavaScript handlers: a directory of modules that run in sandboxed child processes.
 //!
-//! This side reads the sources, starts processes and hands them batches; no JavaScript runs in the
-//! server. The other side is [`child_main`].
+//! The server reads the sources, starts the processes and sends them batches. It never runs
+//! JavaScript itself. The entry point of a child process is [`child_main`].
 //!
-//! What holds whatever a handler does:
-//! - A command that fails changes nothing, and its neighbours in the batch run as if it had never
-//!   been there.
-//! - A command ends within its limits of CPU time, memory and stack, also inside the engine's
-//!   native loops: where the engine does not stop, its process is ended.
-//! - A handler sees its command and the state, and no clock, file, network or memory of other
-//!   commands: a module and all that it imports are evaluated anew for every command, unless they
-//!   surely keep nothing, and without a clock and dice of their own.
+//! These guarantees hold for any handler:
 //!
-//! Loading a folder again makes an independent set with processes of its own; those of the old one
-//! end with its last batch.
+//! - A command that fails changes nothing, and does not affect the other commands in its batch.
+//! - A command stays within its CPU time, memory and stack limits. If the engine cannot be
+//!   interrupted, as in a native loop, the process is killed.
+//! - A handler sees only its command and the state. It has no access to the system clock, files,
+//!   the network or the memory of other commands. A module and its imports are re-evaluated for
+//!   each command unless they are provably stateless, and time and random numbers are unavailable
+//!   during that evaluation.
+//!
+//! Reloading a directory creates an independent set of handlers with new processes. The old
+//! processes exit after their last batch.
 
 mod child;
 mod engine;

@@ -1,52 +1,51 @@
-//! How handler processes are run.
+//! Options for handler processes.
 
 use crate::random::RandomKey;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// How handlers are run.
+/// Options for running JavaScript handlers.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// The program that is started as handler process. It must call [`child_main`] first where its
-    /// first argument is [`SUBCOMMAND`].
+    /// The binary to start as a handler process. It must call [`child_main`] first if its first
+    /// argument is [`SUBCOMMAND`].
     pub program: PathBuf,
-    /// The most processes, and so the most batches at a time.
+    /// The maximum number of processes, and so of concurrent batches.
     pub processes: NonZeroUsize,
-    /// The most CPU time of a command.
+    /// The CPU time limit per command.
     pub time_limit: Duration,
-    /// The most bytes of memory that the JavaScript of an entity type may take in a process.
+    /// The JavaScript memory limit per entity type and process, in bytes.
     pub memory_limit: usize,
-    /// Whether nothing runs where the system offers no filter for system calls.
+    /// Whether loading fails if the system does not support a system call filter.
     pub needs_filter: bool,
-    /// How long a process may send nothing before it is taken for dead. A working process sends
-    /// something every second, however slow the machine.
+    /// How long a process may be silent before it is considered dead. A busy process sends a
+    /// heartbeat every second, even on a slow machine.
     pub stall_limit: Duration,
     /// The key from which the random numbers of commands are derived.
     pub random: RandomKey,
     /// `handlers.dev`: whether a rejection that is not thrown fails the command.
     pub dev: bool,
-    /// Whether what handlers log is dropped.
+    /// Whether the console output of handlers is discarded.
     pub is_quiet: bool,
-    /// From how many bytes of text on a state stays in the engine, and only its changes are read
-    /// and written. For tests; results are the same.
+    /// The minimum serialized size of a resident state. For tests only; it does not affect results.
     #[doc(hidden)]
     pub resident_min: usize,
-    /// How many calls of a command read their state anew once recording was of no use. For tests;
-    /// results are the same.
+    /// How many runs of a command skip recording after it did not pay off. For tests only; it does
+    /// not affect results.
     #[doc(hidden)]
     pub plain_after_useless: u32,
 }
 
-/// Below this, reading and writing a whole state costs no more than recording what changes.
+/// Below this size, parsing and serializing a state is no slower than recording changes.
 const RESIDENT_MIN: usize = 4 << 10;
-/// A handler that cannot be recorded, or reads all of its state, mostly does so again.
+/// A handler that cannot be recorded, or reads its entire state, usually does so again.
 const PLAIN_AFTER_USELESS: u32 = 100;
 
 impl Options {
-    /// The usual options: this program, a process per core, 100 ms, 64 MiB.
+    /// The defaults: the current binary, one process per core, 100 ms and 64 MiB.
     pub fn new(random: RandomKey) -> Options {
-        // On Linux, this very program, even where its file has been replaced by a newer one.
+        // On Linux this is the running binary, even if its file has since been replaced.
         let linux = PathBuf::from("/proc/self/exe");
         let program = if linux.exists() {
             linux

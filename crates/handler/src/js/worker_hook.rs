@@ -1,5 +1,5 @@
-//! Lets a binary that embeds the server also be its JavaScript worker, and explains what is wrong
-//! if it was not prepared for that.
+//! Lets a binary that embeds the server act as its own JavaScript worker, and explains the error if
+//! it does not call the hook.
 
 use super::child::child_main;
 use super::process::protocol::SUBCOMMAND;
@@ -23,8 +23,8 @@ pub fn run_worker_if_asked() {
     }
 }
 
-/// Exits if this process was started as a worker. As a server it would open a database and start
-/// workers of its own, without end.
+/// Exits if this process was started as a worker. Otherwise it would run as a server, open a
+/// database and start more workers recursively.
 pub fn exit_if_worker() {
     if is_worker() {
         eprintln!("{ADVICE}");

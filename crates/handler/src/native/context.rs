@@ -1,19 +1,22 @@
 //! The third argument of a handler.
 
-use super::tasks::{Call, Fired, Members, Timer};
+use super::tasks::{Call, Fields, Fired, Timer};
 use crate::random::Dice;
 use quokka_core::tasks::{Firing, Requested};
 use quokka_core::{CommandId, CommandName, EntityId, EntityType, Json, Version, batch};
 use std::cell::{Cell, RefCell};
 
-/// What a handler may know besides request and state.
+/// The optional third argument of a handler: information about the command, and its side effects.
+///
+/// Timers, calls and deletion take effect only if the command is accepted, and are committed
+/// atomically with its event.
 pub struct Context<'a> {
     pub(super) call: batch::Call<'a>,
     random: &'a dyn Fn() -> Dice,
     dice: RefCell<Option<Dice>>,
     pub(super) is_deleted: Cell<bool>,
-    tasks: RefCell<Members>,
-    unnamed_calls: RefCell<Vec<Members>>,
+    tasks: RefCell<Fields>,
+    unnamed_calls: RefCell<Vec<Fields>>,
     cancels_all: Cell<bool>,
 }
 
@@ -27,7 +30,7 @@ impl<'a> Context<'a> {
         !self.tasks.borrow().is_empty() || !self.unnamed_calls.borrow().is_empty()
     }
 
-    /// What the handler has set and cancelled, as its event keeps it.
+    /// Validates the tasks that the handler has set and cancelled, and encodes them for the event.
     pub(super) fn checked_tasks(
         &self,
         entity_type: &EntityType,
@@ -44,34 +47,35 @@ impl<'a> Context<'a> {
         requested.into_field((entity_type, self.entity_id()), self.command_id(), self.now(), writes)
     }
 
-    /// The entity.
+    /// Returns the id of the entity.
     pub fn entity_id(&self) -> &EntityId {
         self.call.entity_id
     }
 
-    /// The version of the state; 0 for a new entity.
+    /// Returns the entity's version before this command, which is 0 for a new entity.
     pub fn version(&self) -> Version {
         self.call.version
     }
 
-    /// The command's id.
+    /// Returns the command id, which is its idempotency key.
     pub fn command_id(&self) -> &CommandId {
         self.call.command_id
     }
 
-    /// Who sent the command: a small object whose `subject` names them; none where the server asks
-    /// nobody who they are. [`Json::parse`] reads it.
+    /// Returns the authenticated caller as a JSON object whose `subject` field identifies it, or
+    /// `None` if the server does not authenticate callers. Use [`Json::parse`] to read it.
     pub fn caller(&self) -> Option<&Json> {
         self.call.caller
     }
 
-    /// The command's time: milliseconds since 1970. A handler that is to be repeatable asks no
-    /// other clock.
+    /// Returns the command's time, in milliseconds since the Unix epoch.
+    ///
+    /// Use this instead of the system clock to keep the handler deterministic.
     pub fn now(&self) -> i64 {
         self.call.now
     }
 
-    /// Ends the entity, where the command is accepted. Its history and answers stay.
+    /// Deletes the entity if the command is accepted. Its history and recorded responses remain.
     pub fn delete(&self) {
         self.is_deleted.set(true);
     }
@@ -82,7 +86,8 @@ impl<'a> Context<'a> {
         self.cancels_all.set(true);
     }
 
-    /// Has a command run later, where this one is accepted. A task of the same name is replaced.
+    /// Schedules a command to run later, if this one is accepted. Replaces a task with the same
+    /// name.
     pub fn schedule(&self, name: &str, timer: Timer) {
         self.tasks.borrow_mut().change(name, Some(timer.0));
     }
@@ -92,23 +97,25 @@ impl<'a> Context<'a> {
         self.unnamed_calls.borrow_mut().push(call.0);
     }
 
-    /// The same under a name, by which it can be cancelled. A task of the same name is replaced.
+    /// Sends an HTTP request at least once if this command is accepted.
+    ///
+    /// The name can be passed to [`Context::cancel`]. A task with the same name is replaced.
     pub fn call(&self, name: &str, call: Call) {
         self.tasks.borrow_mut().change(name, Some(call.0));
     }
 
-    /// Ends the task of this name, if there is one: from this event on, it runs no command.
+    /// Cancels the timer or call with this name, if any. It runs no command after this event.
     pub fn cancel(&self, name: &str) {
         self.tasks.borrow_mut().change(name, None);
     }
 
-    /// The task that has fired this command; none where somebody has sent it.
+    /// Returns the timer or call that triggered this command, or `None` if a client sent it.
     pub fn task(&self) -> Option<Fired> {
         let Firing { task, planned, missed, .. } = Firing::of(self.call.command_id)?;
         Some(Fired { name: task.name.to_string(), planned, missed })
     }
 
-    /// A random number of at least 0 and below 1; the same ones when the command is run again.
+    /// Returns a random number in `[0, 1)`. The sequence is the same if the command runs again.
     pub fn random(&self) -> f64 {
         self.dice.borrow_mut().get_or_insert_with(self.random).next_unit()
     }

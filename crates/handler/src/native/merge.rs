@@ -1,15 +1,17 @@
-//! Keeps the members of a stored state that a handler's type does not know.
+//! Preserves the fields of a stored state that the handler's type does not declare.
 
 use quokka_core::Json;
 use serde_json::Value;
 
-/// The state after a command, with what the handler's type does not know as it was stored.
+/// Returns the state after a command, with the unknown fields of the stored state merged back in.
 ///
-/// `known` is the stored state as the type writes it, `after` what it writes after the command.
-/// What is in `stored` and not in `known` is unknown, and kept; what is in `known` and not in
-/// `after` was removed. Elements of arrays have no names: one keeps its unknown members where the
-/// command left it as it was, at its place. Where the type cannot read the result (`is_readable`),
-/// such as for a renamed member with an alias, `after` is all there is.
+/// `known` is the stored state after a round trip through the handler's type, and `after` is the
+/// serialized state after the command. A field in `stored` but not in `known` is unknown, and is
+/// preserved. A field in `known` but not in `after` was removed. An array element keeps its unknown
+/// fields only if the command left it unchanged at the same index.
+///
+/// Returns `after` unmerged if the type cannot deserialize the result (`is_readable`), for example
+/// because of a renamed field with an alias.
 pub fn keep_unknown(
     stored: &Json,
     known: &Json,
@@ -66,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_members_stay_and_removed_ones_go() {
+    fn unknown_fields_are_preserved_and_removed_fields_are_not() {
         for (stored, known, after, expected) in [
             (r#"{"a":1}"#, r#"{"a":1}"#, r#"{"a":2}"#, r#"{"a":2}"#),
             (r#"{"a":1,"x":9}"#, r#"{"a":1}"#, r#"{"a":2}"#, r#"{"a":2,"x":9}"#),
@@ -99,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn what_could_not_be_read_again_is_not_written() {
+    fn an_unreadable_merge_is_discarded() {
         let merged = keep_unknown(
             &json(r#"{"a":1,"x":9}"#),
             &json(r#"{"a":1}"#),

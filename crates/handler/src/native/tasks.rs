@@ -1,23 +1,23 @@
-//! Timers and calls, for handlers written in Rust. They make the same options as those in
-//! JavaScript, and are checked by the same rules when the handler has returned.
+//! Timers and outgoing calls for Rust handlers. They produce the same options as in JavaScript, and
+//! get the same validation after the handler returns.
 
 use quokka_core::Json;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The members of an object, or why one is no JSON.
+/// The fields of a JSON object, each serialized or with its serialization error.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Members(BTreeMap<String, Result<Json, String>>);
+pub(super) struct Fields(BTreeMap<String, Result<Json, String>>);
 
-impl Members {
-    fn with(mut self, name: &str, value: impl Serialize) -> Members {
+impl Fields {
+    fn with(mut self, name: &str, value: impl Serialize) -> Fields {
         self.0.insert(name.to_owned(), Json::from_serialize(&value));
         self
     }
 
     /// Sets a task, or cancels it.
-    pub fn change(&mut self, name: &str, options: Option<Members>) {
+    pub fn change(&mut self, name: &str, options: Option<Fields>) {
         let options = options.map_or(Ok(Json::null()), |options| options.object());
         self.0.insert(name.to_owned(), options);
     }
@@ -40,7 +40,12 @@ fn milliseconds(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// When and what [`Context::schedule`](super::Context::schedule) runs.
+/// A scheduled command, for [`Context::schedule`](super::Context::schedule).
+///
+/// By default it runs the command with the timer's name, on the entity that set it. The options are
+/// validated after the handler returns, and invalid options fail the command.
+///
+/// # Examples
 ///
 /// ```
 /// # use quokka_handler::native as quokka;
@@ -52,95 +57,97 @@ fn milliseconds(time: Duration) -> u64 {
 /// ```
 #[derive(Debug, Clone)]
 #[must_use]
-pub struct Timer(pub(super) Members);
+pub struct Timer(pub(super) Fields);
 
 impl Timer {
-    /// So long after the commit: `in`.
+    /// Fires once, `wait` after the commit. This is the `in` option in JavaScript.
     pub fn after(wait: Duration) -> Timer {
-        Timer(Members::default().with("in", milliseconds(wait)))
+        Timer(Fields::default().with("in", milliseconds(wait)))
     }
 
-    /// At this time, in milliseconds since 1970.
+    /// Fires once at `time`, in milliseconds since the Unix epoch.
     pub fn at(time: i64) -> Timer {
-        Timer(Members::default().with("at", time))
+        Timer(Fields::default().with("at", time))
     }
 
-    /// Again and again, first one interval after the commit.
+    /// Fires repeatedly, starting one interval after the commit.
     pub fn every(interval: Duration) -> Timer {
-        Timer(Members::default()).then_every(interval)
+        Timer(Fields::default()).then_every(interval)
     }
 
-    /// Once each day, at a time such as `03:00` in a zone such as `Europe/Berlin`.
+    /// Fires daily at a time such as `03:00`, in a time zone such as `Europe/Berlin`.
     pub fn daily(time: &str, zone: &str) -> Timer {
-        Timer(Members::default().with("daily", time).with("zone", zone))
+        Timer(Fields::default().with("daily", time).with("zone", zone))
     }
 
-    /// Again and again after its first time.
+    /// Repeats the timer at this interval after it first fires.
     pub fn then_every(self, interval: Duration) -> Timer {
         Timer(self.0.with("every", milliseconds(interval)))
     }
 
-    /// Later by a part of this time that the entity's id decides.
+    /// Delays the timer by a fraction of `over` that depends on the entity id, to spread the load.
     pub fn spread(self, over: Duration) -> Timer {
         Timer(self.0.with("spread", milliseconds(over)))
     }
 
-    /// Runs this command, and not the one that has the timer's name.
+    /// Sets the command to run. The default is the timer's name.
     pub fn run(self, command: &str) -> Timer {
         Timer(self.0.with("run", command))
     }
 
-    /// With this request.
+    /// Sets the request of the command.
     pub fn request(self, request: impl Serialize) -> Timer {
         Timer(self.0.with("request", request))
     }
 
-    /// On another entity.
+    /// Runs the command on another entity.
     pub fn on(self, entity_type: &str, id: &str) -> Timer {
         Timer(self.0.with("on", [entity_type, id]))
     }
 }
 
-/// What [`Context::call`](super::Context::call) sends, and to whom.
+/// An outgoing HTTP call (webhook), for [`Context::call`](super::Context::call).
+///
+/// The options are validated after the handler returns, and invalid options fail the command.
 #[derive(Debug, Clone)]
 #[must_use]
-pub struct Call(pub(super) Members);
+pub struct Call(pub(super) Fields);
 
 impl Call {
-    /// To the address of the section `[calls.NAME]`.
+    /// Creates a call to the destination configured in the section `[calls.NAME]`.
     pub fn to(name: &str) -> Call {
-        Call(Members::default().with("to", name))
+        Call(Fields::default().with("to", name))
     }
 
-    /// To this path below it.
+    /// Appends a path to the destination's URL.
     pub fn path(self, path: &str) -> Call {
         Call(self.0.with("path", path))
     }
 
-    /// To this URL, where the address takes any.
+    /// Sets the full URL, for a destination that allows handlers to choose it.
     pub fn url(self, url: &str) -> Call {
         Call(self.0.with("url", url))
     }
 
-    /// With this body.
+    /// Sets the request body.
     pub fn body(self, body: impl Serialize) -> Call {
         Call(self.0.with("body", body))
     }
 
-    /// This command of the same entity gets the answer, or hears that there is none.
+    /// Sets the command that receives the response, or the failure, on the same entity.
     pub fn then(self, command: &str) -> Call {
         Call(self.0.with("then", command))
     }
 }
 
-/// The task that has fired a command.
+/// The timer or call that triggered a command. See [`Context::task`](super::Context::task).
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Fired {
-    /// Its name.
+    /// The name of the task.
     pub name: String,
-    /// The time that this run is for: milliseconds since 1970.
+    /// The scheduled time of this run, in milliseconds since the Unix epoch.
     pub planned: i64,
-    /// How many later times have passed as well, for which it does not run again.
+    /// The number of later scheduled times that have also passed. They get no separate run.
     pub missed: u64,
 }

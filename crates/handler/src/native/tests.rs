@@ -154,7 +154,7 @@ async fn functions_handle_commands() {
             "request /amounts/1",
             "request ",
             "Exception the handler panicked: bang: now",
-            r#"Exception "no code" is no code of a rejection"#,
+            r#"Exception "no code" is not a valid rejection code"#,
             r#"null {"balance":14,"charges":[1,2]}"#,
             "Failed(UnknownCommand)",
         ]
@@ -162,7 +162,7 @@ async fn functions_handle_commands() {
 }
 
 #[tokio::test]
-async fn what_a_type_does_not_know_is_kept() {
+async fn unknown_fields_are_preserved() {
     let state = r#"{"balance":7,"charges":[1],"new":{"by":"a newer release"}}"#;
     assert_eq!(
         run(account(), Some(state), &[("closure", "2"), ("put", "1")]).await,
@@ -178,7 +178,7 @@ async fn what_a_type_does_not_know_is_kept() {
 }
 
 #[tokio::test]
-async fn the_context_is_that_of_the_command() {
+async fn the_context_describes_the_command() {
     let commands = [("random", "null"), ("random", "1")];
     let first = run(account(), Some(r#"{"balance":1}"#), &commands).await;
     assert_eq!(run(account(), Some(r#"{"balance":1}"#), &commands).await, first);
@@ -189,7 +189,7 @@ async fn the_context_is_that_of_the_command() {
 }
 
 #[tokio::test]
-async fn schemas_are_kept() {
+async fn schemas_are_enforced() {
     let entity = account()
         .state_schema(&json!({ "properties": { "balance": { "maximum": 100 } } }))
         .request_schema("open", &json!({ "minimum": 5 }));
@@ -201,11 +201,11 @@ async fn schemas_are_kept() {
 }
 
 #[test]
-fn all_that_is_wrong_is_told() {
+fn all_definition_errors_are_reported() {
     let key = RandomKey::of(&LogIdentity::new([7; 32]));
     let errors = |entity: Entity| entity.build(key).err().map_or(Vec::new(), |error| error.errors);
     assert_eq!(errors(account()), Vec::<String>::new());
-    assert_eq!(errors(Entity::new("account")), ["there is no command"]);
+    assert_eq!(errors(Entity::new("account")), ["at least one command is required"]);
     let entity = Entity::new("Account")
         .creates("open", open)
         .creates("open", open)

@@ -12,7 +12,7 @@ use quokka_core::Work;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The most CPU time that loading one module may take.
+/// The CPU time limit for loading one module.
 pub const LOAD_TIME_LIMIT: Duration = Duration::from_secs(2);
 
 /// All modules of a handler process.
@@ -23,7 +23,7 @@ pub struct Engine {
 }
 
 impl Engine {
-    /// Loads all modules and tells the server of each.
+    /// Loads all modules, and sends the server a report for each.
     pub fn load(load: Load, shared: &Arc<Shared>) -> Result<Engine, String> {
         let mut engine = Engine {
             shared: shared.clone(),
@@ -54,7 +54,7 @@ impl Engine {
         Ok(engine)
     }
 
-    /// Runs a batch and tells the server of its outcomes.
+    /// Runs a batch, and sends its outcomes to the server.
     pub fn run(
         &mut self,
         module: usize,
@@ -97,7 +97,7 @@ impl Engine {
     }
 }
 
-/// What is said of a module that takes too long to load.
+/// The problem reported for a module that exceeds [`LOAD_TIME_LIMIT`].
 pub fn too_slow(file: String) -> Problem {
     let message = format!(
         "loading the module takes more than {} seconds of CPU time",

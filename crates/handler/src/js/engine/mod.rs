@@ -1,12 +1,13 @@
-//! Batches on JavaScript modules: the inside of a handler process.
+//! Runs batches on JavaScript modules, inside a handler process.
 //!
-//! One engine with one realm per module stays alive between commands. A command gets its state and
-//! request freshly made from their texts, runs on a module that is evaluated for it alone, and its
-//! outcome leaves as text: no object passes from one command to the next, and what all share is
-//! frozen. Where a command does leave something behind (a job, or the variables of a module that
-//! cannot be evaluated anew), the realm is made anew.
+//! Each module has one realm, which is reused across commands. To isolate commands, the state and
+//! request are parsed from JSON for each one, the module is re-evaluated, and the outcome is
+//! serialized. No object passes from one command to the next, and everything shared is frozen. If a
+//! command leaves something behind (a pending job, or the variables of a module that cannot be
+//! re-evaluated), the realm is recreated.
 //!
-//! Of a large state, the objects stay; see [`recorded`]. A handler never gets one of them.
+//! Large states stay resident as objects; see [`recorded`]. A handler never gets direct access to
+//! those objects.
 
 mod batches;
 mod recorded;

@@ -1,12 +1,12 @@
-//! Commands on large states, whose objects stay in the engine from one command to the next, and
-//! from one batch to the next.
+//! Runs commands on resident states: large states that stay in the engine as objects, across
+//! commands and batches.
 //!
-//! A command that runs recorded costs what it changes. Whenever there is any doubt of its outcome
-//! (it fails in any way, takes too long, or does what a recorded state cannot), it is as if it had
-//! not run, and it runs on a freshly read state: handlers are repeatable. So what commands are
-//! answered never depends on whether their state stayed here.
+//! A command's changes are recorded, so its cost is proportional to what it changes. If it fails,
+//! exceeds its time limit or does something that cannot be recorded, its changes are undone and it
+//! runs again on a freshly parsed state. Handlers are deterministic, so a response never depends on
+//! whether the state was resident.
 
-use super::session::{Answer, Document, Limits, Session, Stop, check};
+use super::session::{Document, HandlerResult, Limits, Session, Stop, check};
 use quokka_core::batch::{Call, Decision, HandlerFaultKind};
 use quokka_core::event::ROW_OVERHEAD;
 
@@ -20,12 +20,11 @@ use crate::js::values::{Key, Writer, Written, to_js};
 use quokka_core::{Change, EntityId, Failure, Json, Outcome, State, Work};
 use rquickjs::{Error, Object, Persistent, Value};
 
-/// From how many reads of a handler on, in times of the bytes of its state's text, reading the
-/// state anew is cheaper.
+/// Above this many property reads per byte of state, parsing the state is cheaper than recording.
 const READS_PER_BYTE: f64 = 1.0 / 40.0;
 
-/// Takes the states that are said to be here for the batch. False where one is not, and nothing has
-/// happened.
+/// Claims the resident states that the batch refers to. Returns false if one is missing, in which
+/// case nothing has run.
 pub fn begin_batch(module: &Module, keep: &Keep, work: &mut Work) -> bool {
     let named = if let Keep::Large(named) = keep { named.as_slice() } else { &[] };
     let mut residents = module.residents();
@@ -50,13 +49,13 @@ pub fn begin_batch(module: &Module, keep: &Keep, work: &mut Work) -> bool {
         };
         let Some(resident) = residents.get(&entity.id) else { return false };
         (resident.token, resident.is_only_copy) = (None, true);
-        // The batch writes the whole state once; one row goes with it in any case.
+        // Reserve room for writing the full state once, but always leave room for one row.
         work.bytes_left = work.bytes_left.saturating_sub(len).max(work.bytes_left.min(1));
     }
     true
 }
 
-/// Gives the states the names that the server knows them by from here on.
+/// Assigns the names by which the server will refer to the resident states.
 pub fn end_batch(module: &Module, keep: &Keep, limits: Limits, work: &Work) {
     let mut residents = module.residents();
     if let Keep::Large(named) = keep {
@@ -72,9 +71,9 @@ pub fn end_batch(module: &Module, keep: &Keep, limits: Limits, work: &Work) {
     residents.make_room(0, limits.bytes_max);
 }
 
-/// A command that was recorded, before anything of it counts.
+/// The result of a recorded command, before it is applied.
 enum Decided<'js> {
-    /// It changes nothing in the state that stays.
+    /// The decision needs no patch to the resident state.
     AsItIs(Decision),
     Changes {
         response: Json,
@@ -83,24 +82,23 @@ enum Decided<'js> {
     },
 }
 
-/// Why a recorded command runs again on a freshly read state.
-enum Again {
-    /// It failed; run without recording, it gives the exact error.
+/// Why a recorded command must run again on a freshly parsed state.
+enum RerunReason {
+    /// It failed. Running it without recording gives the exact error.
     Failed,
-    /// Recording is not for what it does.
+    /// It cannot be recorded, or recording is too slow.
     NotWorthRecording,
 }
 
-impl From<Failure> for Again {
-    fn from(_: Failure) -> Again {
-        Again::Failed
+impl From<Failure> for RerunReason {
+    fn from(_: Failure) -> RerunReason {
+        RerunReason::Failed
     }
 }
 
 impl<'js> Session<'_, 'js> {
-    /// What stays of the state of a command, and the length of its text; none where it is to be
-    /// read from its text. Where nothing stays of it yet, something does from here on if it is
-    /// large and `may_begin` says so.
+    /// The resident state for a command and its serialized length, or `None` if the state must be
+    /// parsed. If `may_begin` is set, a large state is made resident.
     pub(super) fn resident(
         &mut self,
         call: Call<'_>,
@@ -119,7 +117,7 @@ impl<'js> Session<'_, 'js> {
         if !may_begin
             || text.len() < self.limits.resident_min
             || !self.module.is_lasting()
-            // What an element is would change when elements before it are removed.
+            // Removing an element would change the types of the elements after it.
             || self.module.integers().is_some_and(Integers::are_positional)
             || !self.module.residents().make_room(text.len(), self.limits.bytes_max)
         {
@@ -140,8 +138,8 @@ impl<'js> Session<'_, 'js> {
         Ok(Some((root, text.len())))
     }
 
-    /// Runs a command on a state that stays; none where it must run on a freshly read one. The
-    /// state is then as it was before.
+    /// Runs a command on a resident state. Returns `None`, with the state unchanged, if the command
+    /// must run on a freshly parsed state instead.
     pub(super) fn recorded(
         &mut self,
         call: Call<'_>,
@@ -163,9 +161,9 @@ impl<'js> Session<'_, 'js> {
             return Err(self.retry());
         }
         if self.shared.is_overrun() {
-            decided = Err(Again::NotWorthRecording);
+            decided = Err(RerunReason::NotWorthRecording);
         }
-        // Cleaning up takes as long as the changes are many; it must not be stopped half way.
+        // Restart the time limit: undoing takes time per change, and must not be interrupted.
         self.shared.begin();
         if recording.reads().map_err(|error| self.lost(error))? > len as f64 * READS_PER_BYTE {
             command.plain_next.set(self.limits.plain_next);
@@ -173,7 +171,7 @@ impl<'js> Session<'_, 'js> {
         recording.undo().map_err(|error| self.lost(error))?;
         let decision = match decided {
             Err(again) => {
-                if matches!(again, Again::NotWorthRecording) {
+                if matches!(again, RerunReason::NotWorthRecording) {
                     command.plain_next.set(self.limits.plain_next);
                 }
                 return Ok(None);
@@ -193,35 +191,37 @@ impl<'js> Session<'_, 'js> {
         Ok(Some(decision))
     }
 
-    /// Runs the handler and reads what it did. The changes are still in the state.
+    /// Runs the handler and collects its result. The changes are not undone yet.
     fn decide_recorded(
         &mut self,
         call: Call<'_>,
         command: &Command,
         recording: &Recording<'js>,
         len: usize,
-    ) -> Result<Decided<'js>, Again> {
+    ) -> Result<Decided<'js>, RerunReason> {
         let answer = self.invoke(call, recording.state.clone());
         if recording.is_exotic().map_err(|error| self.engine_failure(error))? {
             self.ctx.catch();
-            return Err(Again::NotWorthRecording);
+            return Err(RerunReason::NotWorthRecording);
         }
         let accepted = match answer.map_err(|error| self.engine_failure(error))? {
-            Answer::Accepted(accepted) => accepted,
-            Answer::Rejected(parts) => return Ok(Decided::AsItIs(self.rejection(call, parts)?)),
+            HandlerResult::Accepted(accepted) => accepted,
+            HandlerResult::Rejected(parts) => {
+                return Ok(Decided::AsItIs(self.rejection(call, parts)?));
+            }
         };
         let response = self.response(call, &accepted)?;
         check(command.response.as_ref(), &response, Failure::ResponseInvalid)?;
         if command.reads {
             let is_exotic = recording.is_exotic().map_err(|error| self.engine_failure(error))?;
             let read = Decided::AsItIs(Decision::Read(response));
-            return if is_exotic { Err(Again::NotWorthRecording) } else { Ok(read) };
+            return if is_exotic { Err(RerunReason::NotWorthRecording) } else { Ok(read) };
         }
         let tasks = self.tasks(call, &accepted)?;
         if self.unique_change(call, &accepted)?.is_some() {
-            return Err(Again::NotWorthRecording);
+            return Err(RerunReason::NotWorthRecording);
         }
-        let left = accepted.state.ok_or(Again::NotWorthRecording)?;
+        let left = accepted.state.ok_or(RerunReason::NotWorthRecording)?;
         let made = recording.changes_made().map_err(|error| self.engine_failure(error))?;
         let is_same = left == recording.state;
         let changes = if is_same {
@@ -230,18 +230,18 @@ impl<'js> Session<'_, 'js> {
             drop(write);
             changes.map_err(|_| {
                 self.ctx.catch();
-                Again::Failed
+                RerunReason::Failed
             })?
         } else {
             None
         };
-        // Without changes told, this is where the state is written.
+        // Without a list of changes, serialize the full state.
         let whole = if changes.is_none() { Some(self.write(left, Document::State)?) } else { None };
-        // Script that ran while the state was written may have changed what was written already.
+        // Script that ran during serialization may have changed parts that were already written.
         let is_final =
             recording.changes_made().map_err(|error| self.engine_failure(error))? == made;
         if !is_final || recording.is_exotic().map_err(|error| self.engine_failure(error))? {
-            return Err(Again::NotWorthRecording);
+            return Err(RerunReason::NotWorthRecording);
         }
         let (changes, state) = match changes {
             Some(changes) => {
@@ -272,12 +272,12 @@ impl<'js> Session<'_, 'js> {
                     tasks,
                 }))
             }
-            (None, None) => Err(Again::Failed),
+            (None, None) => Err(RerunReason::Failed),
         }
     }
 
-    /// Makes the changes those of the state, unless the event turns out to be too large. None where
-    /// not even the state could be written. `beside` is what response and tasks take.
+    /// Applies the changes to the resident state, unless the event would be too large. Returns
+    /// `None` if the state alone is too large. `beside` is the size of the response and the tasks.
     fn commit(
         &mut self,
         call: Call<'_>,
@@ -310,7 +310,7 @@ impl<'js> Session<'_, 'js> {
         Ok(Some(Change::Patch { patch, len }))
     }
 
-    /// Whether a state surely keeps its schema after the changes.
+    /// Whether the state is certain to match its schema after the changes.
     fn stays_valid(&self, entity: &EntityId, changes: &Changes<'js>) -> bool {
         let Some(schema) = self.module.state_schema() else { return true };
         let was_valid =
@@ -318,7 +318,7 @@ impl<'js> Session<'_, 'js> {
         was_valid && changes.edits().all(|(path, edit)| schema.stays_valid(path, edit))
     }
 
-    /// Writes single values of a state.
+    /// Returns a function that serializes individual values of a state.
     fn member_writer(
         &self,
     ) -> impl FnMut(&mut String, Value<'js>, Key<'_>, usize) -> Written<bool> + use<'_, 'js> {
@@ -337,19 +337,16 @@ impl<'js> Session<'_, 'js> {
         }
     }
 
-    /// The text of a state that stays.
+    /// Serializes a resident state.
     pub(super) fn text(&mut self, root: Object<'js>) -> Result<Json, Failure> {
         self.write(root.into_value(), Document::State).map_err(|_| self.retry())
     }
 
-    /// After a command: what stays of its entity's state is its state.
+    /// Brings the resident state in line with a command's outcome.
     pub(super) fn settle(&mut self, entity: &EntityId, outcome: &Outcome) -> Result<(), String> {
         let is_patched = matches!(outcome, Outcome::Accepted { state: Change::Patch { .. }, .. });
         if is_patched != self.has_changed_resident {
-            return Err(
-                "a command that counts is not in the state that stays, or the other way round"
-                    .into(),
-            );
+            return Err("the resident state is inconsistent with the command's outcome".into());
         }
         if matches!(outcome, Outcome::Accepted { state: Change::Whole(_) | Change::Deleted, .. }) {
             self.module.residents().forget(entity);
@@ -357,8 +354,8 @@ impl<'js> Session<'_, 'js> {
         Ok(())
     }
 
-    /// Turns the states that are only here into texts, before the realm goes. False where that
-    /// fails.
+    /// Serializes the states that exist only in this realm, before it is dropped. Returns false on
+    /// failure.
     pub(super) fn take_texts(&mut self, work: &mut Work) -> bool {
         self.shared.begin();
         for entity in work
@@ -377,13 +374,13 @@ impl<'js> Session<'_, 'js> {
         true
     }
 
-    /// The process can go no further, and nothing of the command counts.
+    /// Discards the command, so that it is retried in another process.
     pub(super) fn retry(&mut self) -> Failure {
         self.stop = Stop::Retry;
         self.failure(HandlerFaultKind::Crash, "the command must run in another process")
     }
 
-    /// A state that stays is no longer what it should be.
+    /// Handles a resident state that may be corrupt.
     fn lost(&mut self, _: Error) -> Failure {
         self.ctx.catch();
         self.retry()

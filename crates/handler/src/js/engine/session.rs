@@ -1,4 +1,4 @@
-//! One command after another of a batch, on one module. What concerns states that stay is in
+//! Runs the commands of a batch in order, on one module. Resident states are handled in
 //! [`super::recorded`].
 
 use crate::integers::Integers;
@@ -19,33 +19,32 @@ use quokka_core::{Change, CommandName, Creates, EntityId, Failure, HandlerFault,
 use rquickjs::function::Args;
 use rquickjs::{Array, Ctx, Error, Function, Object, Type, Value};
 
-/// Why the tasks of a batch stopped running.
+/// Why a batch stopped running.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stop {
-    /// All have run.
+    /// All commands have run.
     Finished,
-    /// The last one left something behind in the engine, which must be made anew.
+    /// The last command left something behind in the realm, which must be recreated.
     NeedsNewRealm,
-    /// The last one ran out of memory, so the process has to be replaced.
+    /// The last command ran out of memory, so the process must be replaced.
     NeedsNewProcess,
-    /// The last one could not be completed here through no fault of its own; it has to run in
-    /// another process.
+    /// The last command could not finish for an unrelated reason, and must run in another process.
     Retry,
 }
 
-/// Which states stay.
+/// Limits on resident states.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
-    /// The fewest bytes of text; more than there can be where none stays.
+    /// The minimum serialized size of a resident state. `usize::MAX` disables them.
     pub(super) resident_min: usize,
-    /// The most bytes of text of all together.
+    /// The maximum serialized size of all resident states together.
     pub(super) bytes_max: usize,
-    /// How many calls of a command go without recording once it was of no use.
+    /// How many runs of a command skip recording after it did not pay off.
     pub(super) plain_next: u32,
 }
 
 impl Limits {
-    /// Those of a batch.
+    /// The limits for a batch.
     pub fn new(keep: &Keep, load: &LoadContext) -> Limits {
         let resident_min = if *keep == Keep::Nothing { usize::MAX } else { load.resident_min };
         Limits {
@@ -64,39 +63,38 @@ pub struct Session<'a, 'js> {
     pub(super) shared: &'a Shared,
     pub(super) bytes_max: usize,
     pub(super) limits: Limits,
-    /// The function that recognises the proxies of the command that is recorded; none where no
-    /// command is.
+    /// Maps a recording proxy to its target. `None` unless a command is being recorded.
     pub(super) unwrap: Option<Function<'js>>,
-    /// Whether the command that ran last has changed a state that stays.
+    /// Whether the last command changed a resident state.
     pub(super) has_changed_resident: bool,
     pub(super) stop: Stop,
 }
 
-/// What a handler did.
-pub enum Answer<'js> {
+/// The result of a handler.
+pub enum HandlerResult<'js> {
     Accepted(Accepted<'js>),
-    /// Code, message, details, and the rejection that it made last, as [`Accepted::forgotten`].
+    /// Code, message, details, and the last rejection created, as in [`Accepted::forgotten`].
     Rejected([Value<'js>; 4]),
 }
 
-/// What a handler left that accepted its command.
+/// The result of a handler that accepted its command.
 pub struct Accepted<'js> {
     pub response: Value<'js>,
-    /// None where it deleted the entity.
+    /// `None` if the handler deleted the entity.
     pub state: Option<Value<'js>>,
-    /// A rejection that it made and did not throw.
+    /// A rejection that the handler created but did not throw.
     pub forgotten: Value<'js>,
     /// The fields of [`Requested`]; undefined if the handler made none.
     tasks: Value<'js>,
     unnamed_calls: Value<'js>,
     cancels_all: bool,
-    /// The functions of `unique`, in the order of their names.
+    /// The `unique` functions, sorted by name.
     unique: Vec<Value<'js>>,
-    /// What they made of the state before, where it could.
+    /// Their values for the previous state, if they could be computed.
     unique_before: Option<Vec<Json>>,
 }
 
-/// Which document of a command something is said about.
+/// The document that an error refers to.
 #[derive(Clone, Copy)]
 pub enum Document {
     State,
@@ -128,8 +126,8 @@ impl Execute for Session<'_, '_> {
             let after = session.write(after, Document::State)?;
             if has_returned && after == *state {
                 return Err(session.exception(
-                    "a function of reshape returned an object and changed nothing: \
-                     change the members of the state, or call context.replaceState",
+                    "a `reshape` function returned an object without changing the state: \
+                     modify the state in place, or call context.replaceState",
                 ));
             }
             Ok(after)
@@ -165,8 +163,7 @@ impl<'js> Session<'_, 'js> {
         self.shared.begin();
         self.module.memory().forget();
         let decided = run(self);
-        // A handler that came to its end after its time was used up is treated as one that was
-        // stopped.
+        // A handler that finishes after its time limit is treated as if it had been interrupted.
         let decided = if self.shared.is_overrun() && !self.has_changed_resident {
             Err(self.overrun())
         } else {
@@ -178,7 +175,7 @@ impl<'js> Session<'_, 'js> {
         decided
     }
 
-    /// The exports of the module and a state, for functions that are no handlers.
+    /// The module's exports and a parsed state, for `reshape` and `unique` functions.
     fn without_command(&mut self, state: &Json) -> Result<(Object<'js>, Value<'js>), Failure> {
         self.module.host().rest();
         let exports = self.module.exports(self.ctx, &self.prelude.renew);
@@ -214,15 +211,15 @@ impl<'js> Session<'_, 'js> {
         }
     }
 
-    /// Runs a command on a state that is read for it alone: from its text, or from that of what
-    /// stays of it.
+    /// Runs a command on a freshly parsed copy of the state, without recording. A resident state is
+    /// serialized first.
     fn plain(
         &mut self,
         call: Call<'_>,
         command: &Command,
         resident: Option<Object<'js>>,
     ) -> Result<Decision, Failure> {
-        // What it was refused while it was recorded does not count.
+        // Ignore allocation failures from an earlier, recorded run.
         self.module.memory().forget();
         let text = match (call.state.text(), resident) {
             (Some(text), _) => text.clone(),
@@ -232,8 +229,8 @@ impl<'js> Session<'_, 'js> {
         let state = self.read_state(&text)?;
         let mut accepted =
             match self.invoke(call, state).map_err(|error| self.engine_failure(error))? {
-                Answer::Accepted(accepted) => accepted,
-                Answer::Rejected(parts) => return self.rejection(call, parts),
+                HandlerResult::Accepted(accepted) => accepted,
+                HandlerResult::Rejected(parts) => return self.rejection(call, parts),
             };
         let response = self.response(call, &accepted)?;
         if command.reads {
@@ -241,7 +238,7 @@ impl<'js> Session<'_, 'js> {
             return Ok(Decision::Read(response));
         }
         let tasks = self.tasks(call, &accepted)?;
-        // A state that breaks its schema says more than a function that stumbles over it.
+        // Defer this error: a schema violation is more helpful than an exception that it causes.
         let mut unique = self.unique_change(call, &accepted);
         let state =
             accepted.state.take().map(|state| self.write(state, Document::State)).transpose()?;
@@ -249,7 +246,7 @@ impl<'js> Session<'_, 'js> {
         if let Some(state) = &state {
             check(self.module.state_schema(), state, Failure::StateInvalid)?;
             if !matches!(unique, Ok(None)) {
-                // Values are those of the state as it is stored, whose members are sorted.
+                // Compute unique values from the state as it is stored, with sorted fields.
                 accepted.state = Some(self.read_state(state)?);
                 unique = self.unique_change(call, &accepted);
             }
@@ -258,7 +255,7 @@ impl<'js> Session<'_, 'js> {
         Ok(Decision::Accept { response, state, unique: unique?, tasks })
     }
 
-    /// What a command that was accepted has set and cancelled.
+    /// The tasks that an accepted command has set and cancelled.
     pub(super) fn tasks(
         &mut self,
         call: Call<'_>,
@@ -279,7 +276,7 @@ impl<'js> Session<'_, 'js> {
             .map_err(|reason| self.exception(&format!("command {}: {reason}", call.command)))
     }
 
-    /// The response of a command that was accepted.
+    /// The response of an accepted command.
     pub(super) fn response(
         &mut self,
         call: Call<'_>,
@@ -288,8 +285,8 @@ impl<'js> Session<'_, 'js> {
         self.check_rejections(call, &accepted.forgotten)?;
         match accepted.response.clone() {
             response if response.is_promise() => Err(self.exception(
-                "the handler gave a promise (is it async?); \
-                 handlers run to their end without waiting",
+                "the handler returned a promise (is it async?); \
+                 handlers must be synchronous",
             )),
             response if response.is_undefined() => Ok(Json::null()),
             response => self.write(response, Document::Response),
@@ -301,7 +298,7 @@ impl<'js> Session<'_, 'js> {
         self.module.unique().iter().map(function).collect()
     }
 
-    /// What those make of a state.
+    /// Applies the `unique` functions to a state.
     fn unique_of(
         &mut self,
         functions: &[Value<'js>],
@@ -314,7 +311,9 @@ impl<'js> Session<'_, 'js> {
             let value = value.map_err(|error| self.engine_failure(error))?;
             values.push(self.write(value, Document::State).map_err(|failure| match failure {
                 Failure::StateInvalid(_) => {
-                    self.exception(&format!("unique.{name} returned what is no JSON"))
+                    self.exception(&format!(
+                        "unique.{name} returned a value that is not valid JSON"
+                    ))
                 }
                 failure => failure,
             })?);
@@ -327,7 +326,7 @@ impl<'js> Session<'_, 'js> {
         named.filter_map(|(name, value)| UniqueValue::new(name, value.as_str())).collect()
     }
 
-    /// What a command changes of the unique values of its entity.
+    /// How a command changes the unique values of its entity.
     pub(super) fn unique_change(
         &mut self,
         call: Call<'_>,
@@ -350,12 +349,12 @@ impl<'js> Session<'_, 'js> {
         &mut self,
         call: Call<'_>,
         state: Value<'js>,
-    ) -> Result<Answer<'js>, Error> {
+    ) -> Result<HandlerResult<'js>, Error> {
         self.module.host().rest();
         let (handle, this, exports) =
             self.module.handler(self.ctx, &self.prelude.renew, call.command)?;
         let unique = self.unique_functions(&exports)?;
-        // Where a function fails on the stored state, a command may still mend that.
+        // Ignore a failure on the stored state, because the command may repair it.
         let unique_before = call.exists.then(|| self.unique_of(&unique, &state).ok()).flatten();
         self.module.host().begin(call.entity_id, call.command_id);
         let schema = self.module.command(call.command).and_then(|command| command.request.as_ref());
@@ -379,9 +378,9 @@ impl<'js> Session<'_, 'js> {
         let answer: Array<'js> = arguments.apply(&self.prelude.invoke)?;
         let part = |index| answer.get::<Value<'js>>(index);
         if part(0)?.as_bool() != Some(true) {
-            return Ok(Answer::Rejected([part(1)?, part(2)?, part(3)?, part(4)?]));
+            return Ok(HandlerResult::Rejected([part(1)?, part(2)?, part(3)?, part(4)?]));
         }
-        Ok(Answer::Accepted(Accepted {
+        Ok(HandlerResult::Accepted(Accepted {
             response: part(1)?,
             state: if part(4)?.as_bool() == Some(true) { None } else { Some(part(2)?) },
             forgotten: part(3)?,
@@ -393,9 +392,8 @@ impl<'js> Session<'_, 'js> {
         }))
     }
 
-    /// Of a command that was accepted: whether it made a rejection that it neither threw nor
-    /// returned, as `forgotten` tells. That is nearly always a forgotten `throw`, so it is logged,
-    /// and with `handlers.dev` the command fails.
+    /// Reports a rejection that was created but neither thrown nor returned. This is almost always
+    /// a missing `throw`, so it is logged. With `handlers.dev`, the command fails instead.
     fn check_rejections(&self, call: Call<'_>, forgotten: &Value<'js>) -> Result<(), Failure> {
         let Some(forgotten) = forgotten.as_string().and_then(|text| text.to_string().ok()) else {
             return Ok(());
@@ -428,7 +426,7 @@ impl<'js> Session<'_, 'js> {
             _ => Some(self.write(details, Document::Details)?),
         };
         let code = text(code);
-        // A rule that says no is heard in production, whatever was declared.
+        // In production, a rejection takes effect even if it does not match `rejects`.
         if self.module.is_dev()
             && let Some(command) = self.module.command(call.command)
             && let Some(reason) =
@@ -449,7 +447,7 @@ impl<'js> Session<'_, 'js> {
         Ok(Decision::Reject { rejection: Json::object(fields.into_iter().flatten()) })
     }
 
-    /// Writes a document that the handler made.
+    /// Serializes a document that the handler produced.
     pub(super) fn write(&mut self, value: Value<'js>, document: Document) -> Result<Json, Failure> {
         let mut text = String::new();
         let is_overrun = || self.shared.is_overrun();
@@ -469,13 +467,13 @@ impl<'js> Session<'_, 'js> {
             Err(WriteError::Invalid(error)) => error,
             Err(WriteError::TooLarge) => SchemaError {
                 pointer: String::new(),
-                message: format!("the document takes more than {} bytes", self.bytes_max),
+                message: format!("the document is larger than {} bytes", self.bytes_max),
             },
         };
         Err(match document {
             Document::State => Failure::StateInvalid(vec![error]),
             Document::Response => Failure::ResponseInvalid(vec![error]),
-            Document::Tasks => self.exception(&format!("the options of a task: {error}")),
+            Document::Tasks => self.exception(&format!("invalid task options: {error}")),
             Document::Details => {
                 let pointer = format!("/details{}", error.pointer);
                 Failure::ResponseInvalid(vec![SchemaError { pointer, ..error }])
@@ -496,7 +494,7 @@ impl<'js> Session<'_, 'js> {
         Failure::HandlerFailed(HandlerFault::new(kind, message))
     }
 
-    /// What the engine's error means for the command.
+    /// Converts an engine error into the failure of the command.
     pub(super) fn engine_failure(&mut self, error: Error) -> Failure {
         let thrown = self.ctx.catch();
         if self.shared.is_overrun() {
@@ -504,7 +502,7 @@ impl<'js> Session<'_, 'js> {
         }
         let fault = self.module.describe(error, &thrown);
         if fault.kind == HandlerFaultKind::MemoryLimit {
-            // What stays of other commands may have taken the memory.
+            // Resident states of other entities may have used up the memory.
             self.stop = if self.module.residents().is_empty() {
                 Stop::NeedsNewProcess
             } else {

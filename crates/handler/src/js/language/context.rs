@@ -1,4 +1,4 @@
-//! What modules are loaded from.
+//! The sources and settings that modules are loaded with.
 
 use super::fresh::Forms;
 use super::imports::Scripts;
@@ -11,28 +11,28 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// The functions of a module, or why there are none.
+/// A module rewritten as functions, or the reason why that is not possible.
 pub type KnownForms = Rc<Result<Forms, Problem>>;
 
-/// What modules are loaded from.
+/// The sources and settings that modules are loaded with.
 #[derive(Clone)]
 pub struct LoadContext {
     pub(super) scripts: Scripts,
     pub(super) memory_limit: usize,
     pub(super) random: RandomKey,
     pub(super) shared: Arc<Shared>,
-    /// What was found out about each module when it was loaded first.
+    /// The analysis of each module, cached from its first load.
     pub(super) forms: Rc<RefCell<BTreeMap<EntityType, KnownForms>>>,
-    /// From how many bytes of text on a state is kept.
+    /// The minimum serialized size of a resident state.
     pub resident_min: usize,
     /// `handlers.dev`: whether a rejection that is not thrown fails the command.
     pub is_dev: bool,
-    /// How many calls of a command read their state anew once recording was of no use.
+    /// How many runs of a command skip recording after it did not pay off.
     pub plain_after_useless: u32,
 }
 
 impl LoadContext {
-    /// From the server's message.
+    /// Creates the context from the server's message.
     pub fn new(load: &Load, shared: &Arc<Shared>) -> LoadContext {
         LoadContext {
             scripts: Scripts::new(load.files.clone()),
@@ -46,12 +46,12 @@ impl LoadContext {
         }
     }
 
-    /// The files, without types.
+    /// The source files, with TypeScript types stripped.
     pub fn files(&self) -> &Rc<BTreeMap<String, String>> {
         &self.scripts.files
     }
 
-    /// The most bytes of JavaScript memory of a module.
+    /// The JavaScript memory limit of a module, in bytes.
     pub fn memory_limit(&self) -> usize {
         self.memory_limit
     }

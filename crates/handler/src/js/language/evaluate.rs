@@ -1,4 +1,4 @@
-//! Evaluating a module for the first time, and preparing to evaluate it anew for every command.
+//! Evaluates a module for the first time, and prepares its re-evaluation for each command.
 
 use super::context::{KnownForms, LoadContext};
 use super::exports::Command;
@@ -17,21 +17,21 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-/// A module that was evaluated to its end.
+/// A fully evaluated module.
 pub struct Evaluated<'js> {
     /// Its exports.
     pub namespace: Object<'js>,
-    /// What it and each of its imports export.
+    /// The names exported by the module and by each of its imports.
     names: BTreeMap<String, BTreeSet<String>>,
-    /// Whether it, or an import, waited at its top level.
+    /// Whether the module or an import used top-level `await`.
     has_waited: bool,
 }
 
 impl Evaluated<'_> {
-    /// The functions that evaluate it anew, or why there are none.
+    /// The functions that re-evaluate the module, or the reason why that is not possible.
     fn forms(&self, file: &str, files: &BTreeMap<String, String>) -> Result<Forms, Problem> {
         if self.has_waited {
-            return Err(slow(file, "it waits at its top level"));
+            return Err(slow(file, "it uses top-level await"));
         }
         Forms::make(files, file, &self.names).map_err(|(file, message)| slow(&file, &message))
     }
@@ -41,8 +41,8 @@ fn slow(file: &str, message: &str) -> Problem {
     Problem { file: file.to_owned(), place: None, message: message.to_owned() }
 }
 
-/// Prepares evaluating a module anew, where it may keep anything: its functions, or why there are
-/// none. What is found out is kept for the next realm.
+/// Compiles the functions that re-evaluate a module, if it may keep state between commands. The
+/// analysis is cached for the next realm.
 pub fn prepare<'js>(
     evaluated: &Evaluated<'js>,
     entity_type: &EntityType,
@@ -63,13 +63,12 @@ pub fn prepare<'js>(
         is_stained.set(false);
         match compile(ctx, found, prelude, untried) {
             Ok(_) if is_stained.get() => {
-                forms = Rc::new(Err(slow(&file, "its top level makes a promise")))
+                forms = Rc::new(Err(slow(&file, "its top level creates a promise")))
             }
             Ok(array) => functions = Some(Persistent::save(ctx, array)),
             Err(error) => {
                 let Explained { message, .. } = explain(error, &ctx.catch(), from.files());
-                forms =
-                    Rc::new(Err(slow(&file, &format!("evaluating it once more fails: {message}"))));
+                forms = Rc::new(Err(slow(&file, &format!("re-evaluating it fails: {message}"))));
             }
         }
     }
@@ -77,7 +76,7 @@ pub fn prepare<'js>(
     (functions, forms)
 }
 
-/// Compiles functions, and tries them out on all commands where those are given.
+/// Compiles the functions. If `commands` is given, also runs them once for each command.
 fn compile<'js>(
     ctx: &Ctx<'js>,
     forms: &Forms,
@@ -86,7 +85,7 @@ fn compile<'js>(
 ) -> Result<Array<'js>, Error> {
     let functions = Array::new(ctx.clone())?;
     for (place, (file, form)) in forms.list.iter().enumerate() {
-        // The functions are part of the file, in stacks and for imports at run time.
+        // Use the file's name, for stack traces and dynamic imports.
         let mut options = EvalOptions::default();
         options.filename = Some(file.clone());
         functions
@@ -99,7 +98,7 @@ fn compile<'js>(
     Ok(functions)
 }
 
-/// Evaluates a module to its end.
+/// Evaluates a module to completion.
 pub fn evaluate<'js>(
     ctx: &Ctx<'js>,
     file: &str,
@@ -107,7 +106,7 @@ pub fn evaluate<'js>(
 ) -> Result<Evaluated<'js>, Vec<Problem>> {
     let thrown = |error: Error| {
         let thrown = ctx.catch();
-        // A failed import is better explained by whoever refused it.
+        // The resolver has a more precise error for a failed import.
         if let Some(problem) = imports.refused.borrow_mut().take() {
             return vec![problem];
         }
@@ -136,8 +135,7 @@ pub fn evaluate<'js>(
             ));
         }
         PromiseState::Pending => {
-            let message =
-                "the module waits at its top level for something that never comes".to_owned();
+            let message = "a top-level await in the module never completes".to_owned();
             return Err(vec![Problem { file: file.to_owned(), place: None, message }]);
         }
     }
@@ -153,7 +151,8 @@ pub fn evaluate<'js>(
     Ok(Evaluated { namespace, names, has_waited })
 }
 
-/// The engine tells of that as of a missing export, and without a place.
+/// Detects a type that is imported as a value. The engine reports a missing export, without a
+/// position.
 fn type_imported_as_value(
     message: &str,
     files: &BTreeMap<String, String>,
@@ -162,7 +161,7 @@ fn type_imported_as_value(
     let missing = message.strip_prefix("SyntaxError: Could not find export '")?;
     let (name, _) = missing.strip_suffix(".ts'")?.split_once('\'')?;
     let place = locate(files.get(file)?, &["import", name]);
-    let message = format!("{message}; a type is imported by `import type {{ {name} }}`");
+    let message = format!("{message}; if it is a type, use `import type {{ {name} }}`");
     Some(Problem { file: file.to_owned(), place, message })
 }
 
@@ -171,7 +170,7 @@ fn keys(namespace: &Object<'_>) -> Result<BTreeSet<String>, Error> {
     namespace.own_keys::<String>(Filter::new().string()).collect()
 }
 
-/// Runs what modules have left to run, within the time limit of loading.
+/// Runs pending jobs. The time limit for loading applies.
 fn run_jobs(ctx: &Ctx<'_>) {
     while ctx.execute_pending_job() {}
 }

@@ -1,4 +1,4 @@
-//! Reads what a module exports, and says precisely what is wrong with it.
+//! Reads and validates the exports of a module.
 
 use super::prelude::Prelude;
 use super::reshape::duplicate_name;
@@ -15,32 +15,32 @@ use rquickjs::{Array, Atom, Coerced, Ctx, Function, Object, Persistent, Value};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
-/// The longest schema, in bytes of text.
+/// The maximum size of a schema, in bytes.
 const SCHEMA_MAX: usize = 1 << 20;
-const NO_FUNCTION: &str = "must be a function of the state, neither async nor a generator";
+const NO_FUNCTION: &str = "must be a function of the state, and not async or a generator";
 
 /// A command of a module.
 pub struct Command {
-    /// Which entities it is for.
+    /// Whether it creates entities.
     pub creates: Creates,
-    /// Whether it only reads.
+    /// Whether it is read-only.
     pub reads: bool,
-    /// The object that describes it: `this` of the handler.
+    /// The command's definition object, which is `this` in the handler.
     pub object: Persistent<Object<'static>>,
     /// The handler.
     pub handle: Persistent<Function<'static>>,
-    /// What requests must look like.
+    /// The request schema.
     pub request: Option<Schema>,
-    /// What responses look like.
+    /// The response schema.
     pub response: Option<Schema>,
-    /// The codes of its rejections with their details; none where it does not declare them.
+    /// The schema of the details of each rejection code, or `None` if `rejects` is not declared.
     pub rejects: Option<BTreeMap<String, Schema>>,
-    /// How many of the next calls go without recording: it was of no use lately.
+    /// How many more runs skip recording, because it recently did not pay off.
     pub plain_next: Cell<u32>,
 }
 
 impl Command {
-    /// Its schemas, as they were written.
+    /// The command's schemas, as written.
     pub fn schemas(&self) -> CommandSchemas {
         let texts = |all: &BTreeMap<String, Schema>| {
             all.iter().map(|(code, details)| (code.clone(), details.text())).collect()
@@ -52,13 +52,13 @@ impl Command {
         }
     }
 
-    /// What `rejects` has against a rejection, in words.
+    /// Explains why a rejection does not match `rejects`, if it does not.
     pub fn undeclared(&self, code: &str, details: &Json) -> Option<String> {
         let Some(schema) = self.rejects.as_ref()?.get(code) else {
-            return Some(format!("\"{code}\" is not among its `rejects`"));
+            return Some(format!("\"{code}\" is not declared in `rejects`"));
         };
         let error = schema.check(details).err()?.into_iter().next()?;
-        Some(format!("the details of \"{code}\" are not as `rejects` says: {error}"))
+        Some(format!("the details of \"{code}\" do not match their schema in `rejects`: {error}"))
     }
 }
 
@@ -71,11 +71,11 @@ pub struct Exports {
     pub reshape: Vec<String>,
     /// As [`crate::Handlers::reshape_names`].
     pub reshape_names: Vec<String>,
-    /// The texts of its functions, by their names.
+    /// The source of each `unique` function, by name.
     pub unique: BTreeMap<String, String>,
 }
 
-/// Reads the exports of a module; all that is wrong, where anything is.
+/// Reads the exports of a module. On failure, returns all problems found.
 pub fn read<'js>(
     namespace: &Object<'js>,
     file: &str,
@@ -94,7 +94,11 @@ pub fn read<'js>(
     };
     let members = reader.members(namespace, &[]);
     if members.is_empty() {
-        reader.problem(&[], "the module exports nothing; a module exports `commands`, and helpers belong in a folder below");
+        reader.problem(
+            &[],
+            "the module exports nothing; export `commands`, or move the file to a subdirectory \
+             if it is a helper",
+        );
     }
     let has_commands = members.iter().any(|(name, _)| name == "commands");
     for (name, value) in &members {
@@ -117,7 +121,7 @@ pub fn read<'js>(
         }
     }
     if !has_commands && !members.is_empty() {
-        reader.problem(&[], "the module exports no `commands`");
+        reader.problem(&[], "the module does not export `commands`");
     }
     let mut problems = reader.problems;
     if problems.is_empty() {
@@ -151,10 +155,10 @@ impl<'js> Reader<'_, 'js> {
 
     fn unknown(&mut self, path: &[&str], what: &str, known: &[&str]) {
         let known = known.iter().map(|name| format!("`{name}`")).collect::<Vec<_>>().join(", ");
-        self.problem(path, format!("unknown {what}; there are {known}"));
+        self.problem(path, format!("unknown {what}; expected one of {known}"));
     }
 
-    /// The members of an object; a problem for each that cannot be read.
+    /// The properties of an object. Reports a problem for each one that cannot be read.
     fn members(&mut self, object: &Object<'js>, path: &[&str]) -> Vec<(String, Value<'js>)> {
         let mut members = Vec::new();
         for atom in object.own_keys::<Atom<'js>>(Filter::default()) {
@@ -182,7 +186,7 @@ impl<'js> Reader<'_, 'js> {
         };
         let members = self.members(object, &["commands"]);
         if members.is_empty() {
-            self.problem(&["commands"], "there is no command");
+            self.problem(&["commands"], "must have at least one command");
         }
         for (name, value) in members {
             match CommandName::new(&name) {
@@ -234,7 +238,7 @@ impl<'js> Reader<'_, 'js> {
             return None;
         }
         let Some(handle) = handle else {
-            self.problem(&path, "has no `handle(state, request, context)`");
+            self.problem(&path, "is missing `handle(state, request, context)`");
             return None;
         };
         let object = Persistent::save(self.ctx, object.clone());
@@ -255,7 +259,10 @@ impl<'js> Reader<'_, 'js> {
         let Some(object) = value.as_object().filter(|_| !value.is_array() && !value.is_function())
         else {
             if !value.is_undefined() {
-                self.problem(path, "must be an object of codes and schemas: { sold_out: true }");
+                self.problem(
+                    path,
+                    "must be an object that maps codes to schemas: { sold_out: true }",
+                );
             }
             return None;
         };
@@ -263,7 +270,10 @@ impl<'js> Reader<'_, 'js> {
         for (code, details) in self.members(object, path) {
             let path = [path, &[code.as_str()]].concat();
             if !is_rejection_code(&code) {
-                self.problem(&path, "a code is a letter and up to 63 letters, digits and _ . : -");
+                self.problem(
+                    &path,
+                    "a code must be a letter followed by at most 63 letters, digits and _ . : -",
+                );
             }
             let details = self.schema(&details, &path);
             rejects.extend(details.map(|details| (code, details)));
@@ -313,7 +323,7 @@ impl<'js> Reader<'_, 'js> {
                 Err((String::new(), error.to_string()))
             }
             Err(WriteError::TooLarge | WriteError::Overrun) => {
-                Err((String::new(), format!("it takes more than {SCHEMA_MAX} bytes")))
+                Err((String::new(), format!("it is larger than {SCHEMA_MAX} bytes")))
             }
         };
         match compiled {
@@ -327,8 +337,7 @@ impl<'js> Reader<'_, 'js> {
                 let words: Vec<&str> =
                     path.iter().copied().chain(steps.iter().map(String::as_str)).collect();
                 let at = if pointer.is_empty() { String::new() } else { format!(" at {pointer}") };
-                let message =
-                    format!("{}: the JSON Schema is wrong{at}: {message}", path.join("."));
+                let message = format!("{}: invalid JSON Schema{at}: {message}", path.join("."));
                 self.problems.push(Problem {
                     file: self.file.to_owned(),
                     place: locate(self.source, &words),
@@ -339,7 +348,7 @@ impl<'js> Reader<'_, 'js> {
         }
     }
 
-    /// The names of the functions and their texts, in order.
+    /// The names and sources of the functions, in order.
     fn reshape_named(&mut self, value: &Value<'js>) -> (Vec<String>, Vec<String>) {
         // A `Map` has no properties, and a module namespace sorts them.
         let is_plain = |it: &&Object<'js>| it.get_prototype().as_ref() == Some(&self.prelude.plain);
@@ -371,7 +380,7 @@ impl<'js> Reader<'_, 'js> {
         let mut texts = Vec::new();
         for (place, function) in list.iter::<Value<'js>>().enumerate() {
             let Some(text) = function.ok().as_ref().and_then(text_of) else {
-                self.problem(&["reshape"], format!("number {} {NO_FUNCTION}", place + 1));
+                self.problem(&["reshape"], format!("entry {} {NO_FUNCTION}", place + 1));
                 break;
             };
             texts.push(text.split_whitespace().collect());
@@ -412,7 +421,7 @@ impl<'js> Reader<'_, 'js> {
                 Some(number) => found = Some(number as usize),
                 None => self.problem(
                     &["id", "maxLength"],
-                    format!("must be a whole number from 1 to {ENTITY_ID_LIMIT}"),
+                    format!("must be an integer from 1 to {ENTITY_ID_LIMIT}"),
                 ),
             }
         }
@@ -420,7 +429,7 @@ impl<'js> Reader<'_, 'js> {
     }
 }
 
-/// The text of a plain function; none of anything else.
+/// The source of a plain function, or `None` for any other value.
 fn text_of(value: &Value<'_>) -> Option<String> {
     let is_plain =
         value.as_function()?.get_prototype()? == Function::prototype(value.ctx().clone());

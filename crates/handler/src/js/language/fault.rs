@@ -1,27 +1,27 @@
-//! What went wrong in the engine, as a kind, a place and a message.
+//! Converts what the engine throws into a fault kind, a source position and a message.
 
 use quokka_core::batch::HandlerFaultKind;
 use rquickjs::{Ctx, Error, Exception, Type, Value};
 use std::collections::BTreeMap;
 
-/// The longest message, in characters.
+/// The maximum length of a message, in characters.
 const MESSAGE_MAX: usize = 1000;
-/// The longest stack, in characters.
+/// The maximum length of a stack trace, in characters.
 const STACK_MAX: usize = 4000;
 
-/// What was thrown, where and why.
+/// A description of a thrown value.
 pub struct Explained {
-    /// How it counts.
+    /// The kind of fault.
     pub kind: HandlerFaultKind,
     /// File, line and column.
     pub place: Option<(String, u32, u32)>,
-    /// For people.
+    /// A human-readable message.
     pub message: String,
-    /// The calls that led there, innermost first, one a line; empty where they are not known.
+    /// The stack trace, innermost frame first, one per line. Empty if unknown.
     pub stack: String,
 }
 
-/// Explains what the engine threw while it ran code of these files.
+/// Describes what the engine threw while running code from these files.
 pub fn explain(error: Error, thrown: &Value<'_>, files: &BTreeMap<String, String>) -> Explained {
     let stack = thrown.as_exception().and_then(Exception::stack);
     let stack = bounded(stack.unwrap_or_default(), STACK_MAX);
@@ -69,14 +69,14 @@ fn describe(
     }
 }
 
-/// Looking at what was thrown may have run script that threw again.
+/// Clears a pending exception. Inspecting a thrown value can run script that throws again.
 fn forget_exception(ctx: &Ctx<'_>) {
     if ctx.has_exception() {
         ctx.catch();
     }
 }
 
-/// The message, cut where it is longer than so many characters.
+/// Truncates a message to `max` characters.
 fn bounded(mut message: String, max: usize) -> String {
     if let Some((end, _)) = message.char_indices().nth(max) {
         message.truncate(end);
@@ -85,13 +85,12 @@ fn bounded(mut message: String, max: usize) -> String {
     message
 }
 
-/// The innermost place in these files that a stack tells of.
+/// The innermost position of a stack trace that is in one of these files.
 pub fn place_in(stack: &str, files: &BTreeMap<String, String>) -> Option<(String, u32, u32)> {
     stack.lines().find_map(|line| frame_place(line, files))
 }
 
-/// Reads the place out of a line of a stack: `at name (file:line:column)`, or `at
-/// file:line:column`.
+/// Parses the position of a stack frame: `at name (file:line:column)` or `at file:line:column`.
 fn frame_place(line: &str, files: &BTreeMap<String, String>) -> Option<(String, u32, u32)> {
     let place = line.trim().trim_end_matches(')');
     let place =

@@ -1,5 +1,4 @@
-//! What handlers may ask of the process: random numbers that depend on the command alone, and lines
-//! in the log.
+//! The host functions available to handlers: deterministic random numbers and logging.
 
 use crate::js::process::protocol::{ERROR_PREFIX, LOG_PREFIX};
 use crate::random::{Dice, RandomKey};
@@ -7,23 +6,23 @@ use quokka_core::{CommandId, EntityId, EntityType};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 
-/// The longest line that a handler may log, in characters.
+/// The maximum length of a handler's log line, in characters.
 const LOG_LINE_MAX: usize = 1000;
-/// The most lines that one command may log.
+/// The maximum number of log lines per command.
 const LOG_LINES_MAX: u32 = 20;
-/// The most mistakes of a module's handlers that are logged.
+/// The maximum number of distinct handler errors logged per module.
 const COMPLAINTS_MAX: usize = 100;
 
-/// The requests of one module's handlers.
+/// The state of the host functions of one module.
 pub struct Host {
     entity_type: EntityType,
     random: RandomKey,
     command: RefCell<Option<(EntityId, CommandId)>>,
     dice: RefCell<Option<Dice>>,
     lines_left: Cell<u32>,
-    /// The mistakes that were logged already.
+    /// The errors that were already logged.
     complaints: RefCell<BTreeSet<String>>,
-    /// Lines of a command that may have to run again; none where lines go out at once.
+    /// Buffered lines of a command that may run again. `None` if lines are written immediately.
     held: RefCell<Option<Vec<String>>>,
 }
 
@@ -42,29 +41,29 @@ impl Host {
         }
     }
 
-    /// Holds back the lines that are logged from here on.
+    /// Starts buffering log lines.
     pub fn hold_lines(&self) {
         *self.held.borrow_mut() = Some(Vec::new());
     }
 
-    /// Takes the lines that were held back; later ones go out at once.
+    /// Stops buffering, and returns the buffered lines.
     pub fn take_lines(&self) -> Vec<String> {
         self.held.borrow_mut().take().unwrap_or_default()
     }
 
-    /// No command runs: there are no random numbers.
+    /// Resets the state between commands. Random numbers are unavailable until the next one.
     pub fn rest(&self) {
         *self.command.borrow_mut() = None;
         *self.dice.borrow_mut() = None;
         self.lines_left.set(LOG_LINES_MAX);
     }
 
-    /// A command begins.
+    /// Marks the start of a command.
     pub fn begin(&self, entity_id: &EntityId, command_id: &CommandId) {
         *self.command.borrow_mut() = Some((entity_id.clone(), command_id.clone()));
     }
 
-    /// The next random number of the command, from 0 up to 1; none while no command runs.
+    /// The command's next random number in `[0, 1)`, or `None` if no command is running.
     pub fn next_unit(&self) -> Option<f64> {
         let command = self.command.borrow();
         let (entity_id, command_id) = command.as_ref()?;
@@ -75,7 +74,7 @@ impl Host {
         )
     }
 
-    /// Logs a line, unless the command has logged as many as it may.
+    /// Logs a line, unless the command has reached its limit.
     pub fn log(&self, level: &str, text: &str) {
         if let Some(left) = self.lines_left.get().checked_sub(1) {
             self.lines_left.set(left);
@@ -89,7 +88,7 @@ impl Host {
         }
     }
 
-    /// Logs a mistake of a handler, the same one only once while the module is loaded.
+    /// Logs a handler error. Each distinct message is logged once while the module is loaded.
     pub fn complain(&self, text: &str) {
         let mut complaints = self.complaints.borrow_mut();
         if complaints.len() < COMPLAINTS_MAX && !complaints.contains(text) {

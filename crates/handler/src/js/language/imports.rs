@@ -1,4 +1,4 @@
-//! Imports between modules: names are resolved among the files of the folder, and nowhere else.
+//! Resolves imports. Only files in the handler directory can be imported.
 
 use super::sources::{locate, place_of, resolve};
 use super::typescript;
@@ -10,11 +10,11 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-/// Files as the engine reads them: without types.
+/// The source files, with TypeScript types stripped.
 #[derive(Clone)]
 pub struct Scripts {
     pub files: Rc<BTreeMap<String, String>>,
-    /// Of those whose types cannot be taken out. They matter once they are imported.
+    /// Errors of files whose types cannot be stripped. They are reported only on import.
     problems: Rc<Vec<Problem>>,
 }
 
@@ -35,24 +35,24 @@ impl Scripts {
     }
 }
 
-/// Finds imported modules among the files.
+/// The engine's module resolver and loader.
 #[derive(Clone)]
 pub struct Imports {
     pub files: Rc<BTreeMap<String, String>>,
     problems: Rc<Vec<Problem>>,
     /// The files that were imported.
     pub found: Rc<RefCell<BTreeSet<String>>>,
-    /// Why the last import was refused.
+    /// Why the last import failed.
     pub refused: Rc<RefCell<Option<Problem>>>,
 }
 
 impl Imports {
-    /// Among these files.
+    /// Creates a resolver for these files.
     pub fn new(Scripts { files, problems }: Scripts) -> Imports {
         Imports { files, problems, found: Rc::default(), refused: Rc::default() }
     }
 
-    /// The text of a file, where that can be run.
+    /// The source of a file. Fails if it is missing or its types could not be stripped.
     pub fn source(&self, file: &str) -> Result<&str, Error> {
         if let Some(problem) = self.problems.iter().find(|problem| problem.file == file) {
             *self.refused.borrow_mut() = Some(problem.clone());
@@ -70,7 +70,7 @@ impl Resolver for Imports {
         name: &str,
         attributes: Option<ImportAttributes<'js>>,
     ) -> Result<String, Error> {
-        // Not an import of a module, but the name of a file that is loaded from Rust.
+        // A file that Rust loads by name has no importing module.
         let is_from_rust = !self.files.contains_key(base);
         if (is_from_rust || name.starts_with("quokka:")) && self.files.contains_key(name) {
             return Ok(name.to_owned());

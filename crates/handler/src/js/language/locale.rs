@@ -45,7 +45,7 @@ pub fn log_on_use<'js>(ctx: &Ctx<'js>, log: impl Fn(&str) + 'js) -> Result<(), E
     ctx.eval::<Function<'js>, _>(SCRIPT)?.call((Function::new(ctx.clone(), report)?,))
 }
 
-/// The calls with such arguments in a file without types.
+/// Finds calls with such arguments in a JavaScript source.
 pub fn find(file: &str, source: &str) -> Vec<Problem> {
     if !METHODS.iter().any(|(method, _)| source.contains(method)) {
         return Vec::new();

@@ -1,19 +1,18 @@
-//! The memory of a module's engine: bounded, and it remembers whether any was refused.
+//! An allocator that enforces a module's memory limit, and records whether an allocation failed.
 //!
-//! What the engine throws where its memory is used up does not tell so: it may not even have the
-//! room to make an error, and throws `null`, which a handler can throw as well. What was refused
-//! does tell.
+//! The thrown value does not reliably show that memory ran out. The engine may be unable to
+//! allocate an error and throws `null` instead, which a handler can throw too.
 
 #![allow(
     unsafe_code,
-    reason = "the engine takes its memory through a trait that is unsafe to implement; every pointer here is one of `RustAllocator`"
+    reason = "the engine's allocator trait is unsafe; all pointers come from `RustAllocator`"
 )]
 
 use rquickjs::allocator::{Allocator, RustAllocator};
 use std::cell::Cell;
 use std::rc::Rc;
 
-/// How much memory an engine has, and whether it asked for more.
+/// The memory usage and limit of an engine.
 pub struct Memory {
     limit: usize,
     used: Cell<usize>,
@@ -21,27 +20,27 @@ pub struct Memory {
 }
 
 impl Memory {
-    /// For an engine that may have so many bytes.
+    /// Creates a budget of `limit` bytes.
     pub fn new(limit: usize) -> Rc<Memory> {
         Rc::new(Memory { limit, used: Cell::new(0), was_refused: Cell::new(false) })
     }
 
-    /// What the engine is to be made with.
+    /// The allocator to create the engine with.
     pub fn allocator(self: &Rc<Memory>) -> Bounded {
         Bounded(self.clone())
     }
 
-    /// Whether the engine was refused memory since [`Memory::forget`].
+    /// Whether an allocation has failed since [`Memory::forget`].
     pub fn was_refused(&self) -> bool {
         self.was_refused.get()
     }
 
-    /// Another command begins.
+    /// Clears the failure flag, at the start of a command.
     pub fn forget(&self) {
         self.was_refused.set(false);
     }
 
-    /// Gives memory by `allocate` where there is room for so many more bytes.
+    /// Calls `allocate` if `size` more bytes fit within the limit.
     fn take(&self, size: usize, allocate: impl FnOnce() -> *mut u8) -> *mut u8 {
         let given = if size <= self.limit.saturating_sub(self.used.get()) {
             allocate()
@@ -56,18 +55,18 @@ impl Memory {
 
     fn add(&self, given: *mut u8) -> *mut u8 {
         if !given.is_null() {
-            // SAFETY: it was just given by `RustAllocator`.
+            // SAFETY: `RustAllocator` has just returned this pointer.
             self.used.set(self.used.get() + unsafe { RustAllocator::usable_size(given) });
         }
         given
     }
 }
 
-/// Gives an engine its memory.
+/// An allocator that enforces a [`Memory`] limit.
 pub struct Bounded(Rc<Memory>);
 
-// SAFETY: all memory is that of `RustAllocator`, which keeps the rules of the trait; here it is
-// only counted, and refused as the trait allows it.
+// SAFETY: all memory comes from `RustAllocator`, which upholds the trait's contract. This wrapper
+// only counts bytes, and returns null as the trait allows.
 unsafe impl Allocator for Bounded {
     fn alloc(&mut self, size: usize) -> *mut u8 {
         self.0.add(self.0.take(size, || RustAllocator.alloc(size)))
@@ -78,7 +77,7 @@ unsafe impl Allocator for Bounded {
     }
 
     unsafe fn dealloc(&mut self, memory: *mut u8) {
-        // SAFETY: the caller's promise, that `memory` is from this allocator, is that of
+        // SAFETY: the caller guarantees that `memory` is from this allocator, and so from
         // `RustAllocator`.
         unsafe {
             self.0.used.set(self.0.used.get() - RustAllocator::usable_size(memory));

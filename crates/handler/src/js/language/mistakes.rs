@@ -1,8 +1,7 @@
-//! Finds what cannot work in a handler before it runs: `async`, and members of format `int64` that
-//! are used as Numbers.
+//! Lints for handlers: `async` handlers, and `int64` fields that are used as Numbers.
 //!
-//! Only the handler's own text is looked at, with the names that it gives to parts of state and
-//! request; functions that it calls are not. [`locale`] searches the module and all its imports.
+//! Only the handler's own body is analyzed, including local aliases of parts of the state and
+//! request. Functions that it calls are not. [`locale`] searches the module and all its imports.
 
 use super::locale;
 use super::module::Module;
@@ -27,15 +26,15 @@ use rquickjs::function::This;
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
-const ASYNC: &str = "an async handler fails at every command: handlers cannot wait";
+const ASYNC: &str = "an async handler fails on every command: handlers must be synchronous";
 const NEVER_EQUAL: &str =
-    "int64 members are BigInts, which are never === a Number: use BigInts, as in 5n";
+    "int64 fields are BigInts, which are never === a Number: use BigInts, as in 5n";
 const MIXED: &str =
-    "int64 members are BigInts, and arithmetic with a Number throws: use BigInts, as in 5n";
-const NO_NUMBER: &str = "int64 members are BigInts, and this is for Numbers only";
-const NO_JSON: &str = "int64 members are BigInts, on which JSON.stringify throws";
+    "int64 fields are BigInts, and arithmetic with a Number throws: use BigInts, as in 5n";
+const NO_NUMBER: &str = "int64 fields are BigInts, and this operation requires a Number";
+const NO_JSON: &str = "int64 fields are BigInts, which JSON.stringify cannot serialize";
 
-/// All that is found in the handlers of a module, wherever they are written.
+/// Lints all handlers of a module, including those defined in imported files.
 pub fn find(
     module: &Module,
     manifest: &Manifest,
@@ -56,7 +55,7 @@ pub fn find(
                 [module.file()].into_iter().chain(manifest.imports.iter().map(String::as_str));
             let written = own.find_map(|file| {
                 let source = files.get(file)?;
-                // Several commands may have the same text.
+                // Several commands may have identical source.
                 let from = source
                     .find(&format!("{name}:"))
                     .filter(|at| source[*at..].contains(&text))
@@ -83,13 +82,13 @@ pub fn find(
     found
 }
 
-/// The mistakes in the text of a function or method, which gets state and request.
+/// Lints the source of a function or method whose parameters are the state and the request.
 fn in_handler(text: &str, integers: [Option<&Integers>; 2]) -> Vec<(Span, &'static str)> {
     if integers.iter().all(Option::is_none) && !text.starts_with("async") {
         return Vec::new();
     }
     let allocator = Allocator::default();
-    // Both put two bytes before it.
+    // Both wrappers add a prefix of two bytes.
     for source in [format!("( {text})"), format!("({{{text}}})")] {
         let parsed = Parser::new(&allocator, &source, SourceType::mjs()).parse_expression();
         let Some((is_async, parameters, body)) = parsed.as_ref().ok().and_then(function) else {
@@ -121,12 +120,12 @@ fn function<'e, 'a>(
     }
 }
 
-/// Follows parts of state and request through a handler.
+/// Tracks parts of the state and request through a handler.
 #[derive(Default)]
 struct Uses<'i> {
-    /// The names in scope, innermost last, with the part that each stands for where that is known.
+    /// The names in scope, innermost last, each with the location that it refers to, if known.
     names: Vec<(String, Option<Place<'i>>)>,
-    /// How many names there were before each scope.
+    /// The length of `names` at the start of each scope.
     scopes: Vec<usize>,
     found: Vec<(Span, &'static str)>,
 }
@@ -163,7 +162,7 @@ impl<'i> Uses<'i> {
         let object = self.place(member.object())?;
         match member.static_property_name() {
             Some(name) => Some(object.member(name)),
-            // Any element, or any member of a map.
+            // Any array element, or any value of a map.
             None => [object.element(usize::MAX), object.member("")]
                 .into_iter()
                 .find(|it| !it.is_empty()),
@@ -226,7 +225,7 @@ impl<'i> Uses<'i> {
     }
 }
 
-/// Whether its text shows that it is a Number, at least at times.
+/// Whether the syntax shows that the expression can be a Number.
 fn may_be_number(expression: &Expression<'_>) -> bool {
     match expression.without_parentheses() {
         Expression::NumericLiteral(_) => true,
@@ -295,7 +294,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn direct_uses_that_cannot_work_are_found_and_no_others() {
+    fn direct_misuses_are_found_without_false_positives() {
         let big = json!({"format": "int64"});
         let schema = json!({"properties": {"a": big, "list": {"items": big}, "map": {"additionalProperties": big}}});
         let integers = Integers::of(&schema).unwrap();

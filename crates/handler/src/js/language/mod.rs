@@ -1,5 +1,5 @@
-//! The language of modules: reading the sources of a folder, loading a module into a realm of its
-//! own, evaluating it anew for every command, and what it exports and may ask for.
+//! JavaScript and TypeScript modules: reading sources, loading each module into its own realm,
+//! re-evaluating it for each command, validating its exports, and the globals that it can use.
 
 pub mod context;
 mod evaluate;

@@ -1,4 +1,4 @@
-//! One entity type's module, loaded into a realm of its own.
+//! The module of one entity type, loaded into its own realm.
 
 use super::context::{KnownForms, LoadContext};
 use super::evaluate::{evaluate, prepare};
@@ -24,9 +24,9 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// How much of the stack JavaScript may use.
+/// The JavaScript stack limit, in bytes.
 const STACK_MAX: usize = 1 << 20;
-/// What a realm offers; `Performance`, `WeakRef` and `DOMException` have no place in handlers.
+/// The built-ins of a realm. `Performance`, `WeakRef` and `DOMException` are deliberately omitted.
 type Intrinsics = (
     intrinsic::Date,
     intrinsic::Eval,
@@ -39,8 +39,7 @@ type Intrinsics = (
     intrinsic::Promise,
 );
 
-/// A loaded module. The order of the fields is the order in which they must go: values before their
-/// engine.
+/// A loaded module. Fields are declared in drop order: values must be dropped before their engine.
 pub struct Module {
     commands: BTreeMap<CommandName, Command>,
     state_schema: Option<Schema>,
@@ -50,8 +49,8 @@ pub struct Module {
     namespace: Persistent<Object<'static>>,
     residents: RefCell<Residents>,
     recorder: RefCell<Option<SavedRecorder>>,
-    /// The functions that evaluate it anew; none where it keeps nothing, or where each command
-    /// needs a realm of its own.
+    /// The functions that re-evaluate the module. `None` if it is stateless, or if each command
+    /// needs its own realm.
     functions: Option<Persistent<Array<'static>>>,
     forms: KnownForms,
     context: Context,
@@ -65,8 +64,7 @@ pub struct Module {
 }
 
 impl Module {
-    /// Loads a module: evaluates it and its imports, reads what it exports, and prepares evaluating
-    /// it anew.
+    /// Evaluates a module and its imports, reads its exports, and prepares its re-evaluation.
     pub fn load(
         entity_type: &EntityType,
         from: &LoadContext,
@@ -82,8 +80,8 @@ impl Module {
         runtime.set_interrupt_handler(Some(Box::new(move || shared.is_overrun())));
         let is_stained = Rc::new(Cell::new(false));
         let stain = is_stained.clone();
-        // Code that makes a promise has left, or can leave, a job in the queue. Jobs are never run,
-        // and must not pile up.
+        // Creating a promise can leave a job in the queue. Commands never run jobs, so the realm is
+        // recreated to keep them from accumulating.
         runtime.set_promise_hook(Some(Box::new(move |_, _, _, _| stain.set(true))));
         let imports = Imports::new(from.scripts.clone());
         runtime.set_loader(imports.clone(), imports.clone());
@@ -162,28 +160,28 @@ impl Module {
         &self.file
     }
 
-    /// Where its code runs.
+    /// The context in which the module runs.
     pub fn context(&self) -> &Context {
         &self.context
     }
 
-    /// The memory of its engine.
+    /// The memory budget of the module's engine.
     pub fn memory(&self) -> &Memory {
         &self.memory
     }
 
-    /// What its code may ask of the process.
+    /// The state of the module's host functions.
     pub fn host(&self) -> &Host {
         &self.host
     }
 
-    /// A command.
+    /// Looks up a command.
     pub fn command(&self, name: &CommandName) -> Option<&Command> {
         self.commands.get(name)
     }
 
-    /// A command's handler, the object that describes it, and the exports of a module in which
-    /// nothing is left of other commands.
+    /// A command's handler, its definition object and the module's exports, from an instance that
+    /// no other command has modified.
     pub fn handler<'js>(
         &self,
         ctx: &Ctx<'js>,
@@ -202,7 +200,7 @@ impl Module {
         ))
     }
 
-    /// Those exports alone.
+    /// The exports of an instance that no other command has modified.
     pub fn exports<'js>(
         &self,
         ctx: &Ctx<'js>,
@@ -212,13 +210,13 @@ impl Module {
             return renew.call::<_, Array<'js>>((functions.clone().restore(ctx)?, ""))?.get(2);
         }
         if !self.is_lasting() {
-            // This is the first command of the realm, and the last.
+            // This realm can run only one command.
             self.is_stained.set(true);
         }
         self.namespace.clone().restore(ctx)
     }
 
-    /// The property of `reshape` that migrates a state of this shape: a name or an index.
+    /// The property of `reshape` that migrates a state of this schema version: a name or an index.
     pub fn reshape_key(&self, shape: u32) -> String {
         self.reshape_names.get(shape as usize).cloned().unwrap_or_else(|| shape.to_string())
     }
@@ -228,17 +226,17 @@ impl Module {
         &self.unique
     }
 
-    /// Whether commands can follow one another in this realm.
+    /// Whether this realm can run more than one command.
     pub fn is_lasting(&self) -> bool {
         self.forms.is_ok()
     }
 
-    /// The states that the realm keeps.
+    /// The realm's resident states.
     pub fn residents(&self) -> std::cell::RefMut<'_, Residents> {
         self.residents.borrow_mut()
     }
 
-    /// What records changes, made when it is needed first.
+    /// The change recorder, created on first use.
     pub fn recorder<'js>(&self, ctx: &Ctx<'js>) -> Result<Recorder<'js>, Error> {
         let mut saved = self.recorder.borrow_mut();
         if saved.is_none() {
@@ -247,29 +245,29 @@ impl Module {
         saved.as_ref().ok_or(Error::Unknown)?.restore(ctx)
     }
 
-    /// What states must look like.
+    /// The state schema.
     pub fn state_schema(&self) -> Option<&Schema> {
         self.state_schema.as_ref()
     }
 
-    /// Where integers of states are BigInts; none where nothing says so.
+    /// The `BigInt` fields of the state, or `None` if the schema declares none.
     pub fn integers(&self) -> Option<&Integers> {
         self.state_schema.as_ref().and_then(Schema::integers)
     }
 
-    /// Whether a command has left something in the engine that must not stay.
+    /// Whether a command has left something behind, so that the realm must be recreated.
     pub fn is_stained(&self) -> bool {
         self.is_stained.get()
     }
 
-    /// What all commands of the realm need.
+    /// The prelude functions of this realm.
     pub fn prelude<'js>(&self, ctx: &Ctx<'js>) -> Result<Prelude<'js>, Error> {
         self.prelude.restore(ctx)
     }
 
-    /// What an error of the engine means, with file and line.
+    /// Converts an engine error into a fault with file and line.
     pub fn describe(&self, error: Error, thrown: &Value<'_>) -> HandlerFault {
-        // Asked first, since looking at what was thrown takes memory, too.
+        // Check this first, because inspecting the thrown value also allocates.
         let was_refused = self.memory.was_refused();
         let Explained { kind, place, message, stack } = fault::explain(error, thrown, &self.files);
         if was_refused {
@@ -279,7 +277,7 @@ impl Module {
         self.fault(kind, place, &message, stack)
     }
 
-    /// A fault of the code that a stack leads to.
+    /// Creates a fault at the position given by a stack trace.
     pub fn fault_at(&self, kind: HandlerFaultKind, message: &str, stack: &str) -> HandlerFault {
         self.fault(kind, fault::place_in(stack, &self.files), message, stack.to_owned())
     }
@@ -291,8 +289,7 @@ impl Module {
         message: &str,
         stack: String,
     ) -> HandlerFault {
-        // The functions that evaluate a module anew have a first line that is longer than that of
-        // the file.
+        // The rewrite for re-evaluation shifts the columns of the first line.
         let shift = |file: &str, line: u32| {
             if let (1, Ok(forms)) = (line, self.forms.as_ref()) { forms.shift(file) } else { 0 }
         };

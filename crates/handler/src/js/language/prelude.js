@@ -1,22 +1,22 @@
-// Makes one realm safe for handlers: runs once in each, before any module, with the engine's own objects untouched.
+// Hardens a realm for handlers. Runs once per realm, before any module. It freezes everything that
+// commands share, disables code generation from strings, and makes time and randomness per-command.
 //
-// Afterwards nothing that two commands share can be changed: the intrinsics and the global object are frozen, code
-// cannot be made from strings, and the clock and the dice are those of the command.
+// Handlers can catch errors from this file and store them. Do not change their text or position.
 (function (random, log, isDev) {
   "use strict";
   const { apply, construct, defineProperty, deleteProperty, getOwnPropertyDescriptor, getPrototypeOf, ownKeys } = Reflect;
   const { freeze } = Object;
 
-  // What would observe other threads, the garbage collector or the job queue has no place here.
+  // Remove what could observe other threads, the garbage collector or the job queue.
   for (const name of [
     "eval", "Atomics", "SharedArrayBuffer", "WeakRef", "FinalizationRegistry", "queueMicrotask", "performance", "DOMException", "navigator",
   ]) {
     deleteProperty(globalThis, name);
   }
-  // Accessors of something that would last from one command to the next.
+  // These accessors hold state that would outlive a command.
   deleteProperty(Error, "stackTraceLimit");
   deleteProperty(Error, "prepareStackTrace");
-  // With this accessor gone, "__proto__" is a key like any other: `users[name] = …` holds for every name.
+  // Without this accessor, "__proto__" is an ordinary key, so `users[name] = …` is always safe.
   deleteProperty(Object.prototype, "__proto__");
 
   for (const sample of [function () {}, async function () {}, function* () {}, async function* () {}]) {
@@ -31,7 +31,7 @@
     }
   }
 
-  // The command's time; none while a module is evaluated, so that it is the same for every command.
+  // The command's time. Undefined during module evaluation, which must not depend on the command.
   let now;
   const time = () => {
     if (now === undefined) {
@@ -55,7 +55,7 @@
   defineProperty(globalThis, "Date", { value: CommandDate });
   defineProperty(Math, "random", { value: random });
 
-  // A business rule's "no". Only what `reject` made is one: a private name cannot be forged.
+  // A rejection. Only `reject` can create one, because the private field cannot be forged.
   const codePattern = /^[A-Za-z][A-Za-z0-9_.:-]{0,63}$/;
   class Rejection {
     #made;
@@ -79,7 +79,7 @@
     }
   }
   const define = (name, value) => defineProperty(globalThis, name, { value, writable: false, enumerable: false, configurable: false });
-  // The rejection that the command made last, with its place for whoever develops: one that is never thrown is a mistake of the handler.
+  // The command's last rejection, with its stack in dev mode. Used to detect a missing `throw`.
   let made;
   define("reject", function reject(code, message, details) {
     const rejection = new Rejection(code, message, details);
@@ -106,9 +106,9 @@
   }
   define("console", console);
 
-  // Freezing a prototype also forbids *assigning* a property of that name to whatever inherits from it
-  // (`state.toString = 1`, `this.name = "X"` in a class of errors). As an accessor the property can still be
-  // overridden by assignment, and still not be changed. What it gives can be reached in no other way.
+  // Freezing a prototype also prevents assigning a same-named property on objects that inherit from
+  // it (`state.toString = 1`, or `this.name = "X"` in an error class). An accessor allows that and
+  // stays immutable. `harden` cannot reach the value behind it, so it is collected here.
   const overridable = [];
   const allowOverride = (prototype, names) => {
     for (const name of names) {
@@ -143,7 +143,7 @@
     allowOverride(prototype, ["constructor", "toString"]);
   }
 
-  // Freezes a value and all that can be reached from it.
+  // Freezes a value and everything reachable from it.
   const hardened = new WeakSet();
   let areEngines = true;
   const isObject = (value) => (typeof value === "object" && value !== null) || typeof value === "function";
@@ -170,7 +170,7 @@
       const isFunction = typeof value === "function";
       for (let index = 0; index < keys.length; index += 1) {
         const key = keys[index];
-        // Nearly all of the engine's own objects are functions with nothing but these two, a number and a string.
+        // Fast path: most built-ins are functions with only these two primitive properties.
         if (isFunction && areEngines && (key === "length" || key === "name")) {
           continue;
         }
@@ -192,7 +192,7 @@
   hidden.forEach(harden);
   areEngines = false;
 
-  // Evaluates a module anew, from the functions of its files, the last of which is its own. Gives one of its commands, and its exports.
+  // Re-evaluates a module, which is the last of `files`. Returns [handler, command, exports].
   const renew = (files, name) => {
     now = undefined;
     const made = [];
@@ -209,7 +209,7 @@
     return [command?.handle, command, exports];
   };
 
-  // Freezes a document, and all that is in it.
+  // Freezes a document recursively.
   const freezeDocument = (value) => {
     if (isObject(value)) {
       ownKeys(value).forEach((key) => freezeDocument(value[key]));
@@ -218,12 +218,12 @@
     return value;
   };
 
-  // What the command that runs has set and cancelled, by name; and why it may not, where it may not.
+  // The tasks that the current command has set or cancelled, by name.
   let tasks;
-  // The options of its calls without a name.
+  // The options of its unnamed calls. `noTasks` says why tasks cannot be changed, if they cannot.
   let unnamedCalls;
   let noTasks = "the command is over";
-  // What the handler changes afterwards is no part of a task.
+  // Options are copied, so that later changes by the handler do not affect the task.
   const copy = (value) => {
     if (typeof value !== "object" || value === null) {
       return value;
@@ -282,7 +282,7 @@
   [schedule, call, cancel].forEach(harden);
   const notFired = { value: null };
 
-  // Runs one command: [true, response, state, a rejection that was not thrown, whether it deletes, its named tasks, its unnamed calls, whether it cancels all earlier tasks], or [false, code, message, details, the rejection made last]; whatever else is thrown is a failure.
+  // Runs one command. `Prelude::invoke` in prelude.rs documents the result.
   const invoke = (handle, command, state, request, entityId, version, commandId, commandTime, caller, task) => {
     now = commandTime;
     made = undefined;
@@ -321,7 +321,7 @@
         isDeleted = true;
       },
     };
-    // Not enumerable, so that a handler which stores its context gets the members that it always got.
+    // Not enumerable, so that a handler that stores its context keeps storing the same fields.
     defineProperty(context, "task", task ? { value: freeze(task) } : notFired);
     freeze(context);
     try {
@@ -329,7 +329,7 @@
       isRunning = false;
       noTasks = "the command is over";
       if (Rejection.isOne(response)) {
-        // Taken for a response it would commit what the handler meant to refuse.
+        // As a response, it would commit what the handler meant to reject.
         throw new TypeError("the handler returned reject(...) instead of throwing it");
       }
       return [true, response, state, made, isDeleted, tasks, unnamedCalls, cancelsAll];
@@ -345,7 +345,7 @@
 
   const holds = (value, part) => value === part || (isObject(value) && ownKeys(value).some((key) => holds(value[key], part)));
 
-  // Runs one function of `reshape`: [the state, whether it returned an object that is no part of that].
+  // Runs a `reshape` function. Returns [state, whether it returned an object outside the state].
   const reshape = (exports, key, state, entityId) => {
     now = undefined;
     const context = freeze({ entityId, replaceState: (value) => void (state = value) });
@@ -359,7 +359,7 @@
     return valueOf(state) ?? null;
   };
 
-  // What JSON shows of an object that is no plain one: the primitive in a wrapper, nothing of a collection (undefined), or itself.
+  // Returns the primitive of a wrapper object, undefined for a Map or Set, or else the value.
   const collections = [getOwnPropertyDescriptor(Map.prototype, "size").get, getOwnPropertyDescriptor(Set.prototype, "size").get];
   const wrappers = [Number.prototype.valueOf, String.prototype.valueOf, Boolean.prototype.valueOf, BigInt.prototype.valueOf];
   const unbox = (value) => {

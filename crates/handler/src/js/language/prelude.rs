@@ -1,5 +1,5 @@
-//! The script that runs first in every realm: it freezes what all commands share, and has the
-//! functions that run handlers.
+//! Runs `prelude.js`, the first script in every realm. It freezes everything that commands share,
+//! and defines the functions that call handlers.
 
 use super::host::Host;
 use super::locale;
@@ -10,22 +10,27 @@ const PRELUDE: &str = include_str!("prelude.js");
 
 /// The prelude's functions, in their realm.
 pub struct Prelude<'js> {
-    /// Evaluates a module anew.
+    /// Re-evaluates a module.
     pub renew: Function<'js>,
-    /// Runs a handler.
+    /// Runs a handler, and returns one of two arrays. Throwing anything but a rejection is a
+    /// failure.
+    ///
+    /// - `[true, response, state, unthrown rejection, deletes, named tasks, unnamed calls, cancels
+    ///   all earlier tasks]`
+    /// - `[false, code, message, details, last rejection created]`
     pub invoke: Function<'js>,
     /// Runs a function of `reshape`.
     pub reshape: Function<'js>,
-    /// Runs one of `unique`.
+    /// Runs a function of `unique`.
     pub unique: Function<'js>,
-    /// Takes the primitive out of a wrapper.
+    /// Extracts the primitive from a wrapper object.
     pub unbox: Function<'js>,
     /// `Object.prototype`.
     pub plain: Object<'js>,
 }
 
 impl<'js> Prelude<'js> {
-    /// Runs the script; `is_dev` has it remember where rejections are made, and throw on locales.
+    /// Runs the script. With `is_dev`, rejections record their stack and locale arguments throw.
     pub fn run(ctx: &Ctx<'js>, host: &Rc<Host>, is_dev: bool) -> Result<Prelude<'js>, Error> {
         if is_dev {
             locale::throw_on_use(ctx)?;
@@ -63,7 +68,7 @@ impl<'js> Prelude<'js> {
     }
 }
 
-/// The same between two batches.
+/// A [`Prelude`] saved between batches.
 pub struct SavedPrelude {
     renew: Persistent<Function<'static>>,
     invoke: Persistent<Function<'static>>,

@@ -1,9 +1,10 @@
-//! The folder of JavaScript sources, as it is read before any of it runs.
+//! Reads a directory of JavaScript and TypeScript sources, without running any of them.
 //!
-//! Each `*.js` file of the folder is the module of one entity type, named after it. Files in
-//! folders below are helpers, there to be imported by relative path. Names that start with a dot
-//! are left alone. `*.ts` files count the same, but may as well be the input of somebody's compiler:
-//! they give way to a `*.js` file of their name, and are no module unless they look like one.
+//! Each top-level `*.js` file is the module of the entity type with that name. Files in
+//! subdirectories are helpers, imported by relative path. Names that start with a dot are ignored.
+//! `*.ts` files work the same way, but may also be input for the user's own compiler. So a `*.js`
+//! file with the same name takes precedence, and a `*.ts` file is a module only if its exports look
+//! like those of one.
 //!
 //! Symbolic links are followed as long as they stay inside the directory. A Kubernetes ConfigMap
 //! consists of such links (`lib -> ..data/lib`), and is updated by replacing `..data`.
@@ -17,17 +18,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-/// The most bytes of source text in a folder.
+/// The maximum total size of the sources in a directory.
 const BYTES_MAX: u64 = 8 << 20;
-/// How deep folders with helpers may nest.
-const FOLDERS_MAX: usize = 16;
-/// How often a directory is read if its links change during the read.
+/// The maximum depth of subdirectories.
+const DIRECTORY_DEPTH_MAX: usize = 16;
+/// How many times a directory is read if its links change during the read.
 const ATTEMPTS_MAX: usize = 5;
 /// Extensions of files that other tools import, and that are not read here.
 const UNREAD_EXTENSIONS: [&str; 7] = ["mjs", "cjs", "mts", "cts", "jsx", "tsx", "json"];
 
-/// How the module of an entity type or a view exports. No parser is asked: this runs in the server,
-/// whose stack a file could exhaust.
+/// Matches the exports of an entity type or a view. This is a regular expression because it runs in
+/// the server, where a file could overflow a parser's stack.
 static EXPORT: LazyLock<Option<Regex>> = LazyLock::new(|| {
     let declared = r"(const|let|var)\s*(\{|(commands|state)(?-u:\b))";
     let listed = r"\{[^}]*(?-u:\b)(commands|default)(?-u:\b)";
@@ -35,17 +36,17 @@ static EXPORT: LazyLock<Option<Regex>> = LazyLock::new(|| {
         .ok()
 });
 
-/// The sources of a folder. Two are equal where loading them would give the same handlers.
+/// The sources of a directory. Equal sources load as identical handlers.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Sources {
-    /// The text of every file, by its path below the folder.
+    /// The contents of every file, by its path relative to the directory.
     pub files: BTreeMap<String, String>,
     /// The entity types that have a module.
     pub modules: Vec<EntityType>,
 }
 
 impl Sources {
-    /// Reads a folder. Blocks on the file system.
+    /// Reads a directory, with blocking I/O.
     pub fn read(folder: &Path) -> Result<Sources, Vec<Problem>> {
         let mut attempts = (0..ATTEMPTS_MAX).map(|_| Reading::of(folder));
         let Some(Reading { mut sources, mut problems, .. }) = attempts.find(Reading::is_current)
@@ -67,9 +68,8 @@ impl Sources {
                 Ok(entity_type) => sources.modules.push(entity_type),
                 Err(error) => {
                     let better = EntityType::new(&name.to_snake_case());
-                    let advice =
-                        better.map(|name| format!("; {name} would do")).unwrap_or_default();
-                    let message = format!("the file is named after its entity type, and {error}");
+                    let advice = better.map(|name| format!("; try {name}")).unwrap_or_default();
+                    let message = format!("the file name is used as the entity type, but {error}");
                     problems.push(problem(file, message + &advice));
                 }
             }
@@ -77,14 +77,14 @@ impl Sources {
         if sources.modules.is_empty() && problems.is_empty() {
             problems.push(problem(
                 "",
-                format!("{} holds no module (a file such as account.js)", folder.display()),
+                format!("{} contains no module (a file such as account.js)", folder.display()),
             ));
         }
         if problems.is_empty() { Ok(sources) } else { Err(problems) }
     }
 
-    /// The files, without those of TypeScript that no module can reach. Each process would have to
-    /// take their types out, and they may be all of somebody's service.
+    /// The files, except TypeScript files that no module can reach. Every process would have to
+    /// strip their types, and the directory may hold an entire application.
     pub fn needed(&self) -> BTreeMap<String, String> {
         let mut needed = self.files.clone();
         needed.retain(|file, _| !file.ends_with(".ts"));
@@ -101,8 +101,8 @@ impl Sources {
         needed
     }
 
-    /// Names the code of a module: the first 16 hexadecimal digits of a hash over it and all it
-    /// imports.
+    /// The version of a module's code: the first 16 hexadecimal digits of a hash of the module and
+    /// all its imports.
     pub fn version(&self, entity_type: &EntityType, imports: &BTreeSet<String>) -> String {
         let mut hash = Sha256::new();
         let own = module_file(&self.files, entity_type.as_str());
@@ -125,12 +125,12 @@ fn problem(file: &str, message: String) -> Problem {
 }
 
 struct Reading {
-    /// The folder, links resolved.
+    /// The directory, with links resolved.
     root: PathBuf,
     sources: Sources,
     problems: Vec<Problem>,
     bytes_left: u64,
-    /// The files of TypeScript that were found, with their paths below the folder.
+    /// The TypeScript files found, each with its path relative to the directory.
     typed: Vec<(PathBuf, String)>,
     /// The directory itself and the links in it, each with its target when it was first seen.
     links: Vec<(PathBuf, Option<PathBuf>)>,
@@ -170,8 +170,9 @@ impl Reading {
         leads_inside
     }
 
-    /// No links to directories are followed below such a link, where they could form a cycle or
-    /// multiply, or in `node_modules`, which some package managers fill with them.
+    /// Reads a directory recursively. Links to directories are not followed below another such
+    /// link, where they could form a cycle or multiply, or in `node_modules`, which some package
+    /// managers fill with them.
     fn folder(&mut self, folder: &Path, below: &str, depth: usize, follows_links: bool) {
         let entries =
             std::fs::read_dir(folder).and_then(|entries| entries.collect::<Result<Vec<_>, _>>());
@@ -179,7 +180,7 @@ impl Reading {
             Ok(entries) => entries,
             Err(error) => {
                 let what =
-                    if below.is_empty() { &folder.display().to_string() } else { "the folder" };
+                    if below.is_empty() { &folder.display().to_string() } else { "the directory" };
                 return self
                     .problems
                     .push(problem(below, format!("{what} cannot be read: {error}")));
@@ -195,10 +196,12 @@ impl Reading {
             let is_link = entry.file_type().is_ok_and(|kind| kind.is_symlink());
             let is_followed = is_link && self.note_link(folder, entry.path()) && follows_links;
             if is_followed || entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-                if depth == FOLDERS_MAX {
+                if depth == DIRECTORY_DEPTH_MAX {
                     self.problems.push(problem(
                         &path,
-                        format!("folders nest deeper than {FOLDERS_MAX} levels"),
+                        format!(
+                            "directories are nested more than {DIRECTORY_DEPTH_MAX} levels deep"
+                        ),
                     ));
                 } else {
                     self.folder(&entry.path(), &path, depth + 1, follows_links && !is_link);
@@ -211,7 +214,8 @@ impl Reading {
         }
     }
 
-    /// Reads them last, the nearest first. A helper that cannot be read says so when it is run.
+    /// Reads the TypeScript files last, shallowest first. An unreadable helper is replaced by a
+    /// stub that throws the error when it is imported. The stub can become part of a version hash.
     fn typescript(&mut self) {
         let mut typed = std::mem::take(&mut self.typed);
         typed.retain(|(_, path)| !path.contains("node_modules/"));
@@ -261,13 +265,13 @@ impl Reading {
     }
 }
 
-/// The file of a module.
+/// The file name of a module.
 pub fn module_file(files: &BTreeMap<String, String>, name: &str) -> String {
     let (plain, typed) = (format!("{name}.js"), format!("{name}.ts"));
     if files.contains_key(&typed) && !files.contains_key(&plain) { typed } else { plain }
 }
 
-/// Which file an import in `base` means.
+/// Resolves an import in the file `base`.
 pub fn resolve(files: &BTreeMap<String, String>, base: &str, name: &str) -> Result<String, String> {
     if !name.starts_with("./") && !name.starts_with("../") {
         return Err(format!(
@@ -275,7 +279,7 @@ pub fn resolve(files: &BTreeMap<String, String>, base: &str, name: &str) -> Resu
         ));
     }
     let path = beside(base, name);
-    // TypeScript's own files are imported without an ending, too, or by that of its output.
+    // A TypeScript file can also be imported without an extension, or as `.js`.
     let typed = format!("{}.ts", path.trim_end_matches(".js"));
     if files.contains_key(&path) {
         Ok(path)
@@ -297,7 +301,7 @@ pub fn resolve(files: &BTreeMap<String, String>, base: &str, name: &str) -> Resu
     }
 }
 
-/// The shortest form of a path that starts in the folder of `base`.
+/// Normalizes a path that is relative to the directory of `base`.
 pub fn beside(base: &str, name: &str) -> String {
     let mut path: Vec<&str> = base.split('/').collect();
     path.pop();
@@ -311,11 +315,11 @@ pub fn beside(base: &str, name: &str) -> String {
     path.join("/")
 }
 
-/// Where words stand in a source, each after the one before: line and column of the last one that
-/// was found.
+/// Searches a source for a sequence of words, and returns the line and column of the last one
+/// found.
 ///
-/// The engine does not tell where a member of an object was written; looking for its name is right
-/// nearly always.
+/// The engine does not report where a property was defined. Searching for its name is almost always
+/// accurate.
 pub fn locate(source: &str, words: &[&str]) -> Option<(u32, u32)> {
     let mut found = None;
     let mut from = 0;
@@ -336,7 +340,7 @@ pub fn locate(source: &str, words: &[&str]) -> Option<(u32, u32)> {
     place_of(source, found?)
 }
 
-/// Line and column of a byte.
+/// Converts a byte offset into a line and column.
 pub fn place_of(source: &str, at: usize) -> Option<(u32, u32)> {
     let before = source.get(..at)?;
     let line = before.matches('\n').count() + 1;
@@ -354,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn typescript_is_a_module_where_it_exports_like_one() {
+    fn typescript_is_a_module_if_it_exports_like_one() {
         let is_module = |text| EXPORT.as_ref().unwrap().is_match(text);
         for text in [
             "\u{feff}export const commands: A = {}",
@@ -372,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn typescript_is_needed_where_a_module_can_reach_it() {
+    fn typescript_is_needed_if_a_module_can_reach_it() {
         let mut files = files(&["b.js", "b.ts", "lib/ring.ts", "lib/unused.js", "lib/unused.ts"]);
         files.insert("a.ts".into(), "// it's\nimport \"./lib/one\"".into());
         files.insert("lib/one.ts".into(), "import './two.js'; import '../a.ts'".into());
@@ -383,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn imports_stay_inside_the_folder() {
+    fn imports_stay_inside_the_directory() {
         let files = files(&["account.js", "lib/money.js", "lib/deep/round.js"]);
         for (base, name, expected) in [
             ("account.js", "./lib/money.js", Ok("lib/money.js")),
@@ -427,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_is_read() {
+    fn a_directory_is_read() {
         let folder = tempfile::tempdir().unwrap();
         let write =
             |name: &str, text: &[u8]| std::fs::write(folder.path().join(name), text).unwrap();
@@ -438,7 +442,7 @@ mod tests {
                 .map(ToString::to_string)
                 .collect::<Vec<_>>()
         };
-        assert!(messages()[0].contains("holds no module"), "{:?}", messages());
+        assert!(messages()[0].contains("contains no module"), "{:?}", messages());
         write("account.js", b"a");
         write("readme.md", b"b");
         write(".hidden.js", b"c");
@@ -509,7 +513,7 @@ mod tests {
     }
 
     #[test]
-    fn the_version_names_the_code() {
+    fn the_version_covers_the_module_and_its_imports() {
         let mut sources =
             Sources { files: files(&["a.js", "lib/b.js", "lib/c.js"]), modules: Vec::new() };
         let imports: BTreeSet<String> = ["lib/b.js".to_owned()].into();

@@ -1,5 +1,5 @@
-//! A file of tests, in a realm of its own. It has the values and the imports of handlers, and no
-//! I/O: all that `quokka:test` does, it asks of a [`Stage`].
+//! Runs a test file in its own realm. Tests have the same values and imports as handlers, and no
+//! I/O: `quokka:test` delegates every operation to a [`Stage`].
 
 use super::evaluate::evaluate;
 use super::fault::{explain, place_in};
@@ -16,26 +16,26 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// What tests import.
+/// The module that tests import.
 pub const MODULE: &str = "quokka:test";
 const MEMORY_MAX: usize = 1 << 30;
 const STACK_MAX: usize = 1 << 20;
 const DOCUMENT_MAX: usize = 64 << 20;
 
-/// Does what tests ask for.
+/// Performs the operations that tests request.
 pub trait Stage {
-    /// A document is none where the test gave `undefined`. An error is thrown in the test.
+    /// Performs one operation. `undefined` arguments are `None`. An error is thrown in the test.
     fn ask(&mut self, question: &str, documents: &[Option<Json>]) -> Result<Reply, String>;
 }
 
-/// What a test is told.
+/// The result of an operation.
 #[derive(Clone)]
 pub struct Reply {
-    /// A response, a state, or the details of a refusal.
+    /// A response, a state, or the details of a rejection or failure.
     pub document: Json,
-    /// Where that has BigInts.
+    /// The `BigInt` fields of the document.
     pub integers: Option<Rc<Integers>>,
-    /// The code and the message of a refusal.
+    /// The code and message of a rejection or failure.
     pub refusal: Option<(String, String)>,
 }
 
@@ -48,9 +48,9 @@ impl From<Json> for Reply {
 /// Why a test failed.
 #[derive(Debug, Clone)]
 pub struct Thrown {
-    /// For people.
+    /// A human-readable message.
     pub message: String,
-    /// File, line and column of the calls that led there, innermost first.
+    /// File, line and column of each stack frame, innermost first.
     pub places: Vec<(String, u32, u32)>,
 }
 
@@ -67,16 +67,16 @@ impl From<Problem> for Thrown {
 pub struct Library(Scripts);
 
 impl Library {
-    /// These, and [`MODULE`].
+    /// Creates a library of these files and [`MODULE`].
     pub fn new(mut files: BTreeMap<String, String>) -> Library {
         files.insert(MODULE.into(), include_str!("test_module.js").into());
         Library(Scripts::new(files))
     }
 }
 
-/// A file that was evaluated.
+/// An evaluated test file.
 pub struct TestFile {
-    /// Those of its tests.
+    /// The names of its tests.
     pub names: Vec<String>,
     context: Context,
     imports: Imports,
@@ -85,7 +85,7 @@ pub struct TestFile {
 }
 
 impl TestFile {
-    /// Evaluates it. That, and each test, may take `time_limit`.
+    /// Evaluates a test file. `time_limit` applies to the evaluation and to each test.
     pub fn load(
         library: &Library,
         file: &str,
@@ -116,7 +116,7 @@ impl TestFile {
         Ok(TestFile { names, context, imports, began, time_limit })
     }
 
-    /// Runs a test, by its place among the names.
+    /// Runs a test, by its index in `names`.
     pub fn run(&self, test: usize) -> Result<(), Thrown> {
         self.began.set(Instant::now());
         self.context.with(|ctx| {
@@ -135,7 +135,7 @@ impl TestFile {
     }
 }
 
-/// What this side and `test_module.js` share.
+/// The object shared with `test_module.js`.
 fn runner<'js>(ctx: &Ctx<'js>) -> Result<Object<'js>, Error> {
     ctx.globals().get(MODULE)
 }

@@ -1,17 +1,17 @@
-// The module `quokka:test`. `ask` gives [a document], or [details, code, message] of a refusal.
+// The module `quokka:test`. `ask` returns [document], or [details, code, message] on failure.
 const runner = globalThis["quokka:test"];
 const { ask } = runner;
 
 const BEGINNING = Date.parse("2026-01-01T00:00:00Z");
 const OPTIONS = ["id", "ifVersion"];
 const tests = [];
-// What commands are sent with.
+// The time and caller that commands are sent with.
 const circumstances = { now: BEGINNING, caller: null, isMoving: false };
-// By the names of addresses, for the test that runs.
-const standIns = new Map();
+// The current test's mocks of outgoing calls, by destination name.
+const mocks = new Map();
 let isRunning = false;
 
-// Has an error begin where a handler has failed.
+// Puts the position of a handler failure at the top of an error's stack.
 const placed = (error, code, details) => {
   if (code === "handler-failed" && details?.place) {
     error.stack = `at ${details.place}\n${error.stack}`;
@@ -21,7 +21,7 @@ const placed = (error, code, details) => {
 
 class Refusal extends Error {
   constructor(code, message, details, of) {
-    super(`${of} was refused with ${code}: ${message}`);
+    super(`${of} failed with ${code}: ${message}`);
     this.code = code;
     this.told = { code, message, details };
     placed(this, code, details);
@@ -32,7 +32,7 @@ const call = (body, name) => {
   if (typeof body !== "function") throw new TypeError(`${name} takes a function: () => …`);
   const returned = body();
   if (returned instanceof Promise) {
-    throw new TypeError(`${name} takes no async function: commands are answered at once here`);
+    throw new TypeError(`${name} does not take an async function: commands in tests are synchronous`);
   }
   return returned;
 };
@@ -47,11 +47,11 @@ const under = (key, value, body, name) => {
   }
 };
 
-// An option that is misspelt would make a test pass that checks nothing.
+// Rejects unknown options, because a typo could make a test pass without checking anything.
 const only = (options, names) => {
-  if (typeof options !== "object") throw new TypeError(`options are an object: { ${names} }`);
+  if (typeof options !== "object") throw new TypeError(`options must be an object: { ${names} }`);
   for (const name in options) {
-    if (!names.includes(name)) throw new TypeError(`there is no option ${name}, only ${names}`);
+    if (!names.includes(name)) throw new TypeError(`unknown option ${name}; expected ${names}`);
   }
   return options;
 };
@@ -63,25 +63,25 @@ const compare = (what, got, wanted) => {
 
 const isRecord = (value) => typeof value === "object" && value !== null && !Array.isArray(value);
 
-// The members of `got` that `wanted` names.
+// The fields of `got` that also occur in `wanted`.
 const part = (got, wanted) => {
   if (!isRecord(got) || !isRecord(wanted)) return got;
   return Object.fromEntries(Object.entries(got).filter(([name]) => Object.hasOwn(wanted, name)));
 };
 
 export function test(name, body) {
-  if (isRunning) throw new TypeError("a test cannot stand in another one");
+  if (isRunning) throw new TypeError("tests cannot be nested");
   runner.names.push(String(name));
   tests.push({ body, stack: new Error().stack });
 }
 
 export function entity(type, id) {
-  // For each command, whether it has a schema of requests.
+  // For each command, whether it has a request schema.
   const [checked] = ask("commands", type, id);
   const commands = Object.keys(checked);
   const name = `${type}/${id}`;
   const send = (question, of, ...rest) => {
-    if (!isRunning) throw new Error(`${of} is sent outside of a test; each one begins with nothing`);
+    if (!isRunning) throw new Error(`${of} must be sent inside a test; each test starts empty`);
     const [value, code, message] = ask(question, type, id, circumstances.now, ...rest);
     if (code !== undefined) throw new Refusal(code, message, value, of);
     return value;
@@ -104,10 +104,10 @@ export function entity(type, id) {
       return ask("tasks", type, id)[0];
     },
     is(wanted, options = {}) {
-      compare(`${name} is not as wanted`, part(ask("state", type, id)[0], wanted), wanted);
+      compare(`${name} has an unexpected state`, part(ask("state", type, id)[0], wanted), wanted);
       const { version } = only(options, ["version"]);
       if (version === undefined) return;
-      compare(`${name} has another version`, ask("version", type, id)[0], version);
+      compare(`${name} has an unexpected version`, ask("version", type, id)[0], version);
     },
     given(state, options = {}) {
       send("given", `the state of ${name}`, state, only(options, ["shape"]).shape);
@@ -118,7 +118,7 @@ export function entity(type, id) {
     const value = (request, options) => {
       const names = isRecord(request) && !options && !checked[command] ? Object.keys(request) : [];
       if (names.length > 0 && names.every((name) => OPTIONS.includes(name))) {
-        throw new TypeError(`options come second: ${command}(null, { ${names} })`);
+        throw new TypeError(`options are the second argument: ${command}(null, { ${names} })`);
       }
       const { id, ifVersion } = only(options ?? {}, OPTIONS);
       const { caller } = circumstances;
@@ -136,15 +136,15 @@ export function refuses(body, code, details) {
   } catch (thrown) {
     if (!(thrown instanceof Refusal)) throw thrown;
     if (thrown.code !== code) {
-      const error = new Error(`wanted the refusal ${code}, but ${thrown.message}`);
+      const error = new Error(`expected ${code}, but ${thrown.message}`);
       throw Object.assign(error, { stack: thrown.stack });
     }
     if (details !== undefined) {
-      compare(`${code} has other details`, part(thrown.told.details, details), details);
+      compare(`${code} has unexpected details`, part(thrown.told.details, details), details);
     }
     return thrown.told;
   }
-  throw new Error(`wanted the refusal ${code}, but nothing was refused`);
+  throw new Error(`expected ${code}, but nothing failed`);
 }
 
 export function at(time, body) {
@@ -173,22 +173,22 @@ export function together(body) {
 }
 
 const later = (by, name) => {
-  if (!isRunning) throw new Error(`${name} stands outside of a test; each one has its own clock`);
-  if (circumstances.isMoving) throw new Error(`${name} cannot stand in the stand-in of a call`);
+  if (!isRunning) throw new Error(`${name} must be called inside a test; each has its own clock`);
+  if (circumstances.isMoving) throw new Error(`${name} cannot be used inside the mock of a call`);
   return circumstances.now + ask("move", by)[0];
 };
 
 const answerTo = ({ task, to, call: sent }) => {
-  const standIn = standIns.get(to);
-  if (!standIn) {
+  const mock = mocks.get(to);
+  if (!mock) {
     const example = `answer("${to}", (call) => ({ status: 200 }))`;
-    throw new Error(`the task ${task} calls ${to}, which has no stand-in: ${example}`);
+    throw new Error(`the task ${task} calls ${to}, which has no mock; add one: ${example}`);
   }
-  const given = call(() => standIn(sent), "answer");
+  const given = call(() => mock(sent), "answer");
   if (given === null) return null;
   if (!Number.isInteger(given?.status) || given.status < 100 || given.status > 599) {
-    const wanted = "{ status, body }, or null for no answer";
-    throw new TypeError(`the stand-in of ${to} has to return ${wanted}, not ${show(given)}`);
+    const wanted = "{ status, body }, or null for no response";
+    throw new TypeError(`the mock of ${to} must return ${wanted}, not ${show(given)}`);
   }
   const { status, body = "" } = only(given, ["status", "body"]);
   return body instanceof Uint8Array ? { status, body: null, bytes: [...body] } : { status, body };
@@ -200,7 +200,7 @@ export function advance(by) {
     for (let due; (due = ask("due", circumstances.now, end)[0]); ) {
       circumstances.now = due.time;
       const [details, code, message] = ask("fire", due.time, due.call ? answerTo(due) : null);
-      // It is no Refusal: nobody has sent it, and a server would try it again and again.
+      // Not a Refusal: the test did not send this command, and a server would keep retrying it.
       if (code !== undefined) throw placed(new Error(message), code, details);
     }
   };
@@ -212,12 +212,12 @@ export function pause(by) {
   circumstances.now = later(by, "pause");
 }
 
-export function answer(to, standIn) {
-  if (!isRunning) throw new Error("answer stands outside of a test; each one begins with nothing");
-  if (typeof to !== "string" || typeof standIn !== "function") {
-    throw new TypeError('answer takes an address and a function: ("mail", (call) => …)');
+export function answer(to, mock) {
+  if (!isRunning) throw new Error("answer must be called inside a test; each test starts empty");
+  if (typeof to !== "string" || typeof mock !== "function") {
+    throw new TypeError('answer takes a destination and a function: ("mail", (call) => …)');
   }
-  standIns.set(to, standIn);
+  mocks.set(to, mock);
 }
 
 export function view(name, query = "") {
@@ -230,12 +230,12 @@ export function equal(got, wanted) {
   compare("not equal", got, wanted);
 }
 
-export function ok(value, message = `wanted something true, got ${show(value)}`) {
-  // An empty list is true to JavaScript, and hardly to whoever asks a view.
+export function ok(value, message = `expected a truthy value, got ${show(value)}`) {
+  // An empty array is truthy in JavaScript, but an empty view result should fail.
   if (!value || (Array.isArray(value) && value.length === 0)) throw new Error(message);
 }
 
-// What files of handlers find there, which tests may import as well.
+// The globals that handler files expect, because tests can import those files.
 globalThis.reject = (code, message, details = null) => new Refusal(code, message, details, "it");
 globalThis.Date = new Proxy(Date, {
   construct: (EngineDate, parts, target) =>
@@ -257,14 +257,14 @@ Object.assign(runner, {
   run(place) {
     const { body, stack } = tests[place];
     Object.assign(circumstances, { now: BEGINNING, caller: null, isMoving: false });
-    standIns.clear();
+    mocks.clear();
     isRunning = true;
     ask("forget");
     try {
       call(body, "test");
       ask("settle");
     } catch (thrown) {
-      // What has no place of its own has that of its test.
+      // An error without a source position gets that of its test.
       if (thrown instanceof Error && !/\.[jt]s:/.test(thrown.stack)) thrown.stack = stack;
       throw thrown;
     }

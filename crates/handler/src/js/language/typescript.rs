@@ -1,7 +1,7 @@
-//! Makes JavaScript of TypeScript by overwriting its types with blanks.
+//! Converts TypeScript to JavaScript by replacing types with whitespace (type stripping).
 //!
-//! What runs stays at its byte, line and column, so errors need no source map. Types are never
-//! checked. Syntax that a compiler would have to write code for is refused.
+//! The remaining code keeps its byte offset, line and column, so errors need no source map. Types
+//! are never checked. Syntax that requires code generation is an error.
 
 use oxc_allocator::Allocator;
 use oxc_ast::ast::{
@@ -19,22 +19,22 @@ use oxc_span::{GetSpan, SourceType, Span};
 use oxc_syntax::identifier::is_line_terminator;
 use oxc_syntax::precedence::{GetPrecedence, Precedence};
 
-const ENUM: &str = "an `enum` is more than a type: write `type Color = \"red\" | \"green\"`, or an \
-                    object `as const`";
-const NAMESPACE: &str = "a `namespace` with values is more than a type: write an object, or a file \
-                         of its own in a folder below";
-const PARAMETER_PROPERTY: &str = "a parameter property is more than a type: declare the field in \
-                                  the class, and write `this.name = name` in the constructor";
+const ENUM: &str = "`enum` is not supported: write `type Color = \"red\" | \"green\"`, or an \
+    object `as const`";
+const NAMESPACE: &str = "a `namespace` with values is not supported: use an object, or a separate \
+    file in a subdirectory";
+const PARAMETER_PROPERTY: &str = "parameter properties are not supported: declare the field in \
+    the class, and write `this.name = name` in the constructor";
 const IMPORT_EQUALS: &str =
-    "`import … =` is more than a type: write `import … from \"…\"`, or `const … =`";
-const EXPORT_EQUALS: &str = "`export =` is more than a type: write `export default`";
-const ASSERTION: &str = "`<Type>value` cannot be served: write `value as Type`";
-const DECORATOR: &str = "a decorator is more than a type: call the function yourself";
-const ACCESSOR: &str = "`accessor` is more than a type: write a field, or `get` and `set`";
-const PRECEDENCE: &str = "without its type this would be computed in another order: write \
-                          parentheses, as in `(a + b as Type) * c`";
+    "`import … =` is not supported: write `import … from \"…\"`, or `const … =`";
+const EXPORT_EQUALS: &str = "`export =` is not supported: write `export default`";
+const ASSERTION: &str = "`<Type>value` is not supported: write `value as Type`";
+const DECORATOR: &str = "decorators are not supported: call the function directly";
+const ACCESSOR: &str = "`accessor` is not supported: write a field, or `get` and `set`";
+const PRECEDENCE: &str = "stripping the type would change the order of operations: add \
+    parentheses, as in `(a + b as Type) * c`";
 
-/// The JavaScript in a TypeScript module, or the byte at which it has a fault, and which.
+/// Strips the types from a TypeScript module. An error has a byte offset and a message.
 pub fn strip(source: &str) -> Result<String, (usize, String)> {
     let allocator = Allocator::default();
     let module = Parser::new(&allocator, source, SourceType::ts().with_module(true)).parse();
@@ -54,8 +54,8 @@ pub fn strip(source: &str) -> Result<String, (usize, String)> {
     }
 }
 
-/// Overwrites all but the ends of lines. The engine counts columns in bytes and editors in units of
-/// UTF-16, so each blank is as long in both as what it replaces.
+/// Replaces a span with whitespace, keeping line breaks. The engine counts columns in bytes and
+/// editors count UTF-16 units, so each replacement has the same length in both.
 fn blank(text: &mut String, span: Span) {
     let mut blanks = String::new();
     for character in span.source_text(text).chars() {
@@ -75,8 +75,7 @@ fn is_blank(character: char) -> bool {
 }
 
 struct Eraser<'a> {
-    /// The source without comments: here are found the words and signs that the tree has no
-    /// place of.
+    /// The source without comments, used to find tokens that have no span in the syntax tree.
     code: &'a str,
     text: String,
     refused: Option<(u32, &'static str)>,
@@ -91,14 +90,14 @@ impl Eraser<'_> {
         blank(&mut self.text, span);
     }
 
-    /// Erases the first `word` that stands from `start` to `end`, if any does.
+    /// Erases the first `word` between `start` and `end`, if any.
     fn erase_word(&mut self, word: &str, start: u32, end: u32) {
         if let Some(offset) = Span::new(start, end).source_text(self.code).find(word) {
             self.erase(Span::sized(start + offset as u32, word.len() as u32));
         }
     }
 
-    /// Erases `word` if it is the last thing before `end`.
+    /// Erases `word` if it is the last token before `end`.
     fn erase_before(&mut self, word: &str, end: u32) {
         let before = self.code[..end as usize].trim_end_matches(is_blank);
         if let Some(rest) = before.strip_suffix(word) {
@@ -106,7 +105,7 @@ impl Eraser<'_> {
         }
     }
 
-    /// Erases `word` if it is the first thing after `start`.
+    /// Erases `word` if it is the first token after `start`.
     fn erase_after(&mut self, word: &str, start: u32) {
         let after = self.code[start as usize..].trim_start_matches(is_blank);
         if after.starts_with(word) {
@@ -119,7 +118,7 @@ impl Eraser<'_> {
         self.erase_after(",", span.end);
     }
 
-    /// Writes a sign over the character that ends at `end`.
+    /// Replaces the character that ends at `end` with `sign`.
     fn put_before(&mut self, sign: char, end: u32) {
         let end = end as usize;
         if let Some((start, _)) = self.text[..end].char_indices().next_back() {
@@ -127,8 +126,8 @@ impl Eraser<'_> {
         }
     }
 
-    /// Ends a statement or member with a semicolon where its end was erased. Else the line after
-    /// it might continue what is left, or what stands before.
+    /// Adds a semicolon if the end of a statement or class member was erased. Otherwise the next
+    /// line could be parsed as a continuation of the preceding code.
     fn close(&mut self, span: Span) {
         if span.source_text(&self.text).ends_with(is_blank) {
             self.put_before(';', span.end);
@@ -139,7 +138,7 @@ impl Eraser<'_> {
         for word in ["public", "protected", "private", "override", "readonly"] {
             self.erase_word(word, member.start, key.start);
         }
-        // `[key]`, `*method` and `in` would continue a field before them that has no semicolon.
+        // `[key]`, `*method` and `in` would continue a preceding field that has no semicolon.
         if member.source_text(&self.text).starts_with(' ') {
             self.put_before(';', member.start + 1);
         }
@@ -153,8 +152,8 @@ impl Eraser<'_> {
 impl<'a> Visit<'a> for Eraser<'_> {
     fn visit_statements(&mut self, statements: &oxc_allocator::Vec<'a, Statement<'a>>) {
         for (index, statement) in statements.iter().enumerate() {
-            // Only an expression can continue an earlier line. A needless semicolon would make a
-            // module more than constants and functions, which is evaluated anew for each command.
+            // Only an expression can continue an earlier line. An unnecessary semicolon would fail
+            // the statelessness check, so the module would be re-evaluated for each command.
             let next = statements.get(index + 1);
             if is_only_types(statement) && !matches!(next, Some(Statement::ExpressionStatement(_)))
             {
@@ -251,13 +250,13 @@ impl<'a> Visit<'a> for Eraser<'_> {
 
     fn visit_arrow_function_expression(&mut self, arrow: &ArrowFunctionExpression<'a>) {
         self.visit_formal_parameters(&arrow.params);
-        // The tree holds such an expression as a statement, but no semicolon may follow it.
+        // The tree represents an expression body as a statement, but no semicolon may follow it.
         match arrow.get_expression() {
             Some(expression) => self.visit_expression(expression),
             None => self.visit_function_body(&arrow.body),
         }
-        // No line may end after `return`, `throw`, `yield` or `async`, nor before `=>`. So the
-        // parentheses move outwards, around the lines of the types.
+        // A line break is not allowed after `return`, `throw`, `yield` or `async`, or before `=>`.
+        // So the parentheses move outwards to enclose multi-line types.
         let parameters = arrow.params.span;
         if let Some(list) = &arrow.type_parameters {
             self.erase(list.span);
@@ -344,7 +343,7 @@ impl<'a> Visit<'a> for Eraser<'_> {
     }
 }
 
-/// That of the operator which is left outermost once `as` and `satisfies` are gone.
+/// The precedence of the outermost operator once `as` and `satisfies` are removed.
 fn precedence_without_types(expression: &Expression) -> Option<Precedence> {
     match expression {
         Expression::TSAsExpression(typed) => precedence_without_types(&typed.expression),
@@ -377,7 +376,8 @@ fn is_only_types(statement: &Statement) -> bool {
     }
 }
 
-/// `import { type Account } from "./quokka"` counts, too: there is no such module to be loaded.
+/// Includes `import { type Account } from "./quokka"`, because that module does not exist at run
+/// time.
 fn imports_only_types(import: &ImportDeclaration) -> bool {
     let is_type = |name: &ImportDeclarationSpecifier| match name {
         ImportDeclarationSpecifier::ImportSpecifier(name) => name.import_kind.is_type(),

@@ -1,15 +1,15 @@
-//! What the server knows of states that stay in handler processes.
+//! The server's record of the states that are resident in a handler process.
 //!
-//! A state is known by its text's very buffer: the server holds the text, so that no other text can
-//! ever be there. Neither a version nor equal bytes are asked for. So a batch that is run again on
-//! another state, or on one read back, never meets what an earlier run left; it only costs more.
+//! A state is identified by the address of its JSON buffer, not by version or contents. The server
+//! keeps the buffer alive, so the address cannot be reused. A batch that runs again on a different
+//! or reloaded state therefore never sees the result of an earlier run. It only misses the cache.
 
 use quokka_core::{EntityId, Json};
 
-/// The most states of a process.
+/// The maximum number of resident states per process.
 const COUNT_MAX: usize = 32;
 
-/// The states that a process keeps, the one that was used last at the end.
+/// The resident states of a process, most recently used last.
 #[derive(Default)]
 pub struct Held(Vec<HeldState>);
 
@@ -21,7 +21,7 @@ struct HeldState {
 }
 
 impl Held {
-    /// How the process calls this very text of an entity's state; none where it does not keep it.
+    /// The name under which the process holds exactly this buffer, if it does.
     pub fn name(&self, module: usize, entity: &EntityId, text: &Json) -> Option<u64> {
         let is_it = |held: &&HeldState| {
             held.module == module && held.entity == *entity && held.text.is_same_buffer(text)
@@ -29,8 +29,7 @@ impl Held {
         self.0.iter().find(is_it).map(|held| held.name)
     }
 
-    /// Notes what the process keeps of an entity; at most `bytes_max` bytes of text are kept of a
-    /// module.
+    /// Records an entity's resident state, and evicts others to stay within `bytes_max` per module.
     pub fn keep(
         &mut self,
         module: usize,
@@ -53,12 +52,12 @@ impl Held {
         }
     }
 
-    /// Notes that nothing is known of an entity.
+    /// Removes an entity's entry.
     pub fn forget(&mut self, module: usize, entity: &EntityId) {
         self.0.retain(|held| held.module != module || held.entity != *entity);
     }
 
-    /// Whether nothing is kept.
+    /// Whether no state is resident.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -89,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_is_bounded() {
+    fn resident_states_are_bounded() {
         let texts: Vec<Json> = (0..4).map(|_| text(40)).collect();
         let id = |number: usize| EntityId::trusted(&format!("e-{number}"));
         let mut held = Held::default();

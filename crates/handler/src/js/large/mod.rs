@@ -1,6 +1,7 @@
-//! Large states, which stay in a handler process between batches, so that a command on one costs
-//! what it changes: what the process keeps and how it records changes, and what the server knows of
-//! it.
+//! Resident states: large states that stay in a handler process between batches, so that a
+//! command's cost is proportional to what it changes.
+//!
+//! `residents` and `record` run in the handler process. `held` and `states` run in the server.
 
 pub mod held;
 pub mod record;

@@ -1,22 +1,22 @@
-// Lets a handler change a large document that stays in the engine, and tells what it changed. Runs once in a realm that needs it, after the
-// prelude: all intrinsics are frozen, so they are what they seem.
+// Records a handler's changes to a resident document. Runs once per realm, on first use. The
+// prelude has already frozen all intrinsics, so they can be trusted.
 //
-// A handler gets proxies, made for its command alone, and never an object of the document itself. Changes are noted, with what was there
-// before, and applied to the document at once, so that the engine's own functions work on it. At the end all of them are undone,
-// whatever came of the command; of one that was accepted the changes are applied again as texts that were read anew. So nothing of the
-// handler stays in the document, and a value that it put in two places becomes two.
+// A handler gets per-command proxies, never the document's own objects. Each change is logged with
+// the old value and applied at once, so that built-in functions see it. All changes are undone at
+// the end. If the command was accepted, they are applied again from freshly parsed JSON. So no
+// object of the handler stays in the document, and a value stored in two places becomes two copies.
 (function () {
   "use strict";
   const { defineProperty, deleteProperty, get, getOwnPropertyDescriptor, getPrototypeOf, ownKeys, set } = Reflect;
   const { hasOwn } = Object;
   const { isArray } = Array;
 
-  // What a slot held that was not there.
+  // The old value of a slot that did not exist.
   const ABSENT = Symbol("absent");
-  // An array of which more than this, and more than half, has changed is told as a whole.
+  // An array is reported as a whole if more elements than this, and more than half, have changed.
   const EDITS_MAX = 32;
 
-  // Objects whose number of keys is known (else -1), or whose keys are not in the order of their text.
+  // Per object: its number of keys (-1 if unknown), and whether they are out of canonical order.
   const infos = new WeakMap();
   const infoOf = (raw) => {
     let info = infos.get(raw);
@@ -30,7 +30,7 @@
   const define = (raw, key, value) => defineProperty(raw, key, { value, writable: true, enumerable: true, configurable: true });
   const now = (raw, key) => (hasOwn(raw, key) ? raw[key] : ABSENT);
 
-  // Keys are ordered by their UTF-8 bytes; the engine compares UTF-16 units, which differs where there are surrogates.
+  // Keys sort by UTF-8 bytes. The engine compares UTF-16 units, which differs for surrogates.
   const surrogate = /[\ud800-\udfff]/;
   const rank = (unit) => (unit >= 0xe000 ? unit - 0x800 : unit >= 0xd800 ? unit + 0x2000 : unit);
   const byCodePoint = (a, b) => {
@@ -44,7 +44,7 @@
     return a.length - b.length;
   };
 
-  // Gives an object the order of keys that it would have, had it been read from its text: those in `late` were added after that.
+  // Restores the key order that parsing would give. Keys in `late` were added since, and go last.
   const reorder = (raw, late) => {
     const keys = ownKeys(raw);
     const isLate = (key) => late !== null && late.has(key);
@@ -59,11 +59,11 @@
 
   const ascending = (numbers) => [...numbers].sort((a, b) => a - b);
 
-  // Begins a command on a document.
+  // Starts recording a command on a document.
   const record = (root) => {
     const metas = new Map();
     const raws = new Map();
-    // Objects of the handler that are in the document: they are given back as they are.
+    // Objects that the handler has put into the document. They are returned without a proxy.
     const foreign = new Set();
     const touched = [];
     let isOpen = true;
@@ -71,7 +71,7 @@
     let changesMade = 0;
     let reads = 0;
 
-    // What plain objects can do and this cannot: the command is run again on a plain copy, so what it does from here on is void.
+    // Aborts on an operation that cannot be recorded. The command then runs again on a plain copy.
     const giveUp = () => {
       isExotic = true;
       throw new TypeError("the state cannot be recorded any more");
@@ -92,7 +92,7 @@
       }
       return meta.proxy;
     };
-    // A container that is seen for the first time is where it was when the command began: whoever moves it has to get it first.
+    // A container is first seen at its original location, because moving it requires reading it.
     const show = (value, raw, key) => {
       if (typeof value !== "object" || value === null || typeof key === "symbol" || foreign.has(value)) {
         return value;
@@ -100,7 +100,7 @@
       return wrap(value, metas.get(raw), isArray(raw) ? Number(key) : key);
     };
 
-    // Keeps what a slot holds before its first change, for when all is undone.
+    // Saves a slot's value before its first change, for undo.
     const keep = (meta, key) => {
       const { raw } = meta;
       if (meta.changed === null) {
@@ -112,7 +112,7 @@
         meta.changed.set(key, now(raw, key));
       }
     };
-    // Notes that a slot changes; answers whether it is there now.
+    // Records a change to a slot. Returns whether the slot currently exists.
     const note = (raw, key) => {
       check();
       changesMade += 1;
@@ -216,7 +216,7 @@
       preventExtensions: giveUp,
       setPrototypeOf: (raw, prototype) => prototype === getPrototypeOf(raw) || giveUp(),
     };
-    // The engine checks the keys that a trap gives one by one with all others. So there is none: looking for it puts the keys in order.
+    // The engine checks an `ownKeys` result in quadratic time, so the trap lookup sorts instead.
     const orderly = (meta) => ({
       ...traps,
       get ownKeys() {
@@ -238,7 +238,7 @@
       }
       return false;
     };
-    // Marks the containers that have changed, and those that they were in.
+    // Marks the changed containers and their ancestors.
     const mark = () => {
       for (const changed of touched.filter(hasChanged)) {
         changed.isDirty = true;
@@ -249,8 +249,8 @@
       }
     };
 
-    // What became of a container that is where it was, at the end of `list`: [raw, path, isArray, edits, count before, count after], with
-    // edits as [kind, key, value, before]. False, and nothing, where its place is better filled anew.
+    // Appends [raw, path, isArray, edits, count before, count after] for a container that has not
+    // moved. Each edit is [kind, key, value, before]. Returns false if replacing it is cheaper.
     const REPLACE = 0;
     const ADD = 1;
     const REMOVE = 2;
@@ -281,7 +281,7 @@
       const before = changed === null ? after : meta.length;
       const indices = changed === null ? [] : ascending(changed.keys());
       if (indices.some((index) => index < after && !hasOwn(raw, index))) {
-        // A hole, which is null in a text.
+        // A hole, which serializes as null.
         giveUp();
       }
       const was = (index) => (changed !== null && changed.has(index) ? changed.get(index) : raw[index]);
@@ -289,7 +289,7 @@
         const inner = metas.get(value);
         return inner === undefined || (!inner.isDirty && inner.inner === null);
       };
-      // From `from` on, elements have been replaced, added or removed; the last `kept` have only moved.
+      // Elements starting at `from` were replaced, added or removed. The last `kept` only moved.
       const shared = before < after ? before : after;
       const from = indices.find((index) => index >= shared || was(index) !== raw[index]) ?? shared;
       let kept = 0;
@@ -327,14 +327,14 @@
       isExotic: () => isExotic,
       changesMade: () => changesMade,
       reads: () => reads,
-      // All changes, those inside a container before its own; null where the document is better told as a whole.
+      // All changes, children before parents, or null if writing the full document is cheaper.
       changes() {
         mark();
         const list = [];
         return tell(metas.get(root), [], list) ? list.filter((container) => container[3].length > 0) : null;
       },
-      // Puts values that were read from what was told in place of the handler's own, which may show another text each time they are read:
-      // [raw, key, value] one after another, without a value (undefined) where nothing was told.
+      // Replaces the handler's values, which may serialize differently each time, with parsed
+      // copies. `slots` is a flat list of raw, key, value. An undefined value deletes the slot.
       settle(slots) {
         for (let at = 0; at < slots.length; at += 3) {
           const raw = slots[at];
@@ -348,7 +348,7 @@
           }
         }
       },
-      // Puts everything back; the proxies are of no more use.
+      // Reverts all changes and invalidates the proxies.
       undo() {
         isOpen = false;
         for (const { raw, changed, late, length } of touched) {
@@ -378,7 +378,7 @@
     };
   };
 
-  // How many members an object of a document has.
+  // The number of fields of an object in a document.
   const count = (raw) => {
     const info = infoOf(raw);
     if (info.count < 0) {
@@ -387,7 +387,7 @@
     return info.count;
   };
 
-  // Changes a document: [raw, isArray, kind, key, value] one after another, with values that nobody else has.
+  // Applies a flat list of raw, isArray, kind, key, value. The values must not be shared.
   const apply = (edits) => {
     for (let at = 0; at < edits.length; at += 5) {
       const raw = edits[at];

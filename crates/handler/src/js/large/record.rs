@@ -1,8 +1,7 @@
-//! Commands on documents that stay in the engine: what a handler changed, as a JSON Patch, and the
-//! document afterwards.
+//! Turns a handler's changes to a resident document into a JSON Patch, and applies them.
 //!
-//! The objects are looked after by `record.js`. This side writes what they hold: the new values,
-//! and the old ones for their lengths.
+//! `record.js` tracks the objects. This module serializes the new values, and also the old ones to
+//! compute the document's new length.
 
 use crate::integers::Integers;
 use crate::js::values::{Key, WriteError, Written, to_js};
@@ -13,7 +12,7 @@ use quokka_core::json::write_string;
 use rquickjs::context::EvalOptions;
 use rquickjs::{Array, Ctx, Error, Function, Object, Persistent, Value};
 
-/// What an operation of a patch takes besides its value, about.
+/// The approximate size of a patch operation without its value.
 const EDIT_OVERHEAD: usize = 48;
 
 const RECORD: &str = include_str!("record.js");
@@ -25,7 +24,7 @@ pub struct Recorder<'js> {
     apply: Function<'js>,
 }
 
-/// The same while nothing runs in the realm.
+/// A [`Recorder`] saved between commands.
 pub struct SavedRecorder {
     record: Persistent<Function<'static>>,
     count: Persistent<Function<'static>>,
@@ -33,7 +32,7 @@ pub struct SavedRecorder {
 }
 
 impl<'js> Recorder<'js> {
-    /// Evaluates `record.js` in a realm that is hardened already.
+    /// Evaluates `record.js`. The realm must already be hardened.
     pub fn new(ctx: &Ctx<'js>) -> Result<Recorder<'js>, Error> {
         let mut options = EvalOptions::default();
         options.filename = Some("record".to_owned());
@@ -46,7 +45,7 @@ impl<'js> Recorder<'js> {
         })
     }
 
-    /// Keeps them for later.
+    /// Saves the functions for later commands.
     pub fn save(self, ctx: &Ctx<'js>) -> SavedRecorder {
         let save = |function| Persistent::save(ctx, function);
         SavedRecorder {
@@ -56,7 +55,7 @@ impl<'js> Recorder<'js> {
         }
     }
 
-    /// Begins a command on a document.
+    /// Starts recording a command on a document.
     pub fn record(&self, root: Object<'js>) -> Result<Recording<'js>, Error> {
         let session: Object<'js> = self.record.call((root.clone(),))?;
         Ok(Recording {
@@ -69,7 +68,7 @@ impl<'js> Recorder<'js> {
 }
 
 impl SavedRecorder {
-    /// Takes them out again.
+    /// Restores the saved functions.
     pub fn restore<'js>(&self, ctx: &Ctx<'js>) -> Result<Recorder<'js>, Error> {
         Ok(Recorder {
             record: self.record.clone().restore(ctx)?,
@@ -79,34 +78,34 @@ impl SavedRecorder {
     }
 }
 
-/// One command on one document.
+/// The recording of one command on one document.
 pub struct Recording<'js> {
-    /// The document itself; no handler gets it.
+    /// The document itself, which is never passed to a handler.
     pub root: Object<'js>,
-    /// What the handler gets for it.
+    /// The proxy that the handler gets instead.
     pub state: Value<'js>,
-    /// Gives what a proxy of this command stands for.
+    /// Maps a proxy of this command to its target.
     pub unwrap: Function<'js>,
     session: Object<'js>,
 }
 
-/// What a command did to one container.
+/// A command's changes to one object or array.
 struct Container<'js> {
     raw: Object<'js>,
     path: Vec<Step>,
     is_array: bool,
     edits: Vec<Changed<'js>>,
-    /// New members that JSON leaves out.
+    /// New fields that JSON omits.
     left_out: Vec<Step>,
-    /// Elements before and after, of an array.
+    /// The length of an array before and after.
     counts: (usize, usize),
 }
 
-/// One slot of a container that has another value now.
+/// One changed slot of a container.
 struct Changed<'js> {
     kind: Kind,
     key: Step,
-    /// The text of the new value.
+    /// The new value as JSON.
     text: String,
     before: Value<'js>,
 }
@@ -118,47 +117,46 @@ enum Kind {
     Remove = 2,
 }
 
-/// All that a command changed, with the new values as texts.
+/// All changes of a command, with the new values as JSON.
 pub struct Changes<'js>(Vec<Container<'js>>);
 
-/// Changes that are ready to become those of the document, which must be as it was before the
-/// command.
+/// Changes that are ready to apply. The document must be as it was before the command.
 pub struct Prepared<'js> {
     /// A JSON Patch (RFC 6902).
     pub patch: String,
-    /// How many bytes the document's text takes afterwards.
+    /// The serialized size of the document after the changes.
     pub len: usize,
     edits: Array<'js>,
 }
 
-/// Writes a value that stands at a key, some levels deep; false where JSON leaves it out.
+/// Serializes a value at a given key and depth. Returns false if JSON omits it.
 pub type Write<'a, 'js> =
     &'a mut dyn FnMut(&mut String, Value<'js>, Key<'_>, usize) -> Written<bool>;
 
 impl<'js> Recording<'js> {
-    /// Whether the handler did something that only a plain document can do.
+    /// Whether the handler did something that cannot be recorded.
     pub fn is_exotic(&self) -> Result<bool, Error> {
         self.session.get::<_, Function<'js>>("isExotic")?.call(())
     }
 
-    /// How many changes were noted.
+    /// The number of recorded changes.
     pub fn changes_made(&self) -> Result<f64, Error> {
         self.session.get::<_, Function<'js>>("changesMade")?.call(())
     }
 
-    /// How many times the handler read something of the document.
+    /// The number of property reads by the handler.
     pub fn reads(&self) -> Result<f64, Error> {
         self.session.get::<_, Function<'js>>("reads")?.call(())
     }
 
-    /// Puts the document back to what it was.
+    /// Reverts all changes.
     pub fn undo(&self) -> Result<(), Error> {
         self.session.get::<_, Function<'js>>("undo")?.call(())
     }
 
-    /// Puts the new values, read anew from their texts, in place of what the handler made: what it
-    /// made may show another text when it is written once more. From here on no script runs when
-    /// the document is written. `integers` says where integers are BigInts.
+    /// Replaces the handler's values, which may serialize differently each time, with parsed
+    /// copies. After this, serializing the document runs no script. `integers` locates the `BigInt`
+    /// fields.
     pub fn settle(
         &self,
         ctx: &Ctx<'js>,
@@ -177,7 +175,7 @@ impl<'js> Recording<'js> {
         for Container { raw, path, is_array, edits, left_out, .. } in &changes.0 {
             for Changed { kind, key, text, .. } in edits {
                 match kind {
-                    // The elements of an array are where they belong already.
+                    // Array elements are already at their final positions.
                     Kind::Remove if *is_array => {}
                     Kind::Remove => push(raw, key, Value::new_undefined(ctx.clone()))?,
                     Kind::Replace | Kind::Add => {
@@ -192,8 +190,8 @@ impl<'js> Recording<'js> {
         self.session.get::<_, Function<'js>>("settle")?.call((slots,))
     }
 
-    /// What changed; none where the document is better told as a whole, as it is if the patch would
-    /// take more than `bytes_max`.
+    /// The changes, or `None` if writing the full document is cheaper or the patch would exceed
+    /// `bytes_max`.
     pub fn changes(
         &self,
         write: Write<'_, 'js>,
@@ -262,7 +260,7 @@ impl<'js> Container<'js> {
     }
 }
 
-/// The value of a text that stands at `key` in the container at `path`.
+/// Parses the value for `key` in the container at `path`.
 fn read<'js>(
     ctx: &Ctx<'js>,
     text: &str,
@@ -276,7 +274,7 @@ fn read<'js>(
 fn place(step: &Step) -> Key<'_> {
     match step {
         Step::Key(name) => Key::Name(name),
-        // Arrays of the engine have fewer than 2^32 elements.
+        // JavaScript arrays have fewer than 2^32 elements.
         Step::Index(index) => Key::Index(*index as u32),
     }
 }
@@ -312,14 +310,14 @@ impl<'js> Changes<'js> {
         })
     }
 
-    /// About how many bytes the patch takes.
+    /// The approximate size of the patch.
     pub fn patch_bytes(&self) -> usize {
         let bytes = |edit: &Changed<'js>| EDIT_OVERHEAD + edit.text.len();
         self.0.iter().map(|container| container.edits.iter().map(bytes).sum::<usize>()).sum()
     }
 
-    /// Makes ready what was changed on a document that takes `len` bytes and is back to what it
-    /// was. `integers` says where integers are BigInts.
+    /// Builds the patch for a document of `len` bytes whose changes have been undone. `integers`
+    /// locates the `BigInt` fields.
     pub fn prepare(
         self,
         ctx: &Ctx<'js>,
@@ -406,7 +404,7 @@ impl<'js> Changes<'js> {
 }
 
 impl<'js> Prepared<'js> {
-    /// Changes the document.
+    /// Applies the changes to the document.
     pub fn apply(self, recorder: &Recorder<'js>) -> Result<(), Error> {
         if self.edits.is_empty() { Ok(()) } else { recorder.apply.call((self.edits,)) }
     }

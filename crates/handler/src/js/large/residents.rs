@@ -1,42 +1,41 @@
-//! The large states that a realm keeps between commands, and between batches, as objects of its
-//! engine.
+//! The LRU cache of large states that a realm keeps as objects, across commands and batches.
 
 use quokka_core::EntityId;
 use rquickjs::{Object, Persistent};
 
-/// The most states in a realm.
+/// The maximum number of resident states per realm.
 pub const COUNT_MAX: usize = 32;
-/// How much memory the objects of a state take at most, in times of its text, with what else a
-/// command needs.
+/// An upper bound on a state's memory use, including a command's working memory, as a multiple of
+/// its serialized size.
 const OBJECTS_PER_TEXT: usize = 24;
 
-/// The most bytes of text that the states in a realm take together.
+/// The maximum serialized size of all resident states in a realm.
 pub fn bytes_max(memory_limit: usize) -> usize {
     memory_limit / OBJECTS_PER_TEXT
 }
 
-/// A state, as objects.
+/// A resident state.
 pub struct Resident {
-    /// Whose.
+    /// The entity that it belongs to.
     pub entity: EntityId,
-    /// What the server calls this very state; none while a batch changes it.
+    /// The server's name for this exact state. `None` while a batch is changing it.
     pub token: Option<u64>,
-    /// How many bytes its text takes.
+    /// The serialized size.
     pub len: usize,
-    /// Whether it is known to keep the state schema: a stored one may be older than the schema.
+    /// Whether it is known to match the state schema. A stored state may predate the schema.
     pub is_valid: bool,
-    /// Whether it is the only place in the process that knows the state.
+    /// Whether the process has no other copy of the state, so that it cannot be evicted.
     pub is_only_copy: bool,
     /// The state.
     pub root: Persistent<Object<'static>>,
 }
 
-/// The states in a realm, the one that was used last at the end.
+/// The resident states of a realm, most recently used last.
 #[derive(Default)]
 pub struct Residents(Vec<Resident>);
 
 impl Residents {
-    /// An entity's state, which counts as used.
+    /// Looks up an entity's state, and marks it as used.
     pub fn get(&mut self, entity: &EntityId) -> Option<&mut Resident> {
         let at = self.0.iter().position(|resident| resident.entity == *entity)?;
         let resident = self.0.remove(at);
@@ -44,19 +43,18 @@ impl Residents {
         self.0.last_mut()
     }
 
-    /// Keeps a state in place of what was known of the entity.
+    /// Inserts a state, replacing the entity's previous one.
     pub fn keep(&mut self, resident: Resident) {
         self.forget(&resident.entity);
         self.0.push(resident);
     }
 
-    /// Forgets an entity.
+    /// Evicts an entity's state.
     pub fn forget(&mut self, entity: &EntityId) {
         self.0.retain(|resident| resident.entity != *entity);
     }
 
-    /// Makes room for a text of so many bytes; false where there is none, since what is there is
-    /// needed.
+    /// Evicts states until `len` more bytes fit. Returns false if the rest cannot be evicted.
     pub fn make_room(&mut self, len: usize, bytes_max: usize) -> bool {
         while self.0.len() >= COUNT_MAX || self.bytes() + len > bytes_max {
             let Some(at) = self.0.iter().position(|resident| !resident.is_only_copy) else {
@@ -67,17 +65,17 @@ impl Residents {
         true
     }
 
-    /// Forgets all.
+    /// Evicts all states.
     pub fn clear(&mut self) {
         self.0.clear();
     }
 
-    /// Forgets what has no name, so that the server could not ask for it.
+    /// Evicts states without a name, which the server cannot refer to.
     pub fn forget_unnamed(&mut self) {
         self.0.retain(|resident| resident.token.is_some());
     }
 
-    /// Whether there is any.
+    /// Whether no state is resident.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

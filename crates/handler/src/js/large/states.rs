@@ -1,24 +1,23 @@
-//! The whole states of a batch's entities, put together on the server from what handler processes
-//! tell.
+//! Reconstructs the full states of a batch's entities in the server, from the states and patches
+//! that handler processes return.
 
 use quokka_core::patch::{Draft, PatchError};
 use quokka_core::{Change, Json, LoadedEntity, Outcome, State};
 
-/// The states as they are after the outcomes that were followed.
+/// The states after the outcomes applied so far.
 pub struct States(Vec<Followed>);
 
-/// One state: none, a text, a document that patches were applied to, or both where they are the
-/// same.
+/// One state: absent, serialized, a patched document, or both of the last two if they are equal.
 #[derive(Default)]
 struct Followed {
     text: Option<Json>,
     draft: Option<Draft>,
-    /// How many bytes the text takes, as it was told with the last patch.
+    /// The serialized size, as reported with the last patch.
     len: usize,
 }
 
 impl States {
-    /// Starts from what the entities are before the batch.
+    /// Starts from the states before the batch.
     pub fn new(entities: &[LoadedEntity]) -> States {
         let text = |entity: &LoadedEntity| entity.state.as_ref().and_then(State::text).cloned();
         States(
@@ -29,7 +28,7 @@ impl States {
         )
     }
 
-    /// Follows one outcome.
+    /// Applies one outcome.
     pub fn follow(&mut self, entity: usize, outcome: &Outcome) -> Result<(), PatchError> {
         let Outcome::Accepted { state, .. } = outcome else { return Ok(()) };
         let followed = &mut self.0[entity];
@@ -50,7 +49,7 @@ impl States {
         Ok(())
     }
 
-    /// The whole texts.
+    /// The full states as JSON.
     pub fn texts(&mut self) -> Result<Vec<Option<Json>>, PatchError> {
         self.0.iter_mut().map(Followed::text).collect()
     }
@@ -79,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_are_followed() {
+    fn changes_are_applied() {
         let start = Json::trusted(r#"{"a":1}"#);
         let mut states = States::new(&[LoadedEntity {
             shape: 0,
@@ -105,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_length_is_found_out() {
+    fn a_wrong_length_is_detected() {
         let mut states = States::new(&[LoadedEntity {
             shape: 0,
             id: EntityId::trusted("e"),

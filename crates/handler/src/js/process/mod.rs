@@ -1,5 +1,4 @@
-//! Handler processes: the server's pool of them, what both sides say to each other, and what
-//! watches and confines a process from within.
+//! Handler processes: the pool, its scheduling, the wire protocol, the watchdog and the sandbox.
 
 mod places;
 pub mod pool;

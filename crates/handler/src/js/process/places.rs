@@ -1,15 +1,16 @@
-//! Who gets a handler process next, so that handlers that hang leave room for healthy ones.
+//! Schedules batches onto handler processes, so that hanging handlers do not starve healthy ones.
 //!
-//! There are as many places as processes. A command that used up its time, its memory or its
-//! process is suspect on that entity for a while. Where it failed on several entities, and seldom
-//! succeeds on others, it is suspect on all entities on which it has not succeeded lately. When a
-//! place is free, batches without suspect commands come first; then those with a command that is
-//! suspect for its failures on other entities; then those with one that failed on the same entity.
-//! Where there are several places, one of them is kept for batches without suspect commands.
+//! There is one slot ([`Place`]) per process. A command that exceeds its time or memory limit, or
+//! crashes its process, becomes suspect on that entity for a while. If it fails on several entities
+//! and rarely succeeds on others, it is suspect on every entity on which it has not recently
+//! succeeded.
 //!
-//! What a batch is counts at the moment when a place is free, not when it came: of many hanging
-//! commands that arrive together, the first ones to fail move the others behind the healthy
-//! commands that have come in the meantime.
+//! A free slot goes first to batches without suspect commands, then to those with a command that
+//! failed on other entities, and last to those with a command that failed on the same entity. If
+//! there are several slots, one is reserved for batches without suspect commands.
+//!
+//! A batch is ranked when a slot becomes free, not when it arrives. So if many hanging commands
+//! arrive together, the first failures move the rest behind healthy commands that arrived later.
 
 use parking_lot::Mutex;
 use quokka_core::batch::HandlerFaultKind;
@@ -21,36 +22,36 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// For how long a failure is remembered.
+/// How long a failure makes a command suspect.
 const SUSPECT_FOR: Duration = Duration::from_secs(30);
-/// The most failures, and the most successes of suspect commands, that are remembered.
+/// The maximum number of tracked failures, and of tracked successes of suspect commands.
 const REMEMBERED_MAX: usize = 10_000;
-/// On how many entities a command must fail before it is suspect on others, and how many successes
-/// on other entities outweigh one failure. A single entity that hangs must not slow down a command
-/// that works for everybody else.
+/// The number of entities on which a command must fail to become suspect on others, and the number
+/// of successes that outweigh one failure. One hanging entity must not slow down a command that
+/// works on all others.
 const SPREAD_MIN: usize = 4;
 const SUCCESSES_PER_FAILURE: usize = 10;
-/// How long a suspect batch may wait while no other one runs; then the next suspect goes before
-/// healthy batches, so that all are answered in the end.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// How long a suspect batch may wait while no other suspect batch runs. After that, the next one
+/// goes ahead of healthy batches, to prevent starvation.
+const SUSPECT_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// The places of a pool.
+/// The slots of a pool.
 pub struct Places {
     state: Mutex<State>,
-    /// Whether any command is suspect: read where locking would cost too much.
+    /// Whether any command is suspect. Read on paths where locking would be too expensive.
     has_suspects: AtomicBool,
 }
 
 struct State {
     free: usize,
-    /// How many places suspect batches may have, and have.
+    /// How many slots suspect batches may use, and how many they use now.
     suspects_max: usize,
     suspects: usize,
     waiting: VecDeque<Waiting>,
-    memory: Memory,
+    history: History,
 }
 
-/// The right to use one process. Dropping it gives the place to the next batch that waits.
+/// A permit to use one process. Dropping it passes the slot to the next waiting batch.
 pub struct Place {
     places: Arc<Places>,
     is_suspect: bool,
@@ -70,57 +71,57 @@ struct Call {
     entity: EntityId,
 }
 
-/// How likely a batch is to hang; the likeliest command counts.
+/// How likely a batch is to hang, judged by its worst command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Suspicion {
     None,
-    /// The command has failed lately on several other entities.
+    /// The command recently failed on several other entities.
     Possible,
-    /// It has failed lately on this one.
+    /// The command recently failed on this entity.
     Likely,
 }
 
-/// A command that has failed lately: when it failed last, and on how many entities it failed and
-/// succeeded since it became suspect.
+/// A command that recently failed: the time of its last failure, and the number of entities on
+/// which it has failed and succeeded since it became suspect.
 struct Record {
     at: Instant,
     failed: usize,
     succeeded: usize,
 }
 
-/// When commands failed and succeeded lately.
+/// Recent failures and successes.
 #[derive(Default)]
-struct Memory {
+struct History {
     commands: HashMap<(usize, CommandName), Record>,
     failed: HashMap<Call, Instant>,
     succeeded: HashMap<Call, Instant>,
 }
 
 impl Places {
-    /// For that many processes.
+    /// Creates one slot per process.
     pub fn new(processes: usize) -> Arc<Places> {
-        let (suspects, waiting, memory) = Default::default();
+        let (suspects, waiting, history) = Default::default();
         let state = State {
             free: processes,
             suspects_max: processes.saturating_sub(1).max(1),
             suspects,
             waiting,
-            memory,
+            history,
         };
         Arc::new(Places { state: Mutex::new(state), has_suspects: AtomicBool::new(false) })
     }
 
-    /// A place that is free, where nobody waits for one and no command is suspect.
+    /// Takes a free slot, unless a batch is waiting or a command is suspect.
     pub fn take_free(self: &Arc<Self>) -> Option<Place> {
         let mut state = self.state.lock();
-        if state.free == 0 || !state.waiting.is_empty() || !state.memory.commands.is_empty() {
+        if state.free == 0 || !state.waiting.is_empty() || !state.history.commands.is_empty() {
             return None;
         }
         state.free -= 1;
         Some(Place { places: self.clone(), is_suspect: false })
     }
 
-    /// Waits for a place for the batch; none where the pool is gone.
+    /// Waits for a slot for the batch. Returns `None` if the pool was dropped.
     pub async fn take(self: &Arc<Self>, module: usize, work: &Work) -> Option<Place> {
         match self.take_free() {
             Some(place) => Some(place),
@@ -128,7 +129,7 @@ impl Places {
         }
     }
 
-    /// Waits for a place for a batch without suspect commands.
+    /// Waits for a slot for a batch without suspect commands.
     pub async fn take_healthy(self: &Arc<Self>) -> Option<Place> {
         self.wait(Vec::new()).await
     }
@@ -140,13 +141,12 @@ impl Places {
         granted.await.ok()
     }
 
-    /// Gives free places to those who wait.
+    /// Assigns free slots to waiting batches.
     fn give(self: &Arc<Self>) {
         loop {
             let next = self.state.lock().next(Instant::now());
             let Some((waiting, is_suspect)) = next else { return };
-            // Where the caller has been dropped, the place is dropped here and so given to the next
-            // one.
+            // If the caller is gone, the slot is dropped here and passes to the next batch.
             let _ = waiting.reply.send(Place { places: self.clone(), is_suspect });
         }
     }
@@ -156,27 +156,27 @@ impl Places {
         self.has_suspects.load(Relaxed)
     }
 
-    /// Whether a command is likely to hang on an entity, as far as is known.
+    /// Whether a command is likely to hang on an entity.
     pub fn is_suspect(&self, module: usize, entity_id: &EntityId, command: &CommandName) -> bool {
         if !self.has_suspects() {
             return false;
         }
         let mut state = self.state.lock();
-        state.memory.forget(Instant::now());
-        self.has_suspects.store(!state.memory.commands.is_empty(), Relaxed);
+        state.history.forget(Instant::now());
+        self.has_suspects.store(!state.history.commands.is_empty(), Relaxed);
         let call = Call { module, command: command.clone(), entity: entity_id.clone() };
-        state.memory.suspicion(&[call]) != Suspicion::None
+        state.history.suspicion(&[call]) != Suspicion::None
     }
 
-    /// Remembers how the tasks of a batch that was run from `first` on ended.
+    /// Records the outcomes of a batch's commands, starting at index `first`.
     pub fn note(&self, module: usize, work: &Work, first: usize, outcomes: &[Outcome]) {
         let mut state = self.state.lock();
         let has_failed = |outcome: &Outcome| matches!(outcome, Outcome::Failed(Failure::HandlerFailed(HandlerFault { kind, .. })) if hangs(*kind));
-        if state.memory.commands.is_empty() && !outcomes.iter().any(has_failed) {
+        if state.history.commands.is_empty() && !outcomes.iter().any(has_failed) {
             return;
         }
         let now = Instant::now();
-        // What had no room was not run.
+        // Commands with `NoRoom` did not run.
         for (task, outcome) in work.tasks[first..]
             .iter()
             .zip(outcomes)
@@ -187,10 +187,10 @@ impl Places {
                 command: task.command.clone(),
                 entity: work.entities[task.entity].id.clone(),
             };
-            state.memory.note(call, has_failed(outcome), now);
+            state.history.note(call, has_failed(outcome), now);
         }
-        state.memory.forget(now);
-        self.has_suspects.store(!state.memory.commands.is_empty(), Relaxed);
+        state.history.forget(now);
+        self.has_suspects.store(!state.history.commands.is_empty(), Relaxed);
     }
 }
 
@@ -206,16 +206,16 @@ impl Drop for Place {
 }
 
 impl State {
-    /// Takes a free place for the next batch that waits; with whether that batch is suspect.
+    /// Takes a free slot for the next waiting batch. Also returns whether that batch is suspect.
     fn next(&mut self, now: Instant) -> Option<(Waiting, bool)> {
         if self.free == 0 || self.waiting.is_empty() {
             return None;
         }
-        self.memory.forget(now);
+        self.history.forget(now);
         let ranked: Vec<(Suspicion, usize)> = self
             .waiting
             .iter()
-            .map(|waiting| self.memory.suspicion(&waiting.calls))
+            .map(|waiting| self.history.suspicion(&waiting.calls))
             .zip(0..)
             .collect();
         let healthy = ranked.iter().filter(|(suspicion, _)| *suspicion == Suspicion::None).min();
@@ -225,7 +225,9 @@ impl State {
             .min()
             .filter(|_| self.suspects < self.suspects_max);
         let is_overdue = |at: usize| {
-            self.waiting.get(at).is_some_and(|waiting| now.duration_since(waiting.since) > PATIENCE)
+            self.waiting
+                .get(at)
+                .is_some_and(|waiting| now.duration_since(waiting.since) > SUSPECT_WAIT_MAX)
         };
         let is_suspects_turn = self.suspects == 0
             && ranked
@@ -242,7 +244,7 @@ impl State {
     }
 }
 
-impl Memory {
+impl History {
     fn note(&mut self, call: Call, has_failed: bool, now: Instant) {
         let name = (call.module, call.command.clone());
         if has_failed {
@@ -277,8 +279,8 @@ impl Memory {
         calls.iter().map(of).max().unwrap_or(Suspicion::None)
     }
 
-    /// Forgets what is long ago. Where too many entities are remembered, all of them are forgotten;
-    /// the counts of the commands stay.
+    /// Drops expired entries. If too many entities are tracked, drops all of them but keeps the
+    /// counts per command.
     fn forget(&mut self, now: Instant) {
         let is_recent = |time: &Instant| now.duration_since(*time) < SUSPECT_FOR;
         if !self.commands.values().all(|record| is_recent(&record.at)) {
@@ -297,7 +299,7 @@ impl Memory {
     }
 }
 
-/// Whether a fault of this kind holds up a process.
+/// Whether a fault of this kind ties up a process.
 fn hangs(kind: HandlerFaultKind) -> bool {
     matches!(
         kind,
@@ -305,7 +307,7 @@ fn hangs(kind: HandlerFaultKind) -> bool {
     )
 }
 
-/// The different calls that a batch makes.
+/// The distinct pairs of command and entity in a batch.
 fn calls(module: usize, work: &Work) -> Vec<Call> {
     let tasks = work.tasks[work.done..].iter();
     let different: HashSet<(&CommandName, usize)> =
@@ -331,7 +333,7 @@ mod tests {
         batch(command, &[entity])
     }
 
-    /// The command fails on as many entities as make it suspect on all.
+    /// Fails the command on enough entities to make it suspect on all.
     fn spread(places: &Arc<Places>, command: &str) {
         for number in 0..SPREAD_MIN {
             note(places, &format!("bad-{number}"), command, Some(HandlerFaultKind::TimeLimit));
@@ -345,7 +347,7 @@ mod tests {
         places.note(0, &work(entity, command), 0, &[outcome]);
     }
 
-    /// The order in which those who wait get a place, one after another.
+    /// The order in which waiting batches get a slot.
     async fn order(places: &Arc<Places>, held: Place, waiting: &[(&str, &str)]) -> Vec<String> {
         let (done, mut order) = tokio::sync::mpsc::unbounded_channel();
         let mut takers = Vec::new();
@@ -360,7 +362,7 @@ mod tests {
                 let _place = places.take(0, &work).await;
                 let _ = done.send(name);
             });
-            assert!((&mut taker).now_or_never().is_none(), "there is no place yet");
+            assert!((&mut taker).now_or_never().is_none(), "no slot is free yet");
             takers.push(taker);
         }
         drop(held);
@@ -381,14 +383,14 @@ mod tests {
             order(&places, held, &waiting).await,
             ["good loop", "bad read", "good read", "new loop", "bad loop"]
         );
-        // What is long ago does not count any more.
+        // Old failures expire.
         let held = places.take(0, &work("x", "y")).await.unwrap();
         tokio::time::advance(SUSPECT_FOR).await;
         assert_eq!(order(&places, held, &waiting[..2]).await, ["bad loop", "new loop"]);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn one_place_is_kept_for_healthy_batches() {
+    async fn one_slot_is_reserved_for_healthy_batches() {
         let places = Places::new(3);
         note(&places, "bad", "loop", Some(HandlerFaultKind::MemoryLimit));
         spread(&places, "loop");
@@ -396,7 +398,7 @@ mod tests {
         let _second = places.take(0, &work("new", "loop")).await.unwrap();
         let bad = work("bad", "loop");
         let mut third = Box::pin(places.take(0, &bad));
-        assert!((&mut third).now_or_never().is_none(), "suspects have two of three places");
+        assert!((&mut third).now_or_never().is_none(), "suspects hold two of three slots");
         let healthy = places.take(0, &work("bad", "read")).await;
         assert!(healthy.is_some());
         drop(first);
@@ -413,7 +415,7 @@ mod tests {
         assert!(is_suspect("bad-0") && !is_suspect("new"));
         spread(&places, "loop");
         assert!(is_suspect("bad-3") && is_suspect("new"), "it hangs on several");
-        // Where it works for many others, it is suspect only where it failed.
+        // After many successes, it is suspect only on the entities where it failed.
         for number in 0..=SPREAD_MIN * SUCCESSES_PER_FAILURE {
             note(&places, &format!("good-{number}"), "loop", None);
         }
@@ -423,20 +425,20 @@ mod tests {
         tokio::time::advance(SUSPECT_FOR).await;
         assert!(
             !is_suspect("bad-0")
-                && places.state.lock().memory.commands.is_empty()
-                && places.state.lock().memory.failed.is_empty()
+                && places.state.lock().history.commands.is_empty()
+                && places.state.lock().history.failed.is_empty()
         );
     }
 
     #[tokio::test(start_paused = true)]
-    async fn those_who_waited_long_are_not_forgotten() {
+    async fn suspect_batches_do_not_starve() {
         let places = Places::new(1);
         let held = places.take(0, &work("x", "y")).await.unwrap();
         note(&places, "bad", "loop", Some(HandlerFaultKind::Crash));
         let bad = work("bad", "loop");
         let mut waiting = Box::pin(places.take(0, &bad));
         assert!((&mut waiting).now_or_never().is_none());
-        tokio::time::advance(PATIENCE * 2).await;
+        tokio::time::advance(SUSPECT_WAIT_MAX * 2).await;
         let good = work("good", "read");
         let mut healthy = Box::pin(places.take(0, &good));
         assert!((&mut healthy).now_or_never().is_none());
@@ -446,7 +448,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_gives_up_leaves_the_place_to_the_next() {
+    async fn a_cancelled_waiter_passes_its_slot_to_the_next() {
         let places = Places::new(1);
         let held = places.take(0, &work("x", "y")).await.unwrap();
         let (a, b) = (work("a", "y"), work("b", "y"));

@@ -1,15 +1,15 @@
-//! The handler processes of one set of modules, from the server's side.
+//! The pool of handler processes for one set of modules.
 //!
-//! A batch takes one process for itself, waiting until one is free (see [`super::places`]); small
-//! ones that wait go together ([`super::shared_calls`]). Its
-//! outcomes count as they arrive, so whatever a process dies of, only the tasks without an outcome
-//! are run again, elsewhere, and careful: with each outcome told of at once. The task at which two
-//! processes in a row die is the guilty one. Processes that are used up are replaced in the
-//! background.
+//! A batch waits for a free process ([`super::places`]) and uses it exclusively. Small waiting
+//! batches are combined ([`super::shared_calls`]).
 //!
-//! Large states stay in processes between batches. A batch goes to the process that has its states,
-//! where that is idle, and names them instead of sending them; a process that has lost one says so
-//! and gets it whole.
+//! Outcomes are kept as they arrive. If a process dies, only the commands without an outcome run
+//! again, in another process that reports each outcome immediately. A command at which two
+//! processes in a row die fails as a crash. Dead processes are replaced in the background.
+//!
+//! Large states stay resident in processes between batches. A batch prefers an idle process that
+//! holds its states, and refers to them by name instead of sending them. If the process has evicted
+//! one, it says so and receives the full state.
 
 use super::places::{Place, Places};
 use super::protocol::{
@@ -35,33 +35,33 @@ use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
 use tokio::time::{Instant, timeout};
 use tracing::{debug, error, warn};
 
-/// How often starting a process is tried before a batch gives up.
-const START_TRIES: u32 = 3;
-/// How many silences a process may let pass with no outcome at all, telling only that it lives.
+/// The number of attempts to start a process before a batch fails.
+const START_ATTEMPTS_MAX: u32 = 3;
+/// The maximum number of consecutive heartbeats without an outcome.
 const EMPTY_BEATS_MAX: u32 = 60;
 
-/// The longest message of a process and the longest line that it logs, in bytes: more than any
-/// honest one has.
+/// The maximum size of a message and of a log line from a process, in bytes. A process that works
+/// correctly stays below both.
 const MESSAGE_MAX: usize = 256 << 20;
 const LINE_MAX: u64 = 64 << 10;
 
 /// How processes are started.
 pub struct Start {
-    /// The program; it must call `child_main` where its first argument is [`SUBCOMMAND`].
+    /// The binary. It must call `child_main` if its first argument is [`SUBCOMMAND`].
     pub program: PathBuf,
-    /// What the processes are called in a list of processes: the folder of sources.
+    /// Identifies the processes in `ps` output: the source directory.
     pub label: String,
     /// The message that loads the modules.
     pub load: Vec<u8>,
     /// How many modules it loads.
     pub modules: usize,
-    /// How long a process may send nothing before it is taken for dead.
+    /// How long a process may be silent before it is considered dead.
     pub stall_limit: Duration,
-    /// Whether what handlers log is dropped.
+    /// Whether the console output of handlers is discarded.
     pub is_quiet: bool,
-    /// From how many bytes of text on a state stays in a process.
+    /// The minimum serialized size of a resident state.
     pub resident_min: usize,
-    /// How many bytes of text the states take at most that stay in a process of one module.
+    /// The maximum serialized size of all resident states, per module and process.
     pub resident_bytes_max: usize,
 }
 
@@ -77,12 +77,12 @@ pub struct Worker {
 
 /// How an exchange with a process ended.
 enum Ended {
-    Told(End),
+    Reported(End),
     Died(String),
 }
 
 impl Worker {
-    /// Starts a process and has it load the modules: its reports, and how loading ended.
+    /// Starts a process and loads the modules. Returns its reports and how loading ended.
     pub async fn start(start: &Start) -> Result<(Worker, Vec<Report>, End), String> {
         let mut command = Command::new(&start.program);
         command
@@ -92,14 +92,14 @@ impl Worker {
             .env("TZ", "UTC")
             .current_dir("/")
             .kill_on_drop(true);
-        // A Ctrl-C at the terminal is for the server, which still has batches to finish.
+        // Keep Ctrl-C from reaching the process, because the server still has batches to finish.
         command.process_group(0);
         let mut process = command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .spawn()
-            .map_err(|error| format!("{} cannot be started: {error}", start.program.display()))?;
+            .map_err(|error| format!("cannot start {}: {error}", start.program.display()))?;
         let pipes = (process.stdin.take(), process.stdout.take(), process.stderr.take());
         let (Some(input), Some(output), Some(errors)) = pipes else {
             return Err("the process has no pipes".into());
@@ -115,14 +115,14 @@ impl Worker {
         };
         let mut reports = Vec::with_capacity(start.modules);
         match worker.exchange(&start.load, &mut reports, start.modules).await {
-            Ended::Told(end) => Ok((worker, reports, end)),
+            Ended::Reported(end) => Ok((worker, reports, end)),
             Ended::Died(error) => {
-                Err(format!("the process died while it loaded the modules: {error}"))
+                Err(format!("the process died while loading the modules: {error}"))
             }
         }
     }
 
-    /// Sends a message and collects the items of the answer, at most `items_max`.
+    /// Sends a message, and collects at most `items_max` items of the response.
     async fn exchange<T: DeserializeOwned>(
         &mut self,
         message: &[u8],
@@ -130,17 +130,17 @@ impl Worker {
         items_max: usize,
     ) -> Ended {
         let failed = match self.try_exchange(message, items, items_max).await {
-            Ok(end) => return Ended::Told(end),
+            Ok(end) => return Ended::Reported(end),
             Err(error) => error,
         };
-        // Whatever went wrong, the process is of no more use; how it ended explains more than a
-        // closed pipe.
+        // The process is unusable after any error. Its exit status explains more than a closed pipe
+        // does.
         let _ = self.process.start_kill();
         let status = timeout(self.stall_limit, self.process.wait()).await;
         let status = status
             .ok()
             .and_then(Result::ok)
-            .map_or_else(|| "it does not end".to_owned(), |status| status.to_string());
+            .map_or_else(|| "the process did not exit".to_owned(), |status| status.to_string());
         Ended::Died(format!("{failed} ({status})"))
     }
 
@@ -157,9 +157,10 @@ impl Worker {
         loop {
             let mut header = [0; HEADER];
             within(self.stall_limit, self.output.read_exact(&mut header)).await?;
-            let (end, count, length) = End::read(header).ok_or("it told nonsense")?;
+            let (end, count, length) =
+                End::read(header).ok_or("the process sent an invalid frame")?;
             let length = length.checked_sub(HEADER - 4).filter(|length| *length <= MESSAGE_MAX);
-            self.buffer.resize(length.ok_or("it told nonsense")?, 0);
+            self.buffer.resize(length.ok_or("the process sent an invalid frame")?, 0);
             within(self.stall_limit, self.output.read_exact(&mut self.buffer)).await?;
             let mut rest = self.buffer.as_slice();
             for _ in 0..count {
@@ -169,7 +170,7 @@ impl Worker {
                 rest = after;
             }
             if items.len() > items_max || end == End::Done && items.len() < items_max {
-                return Err("it told of another number of items than were asked for".into());
+                return Err("the process sent an unexpected number of results".into());
             }
             self.buffer.clear();
             self.buffer.shrink_to(1 << 20);
@@ -178,23 +179,23 @@ impl Worker {
                 return Ok(end);
             }
             if empty_beats > EMPTY_BEATS_MAX {
-                return Err("it lives but gets nothing done".into());
+                return Err("the process is alive but makes no progress".into());
             }
         }
     }
 }
 
-/// Awaits a read from a process or a write to it.
+/// Awaits I/O on a process's pipe, with a timeout.
 async fn within<T>(
     limit: Duration,
     io: impl Future<Output = std::io::Result<T>>,
 ) -> Result<T, String> {
-    let done = timeout(limit, io).await.map_err(|_| "it was silent for too long")?;
+    let done = timeout(limit, io).await.map_err(|_| "the process stopped responding")?;
     done.map_err(|error| error.to_string())
 }
 
-/// Passes what a process writes to its standard error on to the log: what handlers log, and
-/// complaints of its own.
+/// Forwards a process's standard error to the log: the console output of handlers, and its own
+/// errors.
 async fn log(errors: ChildStderr, is_quiet: bool) {
     let (mut errors, mut line, mut is_rest) = (BufReader::new(errors), Vec::new(), false);
     while let Ok(1..) = (&mut errors).take(LINE_MAX).read_until(b'\n', &mut line).await {
@@ -202,7 +203,7 @@ async fn log(errors: ChildStderr, is_quiet: bool) {
         let was_rest = std::mem::replace(&mut is_rest, line.last() != Some(&b'\n'));
         line.clear();
         if was_rest {
-            // What is longer than a line may be is cut off.
+            // Discard the rest of an overlong line.
             continue;
         }
         let line = text.as_str();
@@ -217,18 +218,18 @@ async fn log(errors: ChildStderr, is_quiet: bool) {
     }
 }
 
-/// The processes.
+/// A pool of handler processes.
 pub struct Pool {
     start: Start,
     idle: Mutex<Vec<Worker>>,
     places: Arc<Places>,
     shared_calls: SharedCalls,
-    /// The name that a state was given last.
+    /// The last name assigned to a resident state.
     last_name: AtomicU64,
 }
 
 impl Pool {
-    /// A pool of at most `processes`, the first of which is there already.
+    /// Creates a pool of at most `processes`, with `first` already running.
     pub fn new(start: Start, processes: usize, first: Worker) -> Arc<Pool> {
         Arc::new(Pool {
             start,
@@ -243,8 +244,8 @@ impl Pool {
         self.idle.lock()
     }
 
-    /// A process that is ready: the idle one that keeps a large state of the batch, else one that
-    /// keeps nothing, else any, or a new one.
+    /// Picks an idle process, preferring one that holds the batch's large states, then one without
+    /// resident states. Starts a new process if none is idle.
     async fn worker(
         &self,
         module: usize,
@@ -279,7 +280,7 @@ impl Pool {
 
     async fn start_one(&self) -> Result<Worker, HandlersUnavailable> {
         let mut last = String::new();
-        for _ in 0..START_TRIES {
+        for _ in 0..START_ATTEMPTS_MAX {
             match Worker::start(&self.start).await {
                 Ok((worker, reports, End::Done)) if reports.iter().all(Result::is_ok) => {
                     return Ok(worker);
@@ -287,7 +288,7 @@ impl Pool {
                 Ok(_) => last = "the modules no longer load".to_owned(),
                 Err(error) => last = error,
             }
-            warn!(error = last, "a handler process does not start");
+            warn!(error = last, "cannot start a handler process");
         }
         Err(HandlersUnavailable(last))
     }
@@ -297,7 +298,7 @@ impl Pool {
         self.places.is_suspect(module, entity_id, command)
     }
 
-    /// Runs a batch on one module, by itself or in one call with others.
+    /// Runs a batch on one module, alone or in a call shared with other batches.
     pub async fn run(
         self: &Arc<Self>,
         module: usize,
@@ -306,14 +307,15 @@ impl Pool {
         if let Some(place) = self.places.take_free() {
             return self.run_at(place, module, work).await;
         }
-        // What may hang waits for its place by itself, and a large state for the process that has it.
+        // A batch that may hang queues alone. One with a large state needs the process that holds
+        // it.
         let goes_alone = self.places.has_suspects() || !self.large(&work).is_empty();
         if goes_alone || !self.shared_calls.admits(module, &work) {
             return self.run_alone(module, work).await;
         }
         let (is_first, ran) = self.shared_calls.wait(module, work);
         if is_first {
-            // In a task of its own: where this caller is dropped, the others go on.
+            // Spawned, so that the other batches continue if this caller is dropped.
             tokio::spawn(self.clone().run_shared(module));
         }
         ran.await.unwrap_or_else(|_| Err(gone()))
@@ -337,7 +339,7 @@ impl Pool {
             let Some(mut call) = call else { continue };
             let pool = self.clone();
             tokio::spawn(async move {
-                // Commands that hung elsewhere meanwhile are not tried together.
+                // If commands have become suspect in the meantime, run the batches separately.
                 if !pool.places.has_suspects()
                     && let Ok(Some(ran)) = pool.run_call(place, module, &mut call.work).await
                 {
@@ -353,7 +355,7 @@ impl Pool {
         }
     }
 
-    /// Tries a call once. None where it has not come to its end in time, or had no room for all.
+    /// Attempts a shared call once. Returns `None` if it did not finish in time or ran out of room.
     async fn run_call(
         self: &Arc<Self>,
         place: Place,
@@ -369,7 +371,7 @@ impl Pool {
         let mut outcomes: Vec<Outcome> = Vec::with_capacity(total);
         let ended = timeout(CALL_MAX, worker.exchange(&message, &mut outcomes, total)).await;
         self.shared_calls.note(module, work, sent.elapsed());
-        let Ok(Ended::Told(End::Done)) = ended else {
+        let Ok(Ended::Reported(End::Done)) = ended else {
             drop(worker);
             self.replace(place);
             return Ok(None);
@@ -394,16 +396,15 @@ impl Pool {
         let mut outcomes: Vec<Outcome> = Vec::with_capacity(total);
         let mut states = States::new(&work.entities);
         let mut flush = Flush::AtEnd;
-        // Whether large states stay in the process: not once they may have been in the way of a
-        // command.
+        // Resident states are disabled once they may have caused a command to fail.
         let mut may_keep = true;
-        // How many processes have died at the task that is next, as far as is known.
+        // The number of processes known to have died at the next command.
         let mut deaths = 0;
         while outcomes.len() < total {
             if work.done - first < outcomes.len() {
-                // What is known already has happened as far as the rest is concerned.
+                // Apply the outcomes received so far before running the rest.
                 let texts = follow(&work, &mut states, &outcomes[work.done - first..])?;
-                go_on(&mut work, &outcomes, first, texts);
+                advance(&mut work, &outcomes, first, texts);
             }
             let large = if may_keep { self.large(&work) } else { Vec::new() };
             let mut worker = self.worker(module, &work, &large).await?;
@@ -417,7 +418,7 @@ impl Pool {
             let before = outcomes.len();
             let sent = Instant::now();
             match worker.exchange(&message, &mut outcomes, total).await {
-                Ended::Told(End::Done) => {
+                Ended::Reported(End::Done) => {
                     self.shared_calls.note(module, &work, sent.elapsed());
                     self.places.note(module, &work, first, &outcomes);
                     let texts = follow(&work, &mut states, &outcomes[work.done - first..])?;
@@ -438,26 +439,26 @@ impl Pool {
                     self.idle().push(worker);
                     return Ok(Ran { outcomes, states: texts });
                 }
-                // The same process gets the whole; what it keeps of others is still good.
-                Ended::Told(End::Missing) => {
+                // Resend with full states. The process's other resident states are still valid.
+                Ended::Reported(End::Missing) => {
                     self.idle().push(worker);
                     continue;
                 }
-                Ended::Told(End::NeedsNewProcess | End::More) => {
+                Ended::Reported(End::NeedsNewProcess | End::More) => {
                     may_keep = may_keep && outcomes.len() > before
                 }
-                Ended::Told(End::Overran) => {
+                Ended::Reported(End::Overran) => {
                     outcomes.push(failed(
                         HandlerFaultKind::TimeLimit,
-                        "the handler used more CPU time than allowed, and its process was ended"
+                        "the handler used more CPU time than allowed, and its process was killed"
                             .into(),
                     ));
                     deaths = 0;
                 }
                 Ended::Died(error) => {
                     warn!(error, "a handler process died");
-                    // Where the process reports each outcome at once, it died at the task after the
-                    // last reported one.
+                    // If the process reports each outcome immediately, it died at the command after
+                    // the last reported one.
                     deaths = match flush {
                         Flush::AtEnd => 0,
                         Flush::EachCommand if outcomes.len() > before => 1,
@@ -478,7 +479,7 @@ impl Pool {
         Ok(Ran { outcomes, states: texts })
     }
 
-    /// The entities of a batch whose states may stay in a process.
+    /// The entities of a batch whose states are large enough to be resident.
     fn large(&self, work: &Work) -> Vec<usize> {
         let is_large = |entity: &usize| {
             work.entities[*entity]
@@ -489,7 +490,7 @@ impl Pool {
         (0..work.entities.len()).filter(is_large).collect()
     }
 
-    /// How an entity's state is called before the batch, where the process keeps it, and after.
+    /// The names of an entity's state before the batch (if it is resident) and after it.
     fn name(&self, worker: &Worker, module: usize, work: &Work, entity: usize) -> Named {
         Named {
             entity,
@@ -498,7 +499,7 @@ impl Pool {
         }
     }
 
-    /// Starts a process in the place of one that was used up, for the next batch.
+    /// Starts a replacement process in the background, and then releases the slot.
     fn replace(self: &Arc<Self>, place: Place) {
         let pool = Arc::downgrade(self);
         tokio::spawn(async move {
@@ -511,7 +512,7 @@ impl Pool {
     }
 }
 
-/// The whole states after the outcomes of the tasks that are next.
+/// Applies the outcomes of the next commands, and returns the full states.
 fn follow(
     work: &Work,
     states: &mut States,
@@ -524,8 +525,8 @@ fn follow(
     states.texts().map_err(broken)
 }
 
-/// Notes in the work what is done of it, with the states after that.
-fn go_on(work: &mut Work, outcomes: &[Outcome], first: usize, texts: Vec<Option<Json>>) {
+/// Advances the batch past the finished commands, and stores the resulting states in it.
+fn advance(work: &mut Work, outcomes: &[Outcome], first: usize, texts: Vec<Option<Json>>) {
     for outcome in &outcomes[work.done - first..] {
         work.record(outcome.clone());
     }
@@ -534,13 +535,13 @@ fn go_on(work: &mut Work, outcomes: &[Outcome], first: usize, texts: Vec<Option<
     }
 }
 
-/// How a process calls the state of an entity of a batch; none where it does not keep it.
+/// The name under which a process holds an entity's state, if it does.
 fn held_name(worker: &Worker, module: usize, work: &Work, entity: usize) -> Option<u64> {
     let entity = &work.entities[entity];
     worker.held.name(module, &entity.id, entity.state.as_ref()?.text()?)
 }
 
-/// A batch as a message. States that the process keeps are named, not sent.
+/// Encodes a batch. Resident states are sent by name only.
 fn encode(
     module: usize,
     flush: Flush,
@@ -559,11 +560,11 @@ fn encode(
     for (entity, text) in texts {
         work.entities[entity].state = text;
     }
-    message.map_err(|error| HandlersUnavailable(format!("the batch cannot be sent: {error}")))
+    message.map_err(|error| HandlersUnavailable(format!("cannot send the batch: {error}")))
 }
 
 fn gone() -> HandlersUnavailable {
-    HandlersUnavailable("the handlers are gone".into())
+    HandlersUnavailable("the handler pool has shut down".into())
 }
 
 fn failed(kind: HandlerFaultKind, message: String) -> Outcome {

@@ -1,10 +1,9 @@
-//! What the server and its handler processes say to each other, over the process's standard input
-//! and output.
+//! The protocol between the server and a handler process, over standard input and output.
 //!
 //! The server sends one [`Message`] at a time: first [`Message::Load`], then batches. The process
-//! answers each with frames of items, in order: one [`Report`] per module, or one
-//! [`quokka_core::Outcome`] per task; the last frame says how it ended. Frames are length-prefixed.
-//! Both ends are the same build, so the format needs no versions.
+//! responds with length-prefixed frames of items, in order: one [`Report`] per module, or one
+//! [`quokka_core::Outcome`] per command. The last frame says how the response ended. Both sides are
+//! the same build, so the format is not versioned.
 
 use crate::random::RandomKey;
 use crate::{Functions, Schemas};
@@ -14,26 +13,26 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The first argument that makes the program a handler process.
+/// The first argument that starts the binary as a handler process.
 pub const SUBCOMMAND: &str = "handler-process";
 
-/// What stands before each line that a handler logs.
+/// The prefix of each line of a handler's console output.
 pub const LOG_PREFIX: &str = "console";
-/// What stands before each line about a mistake of a handler.
+/// The prefix of each line that reports a handler error.
 pub const ERROR_PREFIX: &str = "handler-error";
 
-/// From the server.
+/// A message from the server.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Message<'a> {
-    /// Load modules; the first message, and sent only once.
+    /// Load the modules. This is the first message, and is sent only once.
     Load(Load),
     /// Run a batch.
     Run {
-        /// Which module, by its place in [`Load::modules`].
+        /// The module's index in [`Load::modules`].
         module: usize,
-        /// When to tell of outcomes.
+        /// When to report outcomes.
         flush: Flush,
-        /// Which states stay in the process.
+        /// Which states stay resident.
         keep: Keep,
         /// The batch.
         work: Cow<'a, Work>,
@@ -49,63 +48,63 @@ pub enum Flush {
     EachCommand,
 }
 
-/// Which states a process keeps as objects of its engine.
+/// Which states a process keeps resident as JavaScript objects.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Keep {
-    /// None: every command reads its state from a text.
+    /// None. Every command parses its state.
     Nothing,
-    /// Large ones, with the names that the server gives them.
+    /// Large states, under names that the server assigns.
     Large(Vec<Named>),
 }
 
-/// The state of one entity of a batch, as a process keeps it.
+/// The names of one entity's resident state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Named {
     /// Its index in [`Work::entities`].
     pub entity: usize,
-    /// The name of the state before the batch, which is not sent: the process has it, or answers
-    /// [`End::Missing`].
+    /// The name of the state before the batch. If set, the state is not sent, and a process that
+    /// lacks it responds with [`End::Missing`].
     pub before: Option<u64>,
     /// The name of the state after the batch.
     pub after: u64,
 }
 
-/// All that a process needs to know.
+/// The sources and settings of a process.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Load {
     /// The process id of the server.
     pub parent: u32,
-    /// Every source file: its path below the folder, and its text.
+    /// The contents of every source file, by its path relative to the directory.
     pub files: BTreeMap<String, String>,
     /// The modules to load.
     pub modules: Vec<EntityType>,
-    /// The most CPU time of a command.
+    /// The CPU time limit per command.
     pub time_limit: Duration,
-    /// The most bytes of JavaScript memory.
+    /// The JavaScript memory limit, in bytes.
     pub memory_limit: usize,
-    /// Whether it runs nothing without a filter for system calls.
+    /// Whether loading fails without a system call filter.
     pub needs_filter: bool,
-    /// From which commands get random numbers.
+    /// The key from which the random numbers of commands are derived.
     pub random: RandomKey,
-    /// From how many bytes of text on a state is kept.
+    /// The minimum serialized size of a resident state.
     pub resident_min: usize,
-    /// How many calls of a command read their state anew once recording was of no use.
+    /// How many runs of a command skip recording after it did not pay off.
     pub plain_after_useless: u32,
     /// `handlers.dev`: whether a rejection that is not thrown fails the command.
     pub is_dev: bool,
 }
 
-/// What a module offers, or what is wrong with it.
+/// The result of loading a module.
 pub type Report = Result<Manifest, Vec<Problem>>;
 
-/// What a module offers.
+/// The description of a loaded module.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
     /// Its commands.
     pub commands: BTreeMap<CommandName, Creates>,
-    /// The longest entity id.
+    /// The maximum length of an entity id.
     pub entity_id_max: usize,
-    /// The commands that only read.
+    /// The read-only commands.
     pub reads: BTreeSet<CommandName>,
     /// As [`crate::Description::shape`].
     pub shape: u32,
@@ -113,27 +112,26 @@ pub struct Manifest {
     pub reshape_names: Vec<String>,
     /// As [`crate::Description::unique`].
     pub unique: Option<String>,
-    /// What tells those functions apart.
+    /// As [`crate::Description::functions`].
     pub functions: Functions,
-    /// What its documents look like.
+    /// As [`crate::Description::schemas`].
     pub schemas: Schemas,
     /// The files it imports, directly or not.
     pub imports: BTreeSet<String>,
-    /// Why it cannot be evaluated anew in the same realm, so that each command needs one of its
-    /// own.
+    /// Why the module cannot be re-evaluated, so that each command needs its own realm.
     pub slow: Option<Problem>,
-    /// What in its handlers cannot work as it is meant.
+    /// Lint warnings.
     pub mistakes: Vec<Problem>,
 }
 
-/// One thing that is wrong in the sources of handlers.
+/// An error or warning in the handler sources.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Problem {
-    /// The file, below the folder; empty for the folder itself.
+    /// The file, relative to the directory. Empty for the directory itself.
     pub file: String,
-    /// Line and column, counted from 1, where known.
+    /// The 1-based line and column, if known.
     pub place: Option<(u32, u32)>,
-    /// What is wrong, for people.
+    /// A human-readable message.
     pub message: String,
 }
 
@@ -150,27 +148,27 @@ impl std::fmt::Display for Problem {
     }
 }
 
-/// How an answer goes on after a frame.
+/// What follows a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum End {
     /// More frames follow.
     More,
-    /// All is done; the process waits for the next message.
+    /// The response is complete, and the process waits for the next message.
     Done,
-    /// The process must be replaced. Items that are missing were not started.
+    /// The process must be replaced. The remaining items were not started.
     NeedsNewProcess,
-    /// The next item took too long and could not be stopped; the process is gone.
+    /// The next item exceeded its time limit and could not be interrupted. The process has exited.
     Overran,
-    /// The process does not have a state that it should have kept. Nothing was run; the process
-    /// waits for the next message.
+    /// A resident state that the batch refers to is missing. Nothing has run, and the process waits
+    /// for the next message.
     Missing,
 }
 
-/// Bytes before the items of a frame from a process: length of the rest, end, number of items.
+/// The size of a frame header: the length of the rest, the [`End`], and the number of items.
 pub const HEADER: usize = 9;
 
 impl End {
-    /// The header of a frame.
+    /// Encodes a frame header.
     pub fn header(self, items: u32, bytes: usize) -> [u8; HEADER] {
         let mut header = [0; HEADER];
         header[..4].copy_from_slice(&(bytes as u32).to_le_bytes());
@@ -185,7 +183,8 @@ impl End {
         header
     }
 
-    /// Reads a header: end, number of items, and bytes that follow; none where it makes no sense.
+    /// Decodes a header into the end, the number of items and the remaining length. `None` if
+    /// invalid.
     pub fn read(header: [u8; HEADER]) -> Option<(End, u32, usize)> {
         let [a, b, c, d, end, e, f, g, h] = header;
         let end = match end {
@@ -200,7 +199,7 @@ impl End {
     }
 }
 
-/// A message as bytes, with its length in front.
+/// Encodes a message with a length prefix.
 pub fn frame(message: &Message<'_>) -> Result<Vec<u8>, postcard::Error> {
     let mut bytes = postcard::to_extend(message, vec![0; 4])?;
     let length =

@@ -1,8 +1,7 @@
-//! What the operating system forbids a handler process.
+//! The sandbox of a handler process: resource limits and a seccomp filter.
 //!
-//! After [`enter`] the process computes and talks over the pipes it already has: no file, socket,
-//! program or process can be opened or started, whatever a fault of the JavaScript engine might let
-//! a handler do.
+//! After [`enter`], the process can only compute and use its existing pipes. It cannot open files
+//! or sockets, or start processes, even if a handler exploits a bug in the JavaScript engine.
 
 use rustix::process::{Resource, Rlimit, setrlimit};
 use seccompiler::{
@@ -11,21 +10,22 @@ use seccompiler::{
 };
 use std::collections::BTreeMap;
 
-/// Address space besides JavaScript memory: program, libraries, stacks, allocator arenas, documents
-/// in transit.
+/// The address space allowed in addition to JavaScript memory: for the binary, libraries, stacks,
+/// allocator arenas and documents in transit.
 const ADDRESS_SPACE: u64 = 1 << 30;
 
-/// Bounds memory and leaves no core dumps.
+/// Limits the address space and disables core dumps.
 pub fn limit_memory(memory_limit: usize) {
     let both = |limit: u64| Rlimit { current: Some(limit), maximum: Some(limit) };
-    // A lower limit that is already in force stays: it cannot be raised, and needs not.
+    // These fail if a lower limit is already set, which is fine.
     let _ = setrlimit(Resource::Core, both(0));
     let _ = setrlimit(Resource::As, both(ADDRESS_SPACE + 4 * memory_limit as u64));
 }
 
-/// Forbids every system call that computing, waiting and talking over open pipes do not need.
+/// Blocks every system call that is not needed to compute, wait or use open pipes.
 ///
-/// They fail with `EPERM` instead of killing the process: a C library may try some and do without.
+/// Blocked calls fail with `EPERM` instead of killing the process, because a C library may probe
+/// some and fall back.
 pub fn enter() -> Result<(), String> {
     let Ok(architecture) = TargetArch::try_from(std::env::consts::ARCH) else {
         return Err(format!("no system call filter for {}", std::env::consts::ARCH));
@@ -36,13 +36,13 @@ pub fn enter() -> Result<(), String> {
 
 fn program(architecture: TargetArch) -> Result<seccompiler::BpfProgram, seccompiler::BackendError> {
     let mut rules = ALLOWED.iter().map(|call| (*call, Vec::new())).collect::<BTreeMap<_, _>>();
-    // The process ends itself by a signal, and may send one to nobody else.
+    // The process exits by signalling itself, and may not signal any other process.
     let own = u64::from(std::process::id());
     for call in [libc::SYS_kill, libc::SYS_tgkill] {
         let to_itself = SeccompCondition::new(0, SeccompCmpArgLen::Dword, SeccompCmpOp::Eq, own)?;
         rules.insert(call, vec![SeccompRule::new(vec![to_itself])?]);
     }
-    // Memory never becomes code.
+    // Memory can never become executable.
     for call in [libc::SYS_mmap, libc::SYS_mprotect] {
         let is_data = SeccompCondition::new(
             2,
@@ -61,7 +61,7 @@ fn program(architecture: TargetArch) -> Result<seccompiler::BpfProgram, seccompi
     .try_into()
 }
 
-/// What is allowed to everybody; no call here opens anything.
+/// System calls that are allowed with any arguments. None of them opens anything.
 const ALLOWED: &[i64] = &[
     libc::SYS_read,
     libc::SYS_readv,

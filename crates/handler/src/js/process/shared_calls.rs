@@ -1,12 +1,12 @@
-//! Small batches that wait for a process at the same time share one call.
+//! Combines small batches that are waiting for a process into one call (a round trip to it).
 //!
-//! A call costs both sides about as much as several commands do. So the batch that gets the next
-//! free process takes along what else has come for the same module meanwhile. A batch never waits
-//! for others to arrive.
+//! A call costs about as much as several commands. So the batch that gets the next free process
+//! takes along the other waiting batches of the same module. A batch never waits for others to
+//! arrive.
 //!
-//! All batches of a call wait for its last command. So none has a command that took long lately, and
-//! where a call does not come to its end, or has no room for all, each of its batches is run again by
-//! itself: nothing of a run has happened yet.
+//! All batches in a call wait for its last command, so commands that were recently slow are
+//! excluded. If a call does not finish or runs out of room, each batch runs again alone. That is
+//! safe because nothing has been committed yet.
 
 use crate::{HandlersUnavailable, Ran};
 use parking_lot::Mutex;
@@ -17,25 +17,25 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// The most commands of a batch that shares a call, the most bytes of its states and requests, and
-/// the fewest bytes of rows that it must have room for.
+/// Limits for a batch that shares a call: its maximum number of commands, the maximum size of its
+/// states and requests, and the minimum room that it must have for rows.
 const COMMANDS_MAX: usize = 16;
 const BYTES_MAX: usize = 64 << 10;
 const ROOM_MIN: usize = 1 << 20;
-/// How many batches share a call at most.
+/// The maximum number of batches per call.
 const BATCHES_MAX: usize = 16;
-/// How long a call may take. One that takes longer has a command that hangs, and its process is
-/// ended, so that the others need not wait for each such command.
+/// The timeout of a shared call. A slower call has a hanging command, and its process is killed so
+/// that the other batches do not wait for each such command.
 pub const CALL_MAX: Duration = Duration::from_millis(200);
-/// The commands of a call that took longer than this are slow: they share no more calls for a while,
-/// unless they show by themselves that they are quick.
+/// If a call takes longer than `SLOW`, its commands are excluded from shared calls for `SLOW_FOR`,
+/// or until they run alone within `QUICK`.
 const SLOW: Duration = Duration::from_millis(8);
 const QUICK: Duration = Duration::from_millis(2);
 const SLOW_FOR: Duration = Duration::from_secs(10);
 
 type Reply = oneshot::Sender<Result<Ran, HandlersUnavailable>>;
 
-/// The batches that wait, and the commands that share no calls.
+/// The waiting batches, and the commands that are excluded from shared calls.
 #[derive(Default)]
 pub struct SharedCalls {
     /// By module.
@@ -44,14 +44,14 @@ pub struct SharedCalls {
     has_slow: AtomicBool,
 }
 
-/// Batches that are run together.
+/// Batches that run together.
 pub struct Call {
     /// The entities and commands of all of them.
     pub work: Work,
     parts: Vec<Part>,
 }
 
-/// Who waits for a batch of a call, and what of the call is its own.
+/// One batch's share of a call, and its reply channel.
 struct Part {
     entities: usize,
     tasks: usize,
@@ -78,7 +78,7 @@ impl SharedCalls {
         work.tasks.iter().any(|task| slow.contains_key(&(module, task.command.clone())))
     }
 
-    /// Notes how long a process took for commands.
+    /// Records how long a process took to run these commands.
     pub fn note(&self, module: usize, work: &Work, took: Duration) {
         if took <= SLOW && !self.has_slow.load(Relaxed) {
             return;
@@ -98,7 +98,7 @@ impl SharedCalls {
         }
     }
 
-    /// Has a batch wait. Where it is the first one, whoever sent it has to see to a call.
+    /// Queues a batch. Returns true if it is the first, in which case the caller must start a call.
     pub fn wait(
         &self,
         module: usize,
@@ -111,7 +111,7 @@ impl SharedCalls {
         (waiting.len() == 1, ran)
     }
 
-    /// The next call, and whether others still wait. None where all callers have gone.
+    /// Returns the next call, or `None` if all its callers are gone, and whether more batches wait.
     pub fn next(&self, module: usize) -> (Option<Call>, bool) {
         let (batches, has_more) = {
             let mut waiting = self.waiting.lock();
@@ -144,12 +144,12 @@ impl Call {
         self.work
             .tasks
             .extend(tasks.map(|task| Invocation { entity: first + task.entity, ..task }));
-        // Together they stay within what each of them may take.
+        // Use the smallest budget, so that every batch stays within its own.
         self.work.bytes_left = self.work.bytes_left.min(work.bytes_left);
         self.parts.push(part);
     }
 
-    /// Sends each batch its part of what the process made of all.
+    /// Sends each batch its part of the result.
     pub fn answer(self, ran: Ran) {
         let (mut outcomes, mut states) = (ran.outcomes.into_iter(), ran.states.into_iter());
         for Part { entities, tasks, reply, .. } in self.parts {
@@ -161,7 +161,7 @@ impl Call {
         }
     }
 
-    /// The batches as they were.
+    /// Splits the call into its original batches.
     pub fn into_batches(self) -> Vec<(Work, Reply)> {
         let Work { entities, tasks, done, row_bytes_max, after_refusal, ended, shape, .. } =
             self.work;
@@ -230,7 +230,7 @@ pub mod tests {
         let (call, has_more) = calls.next(7);
         let call = call.unwrap();
         assert_eq!((call.work.bytes_left, has_more), (ROOM_MIN, false));
-        // What a process would make of it: everybody is told the name of the entity.
+        // Simulate a process that returns the entity's name for each command.
         let name = |entity: &LoadedEntity| Json::trusted(format!("\"{}\"", entity.id));
         let rejected = |task: &Invocation| Outcome::Rejected {
             rejection: name(&call.work.entities[task.entity]),
@@ -251,7 +251,7 @@ pub mod tests {
     }
 
     #[test]
-    fn a_call_falls_apart_into_the_batches_that_still_have_callers() {
+    fn a_call_splits_into_the_batches_that_still_have_callers() {
         let calls = SharedCalls::default();
         let works = [batch("add", &["a", "b"]), batch("take", &["c"]), batch("add", &["d", "e"])];
         let mut waiting: Vec<_> = works.iter().map(|work| calls.wait(7, work.clone())).collect();
@@ -272,7 +272,7 @@ pub mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn slow_commands_go_by_themselves_until_they_are_quick() {
+    async fn slow_commands_run_alone_until_they_are_fast() {
         let calls = SharedCalls::default();
         let (quick, slow) = (batch("quick", &["a"]), batch("slow", &["b"]));
         let admitted = || [&quick, &slow].map(|work| calls.admits(0, work));
@@ -280,7 +280,7 @@ pub mod tests {
         both.tasks.extend(slow.tasks.clone());
         calls.note(0, &both, SLOW);
         assert_eq!(admitted(), [true, true]);
-        // Nobody knows which of them it was.
+        // Either command may have been the slow one.
         calls.note(0, &both, SLOW * 2);
         assert_eq!(admitted(), [false, false]);
         assert!(calls.admits(1, &slow), "another module");

@@ -1,5 +1,4 @@
-//! The time that commands may take, watched from a thread beside the one that runs them, and the
-//! outcomes on their way to the server.
+//! The watchdog thread that enforces CPU time limits, and the buffer of outcomes for the server.
 
 use super::protocol::{End, HEADER};
 use parking_lot::{Mutex, MutexGuard};
@@ -12,20 +11,20 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::thread::Thread;
 use std::time::{Duration, Instant};
 
-/// CPU time after the limit in which the engine may still stop a command by itself.
+/// The CPU time past the limit that the engine has to stop a command before the process is killed.
 const GRACE: Duration = Duration::from_millis(50);
 /// How often outcomes are reported while a batch runs.
 const BEAT: Duration = Duration::from_secs(1);
-/// How many quiet looks until the watching thread goes to sleep.
-const QUIET_LOOKS: u32 = 50;
+/// The number of idle polls after which the watchdog parks.
+const IDLE_POLLS_MAX: u32 = 50;
 /// No command is running.
 const IDLE: u64 = 0;
 
-/// What both threads know.
+/// The state shared by the JavaScript thread and the watchdog.
 pub struct Shared {
-    /// The number of the command that runs, or [`IDLE`].
+    /// The sequence number of the running command, or [`IDLE`].
     current: AtomicU64,
-    /// The number of a command that has used up its time.
+    /// The sequence number of the last command that exceeded its time limit.
     overrun: AtomicU64,
     /// How many commands were started.
     started: AtomicU64,
@@ -36,7 +35,7 @@ pub struct Shared {
 }
 
 impl Shared {
-    /// For the thread that calls, which is to [`watch`]; items go to `pipe`.
+    /// Must be called on the thread that will run [`watch`]. Items are written to `pipe`.
     pub fn new(pipe: File) -> Shared {
         Shared {
             current: AtomicU64::new(IDLE),
@@ -49,12 +48,12 @@ impl Shared {
         }
     }
 
-    /// Sets the CPU time that each command has from now on.
+    /// Sets the CPU time limit for subsequent commands.
     pub fn limit(&self, limit: Duration) {
         self.limit_ns.store(u64::try_from(limit.as_nanos()).unwrap_or(u64::MAX), SeqCst);
     }
 
-    /// A command begins: its time is measured until the next one begins, or [`Shared::idle`].
+    /// Starts timing a command, until the next call or [`Shared::idle`].
     pub fn begin(&self) {
         self.current.store(self.started.fetch_add(1, SeqCst) + 1, SeqCst);
         if self.is_watcher_asleep.load(SeqCst) && self.is_watcher_asleep.swap(false, SeqCst) {
@@ -62,18 +61,18 @@ impl Shared {
         }
     }
 
-    /// Whether the command that runs has used up its time.
+    /// Whether the running command has exceeded its time limit.
     pub fn is_overrun(&self) -> bool {
         let current = self.current.load(SeqCst);
         current != IDLE && self.overrun.load(SeqCst) == current
     }
 
-    /// No command runs any more.
+    /// Stops timing.
     pub fn idle(&self) {
         self.current.store(IDLE, SeqCst);
     }
 
-    /// The outcomes that are to be sent to the server.
+    /// Locks the buffer of outcomes.
     pub fn output(&self) -> MutexGuard<'_, Output> {
         self.output.lock()
     }
@@ -95,7 +94,7 @@ impl Output {
         Ok(())
     }
 
-    /// Sends all items to the server. Ends the process where the server has closed the pipe.
+    /// Sends all items to the server. Exits the process if the server has closed the pipe.
     pub fn flush(&mut self, end: End) {
         let header = end.header(self.items, self.frame.len() - 4);
         self.frame[..HEADER].copy_from_slice(&header);
@@ -108,7 +107,7 @@ impl Output {
     }
 }
 
-/// Looks after the JavaScript thread, for ever.
+/// Runs the watchdog loop.
 pub fn watch(shared: &Shared) -> ! {
     let parent = getppid();
     let mut seen = IDLE;
@@ -121,7 +120,7 @@ pub fn watch(shared: &Shared) -> ! {
         if current == IDLE {
             quiet += 1;
             seen = IDLE;
-            if quiet > QUIET_LOOKS {
+            if quiet > IDLE_POLLS_MAX {
                 shared.is_watcher_asleep.store(true, SeqCst);
                 if shared.current.load(SeqCst) == IDLE {
                     std::thread::park();
@@ -154,8 +153,8 @@ pub fn watch(shared: &Shared) -> ! {
     }
 }
 
-/// Ends the process unless the command has ended in the meantime. While the output is locked, the
-/// outcome of the command cannot be sent any more.
+/// Kills the process unless the command has finished in the meantime. Holding the output lock
+/// prevents the command's outcome from being sent.
 fn end_if_still_running(shared: &Shared, command: u64) {
     let mut output = shared.output();
     if shared.current.load(SeqCst) == command {
@@ -173,7 +172,7 @@ fn cpu_time() -> Duration {
     )
 }
 
-/// Ends the process at once, whatever its threads are doing.
+/// Kills the process immediately.
 pub fn end_process() -> ! {
     let _ = kill_process(getpid(), Signal::KILL);
     std::process::abort()

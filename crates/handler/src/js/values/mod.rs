@@ -1,10 +1,11 @@
-//! Documents between canonical text and JavaScript values, without loss in either direction.
+//! Lossless conversion between canonical JSON and JavaScript values.
 //!
-//! Into JavaScript the engine's own parser does the work, unless the text holds an integer that a
-//! Number cannot, or its schema has members of format `int64` or `uint64`: then the value is built
-//! here, and those integers are BigInts. Out of JavaScript the text is written here directly in
-//! canonical form. Getters, `toJSON` and proxies run script on the way; whoever calls watches the
-//! command's limits.
+//! JSON is parsed by the engine's own parser, unless it contains an integer that a Number cannot
+//! represent or its schema has `int64` or `uint64` fields. Then the value is built here, with those
+//! integers as `BigInt`.
+//!
+//! Values are serialized here, directly to canonical form. Getters, `toJSON` and proxies run script
+//! during serialization, so the caller must enforce the command's limits.
 
 mod read;
 mod write;

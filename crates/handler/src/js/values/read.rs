@@ -1,4 +1,4 @@
-//! Documents as objects of the engine.
+//! Parses JSON into JavaScript values.
 
 use crate::integers::Place;
 use quokka_core::Json;
@@ -8,11 +8,11 @@ use rquickjs::{Array, Atom, BigInt, Ctx, Error, Object, Value};
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use std::fmt;
 
-/// A document, or the part of one at `place`, as a JavaScript value. Fails only where the engine
-/// has no memory left; its exception is then pending.
+/// Parses a document, or the part of one at `place`. Fails only if the engine is out of memory, and
+/// leaves its exception pending.
 ///
-/// `place` says which integers are BigInts whatever their size; those that a Number cannot hold are
-/// in any case.
+/// `place` determines which integers are always `BigInt`. Integers that a Number cannot represent
+/// become `BigInt` anywhere.
 pub fn to_js<'js>(
     ctx: &Ctx<'js>,
     json: &Json,
@@ -24,16 +24,15 @@ pub fn to_js<'js>(
         let mut reader = serde_json::Deserializer::from_str(text);
         return Build { ctx, place }.deserialize(&mut reader).map_err(|_| Error::Exception);
     }
-    // One byte more than the text, for the terminator that the engine wants.
+    // One extra byte for the terminator that the engine requires.
     let mut bytes = Vec::with_capacity(text.len() + 1);
     bytes.extend_from_slice(text.as_bytes());
     ctx.json_parse(bytes)
 }
 
-/// Whether the text may hold an integer beyond 2^53-1: whether 16 digits follow one another
-/// anywhere.
+/// Whether the JSON may contain an integer beyond 2^53-1, that is, a run of 16 digits.
 ///
-/// Every run of 16 bytes covers one of the places looked at, so most bytes are not read.
+/// Any such run includes one of the sampled positions, so most bytes are never read.
 pub(super) fn has_long_number(text: &[u8]) -> bool {
     const DIGITS: usize = 16;
     (DIGITS - 1..text.len()).step_by(DIGITS).any(|at| {
@@ -44,10 +43,10 @@ pub(super) fn has_long_number(text: &[u8]) -> bool {
     })
 }
 
-/// Builds the value that is read, member by member.
+/// Builds a JavaScript value during deserialization.
 struct Build<'a, 'js> {
     ctx: &'a Ctx<'js>,
-    /// Where it stands; none where no integer there or below is a BigInt for its place alone.
+    /// The value's location, or `None` if the schema declares no `BigInt` at or below it.
     place: Option<Place<'a>>,
 }
 
@@ -128,7 +127,8 @@ impl<'de, 'js> Visitor<'de> for Build<'_, 'js> {
         while let Some(key) = members.next_key::<std::borrow::Cow<'de, str>>()? {
             let member = members.next_value_seed(self.below(|place| place.member(&key)))?;
             let atom = Atom::from_str(self.ctx.clone(), &key).map_err(serde::de::Error::custom)?;
-            // Defined, not set: a key such as "__proto__" or "constructor" is data.
+            // Define rather than set, so that keys such as "__proto__" and "constructor" are plain
+            // data.
             let property = Property::from(member).writable().enumerable().configurable();
             object.prop(atom, property).map_err(serde::de::Error::custom)?;
         }

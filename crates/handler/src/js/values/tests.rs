@@ -5,7 +5,7 @@ use quokka_core::Json;
 use quokka_core::json::DEPTH_MAX;
 use rquickjs::{Context, Ctx, Function, Object, Runtime, Value};
 
-/// Runs `with` on a realm with the engine's bare objects and a function that unwraps nothing.
+/// Runs `with` in a realm without the prelude, and gives it a serializer.
 fn realm<T>(with: impl FnOnce(&Ctx<'_>, &mut dyn FnMut(Value<'_>) -> String) -> T) -> T {
     let runtime = Runtime::new().unwrap();
     let context = Context::full(&runtime).unwrap();
@@ -14,7 +14,7 @@ fn realm<T>(with: impl FnOnce(&Ctx<'_>, &mut dyn FnMut(Value<'_>) -> String) -> 
         let plain: Object<'_> = ctx.eval("Object.prototype").unwrap();
         let mut write = |value: Value<'_>| {
             let mut out = String::new();
-            // The one context there is; the compiler cannot know.
+            // There is only one context, but the compiler cannot know that.
             let value =
                 rquickjs::Persistent::save(&value.ctx().clone(), value).restore(&ctx).unwrap();
             let never = || false;
@@ -35,7 +35,7 @@ fn realm<T>(with: impl FnOnce(&Ctx<'_>, &mut dyn FnMut(Value<'_>) -> String) -> 
     })
 }
 
-/// A text into a JavaScript value and back.
+/// Converts each JSON string to a JavaScript value and back.
 fn round_trip(texts: &[String]) -> Vec<String> {
     realm(|ctx, write| {
         texts
@@ -46,7 +46,7 @@ fn round_trip(texts: &[String]) -> Vec<String> {
 }
 
 #[test]
-fn canonical_texts_come_back_as_they_were() {
+fn canonical_json_round_trips() {
     let texts = [
         "null",
         "true",
@@ -73,7 +73,7 @@ fn canonical_texts_come_back_as_they_were() {
         "{\"\u{ffff}\":1,\"😀\":2}",
     ]
     .map(|text| {
-        // Keys must be in their order.
+        // Sort the keys.
         Json::canonical(text.as_bytes()).unwrap().to_string()
     });
     assert_eq!(round_trip(&texts), texts);
@@ -132,7 +132,7 @@ fn document() -> impl Strategy<Value = serde_json::Value> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
     #[test]
-    fn every_document_comes_back(documents in prop::collection::vec(document(), 1..8)) {
+    fn every_document_round_trips(documents in prop::collection::vec(document(), 1..8)) {
         let texts: Vec<String> = documents.iter().map(|document| Json::from_serialize(document).unwrap().to_string()).collect();
         prop_assert_eq!(round_trip(&texts), texts);
     }

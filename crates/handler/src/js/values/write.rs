@@ -1,4 +1,4 @@
-//! Objects of the engine as documents.
+//! Serializes JavaScript values as canonical JSON.
 
 use quokka_core::batch::SchemaError;
 use quokka_core::json::{DEPTH_MAX, write_f64, write_string};
@@ -7,20 +7,21 @@ use rquickjs::object::Filter;
 use rquickjs::{Atom, Coerced, Error, Function, Object, Type, Value};
 use std::fmt;
 
-/// Where the last string of a document must end if [`Writer::bytes_max`] is lower. Up to here, the
-/// check of the whole event reports the size, and a command that only reads succeeds.
+/// The offset by which a document's last string must end if [`Writer::bytes_max`] is lower. Up to
+/// this offset, the size check of the whole event reports the error, and a read-only command
+/// succeeds.
 const LAST_STRING_END_MAX: usize = 8 << 20;
 
-/// Why a value could not be written.
+/// Why a value could not be serialized.
 #[derive(Debug)]
 pub enum WriteError {
-    /// It is no JSON, and where.
+    /// The value is not valid JSON.
     Invalid(SchemaError),
-    /// Script that ran on the way threw, or the engine broke; see the context.
+    /// Script threw during serialization, or the engine failed. The context has the exception.
     Engine(Error),
-    /// Its text is longer than allowed.
+    /// The output exceeds the size limit.
     TooLarge,
-    /// The command has used up its time.
+    /// The command exceeded its time limit.
     Overrun,
 }
 
@@ -30,14 +31,14 @@ impl From<Error> for WriteError {
     }
 }
 
-/// What writing gives.
+/// The result of serialization.
 pub type Written<T> = Result<T, WriteError>;
 
 fn invalid<T>(message: impl Into<String>) -> Written<T> {
     Err(WriteError::Invalid(SchemaError { pointer: String::new(), message: message.into() }))
 }
 
-/// Puts one more step in front of the pointer of an error on its way up.
+/// Prepends a path segment to the pointer of an error.
 fn under<T>(written: Written<T>, step: impl fmt::Display) -> Written<T> {
     written.map_err(|error| match error {
         WriteError::Invalid(SchemaError { pointer, message }) => {
@@ -48,35 +49,35 @@ fn under<T>(written: Written<T>, step: impl fmt::Display) -> Written<T> {
     })
 }
 
-/// Writes JavaScript values as canonical text.
+/// Serializes JavaScript values as canonical JSON.
 pub struct Writer<'a, 'js> {
-    /// The prelude's function that takes the primitive out of a wrapper.
+    /// The prelude function that extracts the primitive from a wrapper object.
     pub unbox: &'a Function<'js>,
-    /// `Object.prototype`: what a plain object inherits from.
+    /// `Object.prototype`, which identifies plain objects.
     pub plain: &'a Object<'js>,
-    /// The function that gives what a recording proxy stands for, and nothing for any other; none
-    /// where nothing is recorded.
+    /// Maps a recording proxy to its target, and any other proxy to `undefined`. `None` unless a
+    /// command is being recorded.
     pub unwrap: Option<&'a Function<'js>>,
-    /// Where the text goes.
+    /// The output buffer.
     pub out: &'a mut String,
-    /// The longest text.
+    /// The maximum output size.
     pub bytes_max: usize,
-    /// Whether the command has used up its time.
+    /// Whether the command has exceeded its time limit.
     pub is_overrun: &'a dyn Fn() -> bool,
 }
 
 impl<'js> Writer<'_, 'js> {
-    /// Writes one document. `undefined`, functions and symbols are no documents.
+    /// Serializes a document. Fails for `undefined`, functions and symbols.
     pub fn document(&mut self, value: Value<'js>) -> Written<()> {
         if self.value(value, Key::None, 0)? {
             Ok(())
         } else {
-            invalid("undefined, functions and symbols are no JSON")
+            invalid("undefined, functions and symbols are not valid JSON")
         }
     }
 
-    /// Writes a value that stands at `key` inside a document, `depth` levels below its top. False,
-    /// and nothing, where JSON leaves it out.
+    /// Serializes the value at `key`, `depth` levels below the root. Returns false and writes
+    /// nothing if JSON omits the value.
     pub fn value(&mut self, value: Value<'js>, key: Key<'_>, depth: usize) -> Written<bool> {
         if (self.is_overrun)() {
             return Err(WriteError::Overrun);
@@ -102,13 +103,13 @@ impl<'js> Writer<'_, 'js> {
                     } else {
                         "-Infinity"
                     };
-                    return invalid(format!("{name} is no JSON"));
+                    return invalid(format!("{name} is not valid JSON"));
                 }
             }
             Type::String => self.string(&text(&value)?)?,
             Type::BigInt => self.big_int(value)?,
             Type::Array | Type::Object | Type::Exception => return self.nested(value, key, depth),
-            // The engine does not tell whether it stands for an array.
+            // The engine does not reveal whether a proxy's target is an array.
             Type::Proxy => {
                 if let Some(unwrap) = self.unwrap {
                     let recorded: Value<'js> = unwrap.call((value,))?;
@@ -116,17 +117,17 @@ impl<'js> Writer<'_, 'js> {
                         return self.nested(recorded, key, depth);
                     }
                 }
-                return invalid("a Proxy is no JSON; copy it into a plain object or an array");
+                return invalid("a Proxy is not valid JSON; copy it into a plain object or array");
             }
             Type::Promise => {
-                return invalid("a promise is no JSON; handlers run to their end without waiting");
+                return invalid("a promise is not valid JSON; handlers must be synchronous");
             }
             Type::Undefined
             | Type::Uninitialized
             | Type::Symbol
             | Type::Function
             | Type::Constructor => return Ok(false),
-            Type::Module | Type::Unknown => return invalid("an internal value is no JSON"),
+            Type::Module | Type::Unknown => return invalid("an internal value is not valid JSON"),
         }
         Ok(true)
     }
@@ -144,7 +145,7 @@ impl<'js> Writer<'_, 'js> {
     fn big_int(&mut self, value: Value<'js>) -> Written<()> {
         let Coerced(digits) = value.get::<Coerced<String>>()?;
         if digits.parse::<i64>().is_err() && digits.parse::<u64>().is_err() {
-            return invalid("an integer beyond 64 bits is no JSON here");
+            return invalid("the integer does not fit in 64 bits");
         }
         self.out.push_str(&digits);
         Ok(())
@@ -152,16 +153,16 @@ impl<'js> Writer<'_, 'js> {
 
     fn nested(&mut self, value: Value<'js>, key: Key<'_>, depth: usize) -> Written<bool> {
         let Some(object) = value.as_object() else {
-            return invalid("an internal value is no JSON");
+            return invalid("an internal value is not valid JSON");
         };
         if depth == DEPTH_MAX {
-            return invalid(format!("nested deeper than {DEPTH_MAX} levels, or a part of itself"));
+            return invalid(format!("nested deeper than {DEPTH_MAX} levels, or circular"));
         }
         let to_json: Value<'js> = object.get(PredefinedAtom::ToJSON)?;
         if let Some(to_json) = to_json.as_function() {
             let shown: Value<'js> =
                 to_json.call((rquickjs::function::This(object.clone()), key.to_string()))?;
-            // What `toJSON` gives is shown as it is: its own `toJSON` is not asked.
+            // Do not call `toJSON` again on the result.
             return match shown.type_of() {
                 Type::Array | Type::Object | Type::Exception => self.container(shown, depth),
                 _ => self.value(shown, key, depth),
@@ -172,7 +173,7 @@ impl<'js> Writer<'_, 'js> {
 
     fn container(&mut self, value: Value<'js>, depth: usize) -> Written<bool> {
         let Some(object) = value.as_object() else {
-            return invalid("an internal value is no JSON");
+            return invalid("an internal value is not valid JSON");
         };
         if value.is_array() {
             self.array(object, depth)?;
@@ -181,9 +182,7 @@ impl<'js> Writer<'_, 'js> {
         if object.get_prototype().is_some_and(|prototype| prototype != *self.plain) {
             let shown: Value<'js> = self.unbox.call((object.clone(),))?;
             if shown.is_undefined() {
-                return invalid(
-                    "a Map or Set holds nothing that JSON shows; use a plain object or an array",
-                );
+                return invalid("a Map or Set is not valid JSON; use a plain object or an array");
             }
             if !shown.is_object() {
                 return self.value(shown, Key::None, depth);
@@ -195,8 +194,8 @@ impl<'js> Writer<'_, 'js> {
 
     fn array(&mut self, array: &Object<'js>, depth: usize) -> Written<()> {
         let length: f64 = array.get(PredefinedAtom::Length)?;
-        // Each element takes a byte and a comma at least: an array without end is refused at once,
-        // and not when the command's time is used up.
+        // Each element needs at least two bytes. This makes a huge array fail immediately instead
+        // of at the time limit.
         if self.out.len() as f64 + 2.0 * length > self.bytes_max as f64 {
             return Err(WriteError::TooLarge);
         }
@@ -223,7 +222,7 @@ impl<'js> Writer<'_, 'js> {
             let atom = atom?;
             let key = match text(&atom.to_value()?) {
                 Err(WriteError::Invalid(_)) => {
-                    return invalid("a key holds half of a surrogate pair");
+                    return invalid("a key contains an unpaired surrogate");
                 }
                 other => other?,
             };
@@ -258,22 +257,24 @@ impl<'js> Writer<'_, 'js> {
     }
 }
 
-/// The text of a string value.
+/// The contents of a string value.
 pub(super) fn text(value: &Value<'_>) -> Written<String> {
-    let Some(string) = value.as_string() else { return invalid("an internal value is no JSON") };
+    let Some(string) = value.as_string() else {
+        return invalid("an internal value is not valid JSON");
+    };
     match string.to_string() {
         Ok(text) => Ok(text),
-        Err(Error::Utf8(_)) => invalid("a string holds half of a surrogate pair"),
+        Err(Error::Utf8(_)) => invalid("a string contains an unpaired surrogate"),
         Err(error) => Err(WriteError::Engine(error)),
     }
 }
 
-/// Under which key a value stands, as `toJSON` is told.
+/// The key of a value, as passed to `toJSON`.
 #[derive(Clone, Copy)]
 pub enum Key<'a> {
-    /// Under none.
+    /// The value has no key.
     None,
-    /// A place in an array.
+    /// An array index.
     Index(u32),
     /// A key of an object.
     Name(&'a str),

@@ -1,15 +1,16 @@
-//! Whether a module surely keeps nothing from one command to the next. Such a module need not be
-//! evaluated anew for each: nothing could tell the difference.
+//! A static check that proves a module stateless. A stateless module need not be re-evaluated for
+//! each command, because no command could observe the difference.
 //!
-//! What lasts is what is made while a module is evaluated. Commands run its functions, and a
-//! function gets at what lasts only by the names around it, by `this`, and by a few rare
-//! expressions. So a module is clean where
-//! - its top level only makes constants and functions, of what is in [`TOP_LEVEL`], and runs
-//!   nothing,
-//! - its functions do with the names of what lasts only what their [`Kind`] allows, and
-//! - all else in its functions is in [`FUNCTIONS`].
+//! Only values created during module evaluation outlive a command. A function can reach them only
+//! through names in enclosing scopes, through `this`, and through a few rare expressions. So a
+//! module is stateless if:
 //!
-//! What is in none of these lists means that the module may keep something.
+//! - its top level only defines constants and functions, using the syntax in [`TOP_LEVEL`], and
+//!   calls nothing;
+//! - its functions use module-level names only as their [`Kind`] allows;
+//! - all other syntax in its functions is in [`FUNCTIONS`].
+//!
+//! A module with any other syntax is assumed to keep state.
 
 use oxc_allocator::Allocator;
 use oxc_ast::AstKind;
@@ -27,13 +28,14 @@ use oxc_syntax::scope::{ScopeFlags, ScopeId};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
-/// What the top level may consist of, beside names and functions. Nothing here runs a function, but
-/// to make a text or a number of an object; whatever such a function makes is gone after it.
+/// The syntax allowed at the top level, in addition to names and functions. It can call a function
+/// only to convert an object to a string or number, and nothing that such a call creates survives
+/// it.
 const TOP_LEVEL: &str = "Argument ArrayExpression BigIntLiteral BinaryExpression BooleanLiteral \
     ConditionalExpression Elision IdentifierName LogicalExpression NullLiteral NumericLiteral \
     ObjectExpression ObjectProperty RegExpLiteral SpreadElement StringLiteral TemplateElement \
     TemplateLiteral UnaryExpression";
-/// What functions may have as well: it gets at what lasts only by names.
+/// The additional syntax allowed in functions. It reaches module-level values only by name.
 const FUNCTIONS: &str = "ArrayAssignmentTarget ArrayPattern AssignmentExpression \
     AssignmentPattern AssignmentTargetPropertyIdentifier AssignmentTargetPropertyProperty \
     AssignmentTargetRest AssignmentTargetWithDefault BindingProperty BindingRestElement \
@@ -43,25 +45,25 @@ const FUNCTIONS: &str = "ArrayAssignmentTarget ArrayPattern AssignmentExpression
     ObjectAssignmentTarget ObjectPattern ReturnStatement SequenceExpression SwitchCase \
     SwitchStatement ThrowStatement TryStatement UpdateExpression VariableDeclaration \
     VariableDeclarator WhileStatement";
-/// Methods of arrays and regular expressions that neither change them nor hand them on.
+/// Array and regular expression methods that neither modify nor leak their receiver.
 const READING: [&str; 3] = ["includes", "indexOf", "test"];
 
-/// What a name stands for, and so what a function may do with it.
+/// What a name refers to, which determines what a function may do with it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// A primitive, or what the function makes itself: anything.
+    /// A primitive, or a value that the function creates itself. Any use is allowed.
     Free,
-    /// An array or object of primitives, or a regular expression that remembers nothing: only read
-    /// its members, as in `name.member`.
+    /// An array or object of primitives, or a stateless regular expression. Only property reads are
+    /// allowed, as in `name.field`.
     Table,
-    /// A function of the module: only call it, as in `name()`.
+    /// A function of the module. Only calls are allowed, as in `name()`.
     Function,
-    /// Anything else that lasts: nothing.
+    /// Any other module-level value. No use is allowed.
     Other,
 }
 
-/// What the variables of a module are to functions, or why it may keep something. `imported` tells
-/// the same of the names that it imports.
+/// Returns the kind of each module-level name, or the reason why the module may keep state.
+/// `imported` has the kinds of the imported names.
 pub fn check(
     source: &str,
     imported: BTreeMap<String, Kind>,
@@ -71,18 +73,18 @@ pub fn check(
     let module = Parser::new(&allocator, source, SourceType::mjs()).with_options(options).parse();
     let mut top_level = TopLevel::default();
     if !module.program.body.iter().all(|statement| top_level.add(statement)) {
-        return Err("its top level does more than make constants and functions".into());
+        return Err("its top level does more than define constants and functions".into());
     }
     let functions = top_level.functions.iter().map(|(name, ..)| *name);
     let mut declared = functions.chain(top_level.constants.iter().map(|(name, _)| *name));
-    // The engine takes this, and what the name stands for is up to it.
+    // The engine accepts this, and which binding wins is up to the engine.
     if let Some(name) = declared.find(|name| imported.contains_key(*name)) {
         return Err(format!("it both imports and declares `{name}`"));
     }
     let scope = Scope { names: imported, ..Scope::default() };
     let mut checker = Checker { scopes: vec![scope], ..Checker::default() };
     checker.declare("arguments", Kind::Other);
-    // Functions are there before all else.
+    // Functions are hoisted.
     for (name, ..) in &top_level.functions {
         checker.declare(name, Kind::Function);
     }
@@ -107,7 +109,7 @@ struct TopLevel<'s, 'a> {
 }
 
 impl<'s, 'a> TopLevel<'s, 'a> {
-    /// Adds what a statement declares; false where it does anything else.
+    /// Adds the declarations of a statement. Returns false if the statement does anything else.
     fn add(&mut self, statement: &'s Statement<'a>) -> bool {
         let declaration = match statement {
             Statement::ImportDeclaration(_) | Statement::ExportAllDeclaration(_) => return true,
@@ -147,18 +149,18 @@ impl<'s, 'a> TopLevel<'s, 'a> {
 #[derive(Default)]
 struct Scope {
     names: BTreeMap<String, Kind>,
-    /// The names that functions mention, of this scope or of one around it. For what is done with
-    /// each, it has to stand for something free, or for this kind at worst.
+    /// The names that functions refer to, from this scope or an enclosing one. Each must resolve to
+    /// [`Kind::Free`], or to the kind that its use allows.
     mentions: Vec<(String, Kind)>,
 }
 
 #[derive(Default)]
 struct Checker {
-    /// The scopes around what is looked at, that of the module first.
+    /// The enclosing scopes, starting with that of the module.
     scopes: Vec<Scope>,
-    /// How many functions are around it; none where it runs only once, with the module.
+    /// The number of enclosing functions. It is 0 at the top level.
     functions: usize,
-    /// Why the module may keep something.
+    /// Why the module may keep state.
     refused: Option<String>,
 }
 
@@ -173,14 +175,14 @@ impl Checker {
         }
     }
 
-    /// A function does something with a name for which that may be of this kind at worst.
+    /// Records a use of a name that is safe if its kind is [`Kind::Free`] or `worst`.
     fn mention(&mut self, name: &str, worst: Kind) {
         if let (1.., Some(scope)) = (self.functions, self.scopes.last_mut()) {
             scope.mentions.push((name.to_owned(), worst));
         }
     }
 
-    /// The same with what has a member.
+    /// Records such a use for the object of a member expression.
     fn member(&mut self, member: &MemberExpression<'_>, worst: Kind) {
         match member.object() {
             Expression::Identifier(name) => self.mention(&name.name, worst),
@@ -191,12 +193,12 @@ impl Checker {
         }
     }
 
-    /// What a name of the module stands for; none for one of the engine's own.
+    /// The kind of a module-level name, or `None` for a built-in.
     fn known(&self, name: &str) -> Option<Kind> {
         self.scopes.first().and_then(|scope| scope.names.get(name)).copied()
     }
 
-    /// What a constant of the top level is to functions.
+    /// The kind of a top-level constant.
     fn kind(&self, value: &Expression<'_>) -> Kind {
         let is_primitive = |value: &Expression<'_>| self.kind(value) == Kind::Free;
         let is_table = match value {
@@ -215,7 +217,7 @@ impl Checker {
             Expression::ObjectExpression(object) => object.properties.iter().all(|member| {
                 matches!(member, ObjectPropertyKind::ObjectProperty(it) if is_primitive(&it.value))
             }),
-            // With one of these flags it remembers where it has found something.
+            // These flags make the expression stateful, through `lastIndex`.
             Expression::RegExpLiteral(pattern) => {
                 !pattern.regex.flags.intersects(RegExpFlags::G | RegExpFlags::Y)
             }
@@ -228,7 +230,7 @@ impl Checker {
         if is_table { Kind::Table } else { Kind::Other }
     }
 
-    /// Whether a call is one of the engine's `Object.freeze`.
+    /// Whether this calls the built-in `Object.freeze`.
     fn is_freeze(&self, call: &CallExpression<'_>) -> bool {
         call.callee.is_specific_member_access("Object", "freeze") && self.known("Object").is_none()
     }
@@ -237,7 +239,7 @@ impl Checker {
         self.functions += 1;
         self.scopes.push(Scope::default());
         self.visit_formal_parameters(parameters);
-        // What the body declares is not there for the parameters.
+        // Declarations in the body are not visible to the parameters.
         self.scopes.push(Scope::default());
         self.visit_function_body(body);
         self.leave_scope();
@@ -254,7 +256,7 @@ impl<'a> Visit<'a> for Checker {
         let name = format!("{:?}", node.ty());
         let is_in = |list: &str| list.split_whitespace().any(|known| known == name);
         let is_known = match node {
-            // Accessors and iterators would run at the top level, and could make functions there.
+            // Accessors and iterators would run at the top level, and could create closures there.
             AstKind::ObjectProperty(member) if self.functions == 0 => {
                 member.kind == PropertyKind::Init && !member.computed
             }
@@ -269,7 +271,7 @@ impl<'a> Visit<'a> for Checker {
         self.scopes.push(Scope::default());
     }
 
-    /// Finds out what the names are that functions mention in the scope.
+    /// Resolves the names that functions refer to in this scope.
     fn leave_scope(&mut self) {
         let Some(scope) = self.scopes.pop() else { return };
         for (name, worst) in scope.mentions {
@@ -286,7 +288,7 @@ impl<'a> Visit<'a> for Checker {
         if function.generator {
             self.refuse("it has a generator");
         }
-        // By its name, a function gets at itself.
+        // A named function can refer to itself.
         self.scopes.push(Scope::default());
         function.id.iter().for_each(|name| self.declare(&name.name, Kind::Function));
         function.body.iter().for_each(|body| self.function(&function.params, body));
@@ -307,8 +309,8 @@ impl<'a> Visit<'a> for Checker {
 
     fn visit_member_expression(&mut self, member: &MemberExpression<'a>) {
         if self.functions == 0 {
-            // It may be a method that changes things, and a handler is called on what lasts.
-            self.refuse("its top level takes a member of something");
+            // The property may be a mutating method, and a handler's `this` outlives the command.
+            self.refuse("its top level reads a property");
         }
         self.member(member, Kind::Table);
     }

@@ -1,36 +1,37 @@
-//! Makes a module anew for each command.
+//! Rewrites a module and its imports, in dependency order, into functions that re-evaluate them.
 
 use super::clean::{self, Kind};
 use super::rewrite::{Form, Origin, Parsed, parse};
 use crate::js::language::sources::resolve;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The functions of a module and all that it imports.
+/// The functions for a module and all its imports.
 #[derive(Debug)]
 pub struct Forms {
-    /// The functions, each after those of its imports; an import is asked for by its place here.
+    /// One function per file, after those of its imports. Imports refer to indexes in this list.
     pub list: Vec<(String, Form)>,
-    /// Why the module may keep something between commands; none where it surely does not, and need
-    /// not be evaluated anew.
+    /// Why the module may keep state between commands. `None` if it is stateless and needs no
+    /// re-evaluation.
     pub may_keep: Option<String>,
 }
 
 impl Forms {
-    /// Rewrites a module and its imports. `names` tells what the engine found that each of these
-    /// files exports.
+    /// Rewrites a module and its imports. `names` has the exports of each file, as reported by the
+    /// engine.
     pub fn make(
         files: &BTreeMap<String, String>,
         file: &str,
         names: &BTreeMap<String, BTreeSet<String>>,
     ) -> Result<Forms, (String, String)> {
-        let mut making =
-            Making { files, names, done: Vec::new(), open: Vec::new(), may_keep: None };
-        making.file(file)?;
-        let list = making.done.into_iter().map(|done| (done.file, done.form)).collect();
-        Ok(Forms { list, may_keep: making.may_keep })
+        let mut rewriter =
+            Rewriter { files, names, done: Vec::new(), open: Vec::new(), may_keep: None };
+        rewriter.file(file)?;
+        let list = rewriter.done.into_iter().map(|done| (done.file, done.form)).collect();
+        Ok(Forms { list, may_keep: rewriter.may_keep })
     }
 
-    /// How many characters are before the first line of a file where its commands run.
+    /// How many characters the rewrite inserts before the first line of a file, or 0 if commands
+    /// run on the original.
     pub fn shift(&self, file: &str) -> u32 {
         let mut forms = self.list.iter().filter(|_| self.may_keep.is_some());
         forms.find(|(name, _)| name == file).map_or(0, |(_, form)| form.shift)
@@ -40,30 +41,30 @@ impl Forms {
 struct Done {
     file: String,
     form: Form,
-    /// The exports that keep their value.
+    /// The exports that are never reassigned.
     constants: BTreeSet<String>,
-    /// What its exports are to functions, where it surely keeps nothing.
+    /// The kind of each export, if the file is stateless.
     kinds: BTreeMap<String, Kind>,
 }
 
-struct Making<'a> {
+struct Rewriter<'a> {
     files: &'a BTreeMap<String, String>,
     names: &'a BTreeMap<String, BTreeSet<String>>,
     done: Vec<Done>,
-    /// The files on the way from the module to this one.
+    /// The import chain from the module to the current file.
     open: Vec<String>,
     may_keep: Option<String>,
 }
 
-impl Making<'_> {
-    /// Makes the function of a file, after those of its imports; its place.
+impl Rewriter<'_> {
+    /// Rewrites a file after its imports, and returns its index.
     fn file(&mut self, file: &str) -> Result<usize, (String, String)> {
         if let Some(place) = self.done.iter().position(|done| done.file == file) {
             return Ok(place);
         }
         let wrong = |message: String| (file.to_owned(), message);
         if self.open.iter().any(|open| open == file) {
-            return Err(wrong("its imports form a ring".into()));
+            return Err(wrong("it has circular imports".into()));
         }
         let (Some(source), Some(names)) = (self.files.get(file), self.names.get(file)) else {
             return Err(wrong("the file was not loaded".into()));
@@ -89,8 +90,8 @@ impl Making<'_> {
         Ok(self.done.len() - 1)
     }
 
-    /// The exports that keep their value. An import that does not cannot be told by a variable of
-    /// its own.
+    /// The exports that are never reassigned. Fails if an imported name may be, because a local
+    /// copy would not follow the change.
     fn constants(&self, parsed: &Parsed, places: &[usize]) -> Result<BTreeSet<String>, String> {
         let is_constant =
             |number: usize, name: &str| self.done[places[number]].constants.contains(name);
@@ -110,7 +111,7 @@ impl Making<'_> {
         Ok(constants.map(|(name, _)| name.clone()).collect())
     }
 
-    /// What the exports are to functions, or why the file may keep something between commands.
+    /// The kind of each export, or the reason why the file may keep state between commands.
     fn kinds(
         &self,
         source: &str,
@@ -140,8 +141,8 @@ impl Making<'_> {
 mod tests {
     use super::*;
 
-    /// The files whose functions are made for `a.js`, or why there are none. What each file exports
-    /// stands before its text.
+    /// The files that are rewritten for `a.js`, or the error. Each source is `(file, exports,
+    /// text)`.
     fn made(sources: &[(&str, &str, &str)]) -> String {
         let files = sources
             .iter()
@@ -167,7 +168,7 @@ mod tests {
         for (sources, expected) in [
             (&[a, ("b.js", "", "import './c.js'"), c][..], "c.js b.js a.js"),
             (&[a, ("b.js", "", ""), c], "b.js c.js a.js"),
-            (&[a, ("b.js", "", "import './a.js'"), c], "a.js: its imports form a ring"),
+            (&[a, ("b.js", "", "import './a.js'"), c], "a.js: it has circular imports"),
             (&[a, ("b.js", "", "arguments"), c], "b.js: `arguments` is used outside of functions"),
             (
                 &[a, ("b.js", "", ""), ("c.js", "z", "export let z = 1; z++;")],
@@ -184,7 +185,7 @@ mod tests {
             ),
             (
                 &[a, ("b.js", "", ""), ("c.js", "", "export const z = 1")],
-                "c.js: the export `z` is not understood",
+                "c.js: cannot resolve the export `z`",
             ),
         ] {
             assert_eq!(made(sources), expected, "{sources:?}");

@@ -1,15 +1,13 @@
-//! A module afresh for every command, at the price of a function call.
+//! Gives each command a fresh instance of its module, for the cost of a function call.
 //!
-//! A module's variables last as long as the module, and the engine keeps a module as long as its
-//! realm. So that no command sees what an earlier one left in them, commands do not run on the
-//! module itself: its text is rewritten into a function whose call evaluates it anew, with all that
-//! it imports, and everything made by the call is garbage after the command.
+//! Module-level variables live as long as the realm, so one command could see what an earlier one
+//! left in them. To prevent that, the source is rewritten into a function. Each call re-evaluates
+//! the module and its imports, and everything that it creates is garbage after the command.
 //!
-//! A module that surely keeps nothing needs none of this: its commands run on it as it was loaded.
+//! A module that is provably stateless skips this, and its commands run on the loaded instance.
 //!
-//! The rewriting must not change what a program means. Whatever it is not certain of is an error
-//! here, found while the module loads; commands of such a module get a realm of their own each,
-//! which is slower and just as right.
+//! The rewrite must preserve semantics, so it fails at load time on anything that it is unsure of.
+//! Each command of such a module gets its own realm, which is slower but equally correct.
 
 mod clean;
 mod making;

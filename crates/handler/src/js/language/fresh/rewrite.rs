@@ -1,10 +1,10 @@
-//! A module as a function: `import` and `export` are taken out of its text, everything else stays
-//! where it is.
+//! Rewrites a module as a function, by removing `import` and `export` and leaving all other code in
+//! place.
 //!
-//! The function takes a function that gives the exports of another file, evaluates what the module
-//! evaluates, and returns the exports. What is taken out leaves spaces, and the semicolon that an
-//! `import` or `export` stands for where the statement before has none; so lines keep their
-//! numbers, and all but the first their columns.
+//! The function takes a callback that returns the exports of another file. It evaluates the module
+//! body and returns the exports. Removed syntax is replaced by spaces and a semicolon, in case the
+//! previous statement has none. Line numbers are preserved, and so are columns except on the first
+//! line.
 
 use oxc_allocator::Allocator;
 use oxc_ast::ast::{
@@ -24,9 +24,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::ops::Range;
 
-/// How all names start that the function adds to those of the module.
+/// The prefix of all generated names.
 const OWN: &str = "quok$";
-/// What an export without a name is called.
+/// The generated name of an anonymous default export.
 const DEFAULT: &str = "quok$d";
 
 /// Where an export comes from.
@@ -40,35 +40,35 @@ pub enum Origin {
     All(usize),
 }
 
-/// What the `import` and `export` of a module say.
+/// The imports and exports of a module.
 #[derive(Debug, Default)]
 pub struct Parsed {
-    /// What other files are imported as, in order, as it is written.
+    /// The import specifiers, in source order.
     pub imports: Vec<String>,
-    /// Imported names: the import, the name there, the name here.
+    /// Named imports: index of the import, exported name, local name.
     pub names: Vec<(usize, String, String)>,
-    /// Imports as a whole: the import, the name here.
+    /// Namespace imports: index of the import, local name.
     pub namespaces: Vec<(usize, String)>,
-    /// Exports by their names, but for those of `export *`.
+    /// Exports by name, except those of `export *`.
     pub exports: BTreeMap<String, Origin>,
-    /// The imports of which everything is exported.
+    /// The imports that are re-exported by `export *`.
     stars: Vec<usize>,
-    /// Names that something assigns to, other than by their declaration.
+    /// Names that are assigned outside their declaration.
     assigned: BTreeSet<String>,
-    /// The text without `import` and `export`.
+    /// The source without `import` and `export`.
     body: String,
 }
 
-/// A module's function.
+/// A module rewritten as a function.
 #[derive(Debug)]
 pub struct Form {
-    /// The function, in parentheses.
+    /// The function's source, in parentheses.
     pub text: String,
-    /// How many characters stand before the module's first line.
+    /// The number of characters inserted before the module's first line.
     pub shift: u32,
 }
 
-/// Reads a module; an error where it cannot be a function.
+/// Parses a module. Fails if it cannot be rewritten as a function.
 pub fn parse(source: &str) -> Result<Parsed, String> {
     let allocator = Allocator::default();
     let module = Parser::new(&allocator, source, SourceType::mjs()).parse();
@@ -76,8 +76,8 @@ pub fn parse(source: &str) -> Result<Parsed, String> {
         return Err(error.to_string());
     }
     if source.contains("<!--") {
-        // A function's text is evaluated as a script, where this begins a comment.
-        return Err("it has `<!--`, which is a comment elsewhere".into());
+        // The function is evaluated as a script, in which this starts a comment.
+        return Err("it contains `<!--`, which starts a comment in scripts".into());
     }
     let mut names = Names::default();
     names.visit_program(&module.program);
@@ -93,18 +93,18 @@ pub fn parse(source: &str) -> Result<Parsed, String> {
         rewriting.statement(statement)?;
     }
     if rewriting.parsed.exports.contains_key("__proto__") {
-        return Err("a name is `__proto__`".into());
+        return Err("an export is named `__proto__`".into());
     }
     Ok(rewriting.done())
 }
 
-/// Looks at all names of a module.
+/// Visits all identifiers of a module.
 #[derive(Default)]
 struct Names {
     assigned: BTreeSet<String>,
-    /// How many functions with `arguments` of their own are around.
+    /// The number of enclosing functions that have their own `arguments`.
     functions: usize,
-    /// Why the module cannot be a function.
+    /// Why the module cannot be rewritten.
     refused: Option<String>,
 }
 
@@ -158,7 +158,7 @@ impl<'a> Visit<'a> for Names {
 struct Rewriting<'a> {
     source: &'a str,
     parsed: Parsed,
-    /// What replaces parts of the text, in order.
+    /// Replacements of source ranges, in order.
     edits: Vec<(Range<usize>, String)>,
 }
 
@@ -243,7 +243,7 @@ impl Rewriting<'_> {
     }
 
     fn default(&mut self, export: &ExportDefaultDeclaration<'_>) {
-        // Where a name is put in if there is none.
+        // `unnamed` is the offset at which a missing name is inserted.
         let (name, unnamed) = match &export.declaration {
             ExportDefaultDeclarationKind::FunctionDeclaration(function) => {
                 (&function.id, function.params.span.start)
@@ -274,17 +274,17 @@ impl Rewriting<'_> {
         self.parsed.exports.insert(name.to_owned(), origin);
     }
 
-    /// Adds an imported file; its number.
+    /// Adds an imported file, and returns its index.
     fn file(&mut self, source: &StringLiteral<'_>, has_more: bool) -> Result<usize, String> {
         if has_more {
-            return Err("an import is not only of a file".into());
+            return Err("an import has attributes or a phase".into());
         }
         self.parsed.imports.push(source.value.to_string());
         Ok(self.parsed.imports.len() - 1)
     }
 
-    /// Replaces a part of the text by another and spaces, so that lines, and columns where there is
-    /// room, stay what they were.
+    /// Replaces a source range with `text`, padded with spaces. Preserves line numbers, and columns
+    /// if `text` fits.
     fn blank(&mut self, start: u32, end: u32, text: &str) {
         let range = start as usize..end as usize;
         let mut replacement = text.to_owned();
@@ -315,15 +315,15 @@ impl Rewriting<'_> {
 }
 
 impl Parsed {
-    /// Finds where each export comes from; `names` are those that the engine has found, and
-    /// `others` those of each import.
+    /// Resolves the origin of each export. `names` has the module's exports as reported by the
+    /// engine, and `others` those of each import.
     pub fn complete(
         &mut self,
         names: &BTreeSet<String>,
         others: &[&BTreeSet<String>],
     ) -> Result<(), String> {
         if let Some(name) = self.exports.keys().find(|name| !names.contains(*name)) {
-            return Err(format!("the export `{name}` is not understood"));
+            return Err(format!("cannot resolve the export `{name}`"));
         }
         for name in names {
             if self.exports.contains_key(name) {
@@ -333,19 +333,19 @@ impl Parsed {
                 .stars
                 .iter()
                 .find(|star| others[**star].contains(name))
-                .ok_or_else(|| format!("the export `{name}` is not understood"))?;
+                .ok_or_else(|| format!("cannot resolve the export `{name}`"))?;
             self.exports.insert(name.clone(), Origin::From(*star, name.clone()));
         }
         Ok(())
     }
 
-    /// Whether a variable of the module keeps its value once the module has been evaluated.
+    /// Whether a module-level variable is never reassigned.
     pub fn is_constant(&self, local: &str) -> bool {
         !self.assigned.contains(local)
     }
 
-    /// Makes the function. `places` tells by which number each import is asked for, `constants`
-    /// which exports keep their value.
+    /// Generates the function. `places` has the index of each imported file, and `constants` the
+    /// exports that are never reassigned.
     pub fn form(&self, places: &[usize], constants: &BTreeSet<String>) -> Result<Form, String> {
         let quoted = |text: &str| serde_json::to_string(text).map_err(|error| error.to_string());
         let mut text = format!("(function({OWN}i){{");
@@ -384,7 +384,7 @@ impl Parsed {
 mod tests {
     use super::*;
 
-    /// The text of a module without `import` and `export`.
+    /// The source of a module without `import` and `export`.
     fn body(source: &str) -> String {
         parse(source).map_or_else(|error| format!("error: {error}"), |parsed| parsed.body)
     }
@@ -427,10 +427,10 @@ mod tests {
                 "import { as as as, from, default as x } from './x.js'",
                 ";                                                    ",
             ),
-            // The semicolon that the next statement would not put in.
+            // Automatic semicolon insertion would not apply here.
             ("const a = b\nimport './x.js'\n(c)()", "const a = b\n;              \n(c)()"),
             ("const a = b\nexport { a }\n[c].d()", "const a = b\n;           \n[c].d()"),
-            // What only looks like it.
+            // Code that only looks like an import or export.
             (
                 "const f = {} / 2; g = function () {} / 2 / 3",
                 "const f = {} / 2; g = function () {} / 2 / 3",
@@ -459,18 +459,18 @@ mod tests {
                 "a = `\nexport const b = 1\n`; ;      const c = a",
             ),
             ("#!/bin/js export\nexport const é = 'ß'", "///bin/js export\n;      const é = 'ß'"),
-            // What is left to the engine.
+            // Unsupported code, which is left to the engine.
             ("a = import.meta.url", "error: `import.meta` is used"),
             ("() => import.meta", "error: `import.meta` is used"),
             ("a = arguments", "error: `arguments` is used outside of functions"),
-            ("a = 5 <!--b", "error: it has `<!--`, which is a comment elsewhere"),
+            ("a = 5 <!--b", "error: it contains `<!--`, which starts a comment in scripts"),
             ("const quok$i = 1", "error: the name `quok$i` starts with quok$"),
-            ("export { a as __proto__ }", "error: a name is `__proto__`"),
+            ("export { a as __proto__ }", "error: an export is named `__proto__`"),
             (
                 "import a from './x.js' with { type: 'json' }",
-                "error: an import is not only of a file",
+                "error: an import has attributes or a phase",
             ),
-            ("import defer * as a from './x.js'", "error: an import is not only of a file"),
+            ("import defer * as a from './x.js'", "error: an import has attributes or a phase"),
         ] {
             let found = body(source);
             assert_eq!(found, expected, "{source}");
@@ -481,7 +481,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_change_is_known() {
+    fn reassigned_names_are_found() {
         for (source, expected) in [
             ("const a = 1; let b = 2; var c = 3; function d() { let e = 4; }", ""),
             ("const { a, b: [c] } = d", ""),

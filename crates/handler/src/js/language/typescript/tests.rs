@@ -1,6 +1,6 @@
 use super::*;
 
-/// TypeScript, and its JavaScript without the blanks.
+/// TypeScript sources, each with the expected JavaScript without whitespace.
 const STRIPPED: &[(&str, &str)] = &[
     ("let a: T = 1, b!: T, { c }: T = d;", "leta=1,b,{c}=d;"),
     ("function f<T>(this: T, a?: T, b?, {c}?, ...d: T[]): a is T {}", "functionf(a,b,{c},...d){}"),
@@ -58,7 +58,7 @@ const STRIPPED: &[(&str, &str)] = &[
 ];
 
 #[test]
-fn types_go_and_all_else_keeps_its_place() {
+fn types_are_stripped_and_positions_are_preserved() {
     for (source, wanted) in STRIPPED {
         let text = strip(source).unwrap_or_else(|error| panic!("{source}: {error:?}"));
         let dense = text.replace(|character| character != '\n' && is_blank(character), "");
@@ -75,7 +75,7 @@ fn types_go_and_all_else_keeps_its_place() {
 }
 
 #[test]
-fn the_engine_takes_blanks_that_keep_the_columns_of_editors() {
+fn the_engine_accepts_whitespace_that_preserves_utf16_columns() {
     let source = "const a: 'ß€😀' | 7 = 7; a";
     let text = strip(source).unwrap();
     assert_eq!(text.encode_utf16().count(), source.encode_utf16().count());
@@ -84,7 +84,7 @@ fn the_engine_takes_blanks_that_keep_the_columns_of_editors() {
 }
 
 #[test]
-fn what_is_more_than_a_type_is_refused_at_its_place() {
+fn unsupported_syntax_is_reported_with_its_position() {
     for (marked, message) in [
         ("'ä'; ^enum A {}", ENUM),
         ("export ^const enum A {}", ENUM),

@@ -1,4 +1,4 @@
-//! Small modules, each of which defines `hit`, and whether they may keep something.
+//! Tests the statelessness check on small modules, each of which defines `hit`.
 
 use super::{Kind, check};
 use crate::RandomKey;
@@ -15,7 +15,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Ways to count calls of `hit`, and what is said of each.
+/// Modules that count the calls of `hit`, each with the reason that the check should give.
 const KEEPING: &[(&str, &str)] = &[
     // The top level.
     ("let n = 0; const hit = () => ++n;", "its top level does"),
@@ -81,7 +81,7 @@ const KEEPING: &[(&str, &str)] = &[
         "function f() {} const g = Object.freeze({ f }); const hit = () => { g.f.n = (g.f.n ?? 0) + 1; return g.f.n; };",
         "change `g`",
     ),
-    // `this` and its like.
+    // `this` and `super`.
     (
         "const memo = { n: 0, hit() { return ++this.n; } }; const hit = () => memo.hit();",
         "a ThisExpression",
@@ -90,7 +90,7 @@ const KEEPING: &[(&str, &str)] = &[
         "const memo = { n: 0, hit() { super.n = (this.n ?? 0) + 1; return this.n; } }; const hit = () => memo.hit();",
         "a Super",
     ),
-    // Names that are not what they seem.
+    // Escapes and shadowing.
     ("const memo = { n: 0 }; const hit = () => ++m\\u0065mo.n;", "change `memo`"),
     (
         "const memo = { n: 0 }; function hit(a, b, c, d = () => memo) { var memo; return ++d().n; }",
@@ -125,7 +125,7 @@ const KEEPING: &[(&str, &str)] = &[
         "const memo = { n: 0 }; const hit = () => { const { a = memo } = {}; return ++a.n; };",
         "change `memo`",
     ),
-    // What is done with a table.
+    // Uses of a table.
     ("const t = { n: 0 }; const hit = () => (t.n += 1);", "change `t`"),
     ("const t = { n: 0 }; const hit = () => { [t.n] = [t.n + 1]; return t.n; };", "change `t`"),
     (
@@ -158,11 +158,11 @@ const KEEPING: &[(&str, &str)] = &[
     ("const t = { n: 0 }; const hit = () => { const u = t; return ++u.n; };", "change `t`"),
     (
         "const t = { includes: Number.valueOf, n: 0 }; const hit = () => ++t.includes().n;",
-        "takes a member",
+        "reads a property",
     ),
     (
         "const value = Object.prototype.valueOf; const t = { test: value, n: 0 }; const hit = () => ++t.test().n;",
-        "takes a member",
+        "reads a property",
     ),
     // Functions that the top level calls.
     ("const make = (n) => ({ handle: () => ++n }); const commands = { hit: make(0) };", "a call"),
@@ -222,14 +222,14 @@ const KEEPING: &[(&str, &str)] = &[
         "function make(n) { function n() {} return { handle: () => { n.n = (n.n ?? 0) + 1; return n.n; } }; } const commands = { hit: make(0) };",
         "a call",
     ),
-    // The engine's methods as members of what lasts.
+    // Built-in methods as properties of module-level values.
     (
         "const memo = { 0: 3, 1: 2, 2: 1, 3: 0, length: 4, valueOf: [].pop }; const get = (x) => +memo; const one = get(1); const commands = { hit: { handle: get } };",
-        "takes a member",
+        "reads a property",
     ),
     (
         "const memo = { length: 0, toJSON: []['pu' + 'sh'] }; const get = (x) => memo; const one = get(1); const commands = { hit: { handle: get } };",
-        "takes a member",
+        "reads a property",
     ),
     // Imports.
     ("import { memo } from './lib/memo.js'; const hit = () => ++memo.n;", "change `memo`"),
@@ -247,7 +247,7 @@ const KEEPING: &[(&str, &str)] = &[
     ("import { make } from './lib/make.js'; const commands = { hit: make(0) };", "a call"),
 ];
 
-/// What keeps nothing.
+/// Stateless modules.
 const CLEAN: &[&str] = &[
     "const LIMIT = 5n, NAME = `a${LIMIT}`, LOW = -1, SUM = 2 * 3 + LOW; const hit = () => [LIMIT, NAME, SUM].length;",
     "const hit = function () { return add(1, 1); }; function add(a, b) { return a + b; }",
@@ -265,7 +265,7 @@ const CLEAN: &[&str] = &[
     "const hit = () => [Math.max(1, 2), Object.entries({ a: 1 }), JSON.stringify([1]), /a/g.exec('a').index, typeof none];",
 ];
 
-/// What keeps nothing either, but is not known to.
+/// Stateless modules that the check cannot prove stateless.
 const REFUSED: &[(&str, &str)] = &[
     ("const hit = () => { class Own { n = 1; } return new Own().n; };", "a Class"),
     ("const hit = () => ((parts) => parts.length)`a${1}b`;", "a TaggedTemplateExpression"),
@@ -279,7 +279,7 @@ const REFUSED: &[(&str, &str)] = &[
         "const make = (to) => ({ run: () => to }); const made = make('a'); const hit = () => 1;",
         "a call",
     ),
-    ("const rates = { a: 1 }; const A = rates.a; const hit = () => A;", "takes a member"),
+    ("const rates = { a: 1 }; const A = rates.a; const hit = () => A;", "reads a property"),
     (
         "const drop = (key) => delete kinds[key]; const kinds = { a: 1 }; const one = drop('b'); const hit = () => 1;",
         "a call",
@@ -299,7 +299,7 @@ const FILES: &[(&str, &str)] = &[
     ("lib/again_plain.js", "export * from './plain.js';"),
 ];
 
-/// Loads a module, and tells why it may keep something.
+/// Loads a module, and returns the reason why it may keep state.
 fn load(name: &str, files: BTreeMap<String, String>) -> (Module, Option<String>) {
     let entity_type = EntityType::trusted(name);
     let load = Load {
@@ -334,8 +334,8 @@ fn load_source(source: &str) -> (Module, Option<String>) {
     load("thing", files.map(|(name, text)| (name.to_owned(), text.to_owned())).collect())
 }
 
-/// What `hit` answers when it is called twice, on the module as it was loaded or as commands run.
-fn answers(module: &Module, is_as_loaded: bool) -> [String; 2] {
+/// The results of calling `hit` twice, either on the loaded module or with command isolation.
+fn responses(module: &Module, is_as_loaded: bool) -> [String; 2] {
     let name = CommandName::new("hit").unwrap();
     module.context().with(|ctx: Ctx<'_>| {
         let realm = module.prelude(&ctx).unwrap();
@@ -359,7 +359,7 @@ fn answers(module: &Module, is_as_loaded: bool) -> [String; 2] {
 }
 
 #[test]
-fn what_a_module_may_keep_is_found() {
+fn stateful_modules_are_detected() {
     let mut wrong = Vec::new();
     for (source, reason) in KEEPING {
         let (module, found) = load_source(source);
@@ -367,11 +367,11 @@ fn what_a_module_may_keep_is_found() {
         if !found.as_ref().is_some_and(|found| found.contains(reason)) {
             wrong.push(format!("{source}\n   expected {reason}, got {found:?}"));
         }
-        // It is a way to keep something, and no command gets at it.
+        // The module does keep state, and isolation hides that from commands.
         for (is_as_loaded, second) in [(true, 2), (false, 1)] {
-            let answers = answers(&module, is_as_loaded);
-            if answers != [count(1), count(second)] {
-                wrong.push(format!("{source}\n   as loaded: {is_as_loaded}, got {answers:?}"));
+            let responses = responses(&module, is_as_loaded);
+            if responses != [count(1), count(second)] {
+                wrong.push(format!("{source}\n   as loaded: {is_as_loaded}, got {responses:?}"));
             }
         }
     }
@@ -379,14 +379,14 @@ fn what_a_module_may_keep_is_found() {
 }
 
 #[test]
-fn a_handler_of_the_engine_may_change_its_command() {
+fn a_built_in_used_as_a_handler_may_modify_its_command() {
     let (module, found) = load_source("const commands = { hit: { handle: [].push } };");
-    assert!(found.is_some_and(|found| found.contains("takes a member")));
+    assert!(found.is_some_and(|found| found.contains("reads a property")));
     let lengths = |lengths: [u32; 2]| {
         lengths.map(|length| format!("[true,{length},{{}},null,false,null,null,false]"))
     };
-    assert_eq!(answers(&module, true), lengths([3, 6]));
-    assert_eq!(answers(&module, false), lengths([3, 3]));
+    assert_eq!(responses(&module, true), lengths([3, 6]));
+    assert_eq!(responses(&module, false), lengths([3, 3]));
 }
 
 #[test]
@@ -399,7 +399,7 @@ fn an_imported_name_is_not_declared_again() {
 }
 
 #[test]
-fn what_surely_keeps_nothing_is_found() {
+fn stateless_modules_are_recognized() {
     let mut wrong = Vec::new();
     let clean = CLEAN.iter().map(|source| (*source, None));
     let refused = REFUSED.iter().map(|(source, reason)| (*source, Some(*reason)));
@@ -409,7 +409,8 @@ fn what_surely_keeps_nothing_is_found() {
             (Some(found), Some(reason)) => found.contains(reason),
             (found, reason) => found.is_none() && reason.is_none(),
         };
-        let [as_loaded, as_run] = [true, false].map(|is_as_loaded| answers(&module, is_as_loaded));
+        let [as_loaded, as_run] =
+            [true, false].map(|is_as_loaded| responses(&module, is_as_loaded));
         if !is_found || as_loaded[0] != as_loaded[1] || as_loaded != as_run {
             wrong.push(format!("{source}\n   {found:?}, {as_loaded:?}, {as_run:?}"));
         }
@@ -418,13 +419,13 @@ fn what_surely_keeps_nothing_is_found() {
 }
 
 #[test]
-fn most_examples_surely_keep_nothing() {
+fn most_examples_are_stateless() {
     for folder in ["bank", "chat", "red_packet", "shop", "tickets"] {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples").join(folder);
         let sources = Sources::read(&folder.join("entities")).unwrap();
         for entity_type in &sources.modules {
             let (_, found) = load(entity_type.as_str(), sources.files.clone());
-            // Its commands are made by a function.
+            // Its commands are created by a function call.
             let reason = (entity_type.as_str() == "order")
                 .then(|| "order.js: its top level makes a call".to_owned());
             assert_eq!(found, reason, "{}: {entity_type}", folder.display());
