@@ -1,5 +1,5 @@
-//! When events are archived: one job at a time, and at a pace that leaves the machine to those who
-//! write.
+//! Schedules archive jobs. They run one at a time, and are throttled so that they do not slow down
+//! commands.
 
 use super::status::{Job, Task};
 use async_trait::async_trait;
@@ -17,27 +17,27 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-/// How long a run pauses while commands are written, as a multiple of the time that its last step
-/// took. Moving an event costs the database about as much as writing one.
+/// How long a run pauses while commands are being committed, as a multiple of the duration of its
+/// last step. Archiving an event costs the database about as much as writing one.
 const PAUSE_FACTOR: u32 = 2;
 
 /// When to archive.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// How old an event has to be.
+    /// The minimum age of an archived event.
     pub after: Duration,
-    /// How often to look for such events.
+    /// How often to check for such events.
     pub every: Duration,
 }
 
-/// Which events may be archived, and by whom.
+/// Decides which events may be archived, and by which node.
 #[async_trait]
 pub trait ArchivePolicy: Send + Sync + 'static {
-    /// Whether this node is to archive a partition by itself. A hint, as with commands.
+    /// Whether this node archives a partition automatically. Ownership is a hint, as for commands.
     fn is_owner(&self, partition: &Partition) -> bool;
 
-    /// Up to which events the views of a type have consumed its partitions; later events are not
-    /// archived. None where no view reads the type.
+    /// The last event that the views of a type have consumed in each partition. Later events are
+    /// not archived. `None` if no view reads the type.
     async fn consumed_up_to(
         &self,
         entity_type: &EntityType,
@@ -48,13 +48,13 @@ pub trait ArchivePolicy: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Asks a node whether it sees a file; none where it does not say.
+    /// Asks a node whether it sees a probe file. Returns `None` if the node gives no result.
     async fn sees(&self, _node: &Member, _probe: Probe) -> Option<bool> {
         None
     }
 }
 
-/// A small file that a node has just written, and that the others are to see.
+/// A small file that one node writes to check that the others share its archive.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct Probe {
     pub(super) number: u64,
@@ -69,17 +69,17 @@ impl Probe {
 /// Which events a run archives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Scope {
-    /// Those of this node's partitions, where there are enough for a file.
+    /// Events in this node's partitions, if there are enough for a file.
     Due,
-    /// All that are old enough.
+    /// All events that are old enough.
     All,
 }
 
-/// Keeps a run from taking the machine from those who write.
+/// Keeps a run from slowing down commands.
 pub(super) struct Throttle<'l> {
     log: &'l Log,
     began: Instant,
-    /// How often this node had committed something by then.
+    /// This node's number of commits when the step began.
     commits: u64,
 }
 
@@ -89,7 +89,7 @@ impl Throttle<'_> {
         Throttle { log, began: Instant::now(), commits: log.published().commits() }
     }
 
-    /// Pauses after the step, where commands were handled meanwhile.
+    /// Pauses after the step, if commands were committed during it.
     pub async fn pause(self) {
         if self.log.published().commits() != self.commits {
             sleep(self.began.elapsed() * PAUSE_FACTOR).await;
@@ -104,32 +104,33 @@ pub struct Archiver {
     pub(super) store: Arc<dyn Store>,
     pub(super) options: Options,
     pub(super) policy: Arc<dyn ArchivePolicy>,
-    /// Held by a job.
+    /// Held while a job runs.
     running: tokio::sync::Mutex<()>,
-    /// Held while a file is replaced by one without erased events.
+    /// Held while a file is rewritten for an erasure.
     pub(super) rewriting: tokio::sync::Mutex<()>,
     /// See [`Archiver::take_interrupted`].
     pub(super) was_interrupted: AtomicBool,
     job: Mutex<Job>,
-    /// The last partition of a run that gave up.
+    /// The partition at which the last aborted run stopped.
     pub(super) gave_up_at: Mutex<Option<Partition>>,
 }
 
 /// Why a run ended early.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Stopped {
-    /// The database does not answer.
-    #[error("the database: {0}")]
+    /// A database operation failed.
+    #[error("database error: {0}")]
     Store(#[from] StoreError),
-    /// A file could not be written, or was read back as something else.
-    #[error("the archive: {0}")]
+    /// A file could not be written, or differed when it was read back.
+    #[error("archive error: {0}")]
     Folder(String),
-    /// A view does not say up to where it has consumed events.
+    /// The offset of a view is unknown.
     #[error("{0}")]
     UnknownPosition(String),
-    /// What was asked for would be undone by the next run.
+    /// The next run would undo the restore.
     #[error(
-        "events that are older than archive.after would be archived again: set it to more than their age (\"100years\") on all servers, and start these again"
+        "the restored events would be archived again: set archive.after to more than their age \
+         (such as \"100years\") on all servers, and restart them"
     )]
     ArchivedAgain,
 }
@@ -141,7 +142,7 @@ impl From<FolderError> for Stopped {
 }
 
 impl Archiver {
-    /// For the archive of a log.
+    /// Creates the archiver of a log.
     pub fn new(
         archive: Arc<Archive>,
         log: Log,
@@ -163,15 +164,12 @@ impl Archiver {
         }
     }
 
-    /// Looks again and again for events that are to be archived.
+    /// Archives events periodically until `stop` is cancelled.
     pub async fn follow(&self, stop: CancellationToken) {
-        tokio::join!(
-            self.run_again_and_again(&stop),
-            stop.run_until_cancelled(self.check_at_start())
-        );
+        tokio::join!(self.run_periodically(&stop), stop.run_until_cancelled(self.check_at_start()));
     }
 
-    async fn run_again_and_again(&self, stop: &CancellationToken) {
+    async fn run_periodically(&self, stop: &CancellationToken) {
         let mut is_failing = false;
         while !stop.is_cancelled() {
             let ended = tokio::select! {
@@ -181,7 +179,7 @@ impl Archiver {
             match ended {
                 Ok(_) => is_failing = false,
                 Err(error) if !std::mem::replace(&mut is_failing, true) => {
-                    tracing::warn!(%error, "events cannot be archived; retrying")
+                    tracing::warn!(%error, "cannot archive events; retrying")
                 }
                 Err(_) => {}
             }
@@ -192,22 +190,22 @@ impl Archiver {
         }
     }
 
-    /// Logs what would show only once events are old enough, or are read.
+    /// Logs problems that would otherwise appear only when events are archived or read.
     async fn check_at_start(&self) {
-        // Earlier versions archived without it.
+        // Earlier versions archived without this fence.
         let files: Vec<_> = self.archive.known().all().cloned().collect();
         for (entity_type, error) in self.fence_old_writers(&files).await {
-            tracing::warn!(%entity_type, %error, "servers from before the archive are not refused yet");
+            tracing::warn!(%entity_type, %error, "cannot fence off servers that predate the archive yet");
         }
         if let Err(error) = self.find_earlier_files(None).await {
-            tracing::error!(%error, "archived events cannot be read on this node");
+            tracing::error!(%error, "cannot read archived events on this node");
         }
         if let Err(error) = self.check_shared().await {
-            tracing::error!(%error, "events cannot be archived");
+            tracing::error!(%error, "cannot archive events");
         }
     }
 
-    /// What is being done, or was done last.
+    /// The current or most recent job.
     pub fn job(&self) -> Job {
         self.job.lock().clone()
     }
@@ -216,7 +214,7 @@ impl Archiver {
         update(&mut self.job.lock());
     }
 
-    /// Archives all events that are old enough, whoever owns their partitions.
+    /// Archives all events that are old enough, regardless of which node owns their partitions.
     pub async fn run_all(&self) -> Result<Job, Stopped> {
         self.run(Scope::All).await
     }
@@ -230,7 +228,7 @@ impl Archiver {
         self.as_job(Task::Run, running).await
     }
 
-    /// Does a task once no other is under way, and records how it goes.
+    /// Waits for the running job, if any, then runs `work` and records its status.
     pub(super) async fn as_job(
         &self,
         task: Task,

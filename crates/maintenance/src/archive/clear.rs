@@ -1,11 +1,10 @@
-//! Deletes archived events from their tables, as long as the list names their file.
+//! Deletes archived events from their tables, provided that their file is in the catalog.
 
 use quokka_storage::log::archive::list::{File, may_be_deleted};
 pub use quokka_storage::store::prune::{Versions, erase, needed};
 use quokka_storage::store::{SqlStore, StoreError, prune};
 
-/// Deletes the events of these versions, as long as the list names the file that holds them. After
-/// a failover the database may lack the entry.
+/// Deletes these versions only if the catalog lists their file. A failover may have lost the entry.
 pub async fn delete(
     store: &dyn SqlStore,
     file: &File,

@@ -1,8 +1,9 @@
-//! Erases the events of entities in files. Their positions stay, as in the tables.
+//! Erases the events of entities in archive files. As in the tables, the events keep their
+//! positions.
 //!
-//! Files do not go back with the database. So before an entity's lines are emptied, an empty marker
-//! file records that in the archive itself. After a failover or a restore, the markers lead to the
-//! erasures that the database has lost.
+//! Files are not rolled back with the database. So before an entity's lines are emptied, an empty
+//! marker file records the erasure in the archive itself. After a failover or a restore, the
+//! markers identify the erasures that the database has lost.
 
 use super::archiver::{Archiver, Stopped};
 use super::clear;
@@ -21,8 +22,8 @@ use std::sync::atomic::Ordering;
 
 /// The directory of markers. Data tools skip names that start with an underscore.
 const MARKERS: &str = "_erased";
-/// How often a file is replaced that holds the same events afterwards.
-const TRIES_MAX: usize = 3;
+/// The maximum number of attempts to replace a file that reads back unchanged.
+const ATTEMPTS_MAX: usize = 3;
 
 /// The id is encoded because some file systems ignore case.
 fn marker(entity_type: &EntityType, id: &EntityId) -> String {
@@ -37,8 +38,8 @@ fn marked_entity(name: &str) -> Option<EntityKey> {
 }
 
 impl Archiver {
-    /// Erases an entity's events in all files that hold some; whether there were any. The files
-    /// keep their names, so that backups of the database still find them.
+    /// Erases an entity's events in all files, and returns whether there were any. The files keep
+    /// their names, so that database backups still refer to them.
     pub async fn erase(&self, partition: &Partition, id: &EntityId) -> Result<bool, Stopped> {
         let (mut has_changed, ids) = (false, HashSet::from([id.clone()]));
         let known = self.archive.refresh_all().await?;
@@ -50,8 +51,8 @@ impl Archiver {
             }
         }
         self.folder()?.remove_unfinished(&folder_of(partition)).await?;
-        // Those that the list does not name are there, too: where a run was cut off, or the
-        // database was restored from a backup that is older than they are.
+        // Include files that are not in the catalog. They are left by an interrupted run, or by
+        // restoring an older database backup.
         let found = self.folder()?.list(&folder_of(partition)).await?;
         for file in found
             .iter()
@@ -67,7 +68,7 @@ impl Archiver {
                         .read_end(&file.name, 1)
                         .await
                         .is_err_and(|error| matches!(error, FolderError::Missing(_))) => {}
-                // A file that cannot be read, and that no list names.
+                // The file is unreadable and not in the catalog.
                 Err(Stopped::Store(StoreError::Corrupt(_))) => {
                     self.folder()?.remove(&file.name).await?
                 }
@@ -78,7 +79,7 @@ impl Archiver {
     }
 
     async fn erase_in_unlisted(&self, file: &File, id: &EntityId) -> Result<bool, Stopped> {
-        // Whoever wrote it may have replaced it since it was last read.
+        // Its writer may have replaced it since it was cached.
         self.archive.forget(file);
         if self.archive.index(file).await?.versions(id).is_none() {
             return Ok(false);
@@ -86,7 +87,7 @@ impl Archiver {
         self.erase_in_file(file, &HashSet::from([id.clone()])).await
     }
 
-    /// Erases the events of entities in a file; whether there were any.
+    /// Erases the events of these entities in one file, and returns whether there were any.
     pub(super) async fn erase_in_file(
         &self,
         file: &File,
@@ -105,8 +106,8 @@ impl Archiver {
 
     async fn rewrite(&self, file: &File, ids: &HashSet<EntityId>) -> Result<bool, Stopped> {
         let entity_type = &file.partition.entity_type;
-        let (mut has_changed, mut ids, mut tries) = (false, ids.clone(), 0);
-        // Only reading the file shows that they are gone: S3 may say 200 to a copy that failed.
+        let (mut has_changed, mut ids, mut attempts) = (false, ids.clone(), 0);
+        // Confirm by reading the file again, because S3 can return 200 for a failed copy.
         loop {
             let mut events = self.archive.whole(file).await?;
             let mut emptied = HashSet::new();
@@ -120,8 +121,9 @@ impl Archiver {
             if emptied.is_empty() {
                 return Ok(has_changed);
             }
-            if tries == TRIES_MAX {
-                let reason = format!("{} was replaced, and is read back as it was", file.name);
+            if attempts == ATTEMPTS_MAX {
+                let reason =
+                    format!("{} still has its old contents after being replaced", file.name);
                 return Err(Stopped::Folder(reason));
             }
             has_changed = true;
@@ -133,18 +135,18 @@ impl Archiver {
                 .filter(|stored| !stored.event.is_erased())
                 .map(|stored| stored.event.entity_id.clone())
                 .collect();
-            // Beside the old one, which holds the events of others, until it is known to be good.
+            // The old file holds other entities' events, so keep it until the new one is verified.
             let new = format!("{}.{}.new", file.name, xid::new());
             self.write_events(&file.partition, &new, events).await?;
             self.folder()?.rename(&new, &file.name).await?;
             self.archive.forget(file);
-            // Other nodes may have read it since they last dropped what they remember.
+            // Other nodes may have cached the file since their last invalidation.
             self.archive.list.count_erased().await?;
-            // Another node may have erased others between the read and the rename; their events are
-            // back now.
+            // Another node may have erased other entities between the read and the rename. The
+            // rename has brought their events back.
             let back = self.closed_of(entity_type, others).await?;
             let back = self.ready_for_files(entity_type, back).await?;
-            tries = if back.is_empty() { tries + 1 } else { 0 };
+            attempts = if back.is_empty() { attempts + 1 } else { 0 };
             ids.extend(back);
         }
     }
@@ -192,8 +194,8 @@ impl Archiver {
         Ok(erasures::of(&*self.store, &entity).await?.map(|erasure| erasure.step))
     }
 
-    /// The entities that are not closed although listed files hold erased events of them. A marker
-    /// alone is no proof: it may come from another database that has used this directory.
+    /// The entities that have erased events in listed files but are not closed. A marker alone is
+    /// not proof: it may come from another database that has used this directory.
     pub(crate) async fn lost_erasures(&self) -> Result<Vec<EntityKey>, Stopped> {
         let (known, mut lost) = (self.archive.refresh_all().await?, Vec::new());
         if known.all().next().is_none() {

@@ -1,5 +1,5 @@
-//! Writes files of events, reads them back and compares them with the rows: once those are deleted,
-//! the file is all there is.
+//! Writes archive files, reads them back and compares them with the rows. Once the rows are
+//! deleted, the file is the only copy.
 
 use super::archiver::{Archiver, Stopped};
 use bytes::Bytes;
@@ -7,7 +7,7 @@ use quokka_core::{Partition, StoredEvent};
 use quokka_storage::log::archive::file::{self, Encoded, Filter};
 use quokka_storage::log::archive::folder::Folder;
 
-/// Where the files of a partition are, in the form that tools for data read as columns.
+/// The directory of a partition's files, in the Hive-style layout that data tools read as columns.
 pub(crate) fn folder_of(partition: &Partition) -> String {
     format!("entity_type={}/shard={}", partition.entity_type, partition.shard)
 }
@@ -17,7 +17,7 @@ impl Archiver {
         self.archive.folder.as_ref().ok_or_else(|| Stopped::Folder("archive.url is not set".into()))
     }
 
-    /// Writes a file, and reads it back; how long it is, and what is not in it.
+    /// Writes and verifies a file. Returns its size and its membership filter.
     pub(super) async fn write_events(
         &self,
         partition: &Partition,
@@ -36,8 +36,7 @@ impl Archiver {
         let length = bytes.len() as u64;
         folder.write(name, bytes).await?;
         let read = folder.read_all(name).await?;
-        // Once the rows are gone, the file is all there is: so it is compared with them, and not
-        // only with what was sent.
+        // Compare the decoded events rather than the bytes, because the file will be the only copy.
         let is_same = tokio::task::spawn_blocking(move || {
             file::decode(&read).is_ok_and(|read| read == events)
         })
@@ -45,7 +44,9 @@ impl Archiver {
         if is_same.unwrap_or(false) {
             Ok((length, filter))
         } else {
-            Err(Stopped::Folder(format!("{name} is not read back as it was written")))
+            Err(Stopped::Folder(format!(
+                "{name} differs from what was written when it is read back"
+            )))
         }
     }
 }

@@ -1,10 +1,11 @@
 //! Moves old events from the tables into files, which [`quokka_storage::log::archive`] reads.
 //!
-//! A file is written, read back and compared with the events, and entered in the list. Then another
-//! version of the list is put in force, and only after that the events are deleted from their
-//! table, in short statements. Whatever is cut off between two steps is taken up by the next run: a
-//! file that was not entered is written again, and of one that was entered the events are still
-//! deleted. Two runs at once harm nothing: of two files with the same first event, one is entered.
+//! A file is written, read back, compared with the events and added to the catalog. Then a new
+//! fence is activated, and only after that are the rows deleted, in short statements.
+//!
+//! The next run resumes an interrupted one: it rewrites a file that is not in the catalog, and
+//! deletes the rows of a file that is. Concurrent runs are safe, because only one of two files with
+//! the same first event can be added.
 
 mod archiver;
 pub mod clear;

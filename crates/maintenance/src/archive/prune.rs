@@ -1,4 +1,4 @@
-//! Deletes the rows of events that are in files, except those that new commands need.
+//! Deletes the rows of archived events, except those that new commands need.
 
 use super::archiver::{Archiver, Stopped, Throttle};
 use super::clear::{self, Versions};
@@ -8,7 +8,7 @@ use quokka_storage::store::StoreError;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-/// How many events one statement deletes, and of how many entities it looks for the newest version.
+/// The maximum number of events that one statement deletes, and of entities that it looks up.
 pub(super) const DELETE_MAX: usize = 1000;
 pub(super) const ENTITIES_MAX: usize = 200;
 
@@ -22,8 +22,8 @@ impl Archiver {
         unfenced.into_values().next().map_or(Ok(()), |error| Err(error.into()))
     }
 
-    /// Has the tables of these files refuse programs from before the archive; returns those that
-    /// do not yet, with the reasons.
+    /// Makes the tables of these files reject writes from versions that predate the archive.
+    /// Returns the types for which that failed, with the errors.
     pub(super) async fn fence_old_writers(
         &self,
         files: &[Arc<File>],
@@ -43,19 +43,19 @@ impl Archiver {
         if files.is_empty() {
             return Ok(());
         }
-        // From here on nobody appends who does not know these files.
+        // After this, a writer that does not know these files cannot append.
         self.archive.list.renew().await?;
         let listed = self.archive.refresh().await?;
-        // A crash of the database may have lost an entry that was read.
+        // A database crash may have lost an entry that was read earlier.
         let is_listed = |file: &&Arc<File>| {
             listed.files(&file.partition).iter().any(|listed| listed.name == file.name)
         };
         for file in files.iter().filter(is_listed) {
             if file.table_rows == TableRows::Restoring {
-                // It was to leave the list, and stays.
+                // Abandon the restore, and keep the file in the catalog.
                 self.archive.list.set(file, TableRows::All).await?;
             }
-            // The same holds for the rows that say what may be deleted.
+            // A crash may also lose the rows that determine what can be deleted.
             let read_start = self.log.read_start();
             let index = self.archive.index(file).await?;
             let (mut pieces, mut erased) = (Vec::new(), HashSet::new());
@@ -71,7 +71,7 @@ impl Archiver {
                 let closed = closed.map(|(id, (last, _))| (id.clone(), *last)).collect();
                 erased.extend(self.ready_for_files(&file.partition.entity_type, closed).await?);
                 for (id, first, last) in entities {
-                    // The newest version and those below that its state is put together from stay.
+                    // Keep the newest version, and the earlier ones that its state is rebuilt from.
                     let (needed, is_closed) = needed.get(*id).copied().unwrap_or_default();
                     if is_closed && !erased.contains(*id) {
                         // Its erasure still needs its history.
@@ -80,7 +80,7 @@ impl Archiver {
                     let end = needed.min(last + 1);
                     let mut from = 0;
                     while from < end && end > 1 {
-                        // What is older than the file was left by a run before.
+                        // Versions older than the file were kept by an earlier run.
                         let start = from.max(*first).min(end);
                         let to = end.min(start + DELETE_MAX as u64);
                         pieces.push((
@@ -97,7 +97,7 @@ impl Archiver {
             }
             if !self.log.is_durable_since(read_start).await? {
                 return Err(StoreError::Unavailable(
-                    "the connection was lost while events were deleted that are archived".into(),
+                    "the connection was lost while deleting the rows of archived events".into(),
                 )
                 .into());
             }
@@ -108,7 +108,7 @@ impl Archiver {
         Ok(())
     }
 
-    /// Deletes versions, with about how many there are in each piece.
+    /// Deletes ranges of versions. Each range comes with its approximate number of rows.
     async fn delete(&self, file: &File, pieces: Vec<(Versions, usize)>) -> Result<(), Stopped> {
         let mut pieces = pieces.into_iter().peekable();
         while pieces.peek().is_some() {

@@ -1,8 +1,7 @@
-//! Brings all archived events back into their tables, for those who want to do without the archive.
+//! Restores all archived events to their tables, so that the archive can be disabled.
 //!
-//! The last file of a partition comes first, and in it the last events. So the table always holds
-//! the newest versions of an entity without gaps. A file leaves the list once all of its rows are
-//! there.
+//! Files and their events are restored newest first, so the table always holds the newest versions
+//! of an entity without gaps. A file is removed from the catalog once all its rows are restored.
 
 use super::archiver::{Archiver, Stopped, Throttle};
 use super::clear::{self, Versions};
@@ -18,13 +17,12 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 impl Archiver {
-    /// Brings all archived events back into their tables, for those who want to do without the
-    /// archive.
+    /// Restores all archived events to their tables, so that the archive can be disabled.
     pub async fn restore(&self) -> Result<Job, Stopped> {
         self.as_job(Task::Restore, self.restore_files()).await
     }
 
-    /// Whether the first event of a file is older than those that are archived.
+    /// Whether the first event of a file is old enough to be archived.
     pub(super) async fn is_due(&self, file: &File) -> Result<bool, Stopped> {
         let times = self.archive.index(file).await?.times(&[0]);
         Ok(times
@@ -40,13 +38,13 @@ impl Archiver {
                 return Err(Stopped::ArchivedAgain);
             }
         }
-        // The last file of each partition first, so that the list never has a gap.
+        // Start with the last file of each partition, so that the catalog never has a gap.
         files.sort_by_key(|file| (&file.partition, Reverse(file.first)));
         for file in files {
             self.archive.list.set(file, TableRows::Restoring).await?;
             let events = self.archive.whole(file).await?;
-            // The last ones first: readers take it that the table holds the newest versions of an
-            // entity without gaps.
+            // Newest first: readers assume that the table holds an entity's newest versions without
+            // gaps.
             for events in events.rchunks(DELETE_MAX) {
                 let throttle = Throttle::start(&self.log);
                 restore::insert(&*self.store, &file.partition, events).await?;
@@ -56,19 +54,19 @@ impl Archiver {
             }
             if !self.archive.list.remove(file).await? {
                 return Err(Stopped::Folder(format!(
-                    "another server archives events of {} at the same time",
+                    "another server is archiving events of {} concurrently",
                     file.partition
                 )));
             }
-            // Others may go on to read the file until they look at the list again.
+            // Other nodes may keep reading the file until they refresh the catalog.
             self.archive.list.renew().await?;
         }
         self.archive.refresh_all().await?;
         Ok(())
     }
 
-    /// Erases those of restored events whose entities were erased since the file was read, in this
-    /// call or in an earlier one that was cut off.
+    /// Erases restored events whose entities were erased after the file was read, whether by this
+    /// restore or by an earlier, interrupted one.
     async fn erase_restored(
         &self,
         entity_type: &EntityType,

@@ -1,5 +1,5 @@
-//! Whether the folder is the same as before, and the same for all nodes. One whose disk is not
-//! mounted looks like an empty one, and what is archived into it, no other node can read.
+//! Checks that the archive location has not changed, and that all nodes share it. An unmounted
+//! volume looks like an empty directory, and no other node could read files written there.
 
 use super::archiver::{Archiver, Probe, Stopped};
 use bytes::Bytes;
@@ -8,7 +8,7 @@ use quokka_core::Partition;
 use quokka_storage::log::archive::folder::FolderError;
 
 impl Archiver {
-    /// Fails where an earlier file is not there: the last one of the partition, or any.
+    /// Fails if an existing file is missing. Checks the partition's last file, or else any file.
     pub(super) async fn find_earlier_files(
         &self,
         partition: Option<&Partition>,
@@ -18,14 +18,15 @@ impl Archiver {
         let Some(file) = last.or_else(|| known.all().next()) else { return Ok(()) };
         let missing = |error| {
             Stopped::Folder(format!(
-                "an earlier file cannot be read ({error}); is archive.url the same place as before and on all nodes, and mounted?"
+                "cannot read an existing archive file ({error}); check that archive.url has not \
+                 changed, is the same on all nodes, and is mounted"
             ))
         };
         self.folder()?.read_end(&file.name, 1).await.map_err(missing).map(|_| ())
     }
 
-    /// Fails where another node says that it does not see what this one writes. Nodes that are away,
-    /// or of an earlier version, say nothing.
+    /// Fails if another node reports that it cannot see a file written by this one. Nodes that are
+    /// unreachable or run an earlier version are ignored.
     pub(super) async fn check_shared(&self) -> Result<(), Stopped> {
         let others = self.policy.other_nodes().await;
         if others.is_empty() {
@@ -34,18 +35,19 @@ impl Archiver {
         let (folder, probe) = (self.folder()?, Probe { number: rand::random() });
         folder.write(&probe.name(), Bytes::from_static(b"quokka")).await?;
         let answers = join_all(others.iter().map(|node| self.policy.sees(node, probe))).await;
-        // A bucket may allow nobody to delete.
+        // The bucket may not allow deletes.
         let _ = folder.remove(&probe.name()).await;
         match others.iter().zip(answers).find(|(_, sees)| *sees == Some(false)) {
             None => Ok(()),
             Some((node, _)) => Err(Stopped::Folder(format!(
-                "the node {} does not see the files of this one: archive.url has to name one place that all nodes share",
+                "node {} cannot see the files written by this node: set archive.url to a \
+                 location that all nodes share",
                 node.id
             ))),
         }
     }
 
-    /// Whether this node sees what another one has written; none where it cannot look now.
+    /// Whether this node sees another node's probe file. `None` if the archive is unavailable.
     pub async fn sees(&self, probe: Probe) -> Option<bool> {
         match self.folder().ok()?.read_end(&probe.name(), 1).await {
             Ok(_) => Some(true),

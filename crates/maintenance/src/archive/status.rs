@@ -1,4 +1,4 @@
-//! What operators see of the archive, as JSON and as tables.
+//! The status of the archive for operators, as JSON and as tables.
 
 use quokka_core::EntityType;
 use quokka_storage::log::Catalog;
@@ -11,7 +11,7 @@ use std::fmt;
 pub struct ArchiveStatus {
     /// Sorted by name.
     pub entity_types: Vec<TypeStatus>,
-    /// What is being done, or was done last on this node.
+    /// The current or most recent job on this node.
     pub job: Job,
 }
 
@@ -20,11 +20,11 @@ pub struct ArchiveStatus {
 pub struct TypeStatus {
     /// The entity type's name.
     pub entity_type: String,
-    /// How many events are archived.
+    /// The number of archived events.
     pub events: u64,
-    /// In how many files.
+    /// The number of files.
     pub files: usize,
-    /// And how many bytes these take.
+    /// The total size of the files.
     pub bytes: u64,
 }
 
@@ -40,52 +40,52 @@ pub struct Files {
 pub struct FileStatus {
     /// The type of its events.
     pub entity_type: String,
-    /// Their shard.
+    /// The shard of its events.
     pub shard: u16,
-    /// The id of the first one.
+    /// The id of its first event.
     pub first_event: u64,
-    /// The id of the last one.
+    /// The id of its last event.
     pub last_event: u64,
-    /// How long the file is.
+    /// The file size.
     pub bytes: u64,
-    /// Where it is, below `archive.url`.
+    /// The path, relative to `archive.url`.
     pub name: String,
 }
 
-/// What is done with the archive.
+/// The kind of an archive job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Task {
-    /// Events are archived.
+    /// Archive events.
     #[default]
     Run,
-    /// Files are read and compared with what they should hold.
+    /// Read all files and check their contents.
     Verify,
-    /// Archived events are brought back into their tables.
+    /// Restore archived events to their tables.
     Restore,
 }
 
-/// One run of a task.
+/// An archive job.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct Job {
-    /// Tells it from others of this node.
+    /// Identifies the job on this node.
     pub id: String,
-    /// What is done.
+    /// The kind of job.
     pub task: Task,
     /// Whether it is still running.
     pub running: bool,
     /// How many events were archived, read or restored so far.
     pub events: u64,
-    /// Why it ended before its end.
+    /// The error that stopped the job, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// Files that cannot be read, with what is wrong.
+    /// A message for each damaged file.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub damaged: Vec<String>,
 }
 
 impl Job {
-    /// One that has just begun.
+    /// Creates a running job.
     pub(super) fn begin(task: Task) -> Job {
         Job { id: xid::new().to_string(), task, running: true, ..Job::default() }
     }
@@ -96,7 +96,7 @@ impl Job {
 }
 
 impl ArchiveStatus {
-    /// Of the files that a node knows.
+    /// Summarizes the files in a node's catalog.
     pub fn new(known: &Catalog, job: Job) -> ArchiveStatus {
         let of_type = |(entity_type, (files, events, bytes)): (&EntityType, (usize, u64, u64))| {
             TypeStatus { entity_type: entity_type.to_string(), events, files, bytes }
@@ -106,7 +106,7 @@ impl ArchiveStatus {
 }
 
 impl Files {
-    /// Those that a node knows.
+    /// Lists the files in a node's catalog.
     pub fn new(known: &Catalog) -> Files {
         let mut files: Vec<FileStatus> = known
             .all()
@@ -126,7 +126,7 @@ impl Files {
     }
 }
 
-/// The sums of files, by entity type.
+/// The number of files, events and bytes of each entity type.
 fn sums(known: &Catalog) -> BTreeMap<&EntityType, (usize, u64, u64)> {
     let mut sums: BTreeMap<&EntityType, (usize, u64, u64)> = BTreeMap::new();
     for file in known.all() {
@@ -136,7 +136,7 @@ fn sums(known: &Catalog) -> BTreeMap<&EntityType, (usize, u64, u64)> {
     sums
 }
 
-/// A table for people.
+/// A human-readable table.
 impl fmt::Display for ArchiveStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.entity_types.is_empty() {
@@ -161,7 +161,7 @@ impl fmt::Display for ArchiveStatus {
     }
 }
 
-/// One line a file.
+/// One line per file.
 impl fmt::Display for Files {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for FileStatus { first_event, last_event, bytes, name, .. } in &self.files {

@@ -1,4 +1,4 @@
-//! Finds files that are damaged, and entities that were erased only in the table or only in a file.
+//! Finds damaged files, and entities that were erased only in the table or only in a file.
 
 use super::archiver::{Archiver, Stopped};
 use super::status::{Job, Task};
@@ -9,7 +9,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 impl Archiver {
-    /// Reads all files, and says which are damaged.
+    /// Reads all files, and reports those that are damaged.
     pub async fn verify(&self) -> Result<Job, Stopped> {
         self.as_job(Task::Verify, self.verify_files()).await
     }
@@ -31,7 +31,7 @@ impl Archiver {
         Ok(())
     }
 
-    /// The entities that were erased in the table or in a file, and not in the other one.
+    /// Reports entities that were erased in the table but not in this file, or the reverse.
     async fn half_erased(
         &self,
         file: &File,
@@ -48,14 +48,17 @@ impl Archiver {
         let mut lines = Vec::new();
         for id in self.closed_of(entity_type, ids(false)).await?.into_keys() {
             lines.push(format!(
-                "{} holds events of {id}, which was erased: erase it again",
+                "{} still contains events of the erased entity {id}: erase it again",
                 file.name
             ));
         }
         let emptied: HashSet<EntityId> = ids(true);
         let closed = self.closed_of(entity_type, emptied.clone()).await?;
         for id in emptied.iter().filter(|id| !closed.contains_key(*id)) {
-            lines.push(format!("{id} was erased in {}, and has come back with a backup of the database: erase it again", file.name));
+            lines.push(format!(
+                "{id} was erased in {}, but a database backup has restored it: erase it again",
+                file.name
+            ));
         }
         lines.sort();
         Ok((!lines.is_empty()).then(|| lines.join("\n")))

@@ -1,4 +1,4 @@
-//! Writes old events into files, and enters these in the list.
+//! Writes old events to files, and adds the files to the catalog.
 
 use super::archiver::{Archiver, Scope, Stopped, Throttle};
 use super::files::folder_of;
@@ -12,47 +12,47 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-/// The most events of a file, and about how many bytes of them.
+/// The maximum number of events per file, and their approximate maximum size.
 const EVENTS_MAX: usize = 1 << 16;
 const BYTES_MAX: usize = 32 << 20;
-/// How many events are read at once, and of how many bytes.
+/// The maximum number and size of events per read.
 const READ_MAX: usize = 4096;
 const READ_BYTES_MAX: usize = 8 << 20;
-/// Where fewer events are old enough, they wait until the oldest is older by this part of
-/// `archive.after`: many small files would be slow to read.
+/// With fewer eligible events than this, a file is postponed until the oldest exceeds
+/// `archive.after` by `1 / LATER_PART` of it. Many small files would be slow to read.
 const EVENTS_WORTH_IT: u64 = 10_000;
 const LATER_PART: u32 = 4;
-/// How many files are entered before their events are deleted. Each time, all who append have to
-/// look at the list.
+/// How many files are added before their rows are deleted. Each round makes all writers refresh the
+/// catalog.
 const FILES_MAX: usize = 16;
-/// After how many partitions that fail a run gives up: the database or the place for files may be
-/// away. The next one begins with those behind them.
+/// The number of failed partitions after which a run aborts, because the database or the archive
+/// may be down. The next run starts with the partitions after them.
 const FAILURES_MAX: usize = 3;
 
-/// One run.
+/// The state of one archive run.
 struct Run {
     scope: Scope,
-    /// When it began. What gets old enough since then is left to the next one, and needs no small
+    /// The start time. Events that become eligible later are left for the next run, to avoid small
     /// files.
     began: SystemTime,
-    /// Files that are entered, and whose events are still to be deleted.
+    /// Files that are in the catalog, but whose rows have not been deleted yet.
     entered: Vec<Arc<File>>,
-    /// The age of the oldest event that was not archived when it began.
+    /// The age of the oldest unarchived event at the start of the run.
     oldest: Duration,
-    /// Whether the other nodes were asked if they see the folder, and none said no.
+    /// Whether the check that all nodes share the archive has passed.
     is_shared: bool,
 }
 
 /// When an event was committed.
 struct CommitTime {
-    /// In microseconds since 1970.
+    /// In microseconds since the Unix epoch.
     time: i64,
-    /// The event that has this time: a later one where the clock was wrong for the first.
+    /// The event that the time comes from. It is a later one if the first has a wrong timestamp.
     shown_by: u64,
 }
 
 impl Run {
-    /// Whether something from this time was so old when the run began.
+    /// Whether `time` was at least `age` ago when the run began.
     fn is_older(&self, time: i64, age: Duration) -> bool {
         time <= micros(self.began - age)
     }
@@ -68,13 +68,13 @@ impl Archiver {
             is_shared: false,
         };
         let mut errors = Vec::new();
-        // With those that a run entered which was cut off before it put them in force.
+        // Includes files that an interrupted run added but did not activate.
         let known = self.archive.refresh_all().await?;
         let unpruned = self.unpruned_files(scope, &known).await?;
         let pruned = self.prune(&unpruned).await;
         let mut partitions = self.partitions(scope, &mut errors).await?;
         if let Err(error) = pruned {
-            // Rows are deleted in the order of their files, so these types wait. Others go on.
+            // Rows must be deleted in file order, so these types wait. The others continue.
             let waiting: HashSet<_> =
                 unpruned.iter().map(|file| &file.partition.entity_type).collect();
             partitions.retain(|(partition, _)| !waiting.contains(&partition.entity_type));
@@ -111,8 +111,8 @@ impl Archiver {
         for file in
             known.all().filter(|file| scope == Scope::All || self.policy.is_owner(&file.partition))
         {
-            // Command ids are looked up in the filters, and the first command after a start is not
-            // to wait until all are read.
+            // Preload the filters for command id lookups, so that the first command after startup
+            // does not wait for them.
             self.archive.list.filter(file).await?;
             let is_unpruned = match file.table_rows {
                 TableRows::All => true,
@@ -125,8 +125,8 @@ impl Archiver {
         Ok(unpruned)
     }
 
-    /// The partitions to be archived, each with the last event that may be. A type whose views do
-    /// not answer is left out, and the others are archived.
+    /// The partitions to archive, each with its last eligible event. A type is skipped if the
+    /// offsets of its views are unknown.
     async fn partitions(
         &self,
         scope: Scope,
@@ -176,8 +176,8 @@ impl Archiver {
         Ok(())
     }
 
-    /// Writes the next file of a partition, and enters it in the list; none where nothing is to be
-    /// archived now.
+    /// Writes the next file of a partition and adds it to the catalog. Returns `None` if there is
+    /// nothing to archive now.
     async fn write_next(
         &self,
         run: &mut Run,
@@ -213,8 +213,8 @@ impl Archiver {
         Ok(file)
     }
 
-    /// When an event of a partition was committed. Where its time is after the run began, a clock
-    /// was wrong, and a later event shows how old it is at least.
+    /// The commit time of an event. A timestamp after the start of the run means that a clock was
+    /// wrong, so a later event provides a lower bound on the age.
     async fn committed_at(
         &self,
         run: &Run,
@@ -256,8 +256,8 @@ impl Archiver {
         Ok(last.is_some_and(|last| run.is_older(last.time, old)))
     }
 
-    /// Reads events that are old enough, as many as a file takes. Those up to `first_shown_by` are,
-    /// whatever their times say.
+    /// Reads eligible events, up to the limits of one file. Events up to `first_shown_by` are
+    /// eligible regardless of their timestamps.
     async fn read_old_events(
         &self,
         run: &Run,
@@ -267,7 +267,7 @@ impl Archiver {
         first_shown_by: u64,
     ) -> Result<Vec<StoredEvent>, Stopped> {
         let (mut events, mut bytes) = (Vec::<StoredEvent>::new(), 0);
-        // The versions whose whole states are in the file already.
+        // The versions whose full states are already in the file.
         let mut whole: HashMap<EntityId, Version> = HashMap::new();
         while events.len() < EVENTS_MAX && bytes < BYTES_MAX {
             let last = events.last().map_or(after, |last| last.event.event_id);
@@ -297,8 +297,8 @@ impl Archiver {
         Ok(events)
     }
 
-    /// Writes a file and enters it; none where another process has entered one with the same first
-    /// event.
+    /// Writes a file and adds it to the catalog. Returns `None` if another process has added one
+    /// with the same first event.
     async fn write(
         &self,
         partition: &Partition,

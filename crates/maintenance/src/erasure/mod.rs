@@ -1,5 +1,5 @@
-//! Erases an entity: from its table, from archived files, from views, and from the memory of all
-//! nodes. Its events keep their positions, so nobody else notices, and lose everything else.
+//! Erases an entity from its table, archive files, views and the caches of all nodes. Its events
+//! lose their contents but keep their positions, so other readers of the log are unaffected.
 //!
 //! An erasure is a state machine whose next step is stored in `quokka_erasures`
 //! (`store::erasures::Step` lists the steps, and what views and the archive may do at each). Every

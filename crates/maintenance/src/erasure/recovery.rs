@@ -14,21 +14,21 @@ use tokio::time::{Instant, sleep};
 const TICK: Duration = Duration::from_millis(500);
 /// How often unfinished erasures are listed. One whose heartbeat has not changed is abandoned.
 const POLL_EVERY: Duration = Duration::from_secs(5);
-/// The pause between two reads of the list of files while the database does not answer.
+/// The delay between attempts to refresh the catalog while the database is unavailable.
 const RETRY_AFTER: Duration = Duration::from_millis(20);
 /// How many erasures are resumed at once.
 const CONCURRENT_MAX: usize = 4;
 
 impl Eraser {
     /// Drops this node's caches whenever any node has erased an entity, and finishes interrupted
-    /// erasures. Runs for ever.
+    /// erasures. Never returns.
     pub async fn follow(&self) {
         tokio::join!(self.drop_caches(), self.recover());
     }
 
     async fn drop_caches(&self) {
         let mut erased = self.log().erased();
-        // The other end lives as long as the log.
+        // The sender lives as long as the log.
         while erased.changed().await.is_ok() {
             while self.archive.refresh().await.is_err() {
                 sleep(RETRY_AFTER).await;
@@ -59,7 +59,7 @@ impl Eraser {
                 }
             }
             if polled_at.elapsed() >= POLL_EVERY {
-                // Others report a database that is unavailable.
+                // Other components already report an unavailable database.
                 let unfinished = erasures::unfinished(&*self.store).await.unwrap_or_default();
                 polled_at = Instant::now();
                 self.resume_abandoned(unfinished, &mut heartbeats).await;

@@ -13,26 +13,26 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// After what time all nodes have noticed, where they reach the database.
+/// The time within which every node that can reach the database notices an erasure.
 const NOTICED_WITHIN: Duration = Duration::from_secs(2);
-/// How long views may take to pass the last event.
+/// How long to wait for views to process the last event.
 const VIEWS_MAX: Duration = Duration::from_secs(30);
-/// After what time a view that is not expected to go on is no longer waited for.
+/// How long to wait for a view that is not expected to make progress.
 const ABANDONED_AFTER: Duration = Duration::from_secs(5);
-/// How often they are asked.
+/// How often the offsets of views are polled.
 const VIEWS_PAUSE: Duration = Duration::from_millis(100);
 /// How many events one statement empties.
 const VERSIONS_MAX: u64 = 1000;
-/// How often a running erasure shows that it is not abandoned.
+/// The heartbeat interval of a running erasure.
 const HEARTBEAT_EVERY: Duration = Duration::from_millis(1500);
 
 /// Why an entity is not completely erased yet. The call can be repeated.
 #[derive(Debug, thiserror::Error)]
 pub enum EraseError {
-    /// The database does not answer.
+    /// A database operation failed.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// A view, or the archive, does not let go.
+    /// A view or the archive blocks the erasure.
     #[error("{0}")]
     Blocked(String),
 }
@@ -45,15 +45,15 @@ impl EraseError {
 
 /// Erases entities.
 pub struct Eraser {
-    /// Where the events are.
+    /// The database.
     pub store: Arc<dyn SqlStore>,
     /// The workers of this node, and the log.
     pub partitions: Partitions,
     /// The end of the log.
     pub tail: Arc<Tail>,
-    /// The list of files.
+    /// The archive and its catalog.
     pub archive: Arc<Archive>,
-    /// What rewrites them; none where the configuration names no place.
+    /// Rewrites archive files. `None` if `archive.url` is not set.
     pub archiver: Option<Arc<Archiver>>,
     /// The views.
     pub views: Views,
@@ -88,15 +88,15 @@ impl Eraser {
         Ok(self.last(entity).await?.map(|last| last.version))
     }
 
-    /// There is no way back once an erasure is stored, so this tries everything that could keep it
-    /// from ever finishing.
+    /// Checks everything that could prevent the erasure from finishing, because it cannot be
+    /// cancelled once it is stored.
     async fn check_possible(&self, entity: &EntityKey) -> Result<(), EraseError> {
         let partition = self.log().partition_of(entity);
         self.archiver_for(&partition).await?;
         let nothing = Versions { id: EntityId::trusted(""), from: 0, to: 0 };
         prune::erase(&*self.store, &entity.entity_type, &nothing).await?;
         self.views.check_erasable(&entity.entity_type).await.map_err(EraseError::blocked)?;
-        // Views cannot pass the events of an entity that has lost a part of its history.
+        // Views cannot process the events of an entity that has lost part of its history.
         if !self.has_erased_lines(entity, Version::MAX).await? {
             self.wait_for_views(&partition, self.log().head_seen(&partition).await?).await?;
         }
@@ -106,7 +106,7 @@ impl Eraser {
     /// Stores the erasure of an entity that has events.
     pub(super) async fn begin(&self, entity: &EntityKey) -> Result<(), EraseError> {
         let EntityKey { entity_type, entity_id } = entity;
-        // They would take it for one that does not exist yet, and its commands for new ones.
+        // Older versions would treat the entity as nonexistent, and run its retried commands again.
         self.store.fence_old_writers(entity_type).await?;
         let last = self.last(entity).await?.map_or(0, |last| last.version);
         let has_content =
@@ -196,8 +196,8 @@ impl Eraser {
         Ok(self.log().newest_places_seen(&entity.entity_type, ids).await?.pop().flatten())
     }
 
-    /// Whether archived events below a version are empty. Before the step that empties them, that
-    /// is the work of an erasure which the database has lost.
+    /// Whether archived events below a version are empty. Before the `Files` step, this indicates
+    /// an earlier erasure that the database has lost.
     async fn has_erased_lines(
         &self,
         entity: &EntityKey,
@@ -234,7 +234,7 @@ impl Eraser {
 
     async fn empty_rows(&self, entity: &EntityKey, last: Version) -> Result<(), StoreError> {
         let EntityKey { entity_type, entity_id } = entity;
-        // From the newest down: a row may hold the change from the one below it.
+        // Newest first, because a row may hold a patch against the previous version.
         for part in (0..=last / VERSIONS_MAX).rev() {
             let (from, to) = (part * VERSIONS_MAX, (part + 1) * VERSIONS_MAX);
             let versions = Versions { id: entity_id.clone(), from, to };
@@ -281,15 +281,15 @@ impl Eraser {
         }
         let none = Generations::new();
         let removed = self.views.remove_replaced(entity_type, removed_from.unwrap_or(&none)).await;
-        // A program that copies the journal may never let go of it.
+        // A process that copies the journal may hold it indefinitely.
         if let Err(error) = self.store.empty_journal().await {
-            tracing::warn!(%error, "what was erased stays in the database's journal for now");
+            tracing::warn!(%error, "erased data remains in the database journal for now");
         }
         removed.map_err(EraseError::blocked)
     }
 
-    /// Updaters go through a partition in order: once they have passed an event, none holds an
-    /// older one.
+    /// Waits until all views have passed an event. Updaters process a partition in order, so none
+    /// then holds an older event.
     async fn wait_for_views(&self, partition: &Partition, event_id: u64) -> Result<(), EraseError> {
         let began = Instant::now();
         loop {
@@ -301,7 +301,7 @@ impl Eraser {
             }
             if let Some((view, _)) = expected.filter(|_| began.elapsed() > VIEWS_MAX) {
                 return Err(EraseError::Blocked(format!(
-                    "the view {view} is behind, or stopped: see `quokka view list`"
+                    "the view {view} is lagging or stopped: see `quokka view list`"
                 )));
             }
             sleep(VIEWS_PAUSE).await;

@@ -1,5 +1,5 @@
-//! Hashes of a partition, one for each 4,096 events. People keep them for years, so what is hashed
-//! must never change:
+//! Hashes a partition in blocks of 4,096 events. Users keep these hashes for years, so the input
+//! format must never change:
 //!
 //! ```text
 //! place = account/7 LF event_id LF entity_id LF version LF handled_at LF committed_at LF bundle
@@ -8,8 +8,8 @@
 //! node  = SHA-256(0x01, left, right)                                    the tree of RFC 6962
 //! ```
 //!
-//! The content has whole states, so tables and files give the same bytes. A member that is NULL is
-//! left out, so one that a later version adds changes nothing for the events before it.
+//! The content includes full states, so tables and files give the same bytes. NULL fields are
+//! omitted, so a field added by a later version does not change the hashes of earlier events.
 
 use data_encoding::HEXLOWER;
 use quokka_core::json::write_string;
@@ -23,14 +23,14 @@ const EVENTS: u64 = 4096;
 
 type Hash = [u8; 32];
 
-/// The events of a partition from the beginning of a block up to one of it.
+/// The hashes of the events from the start of a block up to `last`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Block {
     pub last: u64,
     pub root: String,
-    /// A hash of what erasing leaves.
+    /// A hash of the metadata that survives erasure.
     pub places: String,
-    /// How many of them are erased.
+    /// The number of erased events.
     pub erased: u64,
 }
 
@@ -40,19 +40,19 @@ impl Block {
     }
 }
 
-/// Hashes events as they come, and compares with earlier hashes.
+/// Hashes a stream of events, and compares the result with saved hashes.
 #[derive(Clone)]
 pub struct Blocks {
     partition: Partition,
     log: LogIdentity,
-    /// Of the block that is not complete.
+    /// The leaves of the current, incomplete block.
     leaves: Vec<Hash>,
     places: Sha256,
     erased: u64,
     last: u64,
-    /// The earlier ones that were not come to yet.
+    /// The saved blocks that have not been reached yet.
     pub earlier: VecDeque<Block>,
-    /// Earlier ones that differ, each with what it is now.
+    /// The saved blocks that differ, each with its current value.
     pub changed: Vec<(Block, Block)>,
     pub made: Vec<Block>,
 }
@@ -63,7 +63,7 @@ impl Blocks {
         Blocks { partition, log, leaves, places, erased: 0, last: 0, earlier, changed, made }
     }
 
-    /// Takes the next event, with its whole state.
+    /// Adds the next event, with its full state.
     pub fn add(&mut self, StoredEvent { event, committed_at }: &StoredEvent, state: Option<Json>) {
         let Event { event_id, entity_id, version, handled_at, .. } = event;
         self.compare_below(*event_id);
@@ -85,7 +85,7 @@ impl Blocks {
         self.last = *event_id;
     }
 
-    /// There are no more events.
+    /// Completes the last block.
     pub fn finish(&mut self) {
         self.compare_below(self.last + 1);
         self.end_block();
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn every_beginning_is_known_again_and_a_loss_shows_in_its_block() {
+    fn every_prefix_matches_and_a_lost_event_changes_its_block() {
         for length in [1, 4095, 4096, 4097] {
             let earlier = hashed(1..=length, &[]).made;
             assert_eq!(earlier.len() as u64, length.div_ceil(EVENTS));

@@ -1,18 +1,18 @@
-//! Finds bundles of which only a part is there. Where the rest was the end of its partition,
-//! nothing else shows that it is lost.
+//! Finds incomplete bundles. If the missing events were at the end of their partitions, this is the
+//! only evidence that they were lost.
 
 use quokka_core::{BundleId, EntityId, Event, Partition};
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 
-/// The bundles of which not all events were met yet.
+/// The bundles whose events have not all been seen yet.
 #[derive(Default)]
 pub struct Bundles(HashMap<BundleId, Open>);
 
 struct Open {
     size: u32,
     met: u32,
-    /// Of one of its events.
+    /// The position of one of its events.
     place: (Partition, u64, EntityId),
 }
 
@@ -37,8 +37,8 @@ impl Bundles {
         }
     }
 
-    /// How many events are missing, and a line for each bundle. Only those count that were
-    /// committed when the partitions had these heads, before any was read.
+    /// Returns the number of missing events, and a line for each incomplete bundle. Only bundles up
+    /// to `heads` count, which were taken before any partition was read.
     pub fn unfinished(self, heads: &HashMap<Partition, u64>) -> (u64, Vec<String>) {
         let (mut missing, mut lines) = (0, Vec::new());
         for (BundleId(id), Open { size, met, place: (partition, event_id, entity_id) }) in self.0 {

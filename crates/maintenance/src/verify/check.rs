@@ -1,4 +1,4 @@
-//! What the checks of derived data share.
+//! Types and limits shared by the checks of derived data.
 
 use super::source::Source;
 use quokka_core::EntityType;
@@ -9,8 +9,8 @@ use quokka_storage::store::{Store, StoreError};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A mismatch may come from reading two tables at different moments, so it is read again: at most
-/// so many times, each after this pause. The pause lets a two-phase commit reach all its shards.
+/// A mismatch may come from reading two tables at different times, so it is rechecked up to this
+/// many times. The pause before each recheck lets a two-phase commit reach all its shards.
 pub const RECHECKS_MAX: usize = 6;
 pub const RECHECK_PAUSE: Duration = Duration::from_millis(500);
 

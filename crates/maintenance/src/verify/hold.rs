@@ -1,7 +1,7 @@
 //! Pauses the commands of one type while its derived rows are repaired.
 //!
-//! This is the hold that a change of rules uses. Servers end a hold that lasts more than a few
-//! seconds, so a repair that is killed does not block them.
+//! This uses the same hold as a change of schema version or unique constraints. Servers release a
+//! hold that lasts more than a few seconds, so a killed repair does not block them.
 
 use quokka_core::EntityType;
 use quokka_storage::store::rules::{self, Rules};

@@ -64,7 +64,7 @@ pub enum Verdict {
 }
 
 impl Verdict {
-    /// None if it is no fault.
+    /// Describes the fault, if there is one.
     pub fn fault(&self) -> Option<String> {
         Some(match self {
             Verdict::Consistent | Verdict::Undecidable => return None,

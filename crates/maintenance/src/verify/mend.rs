@@ -1,4 +1,4 @@
-//! Closes holes as it was planned. Where that is cut off, the next plan has the rest.
+//! Fills holes in the log according to a plan. If it is interrupted, the next plan covers the rest.
 
 use super::plan::Plan;
 use super::run::{Options, VerifyError, open, plan};
@@ -8,7 +8,7 @@ use quokka_storage::store::{self, Dialect, ServerPin, Sql, Store, StoreError, re
 use quokka_views::catalog::{Catalog, Generation, GenerationStatus};
 use std::sync::Arc;
 
-/// Writes the rows of the plans, into tables that it brings up to date first.
+/// Migrates the tables to the current format, and writes the rows of the plans.
 pub async fn mend(options: &Options, plans: &[Plan]) -> Result<(), VerifyError> {
     let source = Source { store: store::open(&options.store).await?, ..open(options).await? };
     ServerPin::now().scope(close_holes(&source, plans)).await
@@ -16,22 +16,22 @@ pub async fn mend(options: &Options, plans: &[Plan]) -> Result<(), VerifyError> 
 
 async fn close_holes(source: &Source, plans: &[Plan]) -> Result<(), VerifyError> {
     let plans: Vec<&Plan> = plans.iter().filter(|plan| plan.rows() > 0).collect();
-    // Before the rows: a run that is cut off behind the last one leaves the next nothing to find.
-    // New generations stop at the holes until those are closed.
+    // Start the rebuilds first: if this run is interrupted after the last row, the next one finds
+    // nothing to repair. New generations wait at the holes until they are filled.
     rebuild_views(&source.store, &plans).await?;
-    tell_of_loss(&*source.store).await?;
+    signal_rollback(&*source.store).await?;
     let mut written = Ok(());
     for agreed in plans {
         written = written.and(write(source, agreed).await);
     }
-    tell_of_loss(&*source.store).await?;
+    signal_rollback(&*source.store).await?;
     written
 }
 
 async fn write(source: &Source, agreed: &Plan) -> Result<(), VerifyError> {
     let (store, Plan { partition, events, states, .. }) = (&*source.store, agreed);
     store.create_type(&partition.entity_type).await?;
-    // Rows may have been copied back, or erased, while somebody thought about the question.
+    // Rows may have been restored or erased while the confirmation prompt was open.
     let table = Table::of(store, &partition.entity_type).await?;
     let now = plan(source, source.walk(&table, partition, None).await?).await?;
     if (&now.events, &now.states) != (events, states) {
@@ -44,13 +44,13 @@ async fn write(source: &Source, agreed: &Plan) -> Result<(), VerifyError> {
     Ok(())
 }
 
-/// Servers and followers may remember what is lost.
-async fn tell_of_loss(store: &dyn Store) -> Result<u64, StoreError> {
+/// Invalidates caches and feed tokens, because servers and consumers may have seen the lost events.
+async fn signal_rollback(store: &dyn Store) -> Result<u64, StoreError> {
     let seen = store.ends(&[]).await?.1.restored;
     store.raise_restored(seen, seen + quokka_storage::store::tasks::RAISED_BY_ITSELF).await
 }
 
-/// A view that has taken a lost version would pass over the one that takes its number.
+/// Rebuilds views, because one that has applied a lost version would skip its replacement.
 async fn rebuild_views(store: &Arc<dyn Store>, plans: &[&Plan]) -> Result<(), StoreError> {
     let has_views = match store.dialect() {
         Dialect::Sqlite => "SELECT 1 FROM sqlite_master WHERE name = 'quokka_views'",

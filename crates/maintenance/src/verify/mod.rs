@@ -1,9 +1,12 @@
-//! `quokka verify`: reads a whole log and what is derived from it, and reports every fault.
+//! `quokka verify`: reads the entire log and the data derived from it, and reports every fault.
 //!
-//! [`quokka_storage::log`] stops at the first damage, so tables and files are read here as they are: while
-//! servers write, archive and erase, or from a backup of any earlier format. [`verify`] checks the
-//! log. [`verify_all`] also checks unique values, pending tasks and views. Neither writes anything.
-//! [`mend`] closes holes in the log, and [`mend_derived`] repairs unique values and tasks.
+//! [`quokka_storage::log`] stops at the first damage, so this module reads tables and files
+//! directly. It works while servers write, archive and erase, and on a backup in any earlier
+//! format.
+//!
+//! [`verify`] checks the log. [`verify_all`] also checks unique values, pending tasks and views.
+//! Neither writes anything. [`mend`] fills holes in the log, and [`mend_derived`] repairs unique
+//! values and tasks.
 
 mod blocks;
 mod bundles;

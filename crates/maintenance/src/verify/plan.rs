@@ -1,8 +1,9 @@
-//! Decides which events close the holes of a partition, and says what they do not bring back.
+//! Plans the placeholder events that fill the holes of a partition, and reports what cannot be
+//! recovered.
 //!
-//! Each is a rejection, so it leaves its entity as it was, and views and most followers pass it. A
-//! missing version takes a missing event id between its neighbours. An event id that is left over
-//! goes to an entity of its own, which does not exist by that.
+//! Each placeholder is a rejection, so it leaves its entity unchanged, and views and most feed
+//! consumers skip it. A missing version gets a missing event id between its neighbours. Each
+//! remaining event id is assigned to a synthetic entity, which a rejection does not create.
 
 use super::ledger::LOST;
 use super::walk::{Gap, Hole, numbered};
@@ -12,34 +13,34 @@ use quokka_core::{
 };
 use std::collections::BTreeMap;
 
-/// Where a partition lacks more, it is a case for a backup.
+/// A partition that is missing more events than this must be restored from a backup.
 const EVENTS_MAX: u64 = 1_000_000;
 
-/// What [`super::mend`] is to do to a partition.
+/// The repairs that [`super::mend`] will make to a partition.
 #[derive(Debug)]
 pub struct Plan {
     pub(super) partition: Partition,
     pub(super) events: Vec<StoredEvent>,
-    /// Rows that get whole states in the place of changes that do not fit, by event id.
+    /// Full states that replace patches which no longer apply, by event id.
     pub(super) states: Vec<(u64, Json)>,
-    /// What cannot be recovered, and what is left as it is, in words.
+    /// Messages about what cannot be recovered, and what will not be repaired.
     pub losses: Vec<String>,
 }
 
 impl Plan {
-    /// How many rows it writes.
+    /// The number of rows to write.
     pub fn rows(&self) -> usize {
         self.events.len() + self.states.len()
     }
 
-    /// One that does nothing, for this reason.
+    /// An empty plan, with the reason why the partition will not be repaired.
     pub(super) fn none(partition: Partition, reason: &str) -> Plan {
-        let losses = vec![format!("{partition} is left as it is: {reason}")];
+        let losses = vec![format!("{partition} will not be repaired: {reason}")];
         Plan { partition, events: Vec::new(), states: Vec::new(), losses }
     }
 
-    /// The gaps come in the order of their ends, so each leaves those behind it the most room by
-    /// taking the first ids that it can.
+    /// Assigns event ids greedily. Gaps are sorted by their end, so taking the lowest free ids
+    /// leaves the most room for later gaps.
     pub(super) fn new(
         partition: Partition,
         shards: ShardCount,
@@ -47,7 +48,7 @@ impl Plan {
         gaps: Vec<Gap>,
     ) -> Plan {
         if holes.iter().map(|hole| hole.ids.end - hole.ids.start).sum::<u64>() > EVENTS_MAX {
-            return Plan::none(partition, "it lacks more than a million events");
+            return Plan::none(partition, "more than a million events are missing");
         }
         let mut free: BTreeMap<u64, i64> = holes
             .iter()
@@ -60,9 +61,8 @@ impl Plan {
         }
         if !free.is_empty() {
             let (partition, count) = (&plan.partition, free.len());
-            plan.losses.push(format!(
-                "{partition}: of {count} of its lost events nothing tells whose they were"
-            ));
+            plan.losses
+                .push(format!("{partition}: the entity of {count} of its lost events is unknown"));
         }
         for place @ (event_id, _) in free {
             let mut ids =
@@ -83,7 +83,7 @@ impl Plan {
         let versions = numbered("version", &gap.versions);
         if gap.versions.start + (places.len() as u64) < gap.versions.end {
             return tell(format!(
-                "left as it is, since other events have taken the places of {versions}"
+                "will not be repaired, because other events occupy the event ids for {versions}"
             ));
         }
         if !places.is_empty() {
@@ -91,7 +91,7 @@ impl Plan {
         }
         if !gap.guessed.is_empty() {
             let newest = if gap.is_newest_guessed {
-                "; its newest state is among them, so check it"
+                "; this includes the current state, so check it"
             } else {
                 ""
             };
@@ -115,7 +115,8 @@ impl Plan {
     }
 }
 
-/// An event that says that it stands for a lost one. It keeps the later changes that were left out.
+/// Creates the placeholder for a lost event. `left_out` has later patch operations that no longer
+/// apply.
 fn lost(
     (event_id, committed_at): (u64, i64),
     entity_id: EntityId,
@@ -132,7 +133,7 @@ fn lost(
         event_id,
         entity_id,
         version,
-        // Ids that callers choose hold no spaces.
+        // Client-supplied ids contain no spaces, so this cannot collide with one.
         command_id: CommandId::trusted(&format!("lost {version}")),
         command: CommandName::trusted(LOST),
         outcome: EventOutcome::Rejected,
@@ -168,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_rows_are_lost_the_log_is_whole_after_mending_also_where_that_was_cut_off() {
+    fn repair_completes_the_log_after_any_loss_even_if_interrupted() {
         for seed in 0..300 {
             let mut dice = rand_xoshiro::Xoshiro256PlusPlus::seed_from_u64(seed);
             let (mut log, mut versions) = (BTreeMap::new(), [0; 4]);

@@ -1,4 +1,4 @@
-//! Goes through all partitions, a few at a time.
+//! Verifies all partitions, a few at a time.
 
 use super::blocks::{Block, Blocks};
 use super::bundles::Bundles;
@@ -19,9 +19,9 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use tokio_util::task::AbortOnDropHandle;
 
-/// How many partitions are read at once.
+/// How many partitions are read concurrently.
 const AT_ONCE: usize = 4;
-/// The first format with a list of archived files.
+/// The first table format that supports the archive.
 const SCHEMA_WITH_ARCHIVE: u32 = 5;
 
 /// What to verify.
@@ -31,63 +31,63 @@ pub struct Options {
     pub store: store::Options,
     /// `archive.url`
     pub archive: Option<String>,
-    /// Whether [`Report::saved`] is wanted.
+    /// Whether to compute [`Report::saved`].
     pub saves: bool,
-    /// Whether [`Report::plans`] are.
+    /// Whether to compute [`Report::plans`].
     pub plans: bool,
-    /// An earlier log that has to be the beginning of this one.
+    /// The saved hashes of an earlier log, which must be a prefix of this one.
     pub against: Option<Saved>,
-    /// Only this share of the partitions with events, from 0 to 1, drawn at random.
+    /// The fraction of non-empty partitions to read, from 0 to 1. They are chosen at random.
     pub sample: Option<f64>,
     /// Counts the events that were read.
     pub progress: Arc<AtomicU64>,
 }
 
-/// What was found.
+/// The result of verifying a log.
 #[derive(Debug, Default)]
 pub struct Report {
-    /// How many events were read.
+    /// The number of events read.
     pub events: u64,
-    /// In how many partitions.
+    /// The number of partitions read.
     pub partitions: usize,
-    /// What is wrong, each with its place.
+    /// The faults, each with its position.
     pub faults: Vec<String>,
-    /// Where the earlier log is not the beginning of this one.
+    /// The ranges in which this log differs from the saved one.
     pub differences: Vec<String>,
-    /// Where that cannot be told, since events were erased.
+    /// The ranges that cannot be compared, because events have been erased since.
     pub not_comparable: Vec<String>,
-    /// Bundles that lack events, where holes that were closed account for that.
+    /// Incomplete bundles that are explained by repaired holes.
     pub notes: Vec<String>,
     /// The hashes of this log.
     pub saved: Saved,
-    /// How holes can be closed.
+    /// The plans for filling holes.
     pub plans: Vec<Plan>,
 }
 
-/// Why a log could not be read to its end.
+/// Why verification or repair could not finish.
 #[derive(Debug, thiserror::Error)]
 pub enum VerifyError {
     /// The database cannot be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// It stopped answering.
+    /// A database operation failed.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The files cannot be found.
+    /// The archive files cannot be found.
     #[error("archive.url: {0}")]
     Archive(String),
-    /// The earlier log is of another database.
-    #[error("the file of --against was saved from another database")]
+    /// The saved hashes belong to another database.
+    #[error("the --against file was saved from a different database")]
     OtherLog,
-    /// What was agreed to is not what would be done now.
-    #[error("{0} has changed since it was read, and is left as it is: run --mend again")]
+    /// The confirmed plan is out of date.
+    #[error("{0} has changed since it was read, and was not repaired: run --mend again")]
     Changed(Partition),
-    /// A fault of quokka.
+    /// An internal error.
     #[error(transparent)]
     Broken(#[from] tokio::task::JoinError),
 }
 
-/// Reads the log, and changes nothing.
+/// Verifies the log, without changing anything.
 pub async fn verify(options: &Options) -> Result<Report, VerifyError> {
     Ok(read(&Arc::new(open(options).await?), options).await?.0)
 }
@@ -103,7 +103,7 @@ pub(super) async fn read(
         return Err(VerifyError::OtherLog);
     }
     let earlier = options.against.clone().unwrap_or_default();
-    // Before partitions are chosen: a bundle that is below these heads is then read whole.
+    // Read the heads first, so that every bundle up to them is read completely.
     let heads = heads(&*source.store).await?;
     let mut partitions = partitions(source, &earlier, &mut report).await?;
     if let Some(share) = options.sample {
@@ -129,7 +129,7 @@ pub(super) async fn read(
         lost += walk.lost;
         is_all_read &= walk.unread == 0;
         let has_holes = !(walk.holes.is_empty() && walk.gaps.is_empty());
-        is_sound &= !has_holes && !walk.is_confused;
+        is_sound &= !has_holes && !walk.has_other_damage;
         ledger.join(walk.ledger.take().unwrap_or_default());
         ledger.ends.insert(walk.partition.clone(), walk.at);
         if options.plans && has_holes {
@@ -144,7 +144,7 @@ pub(super) async fn read(
     Ok((report, is_sound.then_some(ledger)))
 }
 
-/// Of all partitions. [`Store::heads`] needs tables that earlier formats lack.
+/// The heads of all partitions. [`Store::heads`] needs tables that earlier formats lack.
 async fn heads(store: &dyn Store) -> Result<HashMap<Partition, u64>, StoreError> {
     let mut heads = HashMap::new();
     for entity_type in store.tables().await? {
@@ -166,7 +166,7 @@ pub(super) async fn open(options: &Options) -> Result<Source, VerifyError> {
         found.folder = folder.map_err(VerifyError::Archive)?;
         if found.refresh_all().await?.all().next().is_some() && found.folder.is_none() {
             return Err(VerifyError::Archive(
-                "it is not set, and this database has archived events".into(),
+                "not set, but this database has archived events".into(),
             ));
         }
     }
@@ -174,7 +174,7 @@ pub(super) async fn open(options: &Options) -> Result<Source, VerifyError> {
     Ok(Source { store, archive, tracks_tasks: false, progress })
 }
 
-/// Those that have events, or had some.
+/// The partitions that have events, or had them according to the archive or the saved hashes.
 async fn partitions(
     source: &Source,
     earlier: &Saved,
@@ -207,16 +207,18 @@ async fn partitions(
 }
 
 pub(super) async fn plan(source: &Source, walk: Walk) -> Result<Plan, StoreError> {
-    if walk.is_confused {
+    if walk.has_other_damage {
         return Ok(Plan::none(
             walk.partition,
-            "it has other damage, beside which holes are not sure",
+            "it has other damage, so the missing events cannot be determined reliably",
         ));
     }
     for file in source.files_in_folder(&walk.partition).await? {
         if walk.holes.iter().any(|hole| hole.ids.start <= file.last && file.first < hole.ids.end) {
-            let reason =
-                format!("{} may hold what it lacks, and is not in quokka_archive_files", file.name);
+            let reason = format!(
+                "{} may contain the missing events, but is not in quokka_archive_files",
+                file.name
+            );
             return Ok(Plan::none(walk.partition, &reason));
         }
     }
@@ -237,16 +239,16 @@ impl Report {
             if earlier.places == now.places && earlier.erased < now.erased {
                 let count = now.erased - earlier.erased;
                 self.not_comparable.push(format!(
-                    "{place}: not comparable, {count} erased since; all are in their places"
+                    "{place}: not comparable, {count} erased since the save; all positions match"
                 ));
             } else {
-                self.differences.push(format!("{place}: not as saved"));
+                self.differences.push(format!("{place}: does not match the saved hash"));
             }
         }
         if let Some(Block { last, .. }) = blocks.earlier.back() {
             let end = blocks.made.last().map_or(0, |block| block.last);
             self.differences
-                .push(format!("{partition}: ends at event {end}, and was saved up to {last}"));
+                .push(format!("{partition}: ends at event {end}, but was saved up to {last}"));
         }
         self.saved.blocks.insert(partition.clone(), blocks.made);
     }

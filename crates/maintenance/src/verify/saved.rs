@@ -1,4 +1,4 @@
-//! The file of `--save` and `--against`: a head, a line for each block, and an end.
+//! The file format of `--save` and `--against`: a header, one line per block, and a trailer.
 
 use super::blocks::Block;
 use quokka_core::{EntityType, LogIdentity, Partition, ShardId};
@@ -9,10 +9,10 @@ use std::path::Path;
 
 const HEAD: &str = "quokka verify 1 log ";
 
-/// The hashes of a log at some moment.
+/// The hashes of a log at one point in time.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Saved {
-    /// Tells its database from others.
+    /// Identifies the database.
     pub(super) log: String,
     pub(super) blocks: BTreeMap<Partition, Vec<Block>>,
 }
@@ -23,28 +23,29 @@ impl Saved {
         Saved { log, blocks: BTreeMap::new() }
     }
 
-    /// Reads a file. One that lacks lines is refused: it would prove less than it seems to.
+    /// Reads a file. Fails if lines are missing, because it would verify less than it appears to.
     pub fn read(path: &Path) -> io::Result<Saved> {
         let text = text_file::read(path)?;
         let mut lines = (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !line.is_empty());
         let log = lines.next().and_then(|(_, line)| line.strip_prefix(HEAD));
-        let log = log.ok_or_else(|| io::Error::other("it is no file of `quokka verify --save`"))?;
+        let log =
+            log.ok_or_else(|| io::Error::other("not a file written by `quokka verify --save`"))?;
         let mut saved = Saved { log: log.into(), blocks: BTreeMap::new() };
         let mut lines: Vec<(u64, &str)> = lines.collect();
         if lines.pop().is_none_or(|(_, end)| end != format!("end {}", lines.len())) {
             return Err(io::Error::other(
-                "it is not whole: its last line does not count the others",
+                "the file is incomplete: the line count at its end is missing or wrong",
             ));
         }
         for (number, line) in lines {
-            let (partition, block) = block(line)
-                .ok_or_else(|| io::Error::other(format!("line {number} cannot be read")))?;
+            let (partition, block) =
+                block(line).ok_or_else(|| io::Error::other(format!("line {number} is invalid")))?;
             saved.blocks.entry(partition).or_default().push(block);
         }
         Ok(saved)
     }
 
-    /// Writes a file; one of that name stays until the new one is whole.
+    /// Writes a file. An existing regular file is replaced atomically.
     pub fn write(&self, path: &Path) -> io::Result<()> {
         let mut lines = vec![format!("{HEAD}{}", self.log)];
         for (partition, blocks) in &self.blocks {
@@ -54,7 +55,7 @@ impl Saved {
         }
         let text = format!("{}\nend {}\n", lines.join("\n"), lines.len() - 1);
         if path.symlink_metadata().is_ok_and(|there| !there.is_file()) {
-            // Such as /dev/stdout, which must not be replaced.
+            // A special file such as /dev/stdout must not be replaced.
             return std::fs::write(path, text);
         }
         let path = std::path::absolute(path)?;

@@ -1,4 +1,4 @@
-//! Brings the events of a partition, from files and table, while servers may move them.
+//! Reads a partition's events from files and its table, while servers may be archiving them.
 
 use super::blocks::Blocks;
 use super::ledger::Ledger;
@@ -15,10 +15,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// How many rows are asked for while nobody knows how large they are, and at most.
+/// The initial number of rows per read, while their size is unknown, and the maximum.
 const ROWS_FIRST: usize = 32;
 const ROWS_MAX: usize = 4096;
-/// How long an erasure that is under way is given.
+/// How long to wait for an erasure in progress.
 const SETTLED_WITHIN: Duration = Duration::from_secs(3);
 
 pub struct Source {
@@ -27,11 +27,11 @@ pub struct Source {
     pub archive: Option<Arc<Archive>>,
     /// Whether walks keep a [`Ledger`].
     pub tracks_tasks: bool,
-    /// How many events were read.
+    /// The number of events read.
     pub progress: Arc<AtomicU64>,
 }
 
-/// How many rows to ask for, after so many came.
+/// The next page size, given the number of rows that the last read returned.
 fn next_limit(limit: usize, came: usize) -> usize {
     if came < limit { came.max(ROWS_FIRST) } else { ROWS_MAX.min(limit * 4) }
 }
@@ -44,7 +44,8 @@ impl Source {
         }
     }
 
-    /// Goes through a partition; twice where the first time leaves doubts.
+    /// Checks a partition. Reads it a second time if the first pass finds possibly transient
+    /// faults.
     pub async fn walk(
         &self,
         table: &Table,
@@ -72,7 +73,7 @@ impl Source {
         Ok(walk)
     }
 
-    /// Has the walk pass all events that its partition has now.
+    /// Feeds all current events of the partition to the walk.
     async fn read(&self, table: &Table, walk: &mut Walk) -> Result<(), StoreError> {
         let partition = walk.partition.clone();
         let (head, mut limit) = (self.store.head(&partition).await?, ROWS_FIRST);
@@ -88,14 +89,14 @@ impl Source {
                     table.rows(&*self.store, partition.shard, walk.at + 1..=end, limit).await?;
                 limit = next_limit(limit, rows.len());
                 if rows.last().is_none_or(|(last, _)| *last != walk.at + rows.len() as u64) {
-                    // What is missing may have been archived a moment ago.
+                    // The missing events may have just been archived.
                     files = self.files().await?;
                     if files.end(&partition) > walk.at {
                         continue;
                     }
                 }
                 if rows.is_empty() {
-                    walk.skip(walk.at + 1..end + 1, "gone while the log was read");
+                    walk.skip(walk.at + 1..end + 1, "disappeared while the log was being read");
                 }
                 for (event_id, row) in rows {
                     match row {
@@ -146,21 +147,22 @@ impl Source {
         Ok(())
     }
 
-    /// The newest row of each entity has to stay in the table, or commands take it for another one.
+    /// Checks that each entity's newest row is in the table. Otherwise commands see the wrong
+    /// state.
     async fn finish(&self, walk: &mut Walk) -> Result<(), StoreError> {
         let filed = walk.finish();
         let ids: Vec<EntityId> = filed.iter().map(|(_, id, _)| id.clone()).collect();
         let newest = self.store.newest_places(&walk.partition.entity_type, &ids).await?;
         for ((event_id, id, version), newest) in filed.iter().zip(newest) {
             if newest.is_none_or(|newest| newest.version < *version) {
-                let what = "its newest row is missing; `quokka archive restore` brings it back";
+                let what = "its newest row is missing; run `quokka archive restore` to restore it";
                 walk.fault_of((*event_id, id, *version), what);
             }
         }
         Ok(())
     }
 
-    /// Files of a partition that are in the archive's folder, named by the list or not.
+    /// The files of a partition in the archive, whether or not they are in the catalog.
     pub async fn files_in_folder(&self, partition: &Partition) -> Result<Vec<File>, StoreError> {
         let Some(folder) = self.archive.as_ref().and_then(|archive| archive.folder.as_ref()) else {
             return Ok(Vec::new());

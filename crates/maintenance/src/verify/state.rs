@@ -1,4 +1,4 @@
-//! The state of an entity, as far as its rows were followed.
+//! The state of an entity, rebuilt from the rows read so far.
 
 use quokka_core::Json;
 use quokka_core::patch::{Draft, PatchError};
@@ -11,7 +11,7 @@ pub enum State {
     None,
     Whole(Json),
     Changed(Box<Draft>),
-    /// Up to the next whole one, for a reason that was told.
+    /// Unknown until the next full state, because of a fault that was already reported.
     Unknown,
 }
 
@@ -28,12 +28,12 @@ impl State {
         }
     }
 
-    /// Where the patch does not fit, it says why, and the state is unknown.
+    /// Applies a patch. On error, the state becomes unknown.
     pub fn apply(&mut self, patch: &Json) -> Result<(), String> {
         let told = |error: PatchError| error.to_string();
         let mut draft = match std::mem::replace(self, State::Unknown) {
             State::Unknown => return Ok(()),
-            State::None => return Err("no row before it holds a whole state".into()),
+            State::None => return Err("no earlier row contains a full state".into()),
             State::Whole(text) => Box::new(Draft::new(&text).map_err(told)?),
             State::Changed(draft) => draft,
         };
@@ -42,8 +42,8 @@ impl State {
         Ok(())
     }
 
-    /// Applies what fits of a patch that was made for another state. Where readers could not apply
-    /// it, returns the operations that were left out.
+    /// Applies as much as possible of a patch that was made for a different state. If the patch as
+    /// a whole does not apply, returns the skipped operations.
     pub fn apply_what_fits(&mut self, patch: &Json) -> Option<Vec<String>> {
         let mut text = self.text().unwrap_or_else(Json::empty_object);
         self.apply(patch).err()?;
@@ -60,7 +60,7 @@ impl State {
     }
 }
 
-/// A state after a patch; none where that does not fit.
+/// The state after a patch, or `None` if the patch does not apply.
 pub fn patched(before: Option<Json>, patch: &Json) -> Option<Json> {
     let mut state = State::of(before);
     state.apply(patch).ok()?;

@@ -12,7 +12,7 @@ use quokka_storage::store::tasks::{self, Row};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use tokio::time::sleep;
 
-/// How many events are read at once, and of how many bytes.
+/// The maximum number and size of events per read.
 const EVENTS_MAX: usize = 2000;
 const BYTES_MAX: usize = 4 << 20;
 
@@ -91,7 +91,7 @@ async fn catch_up(context: &Context, ledger: &mut Ledger) -> Result<HashSet<Task
         while after < head {
             let rows = context.log.rows_seen(&partition, after, EVENTS_MAX, BYTES_MAX).await?;
             if rows.is_empty() {
-                return Err(went_back());
+                return Err(log_changed());
             }
             after += rows.len() as u64;
             changed.extend(rows.iter().flat_map(|row| ledger.add(&partition, &row.event)));
@@ -101,7 +101,7 @@ async fn catch_up(context: &Context, ledger: &mut Ledger) -> Result<HashSet<Task
     Ok(changed)
 }
 
-fn went_back() -> StoreError {
+fn log_changed() -> StoreError {
     StoreError::Unavailable("the log has changed while it was read; run verify again".into())
 }
 
@@ -166,11 +166,11 @@ async fn restore(
 ) -> Result<Row, StoreError> {
     let partition = context.log.partition_of(&task.entity);
     let read = context.log.rows_seen(&partition, expected.event_id - 1, 1, BYTES_MAX).await?;
-    let stored = read.first().ok_or_else(went_back)?;
+    let stored = read.first().ok_or_else(log_changed)?;
     let effects = Effects::of(&partition, std::slice::from_ref(&stored.event));
     let mut changes = effects.in_database(context.store.identity()).changes;
     let (new, now) =
-        (changes.remove(task).flatten().ok_or_else(went_back)?, stored.committed_at / 1000);
+        (changes.remove(task).flatten().ok_or_else(log_changed)?, stored.committed_at / 1000);
     let mut row = Row::new(task.clone(), new.clone(), now);
     if let Some(Run { version, planned, next: Some(next), origin }) = expected.last_run
         && (version == row.version || new.keeps(&row.options, next, now))

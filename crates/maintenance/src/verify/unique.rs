@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use tokio::time::sleep;
 
-/// How many documents are read at once, and of how many bytes.
+/// The maximum number and size of documents per read.
 const PAGE: usize = 500;
 const BYTES_MAX: usize = 4 << 20;
 
@@ -76,7 +76,7 @@ pub async fn check(context: &Context, findings: &mut Findings) -> Result<Vec<Rep
         let suspects = index.scan(&mut found).await?;
         let mismatches = index.confirm(suspects, &mut found).await?;
         if rules::read(store).await?.remove(&entity_type).and_then(|now| now.index) != rules.index {
-            findings.notes.push(skipped("its rules changed during the check"));
+            findings.notes.push(skipped("its unique constraints changed during the check"));
             continue;
         }
         let ids = describe(&entity_type, &mismatches, &mut found.faults);

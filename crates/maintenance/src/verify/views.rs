@@ -1,4 +1,4 @@
-//! Loads the stored code of each view, and has its current generation compared with the log.
+//! Loads the stored code of each view, and compares its current generation with the log.
 
 use super::check::{Context, Findings};
 use quokka_core::EntityType;
@@ -18,7 +18,7 @@ use std::sync::Arc;
 struct Loaded {
     module: Module,
     sink: Arc<dyn Sink>,
-    /// The code of its source types that have a `reshape` list.
+    /// The handlers of its source types that have migrations.
     reshapers: HandlerSet,
 }
 
@@ -52,7 +52,9 @@ pub async fn check(
         if catalog.status(&view, generation).await? != Some(GenerationStatus::Current)
             || shapes(context, current).await? != shapes_before
         {
-            findings.notes.push(skipped("it was rebuilt or reshaped during the check"));
+            findings
+                .notes
+                .push(skipped("it was rebuilt, or a source type was migrated, during the check"));
             continue;
         }
         let Outcome { faults, notes } = outcome.unwrap_or_else(|error: Stopped| Outcome {
@@ -68,7 +70,7 @@ pub async fn check(
     Ok(())
 }
 
-/// The active shapes of the source types that have been reshaped.
+/// The active schema versions of the source types that have migrations.
 async fn shapes(
     context: &Context,
     generation: &Generation,

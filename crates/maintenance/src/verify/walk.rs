@@ -1,6 +1,6 @@
-//! Goes through the events of one partition in their order, and holds each to the rules of the log.
+//! Checks the events of one partition, in order, against the invariants of the log.
 //!
-//! What only follows from a fault that was named is not named again.
+//! Consequences of a fault that was already reported are not reported again.
 
 use super::blocks::Blocks;
 use super::bundles::Bundles;
@@ -13,26 +13,26 @@ use std::fmt::Display;
 use std::hash::{BuildHasher, RandomState};
 use std::ops::Range;
 
-const HALF_ERASED: &str = "erased only in part: erase it again";
+const HALF_ERASED: &str = "only partially erased: erase it again";
 const ROW_MISSING: &str =
-    "its row is missing between others; `quokka archive restore` brings it back";
+    "its row is missing between others; run `quokka archive restore` to restore it";
 
 /// Where an event was read.
 #[derive(Clone, Copy)]
 pub enum Found<'e> {
     InTable,
-    /// With its row, where the table still has one.
+    /// In an archive file, with the event's row if the table still has it.
     InFile(Option<&'e StoredEvent>),
 }
 
 /// Event ids that are missing.
 pub struct Hole {
     pub ids: Range<u64>,
-    /// Of the event behind it.
+    /// The commit time of the next event.
     pub committed_at: i64,
 }
 
-/// Versions of an entity that are missing; none, behind an event that stands for a lost one.
+/// Missing versions of an entity. The range is empty if the gap follows a placeholder event.
 pub struct Gap {
     pub entity_id: EntityId,
     pub versions: Range<Version>,
@@ -41,17 +41,17 @@ pub struct Gap {
     pub state_before: Option<Json>,
     pub shape_before: u32,
     pub is_erased: bool,
-    /// The versions behind it whose rows hold changes to a state that is lost.
+    /// The later versions whose rows hold patches against a lost state.
     pub guessed: Range<Version>,
     /// Whether the newest version is among them.
     pub is_newest_guessed: bool,
-    /// Those of them whose changes do not fit the state before: event ids, with what does fit.
+    /// For those whose patches do not apply: the event id, and the state after a partial patch.
     pub unfit: Vec<(u64, Json)>,
-    /// The operations that do not.
+    /// The patch operations that do not apply.
     pub left_out: Vec<String>,
 }
 
-/// An entity after the last of its events that was passed.
+/// An entity as of its last checked event.
 #[derive(Default)]
 struct Seen {
     version: Version,
@@ -59,38 +59,38 @@ struct Seen {
     state: State,
     shape: u32,
     is_in_table: bool,
-    /// Event id and version of the first one without a row behind one with a row.
+    /// The event id and version of the first event without a row that follows one with a row.
     left_table: Option<(u64, Version)>,
     is_erased: bool,
-    /// The gap on which its state rests.
+    /// The index of the gap that its state depends on.
     gap: Option<usize>,
 }
 
 pub struct Walk {
     pub partition: Partition,
     shards: ShardCount,
-    /// The last event id that was passed.
+    /// The last event id checked.
     pub at: u64,
-    /// How many events were read.
+    /// The number of events read.
     pub events: u64,
-    /// By event id.
+    /// The faults, each with its event id.
     pub faults: Vec<(u64, String)>,
-    /// What is a fault only where it lasts: archiving and erasing look so while they are under way.
+    /// Anomalies that are faults only if they persist. Archiving and erasure cause them briefly.
     pub doubts: HashMap<(EntityId, &'static str), (u64, Version)>,
     pub bundles: Bundles,
-    /// How many events stand for lost ones.
+    /// The number of placeholder events.
     pub lost: u64,
     pub holes: Vec<Hole>,
     pub gaps: Vec<Gap>,
-    /// Whether there are faults beside which it is not sure what the holes have held.
-    pub is_confused: bool,
+    /// Whether other faults make it uncertain what the holes contained.
+    pub has_other_damage: bool,
     pub blocks: Option<Blocks>,
     /// None if tasks are not checked.
     pub ledger: Option<Ledger>,
-    /// The last event that could not be read: it may be of any entity.
+    /// The last unreadable event, which could belong to any entity.
     pub unread: u64,
     entities: HashMap<EntityId, Seen>,
-    /// By two hashes of entity and command id, which take less memory than those.
+    /// The version of each command, keyed by two hashes of its entity and id to save memory.
     commands: HashMap<[u64; 2], Version>,
     hashers: [RandomState; 2],
 }
@@ -118,7 +118,7 @@ impl Walk {
             lost: 0,
             holes,
             gaps,
-            is_confused: false,
+            has_other_damage: false,
             blocks,
             ledger: None,
             unread: 0,
@@ -128,13 +128,13 @@ impl Walk {
         }
     }
 
-    /// Notes a fault of some events.
+    /// Reports a fault in a range of events.
     pub fn fault(&mut self, ids: Range<u64>, what: impl Display) {
         let line = format!("{} {}: {what}", self.partition, numbered("event", &ids));
         self.faults.push((ids.start, line));
     }
 
-    /// Notes a fault of a version of an entity.
+    /// Reports a fault in a version of an entity.
     pub fn fault_of(
         &mut self,
         (event_id, entity_id, version): (u64, &EntityId, Version),
@@ -145,7 +145,7 @@ impl Walk {
     }
 
     fn damage(&mut self, event: &Event, what: impl Display) {
-        self.is_confused = true;
+        self.has_other_damage = true;
         self.fault_of((event.event_id, &event.entity_id, event.version), what);
     }
 
@@ -164,14 +164,14 @@ impl Walk {
         self.at = event_id;
     }
 
-    /// Passes events that cannot be read.
+    /// Reports and skips unreadable events.
     pub fn skip(&mut self, ids: Range<u64>, why: impl Display) {
         self.go_to(ids.start, 0);
-        (self.at, self.unread, self.is_confused) = (ids.end - 1, ids.end - 1, true);
+        (self.at, self.unread, self.has_other_damage) = (ids.end - 1, ids.end - 1, true);
         self.fault(ids, why);
     }
 
-    /// Passes the next event that there is.
+    /// Checks the next existing event.
     pub fn pass(&mut self, stored: &StoredEvent, found: Found<'_>) {
         let event = &stored.event;
         self.go_to(event.event_id, stored.committed_at);
@@ -221,7 +221,7 @@ impl Walk {
             self.damage(event, format!("it belongs in shard {shard}"));
         }
         if event.is_erased() && (event.state_column().is_some() || bare(event) != event.erased()) {
-            self.fault_of(place, "marked as erased, and not empty");
+            self.fault_of(place, "marked as erased, but not empty");
         }
         for (name, document) in [
             ("request", Some(&event.request)),
@@ -230,7 +230,7 @@ impl Walk {
             ("tasks", event.tasks.as_ref()),
         ] {
             if !document.is_none_or(is_json) {
-                self.fault_of(place, format!("the {name} is no JSON"));
+                self.fault_of(place, format!("the {name} is not valid JSON"));
             }
         }
         let key =
@@ -244,7 +244,7 @@ impl Walk {
         }
     }
 
-    /// Whether the event is above those of its entity before it.
+    /// Checks that the event's version is higher than the entity's previous one.
     fn check_version(&mut self, event: &Event, seen: &mut Seen) -> bool {
         if event.version <= seen.version {
             self.damage(event, format!("wrong order, it follows version {}", seen.version));
@@ -285,9 +285,9 @@ impl Walk {
 
     fn follow_state(&mut self, event: &Event, seen: &mut Seen) {
         let followed = match (&event.patch, seen.gap) {
-            _ if !event.state_column().is_none_or(is_json) => Err("it is no JSON".into()),
+            _ if !event.state_column().is_none_or(is_json) => Err("it is not valid JSON".into()),
             (Some(change), _) if !(1..event.version).contains(&change.base) => {
-                Err(format!("it is said to be a change since version {}", change.base))
+                Err(format!("its patch has the invalid base version {}", change.base))
             }
             (Some(change), None) => seen.state.apply(&change.patch),
             (Some(change), Some(gap)) => {
@@ -302,7 +302,7 @@ impl Walk {
             (None, _) => {
                 (seen.state, seen.gap) = (State::of(event.state.clone()), None);
                 if event.command.as_str() == LOST {
-                    // Mending may have been cut off before it came to the rows behind.
+                    // An interrupted repair may not have rewritten the later rows yet.
                     self.begin_gap(event, event.version + 1..event.version + 1, seen);
                 }
                 Ok(())
@@ -314,7 +314,7 @@ impl Walk {
         }
     }
 
-    /// Commands go by the row of an archived event, and the feed by its file.
+    /// Compares an archived event with its row. Commands read the row, and the feed reads the file.
     fn check_row(
         &mut self,
         filed: &StoredEvent,
@@ -335,8 +335,8 @@ impl Walk {
         }
     }
 
-    /// Names the versions that are still missing at the end. Returns the last events of entities
-    /// that were in files alone.
+    /// Reports the versions that are still missing. Returns the last event of each entity whose
+    /// newest version was found only in a file.
     pub fn finish(&mut self) -> Vec<(u64, EntityId, Version)> {
         let mut filed = Vec::new();
         for (id, seen) in std::mem::take(&mut self.entities) {
@@ -366,7 +366,8 @@ impl Walk {
     }
 }
 
-/// Without its state, and without what programs of schema 5 neither copy nor erase.
+/// The event without its state, and without the fields that binaries of table format 5 neither copy
+/// nor erase.
 fn bare(event: &Event) -> Event {
     Event { state: None, patch: None, caller: None, shape: 0, tasks: None, ..event.clone() }
 }
