@@ -1,9 +1,10 @@
-//! The catalog: what a writer must know about the log that the unique keys do not enforce. That is
-//! which events have moved to archive files, and the rules (shape and unique values) of each type.
+//! The catalog: what a writer must know about the log that the unique keys do not enforce. It lists
+//! the events that have moved to archive files, and the rules (schema version and unique
+//! constraints) of each type.
 //!
-//! Each change of the catalog stores a new *fence*, a random number in `quokka_log.edition`. Every
-//! `INSERT` of events names the fence that its writer knows, and the database compares the two
-//! under a lock that lasts until the commit. A writer with an outdated catalog gets
+//! Each change to the catalog stores a new *fence*, a random number in `quokka_log.edition`. Every
+//! `INSERT` of events includes the fence that its writer knows, and the database compares the two
+//! under a lock held until the commit. A writer with an outdated catalog gets
 //! [`AppendError::Outdated`](crate::store::AppendError::Outdated), calls
 //! [`Log::refresh_catalog`](super::Log::refresh_catalog), and runs its commands again.
 
@@ -13,7 +14,7 @@ use quokka_core::{EntityType, Partition};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, OnceLock};
 
-/// The catalog as a node has read it.
+/// A node's snapshot of the catalog.
 #[derive(Default)]
 pub struct Catalog {
     /// The fence, which was read first: the other fields may be newer than it, but never older.
@@ -21,9 +22,9 @@ pub struct Catalog {
     pub(super) files: HashMap<Partition, Vec<Arc<File>>>,
     /// The rules of each type that ever had any.
     pub rules: BTreeMap<EntityType, Rules>,
-    /// How many entities had been erased.
+    /// The number of erased entities.
     pub erased: u64,
-    /// How many connections had been lost. After another loss, the database may have rolled back.
+    /// The number of lost connections. If it has grown since, the log may have been rolled back.
     pub(super) connections_lost: u64,
     #[doc(hidden)]
     #[deprecated = "use `fence`"]
@@ -47,38 +48,38 @@ impl Catalog {
     }
 }
 
-/// Which events of a file are in their table as well.
+/// Which events of a file are also in their table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TableRows {
-    /// All, until they are deleted.
+    /// All events. None has been deleted yet.
     All = 0,
-    /// Those that new commands need.
+    /// Only the events that new commands need.
     NewestOnly = 1,
-    /// All, or soon all: the file is about to leave the list. None of them is deleted, and no file
-    /// is entered behind it.
+    /// The events are being copied back, and the file will then be removed from the list. None of
+    /// its events is deleted, and no file is added after it.
     Restoring = 2,
 }
 
 /// A file of archived events.
 pub struct File {
-    /// Whose events.
+    /// The partition of the events.
     pub partition: Partition,
-    /// The ids of its first and last event.
+    /// The id of the first event.
     pub first: u64,
-    /// The last one.
+    /// The id of the last event.
     pub last: u64,
-    /// Where it is, below `archive.url`.
+    /// The path, relative to `archive.url`.
     pub name: String,
-    /// How long it is.
+    /// The size in bytes.
     pub bytes: u64,
-    /// What is in the table beside it.
+    /// Which of the events are also in the table.
     pub table_rows: TableRows,
-    /// Read when it is first needed.
+    /// Loaded on first use.
     pub(super) filter: OnceLock<Filter>,
 }
 
 impl File {
-    /// One that is not in the list yet.
+    /// Describes a file that is not listed yet.
     pub fn new(partition: &Partition, (first, last): (u64, u64), name: String, bytes: u64) -> File {
         File {
             partition: partition.clone(),
@@ -91,8 +92,8 @@ impl File {
         }
     }
 
-    /// One that the list does not name, by its name; none where that is not one of a file of
-    /// events.
+    /// Describes an unlisted file from its name. Returns `None` if the name is not that of an
+    /// archive file.
     pub fn unlisted(partition: &Partition, name: &str) -> Option<File> {
         let mut parts = name.rsplit('/').next()?.split('-');
         let (first, last) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
@@ -100,7 +101,7 @@ impl File {
             .filter(|_| name.contains(".jsonl.zst") && first <= last)
     }
 
-    /// How many events it holds.
+    /// The number of events in the file.
     pub fn events(&self) -> u64 {
         self.last + 1 - self.first
     }

@@ -1,12 +1,12 @@
-//! The suite that the log passes on every engine. Each test takes the URL of a fresh, empty
+//! The conformance suite for the log, run on every engine. Each test takes the URL of an empty
 //! database and fails by panicking.
 //!
-//! [`log_conformance!`](crate::log_conformance) makes one `#[test]` of each.
+//! [`log_conformance!`](crate::log_conformance) generates a `#[test]` for each.
 
 #![allow(
     clippy::unwrap_used,
     clippy::missing_panics_doc,
-    reason = "a suite of tests: its failures are panics"
+    reason = "a test suite fails by panicking"
 )]
 
 use super::{Found, Log, Order, Sequence, When};
@@ -20,7 +20,7 @@ use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Makes one test of each case of the suite; see [`store_conformance!`](crate::store_conformance).
+/// Generates a test for each case. See [`store_conformance!`](crate::store_conformance).
 #[macro_export]
 macro_rules! log_conformance {
     ($database:expr; $($case:ident)*) => {
@@ -93,8 +93,7 @@ async fn history(
     }
 }
 
-/// Changes of a document with the members `list`, `n` and whatever was added; odd keys and values
-/// among them.
+/// A random patch for a document with the fields `list` and `n`. Includes unusual keys and values.
 fn change(rng: &mut StdRng, step: u64) -> String {
     let value = [
         "1.5",
@@ -125,8 +124,8 @@ fn change(rng: &mut StdRng, step: u64) -> String {
     }
 }
 
-/// Several entities, each with whole rows and patches in turn, over many appends: every way of
-/// reading gives whole states, byte for byte.
+/// Several entities alternate between snapshots and patches over many appends. Every read method
+/// returns the full states, byte for byte.
 pub async fn states_told_as_changes_are_read_whole(url: &str) {
     let (store, log) = log(url).await;
     let mut rng = StdRng::seed_from_u64(7);
@@ -142,7 +141,7 @@ pub async fn states_told_as_changes_are_read_whole(url: &str) {
             .collect();
         for row in 0..rows {
             event_id += 1;
-            // The last three rows are whole, one for each entity.
+            // The last three rows are snapshots, one for each entity.
             let name = if row + 3 >= rows {
                 names[row + 3 - rows]
             } else {
@@ -190,7 +189,7 @@ async fn check(log: &Log, name: &str, rows: &[Event]) {
         let Found::Event(at) =
             log.entity(&key(name), When::Time(stored.committed_at)).await.unwrap()
         else {
-            panic!("{name} was there")
+            panic!("{name} should exist")
         };
         assert_eq!(at.event, rows[at.event.version as usize - 1]);
     }
@@ -211,7 +210,7 @@ async fn check(log: &Log, name: &str, rows: &[Event]) {
     assert_eq!(log.list(&account(), None, 10).await.unwrap().entities.len(), 3);
 }
 
-/// An event with the version's state told as a change.
+/// An event whose state is stored as a patch.
 fn changed(event_id: u64, name: &str, version: u64, base: u64, patch: &str) -> Event {
     Event {
         state: None,
@@ -220,7 +219,7 @@ fn changed(event_id: u64, name: &str, version: u64, base: u64, patch: &str) -> E
     }
 }
 
-/// The newest state may be a change as any other, also where several are asked for.
+/// The newest row may hold a patch, including when several entities are read together.
 pub async fn a_newest_row_with_a_change_is_read_whole(url: &str) {
     let (store, log) = log(url).await;
     let replace = |version| format!(r#"[{{"op":"replace","path":"/version","value":{version}}}]"#);
@@ -293,7 +292,7 @@ fn mutate(rng: &mut StdRng, value: &mut Value, depth: usize) {
     }
 }
 
-/// What turns one document into the other; knows nothing of how patches are applied.
+/// Computes the patch between two documents, independently of the code that applies patches.
 fn difference(path: &str, from: &Value, to: &Value, operations: &mut Vec<Value>) {
     match (from, to) {
         (Value::Object(from), Value::Object(to)) => {
@@ -330,8 +329,8 @@ fn difference(path: &str, from: &Value, to: &Value, operations: &mut Vec<Value>)
     }
 }
 
-/// What is read is what the documents themselves are written as, whether or not their rows held
-/// them whole; also where the model shares nothing with the code that applies patches.
+/// Reads return the serialized documents exactly, whether rows hold snapshots or patches. The model
+/// shares no code with the implementation that applies patches.
 pub async fn random_documents_are_read_back_byte_for_byte(url: &str) {
     let (store, log) = log(url).await;
     for seed in 0..6 {
@@ -383,7 +382,7 @@ pub async fn random_documents_are_read_back_byte_for_byte(url: &str) {
     }
 }
 
-/// A row that somebody deleted is not skipped: what the ones above it change is something else.
+/// A deleted row is an error. Skipping it would apply later patches to the wrong state.
 pub async fn a_row_that_is_gone_is_missed(url: &str) {
     let (store, log) = log(url).await;
     let fits = r#"[{"op":"add","path":"/x","value":1}]"#;
@@ -412,12 +411,12 @@ pub async fn a_row_that_is_gone_is_missed(url: &str) {
     );
 }
 
-/// A state that cannot be put together is an error that names entity and version, never a guess;
-/// what does not rest on it is read as ever.
+/// A state that cannot be reconstructed is an error that names the entity and version. States that
+/// do not depend on it stay readable.
 pub async fn changes_that_do_not_fit_are_told_as_corrupt(url: &str) {
     let (store, log) = log(url).await;
     let fits = r#"[{"op":"add","path":"/x","value":1}]"#;
-    // Versions 1 and 4 are whole, 2 and 3 changes. The version that the error names comes last.
+    // Versions 1 and 4 are snapshots, 2 and 3 patches. The last field is the version in the error.
     let cases = [
         ("misfit", (1, fits), (1, r#"[{"op":"remove","path":"/y"}]"#), 3),
         ("misfit-below", (1, r#"[{"op":"remove","path":"/y"}]"#), (1, fits), 2),
@@ -438,7 +437,7 @@ pub async fn changes_that_do_not_fit_are_told_as_corrupt(url: &str) {
         store.append(&partition(7), &rows).await.unwrap();
         let outcome = at_version(&log, name, 3).await;
         if named == 0 {
-            // All rows that it takes are there: it is put together although the base is wrong.
+            // All necessary rows exist, so the state is reconstructed despite the wrong base.
             assert_eq!(outcome.unwrap().event.state.unwrap().as_str(), r#"{"version":1,"x":1}"#);
             continue;
         }
@@ -461,8 +460,8 @@ pub async fn changes_that_do_not_fit_are_told_as_corrupt(url: &str) {
     }
 }
 
-/// Rows of one append hold changes, those of several entities between one another: a page may start
-/// anywhere among them, and go either way.
+/// One append interleaves the patches of several entities. A page may start at any of them, in
+/// either direction.
 pub async fn pages_that_start_between_changes_hold_whole_states(url: &str) {
     let (store, log) = log(url).await;
     let (mut events, mut whole) = (Vec::new(), Vec::new());
@@ -504,7 +503,7 @@ pub async fn pages_that_start_between_changes_hold_whole_states(url: &str) {
     }
 }
 
-/// The highest version that was there, by its event and by its time.
+/// Finds the highest version as of an event id or a time.
 pub async fn versions_are_found_by_time_and_event(url: &str) {
     let (store, log) = log(url).await;
     let mut rows = 0;
@@ -553,8 +552,7 @@ pub async fn versions_are_found_by_time_and_event(url: &str) {
     }
 }
 
-/// A few bytes in each row, and a large state after each: a page ends where the states that it
-/// holds reach its limit.
+/// With small patches to a large state, the page limit applies to the reconstructed states.
 pub async fn bounded_pages_count_what_is_held(url: &str) {
     let (store, log) = log(url).await;
     let large = Json::trusted(format!(r#"{{"n":0,"text":"{}"}}"#, "x".repeat(100_000)));

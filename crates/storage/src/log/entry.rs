@@ -1,26 +1,26 @@
-//! Events as readers share them: with their documents as texts, which nobody has to parse again.
+//! Events shared between readers. Documents stay serialized, so they are never parsed again.
 
 use quokka_core::event_json;
 use quokka_core::json::write_string;
 use quokka_core::{Event, Json, Partition, StoredEvent};
 use std::sync::{Arc, OnceLock};
 
-/// One event of a partition, read once for all who follow.
+/// An event of a partition, read once for all followers.
 #[derive(Debug)]
 pub struct Entry {
-    /// Where it is.
+    /// The partition of the event.
     pub partition: Partition,
-    /// The event, with its whole state.
+    /// The event, with its full state.
     pub stored: StoredEvent,
-    /// Its JSON up to the state, written when the first reader needs it.
+    /// The JSON that precedes the state, serialized on first use.
     json: OnceLock<String>,
 }
 
-/// What an entry takes besides its documents.
+/// The size of an entry without its documents, in bytes.
 const OVERHEAD: usize = 300;
 
 impl Entry {
-    /// An event of the partition.
+    /// Creates an entry for an event of `partition`.
     pub fn new(partition: Partition, stored: StoredEvent) -> Entry {
         Entry { partition, stored, json: OnceLock::new() }
     }
@@ -30,8 +30,8 @@ impl Entry {
         &self.stored.event
     }
 
-    /// Appends the event as JSON: the members of a history's, and `entity_type`, `entity_id`,
-    /// `shard`, `state`.
+    /// Appends the event as JSON: the fields of a history event, plus `entity_type`, `entity_id`,
+    /// `shard` and `state`.
     pub fn write(&self, out: &mut String) {
         let head = self.json.get_or_init(|| {
             let event = self.event();
@@ -53,7 +53,7 @@ impl Entry {
         out.push('}');
     }
 
-    /// About how many bytes it takes in memory, and at most as JSON.
+    /// The approximate size in memory, in bytes. Also an upper bound on the size as JSON.
     pub fn weight(&self) -> usize {
         let event = self.event();
         let caller = event.caller.as_ref().map_or(0, Json::len);
@@ -62,7 +62,7 @@ impl Entry {
     }
 }
 
-/// The entries that fit: up to the one that reaches `bytes_max`.
+/// Truncates `entries` after the entry that reaches `bytes_max`.
 pub fn fitting(mut entries: Vec<Arc<Entry>>, bytes_max: usize) -> Vec<Arc<Entry>> {
     let mut bytes = 0;
     let fits = |entry: &&Arc<Entry>| {

@@ -1,11 +1,11 @@
-//! Membership filters of archive files, which tell without reading a file that it does not contain
-//! a command or an entity.
+//! Membership filters for archive files. A filter shows, without reading the file, that it does not
+//! contain a command or an entity.
 
 use quokka_core::{CommandId, EntityId};
 use sha2::{Digest, Sha256};
 use xorf::{BinaryFuse8, BinaryFuse32, Descriptor, Filter as _};
 
-/// The first 64 bits of a hash. It stands in files, and must never change.
+/// The first 64 bits of a SHA-256 hash. It is stored in files, so it must never change.
 fn hash_of(parts: [&str; 2]) -> u64 {
     let mut hash = Sha256::new();
     for part in parts {
@@ -15,7 +15,7 @@ fn hash_of(parts: [&str; 2]) -> u64 {
     hash.finalize().iter().take(8).fold(0, |hash, byte| hash << 8 | u64::from(*byte))
 }
 
-/// What a [`Filter`] is asked for. It is made once, however many files there are.
+/// A lookup key for a [`Filter`]. It is hashed once and used for all files.
 #[derive(Debug, Clone, Copy)]
 pub struct Key(pub(super) u64);
 
@@ -32,12 +32,12 @@ impl Key {
     }
 }
 
-/// Tells which commands and entities are surely not in a file: 36 bits for each. Of others, one in
-/// four billion is taken to be there.
+/// A binary fuse filter of the commands and entities in a file, with 36 bits per key. It has no
+/// false negatives and one false positive in four billion.
 pub struct Filter {
     whole: BinaryFuse32,
-    /// The lowest byte of each number in the other one. It tells nearly always, and more of them
-    /// fit into a processor's cache: commands are looked for in the filters of all files.
+    /// The low byte of each fingerprint in `whole`. It rules out almost all keys and fits a CPU
+    /// cache better, which matters because commands are checked against the filters of all files.
     low: BinaryFuse8,
 }
 
@@ -59,7 +59,7 @@ impl Filter {
     pub(super) fn new(mut keys: Vec<u64>) -> Filter {
         keys.sort_unstable();
         keys.dedup();
-        // It tries a thousand seeds, each of which nearly always does.
+        // Construction tries a thousand seeds, each of which almost always succeeds.
         let made = BinaryFuse32::try_from(&keys).unwrap_or_else(|_| {
             let descriptor = Descriptor {
                 seed: 0,
@@ -72,7 +72,7 @@ impl Filter {
         made.into()
     }
 
-    /// As a text, which [`Filter::decode`] reads.
+    /// Encodes the filter as a string for [`Filter::decode`].
     pub fn encode(&self) -> String {
         let BinaryFuse32 { descriptor, fingerprints } = &self.whole;
         let Descriptor { seed, segment_length, segment_length_mask, segment_count_length } =
@@ -85,7 +85,7 @@ impl Filter {
         data_encoding::BASE64.encode(&bytes)
     }
 
-    /// From its text.
+    /// Decodes the result of [`Filter::encode`].
     pub fn decode(text: &str) -> Option<Filter> {
         let bytes = data_encoding::BASE64.decode(text.as_bytes()).ok()?;
         let (seed, rest) = bytes.split_first_chunk::<8>()?;
@@ -105,9 +105,9 @@ impl Filter {
         Some(BinaryFuse32 { descriptor, fingerprints }.into())
     }
 
-    /// Whether the file may hold what is asked for.
+    /// Whether the file may contain `key`.
     pub fn may_hold(&self, key: Key) -> bool {
-        // One that could not be made rules nothing out.
+        // A filter whose construction failed matches every key.
         self.low.fingerprints.is_empty()
             || (self.low.contains(&key.0) && self.whole.contains(&key.0))
     }

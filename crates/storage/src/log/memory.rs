@@ -1,4 +1,4 @@
-//! What a node knows of the log as a whole.
+//! A node's cached state of the log as a whole, used to detect rollbacks.
 
 use quokka_core::LogIdentity;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -6,20 +6,20 @@ use std::time::Duration;
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::Instant;
 
-/// What a node knows of the log as a whole.
+/// A node's cached state of the log as a whole.
 pub(super) struct Memory {
-    /// [`LogNow::restored`] as it is in force here.
+    /// The value of [`LogNow::restored`] that this node uses.
     pub restored: AtomicU64,
-    /// Whether this node has begun anew, and the number above does not say so yet.
-    pub is_untold: AtomicBool,
-    /// Held by whoever changes the two.
-    pub telling: Mutex<()>,
-    /// How often a connection had been lost when the newest events were last found to be there, and
-    /// when that was.
+    /// Whether this node has detected a rollback that `restored` does not reflect yet.
+    pub is_unannounced: AtomicBool,
+    /// Held while `restored` and `is_unannounced` are updated.
+    pub announcing: Mutex<()>,
+    /// The number of lost connections at the last successful rollback check, and the time of that
+    /// check.
     pub seen_at: AtomicU64,
-    pub looked: Moment,
-    /// When the database last said something of the log as a whole.
-    pub heard: Moment,
+    pub checked: Moment,
+    /// When [`LogNow`] was last read from the database.
+    pub observed: Moment,
     pub is_asked: Notify,
     pub has_other_edition: Notify,
     pub erased: watch::Sender<u64>,
@@ -30,11 +30,11 @@ impl Memory {
     pub fn new(identity: &LogIdentity) -> Memory {
         Memory {
             restored: AtomicU64::new(identity.times_restored()),
-            is_untold: AtomicBool::new(false),
-            telling: Mutex::default(),
+            is_unannounced: AtomicBool::new(false),
+            announcing: Mutex::default(),
             seen_at: AtomicU64::new(0),
-            looked: Moment::now(),
-            heard: Moment::now(),
+            checked: Moment::now(),
+            observed: Moment::now(),
             is_asked: Notify::new(),
             has_other_edition: Notify::new(),
             erased: watch::channel(0).0,
@@ -43,10 +43,10 @@ impl Memory {
     }
 }
 
-/// When something was done last.
+/// The time at which something last happened.
 pub(super) struct Moment {
     began: Instant,
-    /// Milliseconds since then.
+    /// Milliseconds since `began`.
     last: AtomicU64,
 }
 

@@ -1,22 +1,20 @@
 //! The log: the only way to read recorded events.
 //!
-//! [`Log`] reads them from the database, for whoever needs them: entities and their history, what a
-//! command was answered, partitions in their order. It keeps three rules, so that no reader has to
-//! know them:
-//! - **durable**: an engine may show rows that a crash still takes back. What a method gives out is
-//!   durable, unless its name says that it was only seen;
-//! - **dense**: places in a partition and versions of an entity are 1, 2, 3 …; where one is
-//!   missing, nothing behind it is given out;
-//! - **whole and bounded**: rows may hold changes in place of states. States are put together one
-//!   after another, and a page ends with the one that reaches its limit, however small the rows
-//!   were.
+//! [`Log`] reads entities, their histories, the recorded responses of commands, and partitions in
+//! order. It gives three guarantees, so that its callers do not have to:
+//! - **Durable.** An engine may expose rows that a crash can still undo. Methods return only
+//!   durable data, unless their name ends in `seen`.
+//! - **Dense.** The event ids of a partition and the versions of an entity are 1, 2, 3 … If one is
+//!   missing, nothing after it is returned.
+//! - **Complete and bounded.** Rows may hold patches instead of states. States are reconstructed
+//!   one at a time, and a page ends with the state that reaches its size limit, however small the
+//!   rows were.
 //!
-//! Old events may be in the files of the [archive](archive); who reads here does not see the
-//! difference.
+//! Old events may be in [archive](archive) files. This is transparent to callers.
 //!
-//! [`Tail`] follows the end of the log for all who wait for new events, and [`Published`] is where
-//! this node's own commits are told. Followers who are behind, and callers who accept an older
-//! answer ([`Source`]), may be served by a [`Replica`].
+//! [`Tail`] follows the end of the log for all followers that wait for new events, and
+//! [`Published`] announces this node's own commits. A [`Replica`] may serve followers that are
+//! behind, and callers that accept stale reads ([`Source`]).
 
 pub mod archive;
 mod catalog;

@@ -1,15 +1,13 @@
-//! What this node knows to be durable at the ends of partitions, and what readers of the log are
-//! told of it.
+//! The partition heads that this node knows to be durable, and notifications about them.
 //!
-//! A node knows it of events that it has committed itself, and of those that it has read and passed
-//! a barrier after. Databases make commits durable in their order, so one that is vouches for all
-//! before it in its partition. A reader that misses what is told here loses nothing, since readers
-//! poll the database as well. Nothing grows beyond the number of partitions.
+//! An event is known to be durable if this node committed it, or read it and then passed a barrier.
+//! Databases make commits durable in order, so all earlier events of its partition are durable too.
+//! A missed notification is harmless, because readers also poll the database. Memory use is bounded
+//! by the number of partitions.
 //!
-//! A database that failed over may lack what was durable. Then all that is remembered here counts
-//! no more, at one moment: [`Published::begin_anew`]. What was learned before that moment and comes
-//! later is not taken, since whoever tells something says at which [`Published::beginning`] it
-//! began.
+//! After a failover, the database may lack events that were durable. [`Published::begin_anew`] then
+//! invalidates everything here atomically. Each update carries the [`Published::beginning`] at
+//! which its operation started, so late updates from before the rollback are ignored.
 
 use parking_lot::Mutex;
 use quokka_core::{Head, Partition, ShardId};
@@ -20,9 +18,8 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// Events that were learned of within this time before the newest one may have been committed after
-/// it.
-const LATELY: Duration = Duration::from_secs(5);
+/// An event observed up to this long before the newest one may have been committed after it.
+const RECENT_WINDOW: Duration = Duration::from_secs(5);
 
 /// The heads that this node knows.
 #[derive(Default)]
@@ -37,21 +34,21 @@ pub struct Published {
 struct Heads {
     /// The last event of each partition that is known to be durable.
     durable: HashMap<Partition, Known>,
-    /// Those that this node has committed and no reader has taken yet.
+    /// Heads that this node has committed and no reader has taken yet.
     untaken: HashMap<Partition, u64>,
 }
 
 struct Known {
     head: Head,
     since: Instant,
-    /// Whether it was the last one of its partition when it was learned.
+    /// Whether the event was the last of its partition when it was observed.
     was_last: bool,
-    /// It was committed after this moment.
+    /// A lower bound on the commit time.
     committed_after: Option<Instant>,
 }
 
 impl Published {
-    /// Tells that this node has committed events up to this one.
+    /// Announces that this node has committed events up to `head`.
     pub fn publish(&self, beginning: u64, partition: &Partition, head: Head) {
         let mut heads = self.heads.lock();
         if beginning != self.beginning() {
@@ -68,12 +65,12 @@ impl Published {
         self.is_new.notify_one();
     }
 
-    /// Notes that events up to this one, the last of its partition, were found to be durable.
+    /// Records that `head` is durable and is the last event of its partition.
     pub fn learn(&self, beginning: u64, partition: &Partition, head: Head) {
         self.note(beginning, partition, head, true);
     }
 
-    /// Notes that an event was found to be durable that others may follow.
+    /// Records that an event is durable. Later events may exist.
     pub fn find(&self, beginning: u64, partition: &Partition, found: Head) {
         self.note(beginning, partition, found, false);
     }
@@ -85,7 +82,7 @@ impl Published {
         }
     }
 
-    /// How often this node has committed something.
+    /// The number of commits by this node.
     pub fn commits(&self) -> u64 {
         self.commits.load(Ordering::Relaxed)
     }
@@ -106,13 +103,13 @@ impl Published {
         self.heads.lock().durable.get(partition).map(|known| known.head.clone())
     }
 
-    /// Partitions of which one lacks an event that is known here where the log does: it loses its
-    /// newest events first, so none that was known long before another one was committed.
+    /// The partitions to check for a rollback. A database loses its newest events first, so this
+    /// omits any partition whose head was known long before another head was committed.
     pub fn newest(&self) -> Vec<Partition> {
         self.newest_of_each(|_| 0)
     }
 
-    /// The same where shards are on several servers, each of which loses its own newest events.
+    /// Like [`Published::newest`], for shards on several servers that roll back independently.
     pub fn newest_of_each(&self, server_of: impl Fn(ShardId) -> usize) -> Vec<Partition> {
         let heads = self.heads.lock();
         let mut newest: HashMap<usize, Option<Instant>> = HashMap::new();
@@ -122,29 +119,29 @@ impl Published {
         }
         let may_be_newest = |(partition, known): &(&Partition, &Known)| {
             let newest = newest.get(&server_of(partition.shard)).copied().flatten();
-            newest.is_none_or(|newest| known.since + LATELY >= newest)
+            newest.is_none_or(|newest| known.since + RECENT_WINDOW >= newest)
         };
         heads.durable.iter().filter(may_be_newest).map(|(partition, _)| partition.clone()).collect()
     }
 
-    /// Whether a partition has new events since then, as far as this node knows.
+    /// Whether this node has observed new events in the partition within the last `time`.
     pub fn has_grown_within(&self, partition: &Partition, time: Duration) -> bool {
         self.heads.lock().durable.get(partition).is_some_and(|known| known.since.elapsed() < time)
     }
 
-    /// Whether something was learned lately.
+    /// Whether this node has recently observed new events in any partition.
     pub fn is_growing(&self) -> bool {
-        self.heads.lock().durable.values().any(|known| known.since.elapsed() < LATELY)
+        self.heads.lock().durable.values().any(|known| known.since.elapsed() < RECENT_WINDOW)
     }
 
-    /// How often all that was known had to be forgotten. Whoever remembers anything of the log
-    /// remembers this with it.
+    /// The number of rollbacks that this node has detected. Any cache of log data must store this
+    /// number with its entries.
     pub fn beginning(&self) -> u64 {
         self.beginning.load(Ordering::Acquire)
     }
 
-    /// Forgets all that is known, unless somebody has done so since this beginning; whether it did.
-    /// Then `before` runs first.
+    /// Runs `before` and clears all heads, unless they were already cleared since `beginning`.
+    /// Returns whether it did.
     pub fn begin_anew(&self, beginning: u64, before: impl FnOnce()) -> bool {
         let mut heads = self.heads.lock();
         if beginning != self.beginning() {
@@ -156,7 +153,7 @@ impl Published {
         true
     }
 
-    /// Returns once something was published since the last [`Published::take`]. For one listener.
+    /// Waits for a commit published since the last [`Published::take`]. Supports one listener.
     pub async fn changed(&self) {
         self.is_new.notified().await;
     }
@@ -192,7 +189,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_highest_head_of_each_partition_is_told_once() {
+    async fn the_highest_head_of_each_partition_is_published_once() {
         let published = Published::default();
         for (shard, event_id) in [(1, 5), (2, 1), (1, 9), (1, 7)] {
             published.publish(0, &partition(shard), head(event_id));
@@ -205,13 +202,13 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_was_committed_is_known_to_be_durable_until_the_log_went_back() {
+    async fn commits_are_known_to_be_durable_until_a_rollback() {
         let published = Published::default();
         assert!(published.is_durable(&partition(1), 0) && !published.is_durable(&partition(1), 1));
         published.publish(0, &partition(1), head(5));
         assert!(published.is_durable(&partition(1), 5) && !published.is_durable(&partition(1), 6));
         assert!(published.begin_anew(0, || ()) && !published.begin_anew(0, || ()));
-        // What was under way then comes too late.
+        // Updates that were in flight during the rollback are ignored.
         published.publish(0, &partition(1), head(6));
         published.learn(0, &partition(1), head(6));
         assert_eq!(
@@ -223,7 +220,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_newest_are_those_of_the_last_seconds_of_work() {
+    async fn newest_returns_the_partitions_of_the_last_seconds_of_writes() {
         let published = Published::default();
         for shard in 1..=3 {
             tokio::time::advance(Duration::from_secs(4)).await;
@@ -246,7 +243,7 @@ mod tests {
         published.learn(0, &partition(3), head(1));
         assert_eq!(published.newest().len(), 3);
         tokio::time::advance(Duration::from_secs(60)).await;
-        // It came since the partition was last read, and what was known then is older.
+        // This event was committed since the partition was last read, so older heads are ruled out.
         published.learn(0, &partition(3), head(2));
         let mut newest = published.newest();
         newest.sort();

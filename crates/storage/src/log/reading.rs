@@ -1,11 +1,11 @@
 //! Reads entities and their histories.
 //!
-//! Which version an entity had at a time, or at an event id, is found in steps that divide what is
-//! left by 64: four steps for a million versions.
+//! The version of an entity at a time or an event id is found by a 64-ary search, which takes four
+//! steps for a million versions.
 
 use super::catalog::Catalog;
 use super::sequence::Sequence;
-use super::states::{Keep, put_newest_together, put_together};
+use super::states::{Keep, reconstruct, reconstruct_newest};
 use super::whole::{Log, ReadStart};
 use crate::store::{Content, Heads, Listing, StoreError, unique};
 use quokka_core::unique::{Holders, UniqueIndex, ValueHash};
@@ -17,12 +17,12 @@ use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a listing looks for its first entity behind ids that do not exist.
+/// How long a listing keeps skipping ids of nonexistent entities before it returns an empty page.
 const PASS_TIME_MAX: Duration = Duration::from_millis(100);
-/// How many versions are looked at in one step where one is searched for.
+/// The number of versions probed in one step of the search.
 const PROBES: u64 = 64;
 
-/// In which order events are read.
+/// The order in which events are read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Order {
     /// Oldest first.
@@ -31,49 +31,50 @@ pub enum Order {
     Descending,
 }
 
-/// Which state of an entity is asked for.
+/// Which state of an entity to read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum When {
     /// The newest one.
     Now,
     /// The one after this version.
     Version(Version),
-    /// The one at this time, in microseconds since 1970 by the database's clock. Where that clock
-    /// was set back, one of those of the time.
+    /// The one at this time, in microseconds since 1970 by the database's clock. If that clock was
+    /// set back, any one of the states that had this time.
     Time(i64),
 }
 
-/// An entity at some time.
+/// The result of reading an entity.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Found {
-    /// The event that left it so; it has a state.
+    /// The event that produced the requested state. It always has a state.
     Event(Box<StoredEvent>),
-    /// It did not exist then, and has this version now.
+    /// The entity did not exist at that point. Holds its current version.
     NotThen(Version),
-    /// It has never existed.
+    /// The entity has never existed.
     Nothing,
-    /// It does not exist, and may have; its newest event has this id.
+    /// The entity does not exist, but may have existed. Holds the id of its newest event.
     Absent(u64),
-    /// It was erased.
+    /// The entity was erased.
     Erased,
 }
 
-/// An entity's newest event, with its whole state, and how that is kept.
+/// An entity's newest event with its full state, and how that state is stored.
 pub type Newest = (StoredEvent, StateRows);
 
 /// A page of an entity's history.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct History {
-    /// In the order asked.
+    /// The events, in the requested order.
     pub events: Vec<StoredEvent>,
-    /// Whether there is more behind the last one.
+    /// Whether more events follow.
     pub has_more: bool,
 }
 
 impl Log {
-    /// The events of a partition right after one as a file keeps them, with the limits of
-    /// [`EventStore::read`]: the first one of each entity with its whole state, and later changes
-    /// counted from there. `whole` holds for each entity the last version that the file has whole.
+    /// Reads the events of a partition that follow `after` in the form of an archive file, within
+    /// the limits of [`EventStore::read`]. The first event of each entity has its full state, and
+    /// later patches are rebased on it. `whole` tracks each entity's last snapshot version in the
+    /// file.
     pub async fn read_self_contained(
         &self,
         partition: &Partition,
@@ -93,7 +94,7 @@ impl Log {
                 firsts.push(at);
             }
         }
-        let completed = put_together(
+        let completed = reconstruct(
             self.store(),
             &partition.entity_type,
             firsts.iter().map(|at| events[*at].clone()).collect(),
@@ -118,8 +119,8 @@ impl Log {
         Ok(events)
     }
 
-    /// The events of a partition right after one as table or file holds them, with the limits of
-    /// [`EventStore::read`]. They were only seen.
+    /// Reads the events of a partition that follow `after` as they are stored in the table or a
+    /// file, within the limits of [`EventStore::read`]. They may not be durable yet.
     pub async fn rows_seen(
         &self,
         partition: &Partition,
@@ -128,10 +129,10 @@ impl Log {
         bytes_max: usize,
     ) -> Result<Vec<StoredEvent>, StoreError> {
         let sequence = Sequence::Partition(partition);
-        self.surely(|| sequence.rows(self.store(), after, limit, bytes_max)).await
+        self.retry_if_corrupt(|| sequence.rows(self.store(), after, limit, bytes_max)).await
     }
 
-    /// An entity as it is, or was.
+    /// Reads the current or a past state of an entity.
     pub async fn entity(&self, entity: &EntityKey, when: When) -> Result<Found, StoreError> {
         let partition = self.partition_of(entity);
         let is_known = |found: &Found| match found {
@@ -143,8 +144,8 @@ impl Log {
         self.durably(|| self.find_entity(entity, when), is_known).await
     }
 
-    /// The newest events of the first of these different entities, as many as fit into `bytes_max`
-    /// and at least one.
+    /// Reads the newest events for a prefix of `ids`, which must be distinct: as many as fit into
+    /// `bytes_max`, and at least one.
     pub async fn entities(
         &self,
         entity_type: &EntityType,
@@ -160,7 +161,7 @@ impl Log {
         self.durably(read, |found| found.iter().flatten().all(is_durable)).await
     }
 
-    /// The same. They were only seen.
+    /// Like [`Log::entities`], but the events may not be durable yet.
     pub async fn entities_seen(
         &self,
         entity_type: &EntityType,
@@ -175,13 +176,13 @@ impl Log {
         }
     }
 
-    /// Who holds these unique values.
+    /// Returns the entities that hold these unique values.
     pub async fn holders(
         &self,
         index: &UniqueIndex,
         values: &[ValueHash],
     ) -> Result<Holders, StoreError> {
-        // Rules are known only where the archive is.
+        // A log without an archive has no catalog, and therefore no rules.
         let Some(archive) = self.store().archive() else { return Ok(Holders::new()) };
         self.durably(|| unique::holders(&*archive.store, index, values), Holders::is_empty).await
     }
@@ -226,9 +227,9 @@ impl Log {
         })
     }
 
-    /// The highest version of an entity that stands where `is_within` says; it holds for all
-    /// versions up to that one. 0 where there is none. Takes a few steps, however long the history
-    /// is.
+    /// Returns the highest version of an entity whose position satisfies `is_within`, or 0 if there
+    /// is none. The predicate must also hold for all lower versions. Takes a few queries, however
+    /// long the history is.
     pub async fn last_version(
         &self,
         entity: &EntityKey,
@@ -243,7 +244,7 @@ impl Log {
         if is_within(&newest) {
             return Ok(newest.version);
         }
-        // It holds for `low`, and for nothing from `high` on.
+        // Invariant: the predicate is true for `low`, and false for `high` and above.
         let (mut low, mut high) = (0, newest.version);
         while high - low > 1 {
             let step = (high - low).div_ceil(PROBES);
@@ -254,7 +255,9 @@ impl Log {
             let places =
                 self.store().places(&entity.entity_type, &entity.entity_id, &probes).await?;
             if places.len() < probes.len() {
-                return Err(StoreError::Corrupt(format!("{entity} misses versions below {high}")));
+                return Err(StoreError::Corrupt(format!(
+                    "{entity} is missing versions below {high}"
+                )));
             }
             let count = places.partition_point(&is_within);
             high = places.get(count).map_or(high, |place| place.version);
@@ -263,8 +266,8 @@ impl Log {
         Ok(low)
     }
 
-    /// A page of an entity's history next to a version: above it where the order is ascending, else
-    /// below it. None where the entity has no event.
+    /// Reads a page of an entity's history: the versions above `next_to` in ascending order, or
+    /// below it in descending order. Returns `None` if the entity has no events.
     pub async fn history(
         &self,
         entity: &EntityKey,
@@ -309,7 +312,7 @@ impl Log {
         Ok(Some(History { events, has_more }))
     }
 
-    /// A page of the entities of a type, by their ids.
+    /// Reads a page of the entities of a type, ordered by id.
     pub async fn list(
         &self,
         entity_type: &EntityType,
@@ -326,10 +329,10 @@ impl Log {
         limit: usize,
     ) -> Result<Listing, StoreError> {
         let started = Instant::now();
-        // One more tells whether there is another page.
+        // One extra entity shows whether there is another page.
         let Listing { mut entities, mut next } =
             self.store().table().list(entity_type, after, limit + 1).await?;
-        // An empty page looks like the end, so there should be few of them.
+        // Avoid returning empty pages, which look like the end of the listing.
         while let (true, Some(after), true) =
             (entities.is_empty(), &next, started.elapsed() < PASS_TIME_MAX)
         {
@@ -342,8 +345,8 @@ impl Log {
         Ok(Listing { next: if has_more { last } else { next }, entities })
     }
 
-    /// The events that commands made, without their states, in the order asked; none where a
-    /// command made none.
+    /// Finds the event of each command, without its state, in the order given. An entry is `None`
+    /// if the command has no event.
     pub async fn find(
         &self,
         entity_type: &EntityType,
@@ -352,7 +355,7 @@ impl Log {
         self.find_within(entity_type, commands, usize::MAX).await
     }
 
-    /// The same, with the limit of [`crate::store::EventStore::find_within`].
+    /// Like [`Log::find`], with the limit of [`crate::store::EventStore::find_within`].
     pub async fn find_within(
         &self,
         entity_type: &EntityType,
@@ -370,8 +373,8 @@ impl Log {
         Ok(found)
     }
 
-    /// Takes note of durable events whose answers may be remembered: where the log loses one of
-    /// them, this node has to notice. Files lose nothing.
+    /// Records durable events whose responses may be cached, so that this node notices if a
+    /// rollback loses one of them. Archived events cannot be lost.
     async fn remember(
         &self,
         read_start: ReadStart,
@@ -393,7 +396,7 @@ impl Log {
                 newest.insert(partition, event);
             }
         }
-        // What was known there is forgotten for it, so that has to be in the same log.
+        // The new heads replace the known ones, so first check that those are still in the log.
         let known: Vec<Partition> = newest
             .keys()
             .filter(|partition| self.published().last(partition).is_some())
@@ -408,17 +411,17 @@ impl Log {
         Ok(())
     }
 
-    /// The newest events of entities, in the order asked, and how their states are kept. They were
-    /// only seen: the caller must name them in its append ([`quokka_core::Needs`]), or check that
-    /// they are durable. Fails with [`StoreError::TooLarge`] if they take more than `bytes_max`
-    /// together; one alone never does.
+    /// Reads the newest event of each entity, in the order given, and how its state is stored. The
+    /// events may not be durable yet: the caller must reference them in its append
+    /// ([`quokka_core::Needs`]) or check their durability. Fails with [`StoreError::TooLarge`] if
+    /// there are several and they exceed `bytes_max` together.
     pub async fn newest_seen(
         &self,
         entity_type: &EntityType,
         ids: &[EntityId],
         bytes_max: usize,
     ) -> Result<Vec<Option<Newest>>, StoreError> {
-        self.surely(|| self.find_newest(entity_type, ids, bytes_max)).await
+        self.retry_if_corrupt(|| self.find_newest(entity_type, ids, bytes_max)).await
     }
 
     pub(super) async fn find_newest(
@@ -432,7 +435,7 @@ impl Log {
             .filter(|at| found[*at].as_ref().is_some_and(|stored| stored.event.patch.is_some()))
             .collect();
         let events = changed.iter().filter_map(|at| found[*at].take()).collect();
-        let whole = put_newest_together(
+        let whole = reconstruct_newest(
             self.store(),
             entity_type,
             events,
@@ -451,9 +454,9 @@ impl Log {
         Ok(found)
     }
 
-    /// Which of the entities may have events, as far as these files hold all that is archived:
-    /// whoever appends finds out whether they do. A quick look before [`Log::newest_seen`], where
-    /// many of them are likely to be new.
+    /// Returns whether each entity may have events, assuming that `catalog` lists all archive
+    /// files. The append verifies that assumption. This is a cheap check to run before
+    /// [`Log::newest_seen`] when many entities are likely to be new.
     pub async fn may_exist(
         &self,
         catalog: &Catalog,
@@ -470,7 +473,7 @@ impl Log {
         Ok(begun.into_iter().zip(ids).map(|(has_begun, id)| has_begun || is_archived(id)).collect())
     }
 
-    /// Where the newest events of entities stand, in the order asked. They were only seen.
+    /// The position of each entity's newest event, in the order given. May not be durable yet.
     pub async fn newest_places_seen(
         &self,
         entity_type: &EntityType,
@@ -479,7 +482,7 @@ impl Log {
         self.store().table().newest_places(entity_type, ids).await
     }
 
-    /// The heads of all partitions of these types that have events. They were only seen.
+    /// The heads of all non-empty partitions of these types. They may not be durable yet.
     pub async fn heads_seen(
         &self,
         entity_types: &[EntityType],
@@ -487,12 +490,12 @@ impl Log {
         let read_start = self.read_start();
         let Heads { partitions, log } = self.store().table().heads(entity_types).await?;
         if let Some(log) = log {
-            self.hear(read_start, log).await?;
+            self.observe(read_start, log).await?;
         }
         Ok(partitions)
     }
 
-    /// Which event the table has at a place. It was only seen.
+    /// Identifies the event with this id in the table. It may not be durable yet.
     pub async fn row_seen(
         &self,
         partition: &Partition,
@@ -502,7 +505,7 @@ impl Log {
         Ok(ends.pop().and_then(|end| end.known))
     }
 
-    /// The largest event id of a partition; 0 where it is empty. The event was only seen.
+    /// The highest event id of a partition, or 0 if it is empty. It may not be durable yet.
     pub async fn head_seen(&self, partition: &Partition) -> Result<u64, StoreError> {
         self.store().table().head(partition).await
     }

@@ -1,9 +1,9 @@
-//! What a node knows of the end of the log: the heads of partitions, and the newest events of those
-//! that are followed.
+//! A cache of the end of the log: the heads of partitions, and the newest events of followed
+//! partitions.
 //!
-//! Plain data behind one lock that is held for moments. A head that stands here is durable, so all
-//! up to it may leave the node. The events kept of a partition end at its head and have no holes;
-//! all of them together take at most `bytes_max`, and the oldest that came go first.
+//! This is plain data behind one briefly held lock. Every head here is durable, so all events up to
+//! it may leave the node. The cached events of a partition are contiguous and end at its head. The
+//! total size is at most `bytes_max`, and events are evicted in insertion order.
 
 use super::entry::Entry;
 use quokka_core::{EntityType, Partition};
@@ -12,15 +12,15 @@ use std::sync::Arc;
 
 /// The end of the log.
 pub struct Recent {
-    /// By shard.
+    /// Indexed by shard.
     types: HashMap<EntityType, Vec<End>>,
-    /// Entity types whose partitions were all looked at.
+    /// Entity types whose partitions have all been polled.
     known: HashSet<EntityType>,
-    /// Partitions of the entries kept, one item for each, in the order in which they came.
+    /// The partition of each cached entry, in insertion order.
     order: VecDeque<Partition>,
     bytes: usize,
     bytes_max: usize,
-    /// As [`super::Published::beginning`].
+    /// See [`super::Published::beginning`].
     beginning: u64,
 }
 
@@ -32,7 +32,7 @@ struct End {
 }
 
 impl Recent {
-    /// Nothing is known yet.
+    /// Creates an empty cache.
     pub fn new(bytes_max: usize) -> Recent {
         Recent {
             types: HashMap::new(),
@@ -44,29 +44,29 @@ impl Recent {
         }
     }
 
-    /// Forgets everything where it is of another beginning than this one.
+    /// Clears the cache if it belongs to a different `beginning`.
     pub fn keep_only(&mut self, beginning: u64) {
         if self.beginning != beginning {
             *self = Recent { beginning, ..Recent::new(self.bytes_max) };
         }
     }
 
-    /// How many bytes the events take.
+    /// The size of the cached events, in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// How many they may take.
+    /// The size limit, in bytes.
     pub fn bytes_max(&self) -> usize {
         self.bytes_max
     }
 
-    /// Whether the heads of the type are known, be they 0.
+    /// Whether the heads of the type are known, even if they are 0.
     pub fn knows(&self, entity_type: &EntityType) -> bool {
         self.known.contains(entity_type)
     }
 
-    /// Notes that all partitions of these types were looked at.
+    /// Records that all partitions of these types have been polled.
     pub fn set_known(&mut self, entity_types: &[EntityType]) {
         self.known.extend(entity_types.iter().cloned());
     }
@@ -86,7 +86,7 @@ impl Recent {
         &mut ends[shard]
     }
 
-    /// Where a partition may be read up to; 0 where it is empty.
+    /// The event id up to which a partition may be read, or 0 if it is empty.
     pub fn head(&self, partition: &Partition) -> u64 {
         self.end(partition).map_or(0, |end| end.head)
     }
@@ -99,8 +99,7 @@ impl Recent {
         heads
     }
 
-    /// The entries right after an event, at most `limit`; none where they are not here, or not any
-    /// more.
+    /// Returns at most `limit` entries that follow `after`, or `None` if they are not cached.
     pub fn after(
         &self,
         partition: &Partition,
@@ -113,7 +112,7 @@ impl Recent {
         Some(entries.iter().skip(skipped).take(limit).cloned().collect())
     }
 
-    /// Moves the head on by entries that start right after it.
+    /// Advances the head by appending entries that directly follow it.
     pub fn extend(&mut self, partition: &Partition, entries: Vec<Arc<Entry>>) {
         self.bytes += entries.iter().map(|entry| entry.weight()).sum::<usize>();
         self.order.extend(entries.iter().map(|_| partition.clone()));
@@ -135,14 +134,14 @@ impl Recent {
         }
     }
 
-    /// Drops all entries; the heads stay.
+    /// Evicts all entries and keeps the heads.
     pub fn forget(&mut self) {
         self.types.values_mut().flatten().for_each(|end| end.entries.clear());
         self.order.clear();
         self.bytes = 0;
     }
 
-    /// Sets the head, without entries: those before it are not next to it any more.
+    /// Sets the head and evicts the partition's entries, which are no longer contiguous with it.
     pub fn jump(&mut self, partition: &Partition, head: u64) {
         let end = self.end_mut(partition);
         end.head = head;
@@ -181,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_follows_without_a_hole_is_given() {
+    fn only_contiguous_entries_are_returned() {
         let mut recent = Recent::new(10_000);
         recent.jump(&partition(1), 6);
         assert_eq!(
@@ -201,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_that_came_go_first_and_memory_is_bounded() {
+    fn eviction_is_fifo_and_memory_is_bounded() {
         let weight = entries(1..=1)[0].weight();
         let mut recent = Recent::new(5 * weight);
         recent.extend(&partition(1), entries(1..=3));

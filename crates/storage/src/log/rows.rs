@@ -1,9 +1,8 @@
-//! Rows of events, wherever they are: in the table, or in the files of the
-//! [archive](super::archive).
+//! Reads event rows from either the table or the [archive](super::archive).
 //!
-//! Of an entity, the table holds the last versions without gaps; of a partition, all events above
-//! the end of its files. What is missing below that is looked for in the files. The list of files
-//! that this node knows may be old, so before a gap is reported, the list is read again.
+//! The table holds the latest versions of each entity without gaps, and all events of a partition
+//! above its last archived event. Anything older is looked up in the files. This node's list of
+//! files may be stale, so it is refreshed before a gap is reported.
 
 use super::archive::Archive;
 use super::catalog::Catalog;
@@ -23,7 +22,7 @@ impl Rows {
         Rows { store, archive }
     }
 
-    /// For what is only ever in the table: heads, newest versions, listings.
+    /// The table alone, for data that is always there: heads, newest versions and listings.
     pub fn table(&self) -> &dyn EventStore {
         &*self.store
     }
@@ -32,9 +31,9 @@ impl Rows {
         self.archive.as_ref()
     }
 
-    /// Reads again where the list of files has changed meanwhile: events may have gone from one
-    /// place to the other behind the reader's back.
-    async fn steadily<T, F: Future<Output = Result<T, StoreError>>>(
+    /// Repeats `read` if the list of files changed during it, because events may have moved between
+    /// the table and the files.
+    async fn with_stable_catalog<T, F: Future<Output = Result<T, StoreError>>>(
         &self,
         read: impl Fn() -> F,
     ) -> Result<T, StoreError> {
@@ -52,7 +51,7 @@ impl Rows {
         Partition { entity_type: entity_type.clone(), shard: self.store.shards().shard_of(id) }
     }
 
-    /// As [`EventStore::read`]; from a file, where the event after `after` is in one.
+    /// As [`EventStore::read`]. Reads from a file if the event that follows `after` is archived.
     pub async fn read(
         &self,
         partition: &Partition,
@@ -84,7 +83,7 @@ impl Rows {
                 found.extend(rows);
                 return Ok(found);
             }
-            // The gap is told by whoever reads, unless they were archived meanwhile.
+            // Unless the missing events were just archived, the caller reports the gap.
             let fresh = archive.refresh().await?;
             if fresh.end(partition) == known.end(partition) {
                 found.extend(rows);
@@ -124,7 +123,7 @@ impl Rows {
                 return Ok(found);
             };
             if dense > 0 {
-                // Those behind were archived while these were read.
+                // The following rows were archived during this read.
                 rows.truncate(dense);
                 found.extend(rows);
                 continue;
@@ -144,7 +143,7 @@ impl Rows {
                 if !Arc::ptr_eq(&known, &archive.known()) {
                     continue;
                 }
-                // The gap is told by whoever reads.
+                // The caller reports the gap.
                 found.extend(rows);
                 return Ok(found);
             }
@@ -159,7 +158,7 @@ impl Rows {
         wanted: &[(EntityId, RangeInclusive<Version>)],
         bytes_max: usize,
     ) -> Result<Vec<Vec<KeptState>>, StoreError> {
-        self.steadily(|| self.states_once(entity_type, wanted, bytes_max)).await
+        self.with_stable_catalog(|| self.states_once(entity_type, wanted, bytes_max)).await
     }
 
     async fn states_once(
@@ -222,7 +221,7 @@ impl Rows {
         id: &EntityId,
         versions: &[Version],
     ) -> Result<Vec<Place>, StoreError> {
-        self.steadily(|| self.places_once(entity_type, id, versions)).await
+        self.with_stable_catalog(|| self.places_once(entity_type, id, versions)).await
     }
 
     async fn places_once(
@@ -254,7 +253,7 @@ impl Rows {
         commands: &[(EntityId, CommandId)],
         bytes_max: usize,
     ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
-        self.steadily(|| self.find_once(entity_type, commands, bytes_max)).await
+        self.with_stable_catalog(|| self.find_once(entity_type, commands, bytes_max)).await
     }
 
     async fn find_once(
@@ -268,7 +267,7 @@ impl Rows {
         else {
             return Ok(found);
         };
-        // After the look at the table: rows go from there to files.
+        // Check the files after the table, because rows move from the table to the files.
         let (known, mut bytes) = (archive.refresh().await?, 0);
         for ((id, command_id), found) in
             commands.iter().zip(&mut found).filter(|(_, found)| found.is_none())

@@ -1,20 +1,20 @@
-//! Reading events next to each other, upwards and downwards, with whole states and without holes.
+//! Reads consecutive events, forwards or backwards, with full states and without gaps.
 //!
-//! What is read here was only seen. [`Tail`](super::Tail) knows up to where partitions are durable,
-//! and the other readers make sure of it.
+//! The events may not be durable yet. [`Tail`](super::Tail) knows how far each partition is
+//! durable, and the other callers check for themselves.
 
 use super::rows::Rows;
-use super::states::{Keep, put_together};
+use super::states::{Keep, reconstruct};
 use super::{Entry, Log};
 use crate::store::{Content, FIRST_READ, StoreError, next_read};
 use quokka_core::{EntityKey, EntityType, Event, Partition, StoredEvent};
 use std::sync::Arc;
 
-/// Events whose places are 1, 2, 3 …
+/// A sequence of events with the positions 1, 2, 3 …
 pub enum Sequence<'s> {
-    /// The events of a partition, by their ids.
+    /// The events of a partition, by event id.
     Partition(&'s Partition),
-    /// Those of an entity, by its versions.
+    /// The events of an entity, by version.
     Entity(&'s EntityKey, Content),
 }
 
@@ -33,7 +33,7 @@ impl Sequence<'_> {
         }
     }
 
-    /// The rows right after a place; fails where one is missing.
+    /// Reads the rows that follow `after`. Fails if one is missing.
     pub(super) async fn rows(
         &self,
         store: &Rows,
@@ -58,7 +58,7 @@ impl Sequence<'_> {
         }
     }
 
-    /// Only a program that wrote to the table without quokka can have made a hole that stays.
+    /// The error for a gap. Only a writer other than quokka can cause a permanent gap.
     fn hole(&self, expected: u64, found: Option<u64>) -> StoreError {
         let name = match self {
             Sequence::Partition(partition) => format!("partition {partition}"),
@@ -72,8 +72,8 @@ impl Sequence<'_> {
 }
 
 impl Log {
-    /// The events right after a place: at most `limit`, ending with the one that reaches
-    /// `bytes_max`, so at least one where there is one.
+    /// Reads at most `limit` events that follow `after`, stopping at the one that reaches
+    /// `bytes_max`. Returns at least one event if any exists.
     pub(super) async fn forwards(
         &self,
         sequence: &Sequence<'_>,
@@ -82,10 +82,10 @@ impl Log {
         bytes_max: usize,
     ) -> Result<Vec<StoredEvent>, StoreError> {
         let rows = sequence.rows(self.store(), after, limit, bytes_max).await?;
-        put_together(self.store(), sequence.entity_type(), rows, Keep::First, bytes_max).await
+        reconstruct(self.store(), sequence.entity_type(), rows, Keep::First, bytes_max).await
     }
 
-    /// The events from a place downwards, newest first, with the same limits.
+    /// Reads the events from `from` downwards, newest first, with the same limits as `forwards`.
     pub(super) async fn backwards(
         &self,
         sequence: &Sequence<'_>,
@@ -95,13 +95,13 @@ impl Log {
     ) -> Result<Vec<StoredEvent>, StoreError> {
         let (mut read, mut bytes, mut next, mut wanted) = (Vec::new(), 0, from, FIRST_READ);
         while next > 0 && read.len() < limit && bytes < bytes_max {
-            // States are put together upwards, so the events are read in small groups from below.
+            // States are reconstructed forwards, so read small groups, each from its oldest event.
             wanted =
                 wanted.min(limit - read.len()).min(usize::try_from(next).unwrap_or(usize::MAX));
             let rows = sequence.rows(self.store(), next - wanted as u64, wanted, bytes_max).await?;
             match rows.last() {
                 Some(last) if sequence.place(&last.event) == next => {}
-                // The group is larger than the page may be.
+                // The group exceeds the page's size limit.
                 Some(_)
                     if wanted > 1
                         && rows.iter().map(|stored| stored.event.weight()).sum::<usize>()
@@ -115,7 +115,7 @@ impl Log {
                         .hole(last.map_or(next, |last| sequence.place(&last.event) + 1), None));
                 }
             }
-            let group = put_together(
+            let group = reconstruct(
                 self.store(),
                 sequence.entity_type(),
                 rows,
@@ -131,8 +131,8 @@ impl Log {
         Ok(read)
     }
 
-    /// As entries, the events right after a place and not above `head`, up to which the sequence is
-    /// known to be durable: at most `limit`, ending with the one that reaches `bytes_max`.
+    /// Reads the entries that follow `after`, up to `head`, which must be known to be durable.
+    /// Returns at most `limit`, stopping at the one that reaches `bytes_max`.
     pub async fn entries_after(
         &self,
         sequence: &Sequence<'_>,
@@ -145,17 +145,19 @@ impl Log {
         if limit == 0 {
             return Ok(Vec::new());
         }
-        let events =
-            self.surely(|| self.forwards(sequence, after, limit, bytes_max.max(1))).await?;
+        let events = self
+            .retry_if_corrupt(|| self.forwards(sequence, after, limit, bytes_max.max(1)))
+            .await?;
         if events.is_empty() {
             return Err(StoreError::Unavailable(format!(
-                "the log ends at {after}, before what was seen of it"
+                "the log ends at {after}, before a position that was already read"
             )));
         }
         Ok(self.entries(sequence, events))
     }
 
-    /// As entries, the events from a place downwards, newest first, with the same limits.
+    /// Reads entries from `from` downwards, newest first, with the limits of
+    /// [`Log::entries_after`].
     pub async fn entries_down_from(
         &self,
         sequence: &Sequence<'_>,
@@ -163,8 +165,9 @@ impl Log {
         limit: usize,
         bytes_max: usize,
     ) -> Result<Vec<Arc<Entry>>, StoreError> {
-        let events =
-            self.surely(|| self.backwards(sequence, from, limit, bytes_max.max(1))).await?;
+        let events = self
+            .retry_if_corrupt(|| self.backwards(sequence, from, limit, bytes_max.max(1)))
+            .await?;
         Ok(self.entries(sequence, events))
     }
 

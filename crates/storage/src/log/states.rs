@@ -1,8 +1,8 @@
-//! Whole states from rows that hold the changes to them.
+//! Reconstructs full states from rows that hold patches.
 //!
-//! The rows of an entity between two whole ones hold patches, each from the version before, and say
-//! where the closest whole one below is. States are put together one after another, upwards, and
-//! counted as they stand: a page of small rows may be one of very large states.
+//! Between two snapshots of an entity, each row holds a patch against the previous version, and the
+//! version of the nearest earlier snapshot. States are reconstructed in ascending order. Limits
+//! apply to the reconstructed size, because a page of small rows can expand into very large states.
 
 use super::rows::Rows;
 use crate::store::{KeptState, StoreError};
@@ -10,13 +10,13 @@ use quokka_core::patch::Draft;
 use quokka_core::{EntityId, EntityType, Json, StatePatch, StateRows, StoredEvent, Version};
 use std::collections::{HashMap, VecDeque};
 
-/// The most bytes of states that are remembered to go on from; beyond it, they are read again.
+/// The size limit for cached intermediate states. Beyond it, they are evicted and read again.
 const FOLLOWED_BYTES_MAX: usize = 8 << 20;
-/// For how many entities the states before a page are read at once, at first; more the next time,
-/// fewer where they are large.
+/// The initial number of entities whose base states are fetched in one query. It grows with each
+/// query, and shrinks if the states are large.
 const FIRST_READ: usize = 8;
 
-/// Which events are kept where not all fit.
+/// Which events to keep if not all fit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Keep {
     /// The first ones, up to the one that reaches the limit.
@@ -25,9 +25,9 @@ pub(super) enum Keep {
     Last,
 }
 
-/// Puts whole states in the place of patches, and keeps what fits into `bytes_max`; at least one
-/// event. The events of each entity come in the order of their versions, without holes.
-pub(super) async fn put_together(
+/// Replaces patches with full states, and keeps the events that fit into `bytes_max` (at least
+/// one). The events of each entity must have consecutive, ascending versions.
+pub(super) async fn reconstruct(
     store: &Rows,
     entity_type: &EntityType,
     mut events: Vec<StoredEvent>,
@@ -35,7 +35,7 @@ pub(super) async fn put_together(
     bytes_max: usize,
 ) -> Result<Vec<StoredEvent>, StoreError> {
     if keep == Keep::First && events.iter().all(|stored| stored.event.patch.is_none()) {
-        // The store has counted them as they are.
+        // The store has already applied the size limit.
         return Ok(events);
     }
     let mut states = States::new(store, entity_type);
@@ -64,9 +64,9 @@ pub(super) async fn put_together(
     Ok(events.into_iter().skip(first).take(count).collect())
 }
 
-/// The same for the newest events of different entities, with how the state of each is kept. None
-/// where they take more than `bytes_max` together.
-pub(super) async fn put_newest_together(
+/// Like `reconstruct`, for the newest events of distinct entities. Also returns how each state is
+/// stored. Returns `None` if they exceed `bytes_max` together.
+pub(super) async fn reconstruct_newest(
     store: &Rows,
     entity_type: &EntityType,
     mut events: Vec<StoredEvent>,
@@ -84,24 +84,24 @@ pub(super) async fn put_newest_together(
     Ok(Some(events.into_iter().zip(rows).collect()))
 }
 
-/// The states of entities, as far as their versions were followed.
+/// The state of each entity after the rows applied so far.
 struct States<'s> {
     store: &'s Rows,
     entity_type: &'s EntityType,
     followed: HashMap<EntityId, Followed>,
-    /// About how many bytes they take.
+    /// The approximate size of `followed`, in bytes.
     bytes: usize,
     wanted: usize,
 }
 
-/// The state of an entity as it is after the rows that were followed.
+/// The state of one entity after the rows applied so far.
 #[derive(Default)]
 struct Followed {
     version: Version,
     rows: StateRows,
-    /// None where it does not exist, or where it was not asked for since the last change.
+    /// `None` if the entity does not exist, or the state was not serialized since the last patch.
     text: Option<Json>,
-    /// The same, where changes were applied.
+    /// The editable state, if patches were applied.
     draft: Option<Draft>,
 }
 
@@ -110,8 +110,8 @@ impl<'s> States<'s> {
         States { store, entity_type, followed: HashMap::new(), bytes: 0, wanted: FIRST_READ }
     }
 
-    /// Puts the whole state into the first of these events, and says how it is kept; the others
-    /// tell what is needed soon.
+    /// Fills in the full state of the first event, and returns how it is stored. The other events
+    /// are used for prefetching.
     async fn complete(&mut self, events: &mut [StoredEvent]) -> Result<StateRows, StoreError> {
         self.begin(events).await?;
         let Some(StoredEvent { event, .. }) = events.first_mut() else {
@@ -132,8 +132,7 @@ impl<'s> States<'s> {
             .map_or_else(StateRows::default, |followed| followed.rows))
     }
 
-    /// Makes sure that the first of these events can be followed; the others tell what is needed
-    /// soon.
+    /// Loads the base state of the first event, and prefetches those of the other events.
     async fn begin(&mut self, events: &[StoredEvent]) -> Result<(), StoreError> {
         let Some(first) =
             events.first().map(|stored| &stored.event).filter(|event| event.patch.is_some())
@@ -171,8 +170,8 @@ impl<'s> States<'s> {
             };
             self.wanted *= FIRST_READ;
             for ((id, _), mut kept) in ranges.into_iter().zip(kept) {
-                // A program of an earlier version takes the newest row for a whole one, and names
-                // it as the one that its changes start from.
+                // Older versions of quokka assume that the newest row is a snapshot, and record it
+                // as the base of their patches.
                 while let Some(KeptState { version, patch: Some(StatePatch { base, .. }), .. }) =
                     kept.first()
                     && base < version
@@ -200,7 +199,7 @@ impl<'s> States<'s> {
         }
     }
 
-    /// Follows a version, and gives its whole state.
+    /// Applies a row and returns the full state.
     fn follow(
         &mut self,
         id: &EntityId,
@@ -218,7 +217,7 @@ impl<'s> States<'s> {
         Ok(followed.text.clone())
     }
 
-    /// Follows a version.
+    /// Applies a row.
     fn pass(
         &mut self,
         id: &EntityId,
@@ -252,16 +251,16 @@ impl Followed {
             return Ok(());
         };
         if !follows {
-            return Err("a row before it is missing".into());
+            return Err("an earlier row is missing".into());
         }
         if patch.as_str() == "[]" && self.text.is_some() {
-            // A refusal: the text is shared with the version before.
+            // A rejection: share the previous version's state.
             return Ok(());
         }
         let draft = match (self.draft.take(), self.text.take()) {
             (Some(draft), _) => draft,
             (None, Some(text)) => Draft::new(&text).map_err(|error| error.to_string())?,
-            (None, None) => return Err("no row before it holds a whole state".into()),
+            (None, None) => return Err("no earlier row holds a full state".into()),
         };
         self.draft.insert(draft).apply(patch).map_err(|error| error.to_string())
     }

@@ -1,15 +1,15 @@
-//! The tail: the one task of a node that watches the end of the log for all followers.
+//! The tail: one task per node that watches the end of the log for all followers.
 //!
-//! Every `poll` it looks at the heads of all partitions of the types that are followed; at this
-//! node's own commits it looks as soon as they are acknowledged. What is new in partitions that are
-//! followed it reads once, and keeps in [`Recent`]. So followers cost the database nothing of their
-//! own as long as they keep up.
+//! At every `poll` interval, it reads the heads of all partitions of the followed types. It handles
+//! this node's own commits as soon as they are acknowledged. New events of followed partitions are
+//! read once and cached in [`Recent`], so followers that keep up add no database load.
 //!
-//! Invariants: a head is set only after a barrier that came after the look at it (this node's own
-//! commits need none); where the connection was lost between the two, the whole look is made again,
-//! since the database may have taken back what was seen. Heads never pass a hole, and only grow,
-//! until the log goes back: then all that is known of its end is forgotten. A look that fails
-//! changes nothing and is made again at the next turn.
+//! Invariants:
+//! - A head is set only after a barrier that follows its read. This node's own commits need none.
+//! - If a connection was lost between the read and the barrier, the poll is repeated, because the
+//!   database may have undone what was read.
+//! - Heads never pass a gap, and only increase. A rollback of the log clears them all.
+//! - A failed poll changes nothing and is retried at the next interval.
 
 use super::recent::Recent;
 use super::{Entry, Log, ReadStart, Replica, Sequence, fitting};
@@ -24,24 +24,24 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-/// The most new events of one partition that are kept at once; where more came, its followers read
-/// them by themselves.
+/// The maximum number of new events cached from one partition at a time. If there are more, its
+/// followers read them from the database.
 const ENTRIES_MAX: u64 = 1000;
-/// The most bytes of new events that one look reads.
-const LOOK_BYTES_MAX: usize = 16 << 20;
-/// How many partitions are read at once.
+/// The maximum size of the new events that one poll reads.
+const POLL_BYTES_MAX: usize = 16 << 20;
+/// The number of partitions read concurrently.
 const READS: usize = 4;
 
 /// Settings of a [`Tail`].
 #[derive(Debug, Clone)]
 pub struct TailOptions {
-    /// The most bytes of newest events that are kept.
+    /// The size limit of the event cache, in bytes.
     pub memory_max: usize,
     /// The interval at which the database is polled for new events while there are followers.
     pub poll: Duration,
 }
 
-/// What followers and the task share.
+/// The state shared by the followers and the polling task.
 pub struct Tail {
     log: Log,
     replica: Option<Arc<Replica>>,
@@ -49,12 +49,12 @@ pub struct Tail {
     poll: Duration,
     recent: Mutex<Recent>,
     followed: Mutex<Followed>,
-    looks: watch::Sender<Looks>,
+    polls: watch::Sender<Polls>,
     asked: Notify,
 }
 
-/// The followers that wait, by what they wait for. An entry whose receivers are all dropped has no
-/// follower any more.
+/// The waiting followers, keyed by what they follow. An entry without receivers has no followers
+/// left.
 #[derive(Default)]
 struct Followed {
     types: HashMap<EntityType, watch::Sender<()>>,
@@ -67,9 +67,9 @@ impl Followed {
     }
 }
 
-/// The polls of the database so far: how many began, how many ended, and how the last one ended.
+/// The number of polls started and finished, and the error of the last one.
 #[derive(Clone, Default)]
-struct Looks {
+struct Polls {
     begun: u64,
     ended: u64,
     failed: Option<StoreError>,
@@ -83,7 +83,7 @@ enum Wake {
     Own,
 }
 
-/// Something that is new in a partition.
+/// A range of new events in a partition.
 struct Change {
     partition: Partition,
     from: u64,
@@ -91,16 +91,16 @@ struct Change {
     is_followed: bool,
 }
 
-/// Tells that something changed in what it was made for.
+/// A subscription to changes in some types or in a partition.
 pub struct Interest(Vec<watch::Receiver<()>>);
 
 impl Interest {
-    /// Returns after a change since the last call, or since it was made.
+    /// Waits for a change since the last call, or since the subscription was created.
     pub async fn changed(&mut self) {
         if self.0.is_empty() {
             return std::future::pending().await;
         }
-        // The other ends live as long as the tail.
+        // The senders live as long as the tail.
         let _ = futures_util::future::select_all(
             self.0.iter_mut().map(|receiver| Box::pin(receiver.changed())),
         )
@@ -109,12 +109,12 @@ impl Interest {
 }
 
 impl Tail {
-    /// Follows nothing yet; [`Tail::run`] has to run beside it.
+    /// Creates a tail without followers. [`Tail::run`] must run concurrently.
     pub fn new(log: Log, options: &TailOptions) -> Tail {
         Tail::with_replica(log, None, options)
     }
 
-    /// The same, where followers who are behind may be served by a replica.
+    /// Like [`Tail::new`], with a replica that may serve followers that are behind.
     pub fn with_replica(log: Log, replica: Option<Arc<Replica>>, options: &TailOptions) -> Tail {
         Tail {
             log,
@@ -123,7 +123,7 @@ impl Tail {
             poll: options.poll,
             recent: Mutex::new(Recent::new(options.memory_max)),
             followed: Mutex::default(),
-            looks: watch::channel(Looks::default()).0,
+            polls: watch::channel(Polls::default()).0,
             asked: Notify::new(),
         }
     }
@@ -133,20 +133,20 @@ impl Tail {
         &self.log
     }
 
-    /// The replica that serves those who are behind.
+    /// The replica that serves followers that are behind.
     pub fn replica(&self) -> Option<&Arc<Replica>> {
         self.replica.as_ref()
     }
 
-    /// What is known of the end of the log; not to be held across an await.
+    /// Locks the cached end of the log. Do not hold the guard across an await.
     pub fn recent(&self) -> MutexGuard<'_, Recent> {
         let mut recent = self.recent.lock();
         recent.keep_only(self.log.published().beginning());
         recent
     }
 
-    /// The entries of a partition right after one and up to a head: from memory, or else from the
-    /// database.
+    /// Reads the entries of a partition that follow `after`, up to `head`, from the cache or else
+    /// from the database.
     pub async fn read(
         &self,
         partition: &Partition,
@@ -165,7 +165,7 @@ impl Tail {
         }
     }
 
-    /// As [`Log::entries_after`]; from the replica, where that has the same.
+    /// As [`Log::entries_after`], but reads from the replica if it has the same events.
     pub async fn catch_up(
         &self,
         sequence: &Sequence<'_>,
@@ -174,7 +174,7 @@ impl Tail {
         bytes_max: usize,
     ) -> Result<Vec<Arc<Entry>>, StoreError> {
         let limit = limit.min(usize::try_from(head.saturating_sub(after)).unwrap_or(usize::MAX));
-        // Boxed, or every follower would have room for it.
+        // Boxed so that it does not enlarge the future of every follower.
         if let Some(replica) = &self.replica
             && let Some(events) = Box::pin(replica.page(sequence, after, limit, bytes_max)).await
         {
@@ -226,51 +226,50 @@ impl Tail {
     /// Returns after a poll of all followed partitions that began after the call, so that
     /// everything committed there before the call is known.
     pub async fn refresh(&self) -> Result<(), StoreError> {
-        let mut looks = self.looks.subscribe();
-        let begun = looks.borrow().begun;
+        let mut polls = self.polls.subscribe();
+        let begun = polls.borrow().begun;
         self.asked.notify_one();
-        match looks.wait_for(|looks| looks.ended > begun).await {
-            Ok(looks) => looks.failed.clone().map_or(Ok(()), Err),
-            Err(_) => Err(StoreError::Unavailable("the node is stopping".into())),
+        match polls.wait_for(|polls| polls.ended > begun).await {
+            Ok(polls) => polls.failed.clone().map_or(Ok(()), Err),
+            Err(_) => Err(StoreError::Unavailable("the node is shutting down".into())),
         }
     }
 
-    /// Runs for ever.
+    /// Runs the polling task. Never returns.
     pub async fn run(self: Arc<Tail>) {
-        let mut next_look = Instant::now();
+        let mut next_poll = Instant::now();
         let (mut is_asked, mut is_failing) = (false, false);
         let published = self.log.published();
         let mut beginning = published.beginning();
         loop {
             let is_followed = self.is_followed();
             if std::mem::replace(&mut beginning, published.beginning()) != published.beginning() {
-                self.tell_all();
+                self.wake_all();
             }
             let wake = tokio::select! {
                 biased;
                 () = self.asked.notified(), if !is_asked => {
                     is_asked = true;
-                    // Those who begin to follow are served by the next look; those who asked for
-                    // one wait for it.
+                    // The next poll serves both new followers and callers of `refresh`.
                     continue;
                 }
-                () = tokio::time::sleep_until(next_look), if is_followed && !is_asked => Wake::All,
+                () = tokio::time::sleep_until(next_poll), if is_followed && !is_asked => Wake::All,
                 () = std::future::ready(()), if is_asked => Wake::All,
                 () = published.changed(), if is_followed => Wake::Own,
             };
             let read_start = self.log.read_start();
             let own = published.take();
-            // Other rounds succeed without asking the database, also while it is away.
+            // Other rounds succeed without a query, even while the database is unavailable.
             let is_proof = is_followed && matches!(wake, Wake::All);
             let outcome = match wake {
                 Wake::All => {
                     is_asked = false;
-                    self.looks.send_modify(|looks| looks.begun += 1);
-                    let outcome = self.look_at_all().await;
-                    next_look = Instant::now() + self.poll;
+                    self.polls.send_modify(|polls| polls.begun += 1);
+                    let outcome = self.poll_all().await;
+                    next_poll = Instant::now() + self.poll;
                     let failed = outcome.as_ref().err().cloned();
-                    self.looks
-                        .send_modify(|looks| (looks.ended, looks.failed) = (looks.begun, failed));
+                    self.polls
+                        .send_modify(|polls| (polls.ended, polls.failed) = (polls.begun, failed));
                     outcome
                 }
                 Wake::Own => {
@@ -298,7 +297,7 @@ impl Tail {
         }
     }
 
-    /// Whether there are followers; drops partitions that have none any more.
+    /// Drops types and partitions without followers, and returns whether any remain.
     fn is_followed(&self) -> bool {
         let mut followed = self.followed.lock();
         followed.types.retain(|_, sender| sender.receiver_count() > 0);
@@ -306,7 +305,7 @@ impl Tail {
         !followed.is_empty()
     }
 
-    /// The types of all that is followed.
+    /// The followed types, including those of followed partitions.
     fn followed_types(&self) -> Vec<EntityType> {
         let followed = self.followed.lock();
         let types: BTreeSet<&EntityType> = followed
@@ -317,19 +316,19 @@ impl Tail {
         types.into_iter().cloned().collect()
     }
 
-    async fn look_at_all(&self) -> Result<(), StoreError> {
-        while !self.look_once().await? {}
+    async fn poll_all(&self) -> Result<(), StoreError> {
+        while !self.poll_once().await? {}
         Ok(())
     }
 
-    /// False where the log was found to have gone back, so that all of it has to be looked at anew.
-    async fn look_once(&self) -> Result<bool, StoreError> {
+    /// Returns `false` if the log was rolled back, in which case the poll must be repeated.
+    async fn poll_once(&self) -> Result<bool, StoreError> {
         let read_start = self.log.read_start();
         let entity_types = self.followed_types();
         let published = self.log.published();
         let mut heads: HashMap<Partition, u64> =
             self.log.heads_seen(&entity_types).await?.into_iter().collect();
-        // What others have written: it goes on from what is known here, or the log went back.
+        // Heads that differ from the known ones mean writes by other nodes, or a rollback.
         let is_others = |partition: &Partition| {
             heads.get(partition).copied().unwrap_or(0)
                 != Head::id_of(published.last(partition).as_ref())
@@ -347,7 +346,7 @@ impl Tail {
         }
         if !is_durable {
             return Err(StoreError::Unavailable(
-                "the connection was lost between a look at the log and its barrier".into(),
+                "the connection was lost between a read of the log and its barrier".into(),
             ));
         }
         for (partition, head) in others.iter().zip(found) {
@@ -392,9 +391,9 @@ impl Tail {
         heads.into_iter().filter_map(change).collect()
     }
 
-    /// Reads what is new; none for partitions that are not worth it, or cannot be read.
+    /// Reads the new events. An entry is `None` if its partition is not worth caching or fails.
     async fn read_all(&self, changes: &[Change]) -> Vec<Option<Vec<Arc<Entry>>>> {
-        let mut bytes_left = self.recent().bytes_max().min(LOOK_BYTES_MAX);
+        let mut bytes_left = self.recent().bytes_max().min(POLL_BYTES_MAX);
         let mut read = Vec::with_capacity(changes.len());
         for changes in changes.chunks(READS) {
             let share = bytes_left / changes.len();
@@ -427,17 +426,17 @@ impl Tail {
         {
             Ok(entries) => Some(entries),
             Err(error) => {
-                // Its followers read the partition by themselves, and get an error where the fault
-                // lasts.
+                // Followers will read the partition themselves, and get an error if the failure
+                // persists.
                 self.metrics.faults.increment(1);
-                tracing::warn!(%partition, %error, "newest events could not be read");
+                tracing::warn!(%partition, %error, "cannot read the newest events");
                 None
             }
         }
     }
 
-    /// Makes heads known that were read since the start of a read, and wakes those who wait for them. Nothing
-    /// of it counts where the log went back since.
+    /// Publishes the heads read since `read_start` and wakes their followers. Discards them if the
+    /// log was rolled back since.
     fn settle(
         &self,
         read_start: ReadStart,
@@ -451,8 +450,7 @@ impl Tail {
                 return;
             }
             match entries {
-                // Fewer events were read than there are, because together they are too large to be
-                // kept.
+                // Only a prefix of the events may have been read, if they are too large to cache.
                 Some(entries)
                     if entries.last().is_some_and(|last| last.event().event_id == change.to) =>
                 {
@@ -472,8 +470,8 @@ impl Tail {
         }
     }
 
-    /// Wakes all who wait: what they wait behind may be gone.
-    fn tell_all(&self) {
+    /// Wakes all followers, because their positions may no longer exist.
+    fn wake_all(&self) {
         let followed = self.followed.lock();
         for sender in followed.types.values().chain(followed.partitions.values()) {
             sender.send_replace(());

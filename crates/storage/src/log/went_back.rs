@@ -1,23 +1,22 @@
-//! Notices that the log went back: a database that failed over to a copy, lost power or was put
-//! back to a backup may lack the newest events that this node has seen, or committed.
+//! Detects a rollback of the log. After a failover, a power loss or a restore from a backup, the
+//! database may lack the newest events that this node has read or committed.
 //!
-//! MySQL then goes on with a shorter, whole history, and so does quokka. What is lost is lost;
-//! nothing that is remembered of it may reach the log, a caller or a follower:
-//! - **Writers** name in each append the event before it as they remember it
-//!   ([`quokka_core::Needs`]). Where that is gone, or another one, nothing is written.
-//! - **Whoever reads the head of a partition** has what this node knows of it compared with what is
-//!   there, at the same moment ([`Log::heads_of`]). What differs makes the node begin anew: all
-//!   that it remembers carries the number of a beginning ([`super::Published::beginning`]) and
-//!   counts no more.
-//! - **Answers from memory** need such a look since the last connection was lost, and within the
-//!   last two seconds: a proxy may change the server behind a living connection. So there is one
-//!   every second while something is written ([`Log::watch`]).
-//! - **Everybody else** hears it by `restored` in `quokka_log`, which whoever notices raises. All
-//!   nodes read it along with heads. It is part of the tokens of followers, who are told to begin
-//!   anew, also where the log has grown past them again.
+//! MySQL then continues with a shorter but consistent history, and so does quokka. No cached data
+//! about the lost events may reach the log, a caller or a follower:
+//! - **Writers** identify the preceding event in each append ([`quokka_core::Needs`]). If that
+//!   event is missing or different, nothing is written.
+//! - **Reading the head of a partition** also compares the head that this node knows with the
+//!   database, in the same snapshot ([`Log::heads_of`]). A mismatch increments
+//!   [`super::Published::beginning`], which invalidates all caches of the node.
+//! - **Responses from a cache** require such a check since the last lost connection, and within the
+//!   last two seconds, because a proxy may switch servers behind an open connection. [`Log::watch`]
+//!   checks every second while there are writes.
+//! - **Other nodes** find out through `restored` in `quokka_log`, which the node that detects the
+//!   rollback increases. All nodes read it along with the heads. It is part of feed tokens, so
+//!   followers must start over even if the log has since grown past their position.
 //!
-//! The list of archived files is in the database and goes back with it: events whose file it does
-//! not name any more are in their table again.
+//! The list of archive files is in the database and is rolled back with it. Events whose file is no
+//! longer listed are in their table again.
 
 use super::memory::Memory;
 use super::{Log, ReadStart};
@@ -28,17 +27,17 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// How often the newest events that this node knows are looked for while something is written, or
-/// nobody else reads what the database says of the log; and otherwise.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-const LOOK_AT_REST_EVERY: Duration = Duration::from_secs(30);
-/// For how long a look makes sure of what is remembered.
-const SURE_FOR: Duration = Duration::from_secs(2);
-/// By up to how many steps `restored` is raised. No two logs that went apart get the same number.
+/// The intervals between rollback checks. The first applies during writes, or if nothing else reads
+/// the log's state. The second applies otherwise.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(30);
+/// How long a successful check keeps cached data valid.
+const CHECK_VALID_FOR: Duration = Duration::from_secs(2);
+/// The range of the random increment of `restored`, which gives diverged logs different values.
 const RAISED_BY_MAX: u64 = 1 << 32;
 
 impl Log {
-    /// What makes it itself now.
+    /// The current identity of the log.
     pub fn identity(&self) -> LogIdentity {
         self.store()
             .table()
@@ -47,7 +46,7 @@ impl Log {
             .restored(self.0.memory.restored.load(Ordering::Acquire))
     }
 
-    /// Tells how many entities were erased, as soon as this node hears of another one.
+    /// Watches the number of erased entities, as last read by this node.
     pub fn erased(&self) -> watch::Receiver<u64> {
         self.0.memory.erased.subscribe()
     }
@@ -65,18 +64,18 @@ impl Log {
 
     fn begin_anew(&self, beginning: u64) -> bool {
         self.published()
-            .begin_anew(beginning, || self.0.memory.is_untold.store(true, Ordering::Release))
+            .begin_anew(beginning, || self.0.memory.is_unannounced.store(true, Ordering::Release))
     }
 
-    /// Whether [`Log::identity`] is that of the log as this node remembers it.
+    /// Whether [`Log::identity`] reflects every rollback that this node has detected.
     pub fn is_itself(&self) -> bool {
-        !self.0.memory.is_untold.load(Ordering::Acquire)
+        !self.0.memory.is_unannounced.load(Ordering::Acquire)
     }
 
-    /// The newest event of each of these partitions; none where one is empty. They were only seen.
+    /// The newest event of each partition, or `None` if it is empty. They may not be durable yet.
     ///
-    /// Where an event that this node knows to be durable is not there any more, the node begins
-    /// anew before this returns.
+    /// If an event that this node knows to be durable is missing, the node's caches are invalidated
+    /// before this returns.
     pub async fn heads_of(
         &self,
         partitions: &[Partition],
@@ -90,7 +89,7 @@ impl Log {
             .zip(known.iter().map(|known| Head::id_of(known.as_ref())))
             .collect();
         let (ends, now) = self.store().table().ends(&wanted).await?;
-        self.hear(read_start, now).await?;
+        self.observe(read_start, now).await?;
         for ((partition, known), end) in partitions.iter().zip(&known).zip(&ends) {
             let Some(known) = known.as_ref().filter(|_| self.no_rollback_since(read_start)) else {
                 continue;
@@ -100,9 +99,9 @@ impl Log {
                 continue;
             }
             let head = Head::id_of(end.newest.as_ref());
-            tracing::error!(target: "quokka::log::went_back", %partition, known = known.event_id, head, "the log went back: the database lacks events that this server has seen, and goes on without them");
+            tracing::error!(target: "quokka::log::went_back", %partition, known = known.event_id, head, "the log was rolled back: the database has lost events that this server has seen; continuing without them");
             self.0.memory.went_back.increment(1);
-            self.hear(read_start, now).await?;
+            self.observe(read_start, now).await?;
         }
         if !self.no_rollback_since(read_start) {
             // The catalog was rolled back as well.
@@ -114,9 +113,9 @@ impl Log {
         Ok(ends.into_iter().map(|end| end.newest).collect())
     }
 
-    /// The newest event of a partition never leaves its table. Where files hold newer ones, rows
-    /// were lost out of the order of their commits. What is archived is recorded, so nothing may be
-    /// written in its place.
+    /// The newest event of a partition always stays in its table. If archive files hold newer
+    /// events, rows were lost out of commit order. Archived events are committed, so nothing may be
+    /// written at their positions.
     async fn check_archived(&self, partition: &Partition, head: u64) -> Result<(), StoreError> {
         if self.catalog().end(partition) <= head {
             return Ok(());
@@ -126,9 +125,9 @@ impl Log {
         if archived <= head {
             return Ok(());
         }
-        tracing::error!(target: "quokka::log::went_back", %partition, head, archived, "the database lacks events that are archived: it takes no commands for them until `quokka archive restore` has brought them back");
+        tracing::error!(target: "quokka::log::went_back", %partition, head, archived, "the database is missing archived events; commands for this partition fail until you run `quokka archive restore`");
         Err(StoreError::Corrupt(format!(
-            "{partition} ends at event {head}, and archived files at {archived}"
+            "{partition} ends at event {head}, but its archive files end at {archived}"
         )))
     }
 
@@ -142,16 +141,20 @@ impl Log {
         if end.known.is_some() || Head::id_of(end.newest.as_ref()) < known.event_id {
             return Ok(end.known.as_ref().is_some_and(|there| known.is_still(there)));
         }
-        // Others have written behind it, so it may have gone from the table to a file.
+        // The event has successors, so it may have been archived.
         let read = self.store().read(partition, known.event_id - 1, 1, 1).await?;
         Ok(read.first().is_some_and(|stored| known.is_still(&Head::from(&stored.event))))
     }
 
-    /// Takes note of what the database says of the log as a whole, and tells the other nodes what
-    /// this one has noticed.
-    pub(super) async fn hear(&self, read_start: ReadStart, now: LogNow) -> Result<(), StoreError> {
+    /// Processes the log state read from the database, and announces to the other nodes any
+    /// rollback that this node has detected.
+    pub(super) async fn observe(
+        &self,
+        read_start: ReadStart,
+        now: LogNow,
+    ) -> Result<(), StoreError> {
         let memory = &self.0.memory;
-        memory.heard.set();
+        memory.observed.set();
         if now.edition != self.catalog().fence {
             memory.has_other_edition.notify_one();
         }
@@ -160,86 +163,87 @@ impl Log {
             .send_if_modified(|erased| std::mem::replace(erased, now.erased) != now.erased);
         let is_settled = || {
             memory.restored.load(Ordering::Acquire) == now.restored
-                && !memory.is_untold.load(Ordering::Acquire)
+                && !memory.is_unannounced.load(Ordering::Acquire)
         };
         if is_settled() {
             return Ok(());
         }
-        let _telling = memory.telling.lock().await;
+        let _announcing = memory.announcing.lock().await;
         let known = memory.restored.load(Ordering::Acquire);
         if is_settled()
             || (now.restored < known
                 && !self.no_rollback_since(read_start)
-                && !memory.is_untold.load(Ordering::Acquire))
+                && !memory.is_unannounced.load(Ordering::Acquire))
         {
-            // Somebody else was faster; this was read before that.
+            // Another task has already handled it, and `now` is from before that.
             return Ok(());
         }
         let restored = if now.restored > known {
             now.restored
         } else {
-            // Numbers only grow, so a smaller one shows a database that lacks the last change.
+            // `restored` only increases, so a smaller value means that the last update was lost.
             let steps = known / RAISED_BY_ITSELF + 1 + rand::random_range(0..RAISED_BY_MAX);
             let next = steps * RAISED_BY_ITSELF + now.restored % RAISED_BY_ITSELF;
             self.store().table().raise_restored(now.restored, next).await?
         };
         if restored <= known {
             return Err(StoreError::Unavailable(
-                "the log went back, and the other servers cannot be told yet".into(),
+                "the log was rolled back, and the other servers cannot be notified yet".into(),
             ));
         }
-        if !memory.is_untold.load(Ordering::Acquire)
+        if !memory.is_unannounced.load(Ordering::Acquire)
             && self.begin_anew(self.published().beginning())
         {
             tracing::warn!(
                 target: "quokka::log::went_back",
-                "the log went back, or was restored from a backup, as the database says; what this server remembers counts no more"
+                "the log was rolled back or restored from a backup; caches invalidated"
             );
         }
-        // Only now: whoever reads this number remembers nothing of the log before it.
+        // Store this last, so that a reader of the new value finds no cached data from before it.
         memory.restored.store(restored, Ordering::Release);
-        memory.is_untold.store(false, Ordering::Release);
+        memory.is_unannounced.store(false, Ordering::Release);
         Ok(())
     }
 
-    /// Whether nothing that this node remembers can have been lost, but for a server that was
-    /// changed within the last two seconds. Asks for another look where that is not sure.
+    /// Whether cached data is known not to be rolled back, except by a server switch within the
+    /// last two seconds. If not, requests another check.
     pub fn is_sure(&self) -> bool {
-        let Memory { seen_at, looked, .. } = &self.0.memory;
+        let Memory { seen_at, checked, .. } = &self.0.memory;
         let is_sure = seen_at.load(Ordering::Acquire) == self.store().table().connections_lost()
-            && looked.elapsed() < SURE_FOR;
+            && checked.elapsed() < CHECK_VALID_FOR;
         if !is_sure {
             self.0.memory.is_asked.notify_one();
         }
         is_sure
     }
 
-    fn is_look_due(&self) -> bool {
-        let Memory { seen_at, looked, heard, .. } = &self.0.memory;
+    fn is_check_due(&self) -> bool {
+        let Memory { seen_at, checked, observed, .. } = &self.0.memory;
         seen_at.load(Ordering::Acquire) != self.store().table().connections_lost()
             || self.published().is_growing()
-            || heard.elapsed() > LOOK_EVERY / 2
-            || looked.elapsed() > LOOK_AT_REST_EVERY
+            || observed.elapsed() > CHECK_INTERVAL / 2
+            || checked.elapsed() > IDLE_CHECK_INTERVAL
     }
 
-    /// Looks for the newest events that this node knows.
+    /// Checks that the newest events known to this node are still in the database.
     pub async fn look(&self) -> Result<(), StoreError> {
         let lost = self.store().table().connections_lost();
         let newest = self.published().newest_of_each(|shard| self.store().table().server_of(shard));
         self.heads_of(&newest).await?;
         self.0.memory.seen_at.store(lost, Ordering::Release);
-        self.0.memory.looked.set();
+        self.0.memory.checked.set();
         Ok(())
     }
 
-    /// Looks for them whenever that is due, or somebody needs to know. Runs for ever.
+    /// Checks for a rollback periodically and on request. Never returns.
     pub async fn watch(&self) {
         loop {
-            let is_asked =
-                tokio::time::timeout(LOOK_EVERY, self.0.memory.is_asked.notified()).await.is_ok();
-            if (is_asked || self.is_look_due()) && self.look().await.is_err() {
-                // The database is away; whoever needs it says so.
-                tokio::time::sleep(LOOK_EVERY / 10).await;
+            let is_asked = tokio::time::timeout(CHECK_INTERVAL, self.0.memory.is_asked.notified())
+                .await
+                .is_ok();
+            if (is_asked || self.is_check_due()) && self.look().await.is_err() {
+                // The database is unavailable. The operations that need it report the error.
+                tokio::time::sleep(CHECK_INTERVAL / 10).await;
             }
         }
     }

@@ -1,4 +1,4 @@
-//! The log of a database, and moments of it.
+//! The [`Log`] type, and the retry loops that make its reads durable.
 
 use super::archive::Archive;
 use super::catalog::Catalog;
@@ -10,12 +10,12 @@ use crate::store::{EventStore, StoreError};
 use quokka_core::{CommandId, EntityId, EntityKey, EntityType, Partition, ShardCount};
 use std::sync::Arc;
 
-/// How often something is read while connections to the database are lost.
-const TRIES_MAX: usize = 5;
-/// How often something that looks damaged is read before that is told, less one.
-const LOOKS_AT_DAMAGE: usize = 2;
+/// The maximum number of attempts of a read while connections to the database keep being lost.
+const ATTEMPTS_MAX: usize = 5;
+/// The number of retries of a read that finds corruption, before the error is reported.
+const CORRUPTION_RETRIES: usize = 2;
 
-/// Reads the log of a database. A clone shares it.
+/// Reads the log of a database. Clones share their state.
 #[derive(Clone)]
 pub struct Log(pub(super) Arc<Inner>);
 
@@ -25,23 +25,22 @@ pub(super) struct Inner {
     pub memory: Memory,
 }
 
-/// A moment from which on something is read: see [`Log::is_durable_since`] and
-/// [`Log::no_rollback_since`].
+/// Marks the start of a read. See [`Log::is_durable_since`] and [`Log::no_rollback_since`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReadStart {
-    /// How often a connection had been lost.
+    /// The number of lost connections at the start.
     pub(super) lost: u64,
-    /// As [`Published::beginning`].
+    /// See [`Published::beginning`].
     pub beginning: u64,
 }
 
 impl Log {
-    /// Of a database whose events are all in its tables.
+    /// Creates the log of a database without an archive.
     pub fn new(store: Arc<dyn EventStore>) -> Log {
         Log::on(store, None)
     }
 
-    /// Of a database whose old events may be in an archive.
+    /// Creates the log of a database whose old events may be archived.
     pub fn with_archive(store: Arc<dyn EventStore>, archive: Arc<Archive>) -> Log {
         Log::on(store, Some(archive))
     }
@@ -77,8 +76,8 @@ impl Log {
         }
     }
 
-    /// Which of these commands, given by entity and id, may be recorded in archived files; nearly
-    /// none of the others.
+    /// Returns the indexes of the commands that may be recorded in archive files. False positives
+    /// are rare.
     pub async fn maybe_archived(
         &self,
         known: &Catalog,
@@ -91,12 +90,12 @@ impl Log {
         }
     }
 
-    /// In how many shards it is.
+    /// The number of shards.
     pub fn shards(&self) -> ShardCount {
         self.store().table().shards()
     }
 
-    /// Where an entity's events are.
+    /// The partition that holds an entity's events.
     pub fn partition_of(&self, entity: &EntityKey) -> Partition {
         Partition {
             entity_type: entity.entity_type.clone(),
@@ -104,12 +103,12 @@ impl Log {
         }
     }
 
-    /// What this node has committed.
+    /// The heads that this node knows to be durable.
     pub fn published(&self) -> &Published {
         &self.0.published
     }
 
-    /// Notes the moment before something is read.
+    /// Marks the start of a read.
     pub fn read_start(&self) -> ReadStart {
         ReadStart {
             lost: self.store().table().connections_lost(),
@@ -117,16 +116,16 @@ impl Log {
         }
     }
 
-    /// Returns once all that was read since the start of a read is durable. False where a connection was lost
-    /// in between, or the log went back: a crash of the database may have taken back what was read,
-    /// so it has to be read again.
+    /// Waits until everything read since `read_start` is durable. Returns `false` if a connection
+    /// was lost or the log was rolled back in between. A database crash may then have undone what
+    /// was read, so the caller must read it again.
     pub async fn is_durable_since(&self, read_start: ReadStart) -> Result<bool, StoreError> {
         self.store().table().barrier().await?;
         Ok(self.read_start() == read_start)
     }
 
-    /// Reads until what was read is durable. `is_known` tells what is known to be, without asking
-    /// the database.
+    /// Repeats `read` until its result is durable. If `is_known` says that it already is, the
+    /// barrier is skipped.
     pub(super) async fn durably<T, F>(
         &self,
         read: impl Fn() -> F,
@@ -135,23 +134,23 @@ impl Log {
     where
         F: Future<Output = Result<T, StoreError>>,
     {
-        for _ in 0..TRIES_MAX {
+        for _ in 0..ATTEMPTS_MAX {
             let read_start = self.read_start();
-            let found = self.surely(&read).await?;
+            let found = self.retry_if_corrupt(&read).await?;
             if is_known(&found) || self.is_durable_since(read_start).await? {
                 return Ok(found);
             }
         }
-        Err(StoreError::Unavailable("the connection was lost again and again".into()))
+        Err(StoreError::Unavailable("the connection was lost repeatedly".into()))
     }
 
-    /// Reads in several steps. A database that crashes in between, or another server that takes its
-    /// place, makes rows look damaged that are not; so they are read anew before that is told.
-    pub(super) async fn surely<T, F: Future<Output = Result<T, StoreError>>>(
+    /// Runs a read that takes several queries. A crash or failover between them can make intact
+    /// rows look corrupt, so the read is retried before corruption is reported.
+    pub(super) async fn retry_if_corrupt<T, F: Future<Output = Result<T, StoreError>>>(
         &self,
         read: impl Fn() -> F,
     ) -> Result<T, StoreError> {
-        for _ in 0..LOOKS_AT_DAMAGE {
+        for _ in 0..CORRUPTION_RETRIES {
             match read().await {
                 Err(StoreError::Corrupt(_)) => self.look().await?,
                 found => return found,
@@ -165,7 +164,7 @@ impl Log {
             Err(StoreError::Corrupt(reason)) => {
                 tracing::error!(
                     reason,
-                    "the log has a hole, or is damaged; nothing behind it is given out"
+                    "the log has a gap or is corrupt; later events are not served"
                 );
                 Err(StoreError::Corrupt(reason))
             }

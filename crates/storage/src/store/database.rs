@@ -1,4 +1,4 @@
-//! A whole database, and how it is opened.
+//! The traits that make up a database, and the options for opening one.
 
 use super::error::{OpenError, StoreError};
 use super::events::EventStore;
@@ -16,13 +16,13 @@ pub struct Options {
     pub url: String,
     /// Number of shards; fixed when the database is first used.
     pub shards: ShardCount,
-    /// The most connections that are open at once.
+    /// The maximum number of open connections.
     pub pool: usize,
-    /// How long one statement may take before its outcome counts as unknown.
+    /// The timeout after which the outcome of a statement is unknown.
     pub statement_timeout: Duration,
 }
 
-/// Leaves the URL out: it may hold a password.
+/// Omits the URL, which may contain a password.
 impl std::fmt::Debug for Options {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Options { url: _, shards, pool, statement_timeout } = self;
@@ -34,67 +34,67 @@ impl std::fmt::Debug for Options {
     }
 }
 
-/// What [`inspect`] finds.
+/// The result of [`inspect`].
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Inspection {
-    /// Name and version of the engine, for people.
+    /// The human-readable name and version of the engine.
     pub engine: String,
-    /// Whether the database is there; [`open`](super::open()) makes it where it is not.
+    /// Whether the database exists. If not, [`open`](super::open()) creates it.
     pub exists: bool,
     /// The entity types that have a table.
     pub tables: Vec<EntityType>,
-    /// What else an operator should know.
+    /// Other information for the operator.
     pub findings: Findings,
 }
 
-/// Limits and settings of a database server, as far as it tells them.
+/// The limits and settings that a database server reports.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Findings {
-    /// The privileges that quokka uses for anything, and that its user lacks.
+    /// The privileges that some feature of quokka needs and the database user lacks.
     pub lacking: Vec<&'static str>,
-    /// The most bytes of a statement.
+    /// The maximum size of a statement, in bytes.
     pub max_allowed_packet: Option<usize>,
-    /// How many connections the user may have.
+    /// The user's connection limit.
     pub connections_max: Option<usize>,
     /// As [`Store::clock_offset`].
     pub clock_offset: Option<f64>,
-    /// What is wrong whatever the configuration is, in words. Opening the database logs it.
+    /// Problems that apply to any configuration. They are logged when the database is opened.
     pub warnings: Vec<String>,
 }
 
-/// Keeps the lease by which a cluster elects its leader.
+/// Stores the lease used for leader election.
 #[async_trait]
 pub trait LeaseStore: Send + Sync + 'static {
-    /// The lease of the cluster's leader; none where no node has ever held it.
+    /// Returns the leader's lease, or `None` if no node has ever held it.
     async fn lease(&self) -> Result<Option<Lease>, StoreError>;
 
-    /// Puts `next` in the place of the lease, where it still is as it was `seen`; whether it did.
-    /// After an error it may have.
+    /// Compare-and-swap: replaces the lease with `next` if it still equals `seen`, and returns
+    /// whether it did. After an error, the outcome is unknown.
     async fn swap_lease(&self, seen: Option<&Lease>, next: &Lease) -> Result<bool, StoreError>;
 }
 
-/// Whose rows a statement is about. A database of several servers keeps the events of a shard, and
-/// the list of its archived files, on one of them.
+/// Routes a statement. A database with several servers keeps a shard's events and its list of
+/// archive files on one of them.
 #[derive(Debug, Clone, Copy)]
 pub enum Whereabouts<'w> {
-    /// Those of a shard.
+    /// The rows of a shard.
     Shard(ShardId),
-    /// Those of the shard of this entity.
+    /// The rows of this entity's shard.
     Entity(&'w EntityId),
 }
 
-/// Runs SQL of others: on tables beside the log, whose statements their owners write, and on tables
-/// of events only from within this folder.
+/// Runs SQL on auxiliary tables for the modules that own them. Only the `store` module may use it
+/// on event tables.
 #[async_trait]
 pub trait SqlStore: Send + Sync + 'static {
-    /// What SQL the engine speaks.
+    /// The SQL dialect of the engine.
     fn dialect(&self) -> Dialect;
 
-    /// The most bytes of values that one statement may write with certainty, escaping left aside.
+    /// The size of the values that one statement is guaranteed to accept, before escaping.
     fn write_bytes_max(&self) -> usize;
 
-    /// Runs statements one after another; returns how many rows they touched. Where one fails, those
-    /// before it may have happened. Fails if the database server has changed since
+    /// Runs statements in order and returns the number of affected rows. If one fails, the earlier
+    /// ones may have been applied. Fails if the database server has changed since
     /// [`ServerPin::current`].
     async fn execute(&self, statements: Vec<Sql>) -> Result<u64, StoreError>;
 
@@ -104,10 +104,10 @@ pub trait SqlStore: Send + Sync + 'static {
         false
     }
 
-    /// Reads rows, up to the one that reaches `bytes_max`.
+    /// Reads rows, stopping at the one that reaches `bytes_max`.
     async fn select(&self, statement: Sql, bytes_max: usize) -> Result<Vec<Cells>, StoreError>;
 
-    /// As [`SqlStore::execute`], on tables of events and the list of archived files.
+    /// As [`SqlStore::execute`], for event tables and the list of archive files.
     async fn execute_at(
         &self,
         _whereabouts: Whereabouts<'_>,
@@ -116,7 +116,7 @@ pub trait SqlStore: Send + Sync + 'static {
         self.execute(statements).await
     }
 
-    /// As [`SqlStore::select`], on those.
+    /// As [`SqlStore::select`], for event tables and the list of archive files.
     async fn select_at(
         &self,
         _whereabouts: Whereabouts<'_>,
@@ -126,7 +126,7 @@ pub trait SqlStore: Send + Sync + 'static {
         self.select(statement, bytes_max).await
     }
 
-    /// The same for all shards: what each server of the database answers.
+    /// As [`SqlStore::select_at`], for all shards. Returns one result per database server.
     async fn select_everywhere(
         &self,
         statement: Sql,
@@ -135,63 +135,64 @@ pub trait SqlStore: Send + Sync + 'static {
         Ok(vec![self.select(statement, bytes_max).await?])
     }
 
-    /// As [`SqlStore::execute`], for statements that put another edition into `quokka_log`. Returns
-    /// once no server of the database takes appends under one before it.
+    /// As [`SqlStore::execute`], for statements that store a new fence in `quokka_log`. Returns
+    /// once no database server accepts appends with an earlier fence.
     async fn change_edition(&self, statements: Vec<Sql>) -> Result<u64, StoreError> {
         self.execute(statements).await
     }
 
-    /// Makes sure of the same, for whoever is about to rely on what came with an edition.
+    /// Ensures that every database server has the current fence. Call this before relying on a
+    /// change that came with it.
     async fn spread_edition(&self) -> Result<(), StoreError> {
         Ok(())
     }
 
-    /// Has the table of a type refuse what programs of table format 2 append, for good. One of
-    /// them may still run, and would take a command whose row is gone for a new one. Their INSERT
-    /// is the only one that leaves out `bundle_size`, so that column loses its default. Safe to
-    /// repeat. A store that they never knew has nothing to do.
+    /// Makes a type's table permanently reject appends by binaries of table format 2. One may still
+    /// be running, and would treat a command whose row was deleted as new. Only their `INSERT`
+    /// omits `bundle_size`, so this drops that column's default. Idempotent. A no-op for stores
+    /// that those binaries never supported.
     async fn fence_old_writers(&self, _entity_type: &EntityType) -> Result<(), StoreError> {
         Ok(())
     }
 
-    /// Has the table of a type refuse what programs append that do not know its [`super::rules`],
-    /// for good. They are those that leave `shape` NULL. Safe to repeat.
+    /// Makes a type's table permanently reject appends by binaries that do not know its
+    /// [`super::rules`]. Those binaries leave `shape` NULL. Idempotent.
     async fn fence_shapeless_writers(&self, _entity_type: &EntityType) -> Result<(), StoreError> {
         Ok(())
     }
 
-    /// Drops earlier copies of rows from the engine's journal, where a client can.
+    /// Removes old copies of rows from the engine's journal, if a client is able to.
     async fn empty_journal(&self) -> Result<(), StoreError> {
         Ok(())
     }
 }
 
-/// A whole database. Whoever needs only a part of it asks for that part.
+/// A complete database. Code that needs only one of the supertraits should depend on that one.
 #[async_trait]
 pub trait Store: EventStore + LeaseStore + SqlStore {
-    /// Whether the database answers and takes writes.
+    /// Checks that the database responds and accepts writes.
     async fn ready(&self) -> Result<(), StoreError>;
 
-    /// Name and version of the engine, for people.
+    /// The human-readable name and version of the engine.
     fn engine(&self) -> String;
 
-    /// What an operator should know of it.
+    /// Information for the operator.
     async fn findings(&self) -> Findings {
         Findings::default()
     }
 
-    /// How many connections are in use, and how many may be.
+    /// The number of connections in use, and their limit.
     fn connections(&self) -> (usize, usize) {
         (0, 0)
     }
 
-    /// By how many seconds this machine's clock is ahead of the database's; none without an answer.
+    /// Seconds by which this machine's clock is ahead of the database's, or `None` on failure.
     async fn clock_offset(&self) -> Option<f64> {
         Some(0.0)
     }
 
-    /// Uses user, password and certificates of this URL from now on. Where it fails, those before
-    /// stay.
+    /// Switches to the user, password and certificates of this URL. On failure, the previous ones
+    /// stay in use.
     async fn log_in_again(&self, _url: &str) -> Result<(), OpenError> {
         Ok(())
     }

@@ -22,10 +22,10 @@ pub enum Step {
     Close,
     /// Remove it from views. This needs its history. From here on, views skip its events.
     Views,
-    /// Empty its events in the table. These may be stored as changes to archived states.
+    /// Empty its events in the table. These may be stored as patches to archived states.
     Events,
-    /// Empty its events in archived files, and in the memory of all nodes. Only from here on may
-    /// the archive touch the entity.
+    /// Empty its events in archive files and in the caches of all nodes. The archiver may touch the
+    /// entity only from this step on.
     Files,
     /// Remove the generations of views that it could not be removed from.
     Cleanup,
@@ -55,7 +55,7 @@ pub struct Erasure {
     pub entity: EntityKey,
     /// The next step.
     pub step: Step,
-    /// Changes as long as a node works on it.
+    /// Keeps changing while a node works on the erasure.
     pub heartbeat: u64,
     /// The views that have to be rebuilt because the entity's history was already gone, each with
     /// the last generation that may hold the entity.
@@ -115,7 +115,7 @@ pub async fn advance(store: &dyn SqlStore, done: Step, next: &Erasure) -> Result
     store.execute(vec![Sql { text, values: values.concat() }]).await.map(drop)
 }
 
-/// Deletes an erasure, unless it is at another step than `done`.
+/// Deletes an erasure if it is at step `done`.
 pub async fn finish(
     store: &dyn SqlStore,
     entity: &EntityKey,
@@ -126,8 +126,8 @@ pub async fn finish(
     store.execute(vec![Sql { text, values }]).await.map(drop)
 }
 
-/// Raises the heartbeat. With `seen`, only if it still has that value, so that one of several nodes
-/// takes an abandoned erasure over. Returns whether it did.
+/// Increments the heartbeat and returns whether it did. With `seen`, it does so only if the
+/// heartbeat still has that value, so that only one node takes over an abandoned erasure.
 pub async fn beat(
     store: &dyn SqlStore,
     entity: &EntityKey,

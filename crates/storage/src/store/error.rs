@@ -1,15 +1,16 @@
-//! Errors of stores. They say whether it happened: that is all that callers need to know, and they
-//! must never guess it.
+//! Store errors. Each error states whether the operation took effect, so that callers never have to
+//! guess.
 
-/// Why a store cannot be opened. The text never holds a password.
+/// An error while opening a store. The message never contains a password.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The URL cannot be used.
+    /// The URL is invalid.
     #[error("storage.url: {0}")]
     Url(String),
-    /// The database was first used with another number of shards.
+    /// The database was initialized with a different number of shards.
     #[error(
-        "storage.shards is {configured}, but this database was first used with {stored}: the number is fixed"
+        "storage.shards is {configured}, but this database was first used with {stored}; \
+         the number cannot be changed"
     )]
     Shards {
         /// In the configuration.
@@ -19,164 +20,162 @@ pub enum OpenError {
     },
     /// The database was written by a newer quokka.
     #[error(
-        "the database has schema version {stored}, newer than the {known} that this quokka knows; its table quokka_formats names the oldest one that opens it"
+        "the database has schema version {stored}, newer than the {known} that this quokka \
+         supports; the table quokka_formats lists the oldest release that can open it"
     )]
     Newer {
         /// In the database.
         stored: u32,
-        /// In this program.
+        /// In this binary.
         known: u32,
     },
-    /// The server lacks what quokka stands on.
+    /// The server lacks a feature that quokka requires.
     #[error("the database cannot be used: {0}")]
     Unsuitable(String),
-    /// It does not answer, or refuses.
+    /// The server does not respond, or returns an error.
     #[error("the database is not available: {0}")]
     Unavailable(String),
 }
 
-/// Why a read, or a write that may safely be repeated, failed. It changed nothing that anybody
-/// relies on.
+/// The failure of a read or of an idempotent write. It changed nothing that anything relies on.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum StoreError {
-    /// The database is away, refuses, is read-only or too slow; trying again later may help.
+    /// The database is unreachable, failing, read-only or too slow. A later retry may succeed.
     #[error("the database is not available: {0}")]
     Unavailable(String),
-    /// What was read breaks a rule of quokka; trying again will not help.
-    #[error("the database holds what quokka cannot have written: {0}")]
+    /// The stored data violates an invariant. A retry will not help.
+    #[error("the database contains invalid data: {0}")]
     Corrupt(String),
-    /// What was asked for takes more bytes than may be read at once; less of it can be read.
-    #[error("too much was asked for at once")]
+    /// The result exceeds the size limit. A smaller read may succeed.
+    #[error("the result is too large for one read")]
     TooLarge,
 }
 
-/// Why an append did not surely succeed.
+/// An append that failed, or whose outcome is unknown.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum AppendError {
-    /// Surely not there: another writer took one of the event ids, or a unique value. Read the head
+    /// Not committed: another writer took one of the event ids, or a unique value. Read the head
     /// again.
     #[error("an event id is taken")]
     PositionTaken,
-    /// Surely not there: a version or a command id of an entity is taken (an event id may be, too),
-    /// or what an event needs ([`quokka_core::Needs`]) is not there any more. Look all of them up,
+    /// Not committed: a version or a command id of an entity is taken (an event id may be, too), or
+    /// a row that an event depends on ([`quokka_core::Needs`]) is gone. Look up all the commands,
     /// and read the entities again.
     #[error("a version or a command id is taken")]
     KeyTaken,
-    /// Surely not there: the writer's catalog is outdated ([`quokka_core::Needs::archive`]).
+    /// Not committed: the writer's catalog is outdated ([`quokka_core::Needs::archive`]).
     /// Refresh it, and read the head again.
-    #[error("other files are archived than the writer knows")]
+    #[error("the writer's catalog is outdated")]
     Outdated,
-    /// Surely not there: a deadlock, a lock wait timeout or a killed query. The same append may
-    /// succeed at once.
-    #[error("the database gave up on the statement: {0}")]
+    /// Not committed: a deadlock, a lock wait timeout or a killed query. An immediate retry may
+    /// succeed.
+    #[error("the database aborted the statement: {0}")]
     Interrupted(String),
-    /// Surely not there: the database is away before the statement was sent, or is read-only.
+    /// Not committed: the database was unreachable before the statement was sent, or is read-only.
     #[error("the database is not available: {0}")]
     Unavailable(String),
-    /// Surely not there: the events are more than one statement may hold. Send fewer.
+    /// Not committed: the events exceed the size limit of one statement. Send fewer.
     #[error("the events are too large for one statement")]
     TooLarge,
-    /// Surely not there: the database refuses what an event holds. Should not happen; send the
-    /// events one by one to find it.
-    #[error("the database refuses an event: {0}")]
+    /// Not committed: the database does not accept the contents of an event. This should not
+    /// happen. Send the events one at a time to find it.
+    #[error("the database did not accept an event: {0}")]
     Refused(String),
-    /// It may be there, or may still come. Only appending the same events again decides: until it
-    /// succeeds, or a key is taken.
+    /// The append may have committed, or may still commit. The only way to find out is to append
+    /// the same events again until that succeeds or a key is taken.
     #[error("the outcome is unknown: {0}")]
     Unknown(String),
 }
 
 impl StoreError {
-    /// A stored value that does not fit its column's meaning.
+    /// The error for a stored value that is invalid for its column.
     pub(super) fn unreadable(column: &str) -> StoreError {
-        StoreError::Corrupt(format!("column {column} holds a value of another kind"))
+        StoreError::Corrupt(format!("column {column} holds an unexpected value"))
     }
 }
 
-/// Error numbers of MySQL and MariaDB. Only those named here as definite mean that an INSERT surely
-/// left nothing behind.
+/// Error numbers of MySQL and MariaDB. Only the errors classified here prove that an `INSERT` had
+/// no effect.
 mod mysql_code {
     pub const DUPLICATE_KEY: u16 = 1062;
     pub const UNKNOWN_DATABASE: u16 = 1049;
-    /// No further connection for anybody; and none for this user.
+    /// The connection limit of the server, and those of the user.
     pub const SERVER_LIMIT: u16 = 1040;
     pub const USER_LIMIT: [u16; 2] = [1203, 1226];
-    /// The login is refused; and refused since the whole server demands TLS.
+    /// The login was denied, or the server requires TLS for all connections.
     pub const LOGIN_REFUSED: [u16; 2] = [1045, 3159];
-    /// Gave up on a statement that may succeed at once: record changed, lock wait timeout,
+    /// The statement was aborted and may be retried immediately: record changed, lock wait timeout,
     /// deadlock, killed query.
     pub const INTERRUPTED: [u16; 4] = [1020, 1205, 1213, 1317];
-    /// The server, or the transaction, takes no writes.
+    /// The server or the transaction is read-only.
     pub const READ_ONLY: [u16; 3] = [1290, 1792, 1836];
-    /// Refused before any row was touched: privilege missing (of a table, a column), table missing,
-    /// and a binary log of statements alone, which takes nothing that was written at the isolation
-    /// level READ COMMITTED.
+    /// The statement failed before touching any row: a missing table or column privilege, a missing
+    /// table, or statement-based binary logging, which forbids writes at READ COMMITTED.
     pub const NO_ACCESS: [u16; 4] = [1142, 1143, 1146, 1665];
-    /// A limit is exhausted before a statement runs: a quota of the user, or the number of prepared
-    /// statements, which all programs on the server share.
+    /// A limit was reached before the statement ran: a user quota, or the server-wide number of
+    /// prepared statements.
     pub const EXHAUSTED: [u16; 2] = [1226, 1461];
-    /// The table cannot grow, since the disk is full: the statement is undone.
+    /// The table cannot grow because the disk is full. The statement is rolled back.
     pub const FULL: u16 = 1114;
-    /// There is no such procedure; and this user may not run it.
+    /// The procedure does not exist, or the user may not run it.
     pub const UNKNOWN_PROCEDURE: u16 = 1305;
     pub const PROCEDURE_DENIED: u16 = 1370;
-    /// The user lacks privileges in the database as a whole, or one that is not of a database.
+    /// The user lacks access to the database, or lacks a global privilege.
     pub const DATABASE_DENIED: u16 = 1044;
     pub const PRIVILEGE_DENIED: u16 = 1227;
     /// The statement was killed.
     pub const KILLED: u16 = 1317;
-    /// NULL in a column that takes none.
+    /// NULL in a NOT NULL column.
     pub const NULL: u16 = 1048;
-    /// What a row holds is refused: NULL, out of range, wrong value, too long, invalid JSON, failed
-    /// CHECK.
+    /// Invalid row data: NULL, out of range, wrong value, too long, invalid JSON, failed CHECK.
     pub const DATA: [u16; 6] = [NULL, 1264, 1366, 1406, 3140, 4025];
 }
 
-/// What the server said, without its text: that quotes values and statements, which are user data.
+/// Describes a server error without its message, which may quote user data.
 fn mysql_text(error: &mysql_async::ServerError) -> String {
     format!("server error {} ({})", error.code, error.state)
 }
 
-/// The error of a failed connection attempt. The server's text is kept, since it never holds a
+/// Describes a failed connection attempt. Includes the server's message, which never contains a
 /// password.
 pub(super) fn mysql_connect_text(error: &mysql_async::Error) -> String {
     match error {
         mysql_async::Error::Server(error) => format!("{}: {}", mysql_text(error), error.message),
         mysql_async::Error::Io(error) if error.to_string().contains("UnknownIssuer") => {
-            format!("{error}; ?ssl-ca=FILE in storage.url names the authority of the database")
+            format!("{error}; add ?ssl-ca=FILE to storage.url with the database's CA certificate")
         }
         mysql_async::Error::Io(error) => error.to_string(),
         mysql_async::Error::Driver(mysql_async::DriverError::UnexpectedPacket { .. }) => {
-            "it does not speak the protocol of MySQL".into()
+            "the server does not speak the MySQL protocol".into()
         }
         error => error.to_string(),
     }
 }
 
-/// What the failure of a statement that was sent says about its outcome.
+/// Describes the failure of a statement that was already sent.
 fn mysql_sent_text(error: &mysql_async::Error) -> String {
     match error {
         mysql_async::Error::Server(error) => mysql_text(error),
         mysql_async::Error::Io(error) => format!("connection lost: {error}"),
-        // Some texts of the driver show rows or packets.
+        // Some driver messages include rows or packets.
         mysql_async::Error::Driver(_)
         | mysql_async::Error::Other(_)
         | mysql_async::Error::Url(_) => "connection lost: unexpected bytes".into(),
     }
 }
 
-/// Why a statement that prepares the database failed. Its text holds no user's data, so the
-/// server's own words are kept. Where a privilege is missing, its name comes first.
+/// Describes the failure of a setup statement. These contain no user data, so the server's message
+/// is included. A missing privilege is named first.
 pub(super) fn mysql_setup_text(error: &mysql_async::Error) -> String {
     match mysql_missing_privilege(error) {
         Some(privilege) => {
-            format!("its user lacks the privilege {privilege} ({})", mysql_connect_text(error))
+            format!("the user lacks the privilege {privilege} ({})", mysql_connect_text(error))
         }
         None => mysql_connect_text(error),
     }
 }
 
-/// The privilege that the server's text names, in the language that every session sets.
+/// Extracts the missing privilege from the server's message. Every session sets its language.
 fn mysql_missing_privilege(error: &mysql_async::Error) -> Option<String> {
     let mysql_async::Error::Server(server) = error else { return None };
     match server.code {
@@ -200,7 +199,7 @@ pub(super) fn mysql_is_denied(error: &mysql_async::Error) -> bool {
         || mysql_missing_privilege(error).is_some()
 }
 
-/// Whether the disk of the server is full.
+/// Whether the server's disk is full.
 pub(super) fn mysql_is_full(error: &mysql_async::Error) -> bool {
     mysql_code_of(error) == Some(mysql_code::FULL)
 }
@@ -217,53 +216,52 @@ pub(super) fn mysql_is_unknown_database(error: &mysql_async::Error) -> bool {
     mysql_code_of(error) == Some(mysql_code::UNKNOWN_DATABASE)
 }
 
-/// Whether the server allows no further connection.
+/// Whether a connection limit was reached.
 pub(super) fn mysql_is_out_of_connections(error: &mysql_async::Error) -> bool {
     mysql_code_of(error) == Some(mysql_code::SERVER_LIMIT) || mysql_is_user_limit(error)
 }
 
-/// Whether it allows none to this user, which it says once it has taken the password.
+/// Whether the user's connection limit was reached. The server checks this after the password.
 pub(super) fn mysql_is_user_limit(error: &mysql_async::Error) -> bool {
     mysql_code_of(error).is_some_and(|code| mysql_code::USER_LIMIT.contains(&code))
 }
 
-/// Whether the server refused the login.
+/// Whether the server denied the login.
 pub(super) fn mysql_is_login_refused(error: &mysql_async::Error) -> bool {
     mysql_code_of(error).is_some_and(|code| mysql_code::LOGIN_REFUSED.contains(&code))
 }
 
-/// Whether the server gave up on a statement that may succeed at once.
+/// Whether the server aborted a statement that may be retried immediately.
 pub(super) fn mysql_is_interrupted(error: &mysql_async::Error) -> bool {
     mysql_code_of(error).is_some_and(|code| mysql_code::INTERRUPTED.contains(&code))
 }
 
-/// Whether a key was taken: an answer rather than a failure, after which the connection is as good
-/// as before.
+/// Whether a key was taken. This is an expected result, and the connection stays usable.
 pub(super) fn mysql_is_duplicate_key(error: &mysql_async::Error) -> bool {
     mysql_code_of(error) == Some(mysql_code::DUPLICATE_KEY)
 }
 
-/// Whether the server takes no writes, as after a failover: every connection to it is then stale.
+/// Whether the server is read-only, as after a failover. All connections to it are then stale.
 pub(super) fn mysql_is_read_only(error: &mysql_async::Error) -> bool {
     mysql_code_of(error).is_some_and(|code| mysql_code::READ_ONLY.contains(&code))
 }
 
-/// What an INSERT that was sent, and then failed, means.
+/// Classifies the failure of an `INSERT` that was already sent.
 pub(super) fn mysql_append_error(error: &mysql_async::Error) -> AppendError {
     let mysql_async::Error::Server(server) = error else {
         return AppendError::Unknown(mysql_sent_text(error));
     };
     let text = mysql_text(server);
     match server.code {
-        // The key's name stands last: 'PRIMARY' on MariaDB, 'account.PRIMARY' on MySQL. The value
-        // before it is not looked at.
+        // The message ends with the key name: 'PRIMARY' on MariaDB, 'account.PRIMARY' on MySQL. The
+        // value before it is ignored.
         mysql_code::DUPLICATE_KEY if server.message.ends_with("PRIMARY'") => {
             AppendError::PositionTaken
         }
         mysql_code::DUPLICATE_KEY => AppendError::KeyTaken,
-        // `statement::insert` makes it NULL where another list of archived files is in force.
+        // `statement::insert` sets this column to NULL if the fence has changed.
         mysql_code::NULL if server.message.contains("'committed_at'") => AppendError::Outdated,
-        // Only a row that an event needs and that is gone makes one of these NULL.
+        // These columns are NULL only if a row that an event depends on is gone.
         mysql_code::NULL
             if ["'event_id'", "'version'"].iter().any(|column| server.message.contains(column)) =>
         {
@@ -280,8 +278,8 @@ pub(super) fn mysql_append_error(error: &mysql_async::Error) -> AppendError {
     }
 }
 
-/// What it means where a procedure that runs appends in a transaction has failed. It undoes
-/// everything; but a kill may meet it after its commit.
+/// Classifies the failure of the procedure that runs appends in a transaction. It rolls back on
+/// error, but a kill may arrive after its commit.
 pub(super) fn mysql_call_error(error: &mysql_async::Error) -> AppendError {
     match error {
         mysql_async::Error::Server(server) if server.code == mysql_code::KILLED => {
@@ -294,8 +292,8 @@ pub(super) fn mysql_call_error(error: &mysql_async::Error) -> AppendError {
     }
 }
 
-/// The number of an error that may fail every append while the readiness probe succeeds. The probe
-/// itself finds a server that is read-only or full.
+/// Returns the code of an error that may fail every append while the readiness probe succeeds. The
+/// probe itself detects a read-only or full server.
 pub(super) fn mysql_lasting_code(error: &mysql_async::Error) -> Option<u16> {
     let is_refusal =
         matches!(mysql_append_error(error), AppendError::Unavailable(_) | AppendError::Unknown(_));
@@ -303,7 +301,7 @@ pub(super) fn mysql_lasting_code(error: &mysql_async::Error) -> Option<u16> {
         .filter(|_| is_refusal && !mysql_is_read_only(error) && !mysql_is_full(error))
 }
 
-/// Whether a statement put NULL into a column that takes none.
+/// Whether a statement wrote NULL to a NOT NULL column.
 pub(super) fn mysql_is_null(error: &mysql_async::Error) -> bool {
     mysql_code_of(error) == Some(mysql_code::NULL)
 }
@@ -313,17 +311,17 @@ pub(super) fn mysql_is_killed(error: &mysql_async::Error) -> bool {
     mysql_code_of(error) == Some(mysql_code::KILLED)
 }
 
-/// Whether a procedure is missing, so that nothing of it was run.
+/// Whether a procedure is missing, in which case nothing was run.
 pub(super) fn mysql_is_unknown_procedure(error: &mysql_async::Error) -> bool {
     matches!(error, mysql_async::Error::Server(server) if server.code == mysql_code::UNKNOWN_PROCEDURE)
 }
 
-/// What a failed read means.
+/// Classifies a failed read.
 pub(super) fn mysql_read_error(error: &mysql_async::Error) -> StoreError {
     StoreError::Unavailable(mysql_sent_text(error))
 }
 
-/// What SQLite said, without its text where that may quote values.
+/// Describes a SQLite error, without its message if that may quote values.
 fn sqlite_text(error: &rusqlite::Error) -> String {
     match error {
         rusqlite::Error::SqliteFailure(code, _) => code.to_string(),
@@ -338,13 +336,13 @@ fn sqlite_code_of(error: &rusqlite::Error) -> Option<rusqlite::ffi::Error> {
     }
 }
 
-/// Whether another process holds the lock that was wanted.
+/// Whether another process holds the required lock.
 pub(super) fn sqlite_is_busy(error: &rusqlite::Error) -> bool {
     use rusqlite::ErrorCode::{DatabaseBusy, DatabaseLocked};
     sqlite_code_of(error).is_some_and(|code| matches!(code.code, DatabaseBusy | DatabaseLocked))
 }
 
-/// What a failed BEGIN or INSERT means; its transaction is rolled back, so nothing is ever unknown.
+/// Classifies a failed BEGIN or INSERT. The transaction is rolled back, so the outcome is known.
 pub(super) fn sqlite_append_error(error: &rusqlite::Error) -> AppendError {
     use rusqlite::ErrorCode as Code;
     let Some(code) = sqlite_code_of(error) else { return AppendError::Refused(sqlite_text(error)) };
@@ -365,16 +363,16 @@ pub(super) fn sqlite_append_error(error: &rusqlite::Error) -> AppendError {
     }
 }
 
-/// Whether an append failed for want of room.
+/// Whether an append failed because the disk is full.
 pub(super) fn sqlite_is_full(error: &AppendError) -> bool {
     let full = || rusqlite::ffi::Error::new(rusqlite::ffi::SQLITE_FULL).to_string();
     matches!(error, AppendError::Unavailable(text) if *text == full())
 }
 
-/// What a failed COMMIT means, where its transaction could be rolled back afterwards.
+/// Classifies a failed COMMIT whose transaction could be rolled back afterwards.
 ///
-/// A busy or full disk is noticed before the commit's last frame is whole in the write-ahead log;
-/// any other failure may leave a log that a restart reads as committed.
+/// A busy database or a full disk is detected before the commit's last frame is complete in the
+/// write-ahead log. Any other failure may leave a log that a restart recovers as committed.
 pub(super) fn sqlite_commit_error(error: &rusqlite::Error) -> AppendError {
     use rusqlite::ErrorCode as Code;
     match sqlite_code_of(error).map(|code| code.code) {
@@ -386,7 +384,7 @@ pub(super) fn sqlite_commit_error(error: &rusqlite::Error) -> AppendError {
     }
 }
 
-/// What a failed read means.
+/// Classifies a failed read.
 pub(super) fn sqlite_read_error(error: &rusqlite::Error) -> StoreError {
     use rusqlite::ErrorCode::{DatabaseCorrupt, NotADatabase};
     match sqlite_code_of(error).map(|code| code.code) {
@@ -408,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_short_list_is_definite() {
+    fn only_listed_error_codes_have_a_definite_outcome() {
         for (code, message, expected) in [
             (1062, "Duplicate entry '7-1' for key 'account.PRIMARY'", "an event id is taken"),
             (1062, "Duplicate entry '7-1' for key 'PRIMARY'", "an event id is taken"),
@@ -422,22 +420,18 @@ mod tests {
                 "Duplicate entry 'a-PRIMARY'' for key 'unique_command'",
                 "a version or a command id is taken",
             ),
-            (1205, "", "the database gave up on the statement: server error 1205 (HY000)"),
+            (1205, "", "the database aborted the statement: server error 1205 (HY000)"),
             (1048, "Column 'event_id' cannot be null", "a version or a command id is taken"),
             (1048, "Column 'version' cannot be null", "a version or a command id is taken"),
-            (
-                1048,
-                "Column 'committed_at' cannot be null",
-                "other files are archived than the writer knows",
-            ),
+            (1048, "Column 'committed_at' cannot be null", "the writer's catalog is outdated"),
             (
                 1048,
                 "Column 'response' cannot be null",
-                "the database refuses an event: server error 1048 (HY000)",
+                "the database did not accept an event: server error 1048 (HY000)",
             ),
-            (1213, "", "the database gave up on the statement: server error 1213 (HY000)"),
-            (1317, "", "the database gave up on the statement: server error 1317 (HY000)"),
-            (1020, "", "the database gave up on the statement: server error 1020 (HY000)"),
+            (1213, "", "the database aborted the statement: server error 1213 (HY000)"),
+            (1317, "", "the database aborted the statement: server error 1317 (HY000)"),
+            (1020, "", "the database aborted the statement: server error 1020 (HY000)"),
             (1290, "", "the database is not available: server error 1290 (HY000)"),
             (1792, "", "the database is not available: server error 1792 (HY000)"),
             (1836, "", "the database is not available: server error 1836 (HY000)"),
@@ -447,8 +441,8 @@ mod tests {
             (1114, "", "the database is not available: server error 1114 (HY000)"),
             (1021, "", "the outcome is unknown: server error 1021 (HY000)"),
             (1026, "", "the outcome is unknown: server error 1026 (HY000)"),
-            (1406, "secret", "the database refuses an event: server error 1406 (HY000)"),
-            (4025, "secret", "the database refuses an event: server error 4025 (HY000)"),
+            (1406, "secret", "the database did not accept an event: server error 1406 (HY000)"),
+            (4025, "secret", "the database did not accept an event: server error 4025 (HY000)"),
             (1053, "", "the outcome is unknown: server error 1053 (HY000)"),
             (4031, "", "the outcome is unknown: server error 4031 (HY000)"),
             (1047, "", "the outcome is unknown: server error 1047 (HY000)"),
@@ -506,7 +500,7 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_is_definite_only_where_its_log_cannot_be_whole() {
+    fn a_failed_commit_is_definite_only_if_its_wal_frames_are_incomplete() {
         let failed = |code| rusqlite::Error::SqliteFailure(rusqlite::ffi::Error::new(code), None);
         assert!(matches!(
             sqlite_commit_error(&failed(rusqlite::ffi::SQLITE_FULL)),

@@ -1,4 +1,4 @@
-//! Events: what a store keeps, and what may be asked of it.
+//! The [`EventStore`] trait and the types that it returns.
 
 use super::error::{AppendError, StoreError};
 use async_trait::async_trait;
@@ -9,17 +9,17 @@ use quokka_core::{
 };
 use std::ops::RangeInclusive;
 
-/// How many events are read first where nobody knows how large they are; and how many times more
-/// the next time at most.
+/// The number of events in the first read, when their size is unknown. Also the maximum factor by
+/// which each further read grows.
 pub(crate) const FIRST_READ: usize = 8;
 
-/// How many events to read next, after `wanted` the last time: as many as should fit into what is
-/// left of `bytes_max`, since `read` took `bytes`.
+/// The number of events to read next: as many as should fit into the rest of `bytes_max`, given
+/// that `read` events took `bytes`. `wanted` is the size of the previous read.
 pub(crate) fn next_read(wanted: usize, read: usize, bytes: usize, bytes_max: usize) -> usize {
     (bytes_max.saturating_sub(bytes) / (bytes / read).max(1)).clamp(1, wanted * FIRST_READ)
 }
 
-/// The columns by which a table of events is known: those of the first schema.
+/// The columns of the first table format. They identify a table as an event table.
 pub(crate) const EVENT_COLUMNS: &[&str] = &[
     "shard",
     "event_id",
@@ -36,40 +36,39 @@ pub(crate) const EVENT_COLUMNS: &[&str] = &[
     "committed_at",
 ];
 
-/// The columns that came after the first schema.
+/// The columns added in later formats.
 pub(crate) const ADDED_COLUMNS: [&str; 7] =
     ["state_base", "bundle_id", "bundle_size", "bundle_index", "caller", "shape", "tasks"];
 
-/// What of events is read.
+/// Which parts of an event to read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Content {
-    /// All of it.
+    /// The whole event.
     Whole,
-    /// All but the state, which is then none: it can be far larger than the rest.
+    /// Everything except the state, which is `None`. It can be far larger than the rest.
     WithoutState,
 }
 
-/// What the row of a version holds of the state after it: the whole state, or the change from the
-/// version before.
+/// The state stored in an event row: a snapshot, or a patch against the previous version.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeptState {
-    /// The version of the entity that the row makes.
+    /// The entity version of the row.
     pub version: Version,
-    /// The whole state; none where the entity does not exist, or where `patch` stands for it.
+    /// The full state, or `None` if the entity does not exist or the row holds a `patch`.
     pub state: Option<Json>,
-    /// The change from the version before.
+    /// The patch against the previous version.
     pub patch: Option<StatePatch>,
 }
 
 impl KeptState {
-    /// How many bytes the row holds of it.
+    /// The stored size in bytes.
     pub fn bytes(&self) -> usize {
         self.state.as_ref().map_or(0, Json::len)
             + self.patch.as_ref().map_or(0, |change| change.patch.len())
     }
 
-    /// From the columns `version`, `state` and `state_base`. A base with no patch is corrupt: it
-    /// would pass for an entity that does not exist.
+    /// Builds the value from the columns `version`, `state` and `state_base`. A base without a
+    /// patch is corrupt, because it would look like a nonexistent entity.
     pub(crate) fn from_columns(
         version: Version,
         state: Option<Json>,
@@ -85,32 +84,32 @@ impl KeptState {
     }
 }
 
-/// What all nodes have to know of the log as it is now. It comes with what they read anyway.
+/// The current state of the log that all nodes must track. It is returned along with other reads.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LogNow {
-    /// How many entities were erased so far.
+    /// The number of entities erased so far.
     pub erased: u64,
     /// Changes whenever the log has lost events: see [`LogIdentity::restored`].
     pub restored: u64,
-    /// Changes with the list of archived files, and with the rules of any type.
+    /// The fence. Changes with the list of archive files, and with the rules of any type.
     pub edition: u64,
 }
 
 /// The heads of partitions.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Heads {
-    /// Those that have events.
+    /// The head of each non-empty partition.
     pub partitions: Vec<(Partition, u64)>,
-    /// The log as it was then; none where no partition was asked for.
+    /// The state of the log at the time of the read, or `None` if no partition was requested.
     pub log: Option<LogNow>,
 }
 
-/// Two events of a partition, as one moment shows them.
+/// Two events of a partition, read in one snapshot.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct End {
     /// The newest event.
     pub newest: Option<Head>,
-    /// The one at the place that was asked for.
+    /// The event with the requested id.
     pub known: Option<Head>,
 }
 
@@ -119,78 +118,76 @@ pub struct End {
 pub struct Listing {
     /// Existing entities, with their newest versions.
     pub entities: Vec<(EntityId, Version)>,
-    /// Where to go on, if the page ends before all entities were seen.
+    /// Where to resume, if the page ended before all entities were scanned.
     pub next: Option<EntityId>,
 }
 
-/// Keeps events. Every method may be called from many tasks at once, and from several processes on
-/// one database.
+/// Stores events. Every method may be called concurrently, from many tasks and from several
+/// processes.
 ///
-/// Events are read as their rows hold them: the state whole, or as a change ([`Event::patch`]).
-/// What is read may not be durable yet: see [`EventStore::barrier`]. `log` settles both, and is the
-/// only one that reads.
+/// Events are returned as stored, with either a snapshot or a patch ([`Event::patch`]). They may
+/// not be durable yet: see [`EventStore::barrier`]. The `log` module handles both, and is the only
+/// reader.
 ///
-/// Dropping a returned future may or may not have had its effect, as with [`AppendError::Unknown`].
+/// If a returned future is dropped, its outcome is unknown, as with [`AppendError::Unknown`].
 #[async_trait]
 pub trait EventStore: Send + Sync + 'static {
-    /// What makes this database's log itself.
+    /// The identity of this database's log.
     fn identity(&self) -> &LogIdentity;
 
-    /// The number of shards that the database was first used with.
+    /// The number of shards that the database was initialized with.
     fn shards(&self) -> ShardCount;
 
-    /// The number of the server that a shard is on. Commits have an order only within a server.
+    /// The index of the server that holds a shard. Commits are ordered only within a server.
     fn server_of(&self, _shard: ShardId) -> usize {
         0
     }
 
-    /// Whether something on the way to the database may send an [`EventStore::append`] twice, so
-    /// that a key which is found taken was taken by the append itself.
+    /// Whether an intermediary may send an [`EventStore::append`] twice, so that an append can
+    /// conflict with itself.
     fn may_repeat_appends(&self) -> bool {
         false
     }
 
-    /// The most bytes of events (by [`Event::weight`]) that one [`EventStore::append`] may take
-    /// with certainty, escaping left aside.
+    /// The size (by [`Event::weight`], before escaping) that one [`EventStore::append`] is
+    /// guaranteed to accept.
     fn append_bytes_max(&self) -> usize;
 
-    /// Makes the entity type's table where it is missing, and brings one of an earlier version of
-    /// the schema up to date; before that, nothing else may be asked of the type. Safe to repeat
-    /// where it was interrupted. Safe to call from several processes at once.
+    /// Creates the entity type's table if it is missing, or migrates it from an earlier format.
+    /// Must be called before any other method for the type. Idempotent, and safe to call from
+    /// several processes concurrently.
     async fn create_type(&self, entity_type: &EntityType) -> Result<(), StoreError>;
 
-    /// The entity types that have a table of events in this database, sorted. Tables with other
-    /// columns, and views, are left out.
+    /// The entity types that have an event table, sorted. Views and tables with other columns are
+    /// omitted.
     async fn tables(&self) -> Result<Vec<EntityType>, StoreError>;
 
-    /// The largest event id of the partition that is committed; 0 where it has none.
+    /// The highest committed event id of the partition, or 0 if it is empty.
     async fn head(&self, partition: &Partition) -> Result<u64, StoreError>;
 
     /// Writes the events in one atomic statement and returns once they are durable.
     ///
-    /// `events` is not empty, its ids are dense and rise by one, and the first follows a head that
-    /// the caller has seen committed. Where something that they need ([`quokka_core::Needs`]) is
-    /// not there any more, none of them is written. A returned error says whether the events are
-    /// there: see [`AppendError`]. Either all are or none is.
+    /// `events` must be non-empty with consecutive ids, and must directly follow a head that the
+    /// caller has seen committed. If a row that they depend on ([`quokka_core::Needs`]) is gone,
+    /// nothing is written. An error states whether the append committed: see [`AppendError`].
     async fn append(&self, partition: &Partition, events: &[Event]) -> Result<(), AppendError>;
 
-    /// Writes the events of several partitions, of one entity type or several, in one transaction:
-    /// all are there once it returns, or none is. Each partition is given once, with events as
-    /// [`EventStore::append`] takes them; the partitions are sorted, so that two that write the
-    /// same ones do not lock each other out for long. No lock is held across a round trip. Errors
-    /// are those of [`EventStore::append`], whichever partition they come from.
+    /// Atomically writes the events of several partitions, of one or more entity types. Each
+    /// partition appears once, with events as for [`EventStore::append`]. The partitions must be
+    /// sorted, so that overlapping appends do not block each other for long. No lock is held across
+    /// a round trip. Errors are those of [`EventStore::append`], for any of the partitions.
     async fn append_all(&self, appends: &[(Partition, Vec<Event>)]) -> Result<(), AppendError>;
 
-    /// Whether the task of each fired command is still there, in the order asked. Appends write
-    /// tasks with their events ([`quokka_core::tasks::Effects`]), and meet a taken key where one is
-    /// not.
+    /// Whether the task of each fired command is still pending, in the order given. Appends write
+    /// task changes with their events ([`quokka_core::tasks::Effects`]), and fail with a taken key
+    /// if a task is gone.
     async fn are_pending(&self, firings: &[Firing]) -> Result<Vec<bool>, StoreError> {
         Ok(vec![false; firings.len()])
     }
 
-    /// The newest event of each entity, in the order asked; none where it has no event. Duplicates
-    /// in `ids` are fine. Fails with [`StoreError::TooLarge`] where they take clearly more than
-    /// `bytes_max` together; one alone never does.
+    /// The newest event of each entity, in the order given, or `None` if it has no events. `ids`
+    /// may contain duplicates. Fails with [`StoreError::TooLarge`] if there are several and they
+    /// clearly exceed `bytes_max` together.
     async fn newest(
         &self,
         entity_type: &EntityType,
@@ -198,24 +195,24 @@ pub trait EventStore: Send + Sync + 'static {
         bytes_max: usize,
     ) -> Result<Vec<Option<StoredEvent>>, StoreError>;
 
-    /// Where the newest event of each entity stands, in the order asked; none where it has no
-    /// event.
+    /// The position of each entity's newest event, in the order given, or `None` if it has no
+    /// events.
     async fn newest_places(
         &self,
         entity_type: &EntityType,
         ids: &[EntityId],
     ) -> Result<Vec<Option<Place>>, StoreError>;
 
-    /// Whether the first event of each entity is in the table, in the order asked. Of many new
-    /// entities, that is far cheaper to see than their newest events.
+    /// Whether the first event of each entity is in the table, in the order given. For many new
+    /// entities, this is far cheaper than reading their newest events.
     async fn have_begun(
         &self,
         entity_type: &EntityType,
         ids: &[EntityId],
     ) -> Result<Vec<bool>, StoreError>;
 
-    /// Where some versions of an entity stand, in ascending order; those that are not there are
-    /// left out.
+    /// The positions of some versions of an entity, in ascending order. Missing versions are
+    /// omitted.
     async fn places(
         &self,
         entity_type: &EntityType,
@@ -223,16 +220,16 @@ pub trait EventStore: Send + Sync + 'static {
         versions: &[Version],
     ) -> Result<Vec<Place>, StoreError>;
 
-    /// The event that each command made, in the order asked; none where it made none. The `state`
-    /// of these events is left out.
+    /// The event of each command, without its `state`, in the order given, or `None` if the command
+    /// has no event.
     async fn find(
         &self,
         entity_type: &EntityType,
         commands: &[(EntityId, CommandId)],
     ) -> Result<Vec<Option<StoredEvent>>, StoreError>;
 
-    /// As [`EventStore::find`]. May fail with [`StoreError::TooLarge`] if several events take more
-    /// than `bytes_max` together, in order not to load them.
+    /// As [`EventStore::find`]. To avoid loading them, may fail with [`StoreError::TooLarge`] if
+    /// several events exceed `bytes_max` together.
     async fn find_within(
         &self,
         entity_type: &EntityType,
@@ -242,9 +239,8 @@ pub trait EventStore: Send + Sync + 'static {
         self.find(entity_type, commands).await
     }
 
-    /// An entity's events above a version, in the order of their versions: at most `limit`, ending
-    /// with the one that reaches `bytes_max` (by [`Event::weight`]), so at least one comes where
-    /// there is one.
+    /// An entity's events above a version, in ascending order. Returns at most `limit`, stopping at
+    /// the one that reaches `bytes_max` (by [`Event::weight`]), and at least one if any exists.
     async fn versions(
         &self,
         entity_type: &EntityType,
@@ -255,9 +251,9 @@ pub trait EventStore: Send + Sync + 'static {
         content: Content,
     ) -> Result<Vec<StoredEvent>, StoreError>;
 
-    /// What the rows of some entities, each between two versions (both included), hold of their
-    /// states: for each entity in ascending order. Fails with [`StoreError::TooLarge`] where they
-    /// take clearly more than `bytes_max` together; those of one entity alone never do.
+    /// The stored states of each entity in an inclusive range of versions, in ascending order.
+    /// Fails with [`StoreError::TooLarge`] if there are several entities and their states clearly
+    /// exceed `bytes_max` together.
     async fn states(
         &self,
         entity_type: &EntityType,
@@ -265,9 +261,9 @@ pub trait EventStore: Send + Sync + 'static {
         bytes_max: usize,
     ) -> Result<Vec<Vec<KeptState>>, StoreError>;
 
-    /// Existing entities (their newest event has a state) with ids above `after` in byte order, at
-    /// most `limit`. Takes time by `limit`, not by the number of entities or events: where many ids
-    /// in a row do not exist, the page ends early.
+    /// At most `limit` existing entities (those whose newest event has a state) with ids above
+    /// `after`, in byte order. The cost depends on `limit`, not on the number of entities or
+    /// events, so the page ends early if many consecutive ids do not exist.
     async fn list(
         &self,
         entity_type: &EntityType,
@@ -275,16 +271,15 @@ pub trait EventStore: Send + Sync + 'static {
         limit: usize,
     ) -> Result<Listing, StoreError>;
 
-    /// The head of every partition of these entity types that has events. Cheap enough to be asked
-    /// ten times a second: its time depends on the number of partitions, not of events.
+    /// The head of every non-empty partition of these entity types. Cheap enough to poll ten times
+    /// a second: the cost depends on the number of partitions, not of events.
     async fn heads(&self, entity_types: &[EntityType]) -> Result<Heads, StoreError>;
 
-    /// The newest event of each partition, and the one at the place that is given with it, in the
-    /// order asked; with the log as it is then.
+    /// For each partition in the order given, its newest event and the event with the given id.
+    /// Also returns the state of the log at that time.
     async fn ends(&self, wanted: &[(Partition, u64)]) -> Result<(Vec<End>, LogNow), StoreError>;
 
-    /// Puts another number in the place of [`LogNow::restored`], where that is still as it was
-    /// seen; the one that is there then.
+    /// Sets [`LogNow::restored`] to `next` if it still equals `seen`. Returns the resulting value.
     async fn raise_restored(&self, seen: u64, next: u64) -> Result<u64, StoreError>;
 
     /// Events of a partition above an id, in the order of their ids, with the limits of
@@ -297,12 +292,12 @@ pub trait EventStore: Send + Sync + 'static {
         bytes_max: usize,
     ) -> Result<Vec<StoredEvent>, StoreError>;
 
-    /// A number that changes whenever a connection to the database was lost. Where it changed
-    /// between a read and the [`EventStore::barrier`] after it, the database may have crashed in
-    /// between and taken back what was read, whatever the barrier says.
+    /// A number that changes whenever a connection to the database is lost. If it changed between a
+    /// read and the following [`EventStore::barrier`], the database may have crashed and undone
+    /// what was read, even if the barrier succeeded.
     fn connections_lost(&self) -> u64;
 
-    /// Returns once everything that any read saw before the call is durable. At once where the
-    /// engine shows only durable rows.
+    /// Waits until everything read before the call is durable. Returns immediately if the engine
+    /// exposes only durable rows.
     async fn barrier(&self) -> Result<(), StoreError>;
 }

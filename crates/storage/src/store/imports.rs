@@ -1,4 +1,4 @@
-//! Imports that have begun and not ended: `quokka_imports`.
+//! Unfinished imports: the table `quokka_imports`.
 
 use super::scan::Reader;
 use super::table::{self, IfExists, number, text};
@@ -10,10 +10,10 @@ const TABLE: &str = "quokka_imports";
 const ON_SERVERS: &str = include_str!("../../assets/schema/mysql/quokka_imports.sql");
 const ON_SQLITE: &str = include_str!("../../assets/schema/sqlite/quokka_imports.sql");
 
-/// Stands in the place of an entity type where a whole log is imported.
+/// Used instead of an entity type when a whole log is imported.
 pub const WHOLE_LOG: &str = "";
 
-/// What is being imported, with the log that it comes from.
+/// The types being imported, each with its source log.
 pub async fn unfinished(store: &dyn SqlStore) -> Result<BTreeMap<String, String>, StoreError> {
     let mut found = BTreeMap::new();
     if table::exists(store, TABLE).await? {
@@ -26,14 +26,14 @@ pub async fn unfinished(store: &dyn SqlStore) -> Result<BTreeMap<String, String>
     Ok(found)
 }
 
-/// Notes that these are imported, unless they are noted, from whatever source.
+/// Marks these types as being imported. An existing mark is kept, whatever its source.
 pub async fn begin(store: &dyn SqlStore, names: &[&str], source: &str) -> Result<(), StoreError> {
     table::create(store, TABLE, ON_SERVERS, &[ON_SQLITE]).await?;
     let rows = names.iter().map(|name| vec![text(name), text(source)]).collect();
     table::insert(store, TABLE, &["entity_type"], &["source"], rows, IfExists::Keep).await
 }
 
-/// Lets servers have them, all at one moment.
+/// Atomically marks these imports as finished, so that servers may serve the types.
 pub async fn end(store: &dyn SqlStore, names: &[&str]) -> Result<(), StoreError> {
     let places = vec!["?"; names.len()].join(", ");
     let values = names.iter().map(|name| text(name)).collect();
@@ -41,9 +41,9 @@ pub async fn end(store: &dyn SqlStore, names: &[&str]) -> Result<(), StoreError>
     store.execute(vec![Sql { text, values }]).await.map(drop)
 }
 
-/// Makes the log of a database that no server has used the same as another one.
+/// Gives an unused database the identity of another log.
 pub async fn take_over(store: &dyn SqlStore, log: &LogIdentity) -> Result<(), StoreError> {
-    // With a value, so that no error quotes the statement.
+    // The statement has a bound value so that errors do not quote it.
     let secret = data_encoding::HEXLOWER.encode(log.secret());
     let meta = format!("UPDATE quokka_meta SET log_secret = x'{secret}' WHERE id = ?");
     let restored = "UPDATE quokka_log SET restored = ? WHERE id = 1".into();

@@ -1,8 +1,8 @@
-//! A database in memory, for tests: it keeps the contract of [`Store`] as the others do, and can
-//! lose, delay and refuse appends, and crash, in simulated time.
+//! An in-memory database for tests. It implements the contract of [`Store`], and can crash and
+//! lose, delay or fail appends, in simulated time.
 //!
-//! As InnoDB does without a binary log, it shows a commit before that is durable, and a crash takes
-//! back what was only shown.
+//! Like InnoDB without a binary log, it exposes a commit before it is durable, and a crash undoes
+//! commits that are not durable yet.
 #![allow(clippy::unwrap_used, reason = "only tests use it, and they fail by panicking")]
 
 mod tables;
@@ -29,29 +29,29 @@ use std::time::Duration;
 use tables::{Tables, page, without_state};
 use tokio::time::Instant;
 
-/// The most bytes of events that an append may hold.
+/// The size limit of an append, in bytes.
 const APPEND_BYTES_MAX: usize = 8 << 20;
 
-/// How often, in a thousand, an append meets each kind of failure.
+/// The rate of each kind of failure, per thousand appends.
 #[derive(Debug, Clone, Copy)]
 pub struct Faults {
-    /// A deadlock: surely not there.
+    /// A deadlock. The append does not commit.
     pub interrupted: u32,
-    /// Read-only: surely not there.
+    /// The database is read-only. The append does not commit.
     pub unavailable: u32,
-    /// An append of unknown outcome that is not there.
+    /// The outcome is unknown, and the append does not commit.
     pub lost_before: u32,
-    /// One that is there.
+    /// The outcome is unknown, and the append commits.
     pub lost_after: u32,
-    /// One that comes later.
+    /// The outcome is unknown, and the append commits later.
     pub lands_late: u32,
-    /// An append of unknown outcome that landed, after which nothing can be read for a while.
+    /// The outcome is unknown, the append commits, and reads then fail for a while.
     pub lost_and_away: u32,
     /// The database crashes right after the append, and is back a moment later.
     pub crashed: u32,
 }
 
-/// A database that always does what it is asked.
+/// A database that never fails.
 pub const NO_FAULTS: Faults = Faults {
     interrupted: 0,
     unavailable: 0,
@@ -61,7 +61,7 @@ pub const NO_FAULTS: Faults = Faults {
     lost_and_away: 0,
     crashed: 0,
 };
-/// One that often does not.
+/// A database that fails often.
 pub const MANY_FAULTS: Faults = Faults {
     interrupted: 50,
     unavailable: 30,
@@ -72,35 +72,35 @@ pub const MANY_FAULTS: Faults = Faults {
     crashed: 60,
 };
 
-/// A database; all nodes of a test share it.
+/// A database shared by all nodes of a test.
 pub struct MemoryStore {
     this: Weak<MemoryStore>,
     identity: LogIdentity,
     shards: ShardCount,
     tables: Mutex<Tables>,
     crashes: AtomicU64,
-    /// None for a database that answers at once.
+    /// `None` if the database responds immediately.
     rng: Option<Mutex<StdRng>>,
     faults: Faults,
-    /// Until when reads fail.
+    /// Reads fail until this time.
     pub away_until: Mutex<Option<Instant>>,
-    /// How long an append takes besides.
+    /// Extra latency of an append.
     pub append_takes: Mutex<Duration>,
-    /// How long a read takes besides.
+    /// Extra latency of a read.
     pub read_takes: Mutex<Duration>,
-    /// How many more appends of bundles find that another node's command, for an entity of its own,
-    /// has just taken their first event id.
+    /// The number of upcoming bundle appends that lose their first event id to another node's
+    /// command for an unrelated entity.
     pub rivals: AtomicUsize,
-    /// How many barriers were asked for.
+    /// The number of barriers requested.
     pub barriers: AtomicUsize,
-    /// How many more of them meet a crash that takes the newest event back.
+    /// The number of upcoming barriers that hit a crash which undoes the newest event.
     pub barriers_crash: AtomicUsize,
 }
 
-/// The databases that URLs name.
+/// The databases opened by URL.
 static NAMED: Mutex<BTreeMap<String, Arc<MemoryStore>>> = Mutex::new(BTreeMap::new());
 
-/// Opens the database of that name, and makes it where there is none.
+/// Opens the database with this name, creating it if necessary.
 pub fn open(name: &str, options: &Options) -> Result<Arc<MemoryStore>, OpenError> {
     let mut named = NAMED.lock();
     let store = named
@@ -134,15 +134,14 @@ impl MemoryStore {
         })
     }
 
-    /// A simulated database with a table of the type `account`, which takes a few milliseconds for
-    /// everything.
+    /// A simulated database with a table for `account`. Every operation takes a few milliseconds.
     pub fn simulated(seed: u64, shards: u16, faults: Faults) -> Arc<MemoryStore> {
         let store = MemoryStore::make(ShardCount::new(shards).unwrap(), Some(seed), faults);
         store.tables().types.insert(EntityType::trusted("account"));
         store
     }
 
-    /// One that answers at once and holds these events of the type `account`, all in one partition.
+    /// A database without latency that holds these `account` events in one partition.
     pub fn holding(events: Vec<StoredEvent>) -> Arc<MemoryStore> {
         let store = MemoryStore::make(ShardCount::new(1).unwrap(), None, NO_FAULTS);
         let partition =
@@ -177,7 +176,7 @@ impl MemoryStore {
         }
     }
 
-    /// What every read does first.
+    /// Simulates the latency and availability of a read, then locks the tables.
     async fn read_tables(&self) -> Result<MutexGuard<'_, Tables>, StoreError> {
         self.pause().await;
         let takes = *self.read_takes.lock();
@@ -188,13 +187,13 @@ impl MemoryStore {
         if is_away { Err(StoreError::Unavailable("away".into())) } else { Ok(self.tables()) }
     }
 
-    /// What another node commits at this position: a command of an entity that nobody else uses.
+    /// Commits another node's command for an unrelated entity at this position.
     fn insert_rival(&self, partition: &Partition, event_id: u64) {
         let event = super::conformance::event(event_id, &format!("rival-{event_id}"), 1, "1");
         self.tables().insert_all(&[(partition.clone(), vec![event])]).unwrap();
     }
 
-    /// Makes durable what is there now; fails where the database crashes meanwhile.
+    /// Makes the current rows durable. Fails if the database crashes meanwhile.
     async fn flush(&self) -> Result<(), &'static str> {
         let (crashes, rows) = (self.crashes.load(Ordering::Relaxed), self.tables().rows.len());
         self.pause().await;
@@ -207,7 +206,7 @@ impl MemoryStore {
         Ok(())
     }
 
-    /// Loses what is not durable yet, and is away for a moment.
+    /// Loses the rows that are not durable yet, and is briefly unavailable.
     fn crash(&self) {
         let mut tables = self.tables();
         let durable = tables.durable;
@@ -217,12 +216,12 @@ impl MemoryStore {
             Some(Instant::now() + Duration::from_millis(self.draw(0..20).into()));
     }
 
-    /// Another server takes over that lacks the newest events, however durable they were. Where
-    /// connections `break`, that shows.
+    /// Fails over to a server that lacks the newest `lacks` events, even if they were durable. If
+    /// `breaks` is set, connections are lost as well.
     pub fn fail_over(&self, lacks: usize, breaks: bool) {
         let mut tables = self.tables();
         let most = tables.rows.len().saturating_sub(lacks);
-        // A commit is lost as a whole.
+        // A commit is lost atomically.
         let rest = if lacks == 0 {
             most
         } else {
@@ -237,7 +236,7 @@ impl MemoryStore {
         }
     }
 
-    /// All events with their whole states, in the order of their commits.
+    /// All events with their full states, in commit order.
     pub fn rows(&self) -> Vec<StoredEvent> {
         let tables = self.tables();
         let mut rows: Vec<StoredEvent> =
@@ -252,7 +251,7 @@ impl MemoryStore {
             assert!(
                 tables.rows[of_version(change.base)].1.event.patch.is_none()
                     && change.base < *version,
-                "{entity_id} {version}: the base is whole"
+                "{entity_id} {version}: the base must be a snapshot"
             );
             let mut draft =
                 Draft::new(rows[of_version(version - 1)].event.state.as_ref().unwrap()).unwrap();
@@ -262,7 +261,7 @@ impl MemoryStore {
         rows
     }
 
-    /// With which of the [`MemoryStore::rows`] each commit began.
+    /// The index in [`MemoryStore::rows`] of the first row of each commit.
     pub fn commits(&self) -> Vec<usize> {
         self.tables().commits.clone()
     }
@@ -519,7 +518,7 @@ impl EventStore for MemoryStore {
     async fn heads(&self, entity_types: &[EntityType]) -> Result<Heads, StoreError> {
         let tables = self.read_tables().await?;
         let mut heads = BTreeMap::new();
-        // In the order of their ids: the last one stays.
+        // Positions are in ascending order, so the last one of each partition wins.
         heads.extend(
             tables
                 .positions
@@ -602,7 +601,7 @@ impl LeaseStore for MemoryStore {
 
     async fn swap_lease(&self, seen: Option<&Lease>, next: &Lease) -> Result<bool, StoreError> {
         let mut tables = self.read_tables().await?;
-        // Who holds it, and not what else is said there, decides.
+        // Only the holder, term and beat are compared.
         let key = |lease: &Lease| (lease.holder.clone(), lease.term, lease.beat);
         let is_seen = tables.lease.as_ref().map(key) == seen.map(key);
         if is_seen {
@@ -623,11 +622,11 @@ impl SqlStore for MemoryStore {
     }
 
     async fn execute(&self, _: Vec<Sql>) -> Result<u64, StoreError> {
-        Err(StoreError::Unavailable("there is no SQL here".into()))
+        Err(StoreError::Unavailable("the in-memory store does not support SQL".into()))
     }
 
     async fn select(&self, _: Sql, _: usize) -> Result<Vec<Cells>, StoreError> {
-        Err(StoreError::Unavailable("there is no SQL here".into()))
+        Err(StoreError::Unavailable("the in-memory store does not support SQL".into()))
     }
 }
 
@@ -646,7 +645,7 @@ impl Store for MemoryStore {
 mod tests {
     use super::NAMED;
 
-    /// A database of its own for a test.
+    /// A separate database for one test.
     struct Fresh(String);
 
     impl Fresh {

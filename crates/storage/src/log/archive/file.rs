@@ -1,16 +1,14 @@
-//! The form of the files: lines of JSON, compressed, which many programs open without knowing
-//! quokka.
+//! The archive file format: compressed JSON lines, which standard tools can read.
 //!
-//! A file holds the events of a partition from one id to another, without gaps, one a line, with
-//! the members that they have in the feed. The lines are cut into *blocks*, each of which is a
-//! frame of zstd with a checksum, so that one event is read without the others. Behind them stands
-//! the [`Index`], in a frame that programs which only decompress pass over.
+//! A file holds a contiguous range of a partition's events, one per line, with the same fields as
+//! in the change feed. Lines are grouped into *blocks*. Each block is a zstd frame with a checksum,
+//! so one event can be read without decompressing the whole file. The [`Index`] follows in a
+//! skippable frame, which decompression tools ignore.
 //!
-//! As in the tables, a line may hold the change of a state in place of the whole one; the first
-//! line of each entity holds it whole, so that a file needs no other.
+//! As in the tables, a line may hold a patch instead of the full state. The first line of each
+//! entity holds the full state, so every file is self-contained.
 //!
-//! Members that a program does not know are passed over, so new ones may be added to lines. Not so
-//! in the index, whose form is fixed.
+//! Readers ignore unknown fields, so new fields may be added to lines. The index format is fixed.
 
 pub use crate::log::filter::{Filter, Key};
 use jiff::Timestamp;
@@ -25,60 +23,60 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-/// From how many bytes of lines on a block ends.
+/// A block ends once its uncompressed lines reach this size.
 const BLOCK_BYTES: usize = 512 << 10;
-/// The level of compression: higher ones take several times as long for a few per cent.
+/// The compression level. Higher levels take several times as long to save a few percent.
 const LEVEL: i32 = 3;
-/// The first bytes of a frame that is passed over. Its length follows, then the compressed index,
-/// and the length of that.
-const SKIPPED: [u8; 4] = 0x184d_2a5c_u32.to_le_bytes();
+/// The magic number of a skippable frame. It is followed by the frame's length, the compressed
+/// index, and the length of the compressed index.
+const SKIPPABLE_FRAME_MAGIC: [u8; 4] = 0x184d_2a5c_u32.to_le_bytes();
 const LENGTH: usize = 4;
 
-/// What is wrong with a file.
+/// The kind of corruption found in a file.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Damage {
-    /// Its index cannot be read.
-    #[error("its index is damaged")]
+    /// The index cannot be decoded.
+    #[error("its index is corrupt")]
     Index,
-    /// The block of this number cannot be read, or holds something else than its index says.
-    #[error("its block {0} is damaged")]
+    /// The block with this number cannot be decoded, or does not match the index.
+    #[error("its block {0} is corrupt")]
     Block(usize),
 }
 
-/// Where everything stands in a file.
+/// Locates the blocks and events of a file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Index {
-    /// The id of its first event.
+    /// The id of the first event.
     pub first: u64,
-    /// In their order.
+    /// The blocks, in file order.
     pub blocks: Vec<Block>,
     /// The events of each entity.
     entities: BTreeMap<EntityId, Versions>,
-    /// Of each event, a hash of its entity and command id.
+    /// A hash of the entity id and command id of each event.
     commands: Vec<u32>,
-    /// When each event was committed, in microseconds after the one before it.
+    /// The commit time of each event, in microseconds since the previous event.
     times: Vec<i64>,
 }
 
 /// Lines that are compressed together.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Block {
-    /// Where its frame begins.
+    /// The byte offset of the frame.
     pub at: u64,
-    /// How long the frame is.
+    /// The compressed size.
     pub bytes: u32,
-    /// How long the lines are.
+    /// The uncompressed size.
     lines: u32,
-    /// How many events it holds.
+    /// The number of events.
     pub events: u32,
 }
 
-/// The events of an entity in a file: their versions follow one another.
+/// The events of one entity in a file. Their versions are consecutive.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Versions {
-    /// The version of the first one.
+    /// The version of the first event.
     pub first: Version,
-    /// How many events stand before each of them in the file.
+    /// The zero-based position of each event in the file.
     pub places: Vec<u32>,
 }
 
@@ -91,13 +89,13 @@ impl Versions {
 
 /// A file in memory, ready to be written.
 pub struct Encoded {
-    /// All of it.
+    /// The contents of the file.
     pub bytes: Vec<u8>,
-    /// What is surely not in it.
+    /// The membership filter for its commands and entities.
     pub filter: Filter,
 }
 
-/// Makes a file of the events, which are not empty, of one partition, and follow one another.
+/// Encodes events as a file. They must be a non-empty, contiguous range of one partition.
 pub fn encode(partition: &Partition, events: &[StoredEvent]) -> std::io::Result<Encoded> {
     let mut compressor = zstd::bulk::Compressor::new(LEVEL)?;
     compressor.include_checksum(true)?;
@@ -143,7 +141,7 @@ pub fn encode(partition: &Partition, events: &[StoredEvent]) -> std::io::Result<
     };
     let index = postcard::to_stdvec(&index).map_err(std::io::Error::other)?;
     let frame = compressor.compress(&index)?;
-    bytes.extend(SKIPPED);
+    bytes.extend(SKIPPABLE_FRAME_MAGIC);
     bytes.extend(((frame.len() + LENGTH) as u32).to_le_bytes());
     let length = frame.len() as u32;
     bytes.extend(frame);
@@ -152,7 +150,8 @@ pub fn encode(partition: &Partition, events: &[StoredEvent]) -> std::io::Result<
 }
 
 impl Index {
-    /// From the end of a file; how many bytes of it are needed, where these are too few.
+    /// Decodes the index from the last bytes of a file. If `end` is too short, the inner error is
+    /// the number of bytes needed.
     pub fn decode(end: &[u8]) -> Result<Result<Index, u64>, Damage> {
         let (rest, length) = end.split_last_chunk::<LENGTH>().ok_or(Damage::Index)?;
         let length = u32::from_le_bytes(*length) as usize;
@@ -163,17 +162,17 @@ impl Index {
         postcard::from_bytes(&index).map(Ok).map_err(|_| Damage::Index)
     }
 
-    /// How many events the file holds.
+    /// The number of events in the file.
     pub fn len(&self) -> usize {
         self.times.len()
     }
 
-    /// Whether it holds none, which no file does.
+    /// Whether the file has no events. Never true for a valid file.
     pub fn is_empty(&self) -> bool {
         self.times.is_empty()
     }
 
-    /// About how many bytes it takes in memory.
+    /// The approximate size in memory, in bytes.
     pub fn weight(&self) -> usize {
         self.times.len() * 16 + self.entities.len() * 100
     }
@@ -188,7 +187,7 @@ impl Index {
         &self.entities
     }
 
-    /// Where the events of a command may stand; nearly always one or none.
+    /// The candidate positions of a command's event. There is almost never more than one.
     pub fn places_of(&self, id: &EntityId, command_id: &CommandId) -> impl Iterator<Item = u32> {
         let hash = Key::of_command(id, command_id).0 as u32;
         let places = self.entities.get(id).map_or(&[][..], |versions| &versions.places);
@@ -198,7 +197,7 @@ impl Index {
             .filter(move |place| self.commands.get(*place as usize) == Some(&hash))
     }
 
-    /// When the events of these places were committed; the places rise.
+    /// The commit times of the events at `places`, which must be ascending.
     pub fn times(&self, places: &[u32]) -> Vec<i64> {
         let (mut time, mut next) = (0, 0);
         let at = |place: &u32| {
@@ -210,8 +209,8 @@ impl Index {
         places.iter().map(at).collect()
     }
 
-    /// The block that holds the event of a place, by its number, and how many events stand before
-    /// it there.
+    /// Returns the number of the block that holds the event at `place`, and the event's position in
+    /// that block.
     pub fn block_of(&self, place: u32) -> Option<(usize, u32)> {
         let mut before = place;
         for (number, block) in self.blocks.iter().enumerate() {
@@ -225,7 +224,7 @@ impl Index {
 }
 
 impl Block {
-    /// The lines of the block of this number from its frame.
+    /// Decompresses the lines of block `number` from its frame.
     pub fn decode(&self, number: usize, frame: &[u8]) -> Result<String, Damage> {
         let lines = zstd::bulk::decompress(frame, self.lines as usize)
             .ok()
@@ -236,7 +235,7 @@ impl Block {
     }
 }
 
-/// All events of a file.
+/// Decodes all events of a file.
 pub fn decode(bytes: &[u8]) -> Result<Vec<StoredEvent>, Damage> {
     let index = Index::decode(bytes)?.map_err(|_| Damage::Index)?;
     let mut events = Vec::with_capacity(index.len());
@@ -257,7 +256,7 @@ pub fn decode(bytes: &[u8]) -> Result<Vec<StoredEvent>, Damage> {
 /// Appends the line of an event.
 pub fn write_line(out: &mut String, partition: &Partition, stored: &StoredEvent) {
     let event = &stored.event;
-    // Names and ids hold nothing that JSON escapes.
+    // Names and ids contain no characters that JSON escapes.
     let _ = write!(
         out,
         "{{\"entity_type\":\"{}\",\"entity_id\":\"{}\",\"shard\":{},",
@@ -321,7 +320,7 @@ struct Bundle<'l> {
     index: u32,
 }
 
-/// Reads a line of a file.
+/// Parses one line of a file.
 pub fn read_line(line: &str) -> Option<StoredEvent> {
     let line: Line<'_> = serde_json::from_str(line).ok()?;
     let json = |value: &RawValue| Json::trusted(value.get().to_owned());
@@ -399,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_back() {
+    fn events_round_trip() {
         let events = events(2000);
         let Encoded { bytes, filter } = encode(&partition(), &events).unwrap();
         let needed = Index::decode(&bytes[bytes.len() - 4..]).unwrap().unwrap_err();
@@ -413,7 +412,7 @@ mod tests {
             );
         }
         assert_eq!(read, events);
-        // Programs that only decompress see the lines, and nothing else.
+        // Decompression tools see only the lines.
         assert_eq!(
             String::from_utf8(zstd::stream::decode_all(&bytes[..]).unwrap())
                 .unwrap()
@@ -449,7 +448,7 @@ mod tests {
         }));
     }
 
-    /// Lines as the last version before callers wrote them.
+    /// Uses a line written by the last version that did not record callers.
     #[test]
     fn lines_without_a_caller_are_read() {
         let line = r#"{"entity_type":"account","entity_id":"a","shard":7,"version":1,"event_id":1,"command_id":"k1","command":"charge","request":{"amount":10},"response":{"balance":90},"rejected":false,"handler_version":"0123456789abcdef","committed_at":"2024-01-02T03:04:05.678901Z","handled_at":1700000000123,"state":{"version":1}}"#;
@@ -458,7 +457,7 @@ mod tests {
             (&stored.event, stored.committed_at),
             (&event(1, "a", 1, "k1"), 1_704_164_645_678_901)
         );
-        // What has no caller is still written like that.
+        // An event without a caller is still written the same way.
         let mut written = String::new();
         write_line(&mut written, &partition(), &stored);
         assert_eq!(written, format!("{line}\n"));

@@ -1,4 +1,4 @@
-//! Where the files are: a folder, or a bucket of an object store that speaks S3.
+//! Storage for archive files: a local directory or an S3-compatible bucket.
 
 use bytes::Bytes;
 use futures_util::TryStreamExt;
@@ -13,19 +13,19 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use url::Url;
 
-/// How long one file may take to be written, and a part of one to be read.
+/// Timeouts for writing a whole file and for reading part of one.
 const WRITE_MAX: Duration = Duration::from_secs(120);
 const READ_MAX: Duration = Duration::from_secs(10);
-/// After what time a file on a disk that is not finished counts as given up.
+/// An unfinished local file is considered abandoned after this time.
 const FINISHED_WITHIN: Duration = Duration::from_secs(2);
 
-/// Why a file could not be had, or written.
+/// An error while reading or writing a file.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FolderError {
-    /// There is no such file.
+    /// The file does not exist.
     #[error("{0} is missing")]
     Missing(String),
-    /// Trying again may help.
+    /// A retry may succeed.
     #[error("{0}")]
     Unavailable(String),
 }
@@ -39,17 +39,17 @@ impl From<object_store::Error> for FolderError {
     }
 }
 
-/// A folder of files that are written once.
+/// A directory of write-once files.
 pub struct Folder {
     store: Box<dyn ObjectStore>,
     root: Path,
-    /// On this machine: the same folder for the system, which is to get files to the disk.
+    /// The path of a local directory, needed for `fsync`.
     local: Option<PathBuf>,
 }
 
 impl Folder {
-    /// From `file:///folder` or `s3://bucket/folder`. Keys and endpoint of an object store are
-    /// taken from the environment, as other programs take them (`AWS_ACCESS_KEY_ID` and so on).
+    /// Opens `file:///directory` or `s3://bucket/prefix`. The credentials and endpoint of an object
+    /// store come from the standard environment variables (`AWS_ACCESS_KEY_ID` and so on).
     pub fn new(url: &str) -> Result<Folder, String> {
         let opened = Folder::as_it_is(url)?;
         if let Some(folder) = &opened.local {
@@ -62,7 +62,7 @@ impl Folder {
         Ok(opened)
     }
 
-    /// The same for those who only read: a folder that is missing is not made.
+    /// Like [`Folder::new`], but does not create a missing directory. For read-only use.
     pub fn as_it_is(url: &str) -> Result<Folder, String> {
         let texts = std::env::vars_os()
             .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
@@ -75,13 +75,13 @@ impl Folder {
     ) -> Result<Folder, String> {
         let url = Url::parse(url).map_err(|error| error.to_string())?;
         let local = if url.scheme() == "file" {
-            Some(url.to_file_path().map_err(|()| "it names no folder".to_owned())?)
+            Some(url.to_file_path().map_err(|()| "not a valid directory path".to_owned())?)
         } else {
             None
         };
-        // By itself it gives up every request after 30 seconds.
+        // By default, `object_store` times out every request after 30 seconds.
         let mut options = vec![("timeout".to_owned(), format!("{}s", WRITE_MAX.as_secs()))];
-        // It knows them by their names in small letters.
+        // `object_store` expects lower-case option names.
         let of_aws = environment.filter(|(name, _)| name.starts_with("AWS_"));
         options.extend(of_aws.map(|(name, value)| (name.to_ascii_lowercase(), value)));
         options.extend(without_proxy(&options));
@@ -100,11 +100,11 @@ impl Folder {
     ) -> Result<T, FolderError> {
         timeout(limit, asked)
             .await
-            .map_err(|_| FolderError::Unavailable("no answer in time".into()))?
+            .map_err(|_| FolderError::Unavailable("the request timed out".into()))?
             .map_err(FolderError::from)
     }
 
-    /// Writes a file; it is on the disk when this returns.
+    /// Writes a file. It is durable when this returns.
     pub async fn write(&self, name: &str, bytes: Bytes) -> Result<(), FolderError> {
         Folder::within(WRITE_MAX, self.store.put(&self.path(name), PutPayload::from_bytes(bytes)))
             .await?;
@@ -117,12 +117,12 @@ impl Folder {
         on_disk(move || sync(&local, &name)).await
     }
 
-    /// A part of a file.
+    /// Reads a byte range of a file.
     pub async fn read(&self, name: &str, range: Range<u64>) -> Result<Bytes, FolderError> {
         Folder::within(READ_MAX, self.store.get_range(&self.path(name), range)).await
     }
 
-    /// The end of a file, of so many bytes at most.
+    /// Reads at most the last `length` bytes of a file.
     pub async fn read_end(&self, name: &str, length: u64) -> Result<Bytes, FolderError> {
         let options = GetOptions { range: Some(GetRange::Suffix(length)), ..GetOptions::default() };
         let path = self.path(name);
@@ -130,20 +130,20 @@ impl Folder {
             .await
     }
 
-    /// All of a file.
+    /// Reads a whole file.
     pub async fn read_all(&self, name: &str) -> Result<Bytes, FolderError> {
         let path = self.path(name);
         Folder::within(WRITE_MAX, async { self.store.get(&path).await?.bytes().await }).await
     }
 
-    /// Gives a file another name, and so takes the place of one that has it. An object store may
-    /// say that it did, and leave the old one.
+    /// Renames a file, replacing any file at the destination. An object store may report success
+    /// and still leave the old file.
     pub async fn rename(&self, from: &str, to: &str) -> Result<(), FolderError> {
         Folder::within(WRITE_MAX, self.store.rename(&self.path(from), &self.path(to))).await?;
         self.sync(to).await
     }
 
-    /// Removes a file; one that is not there is fine.
+    /// Removes a file. A missing file is not an error.
     pub async fn remove(&self, name: &str) -> Result<(), FolderError> {
         match Folder::within(READ_MAX, self.store.delete(&self.path(name))).await {
             Err(FolderError::Missing(_)) => Ok(()),
@@ -151,8 +151,9 @@ impl Folder {
         }
     }
 
-    /// Removes what writers that were killed have left in a folder below it. On a disk, a file is
-    /// `NAME#1` until it is whole, and no list shows it. A writer that is only slow fails.
+    /// Removes partial files that killed writers left in a subdirectory. On a local disk, a file is
+    /// named `NAME#1` until it is complete, and listings omit it. A writer that was only slow
+    /// fails.
     pub async fn remove_unfinished(&self, below: &str) -> Result<(), FolderError> {
         let Some(local) = &self.local else { return Ok(()) };
         let folder = local.join(below);
@@ -164,7 +165,7 @@ impl Folder {
             .await
     }
 
-    /// The names of all files in a folder below it.
+    /// Lists the names of all files in a subdirectory.
     pub async fn list(&self, below: &str) -> Result<Vec<String>, FolderError> {
         let found: Vec<_> =
             Folder::within(WRITE_MAX, self.store.list(Some(&self.path(below))).try_collect())
@@ -178,8 +179,9 @@ impl Folder {
     }
 }
 
-/// What keeps the proxy of the environment from an object store on this machine. The library has
-/// no switch for that, and leaves the environment alone once it is given a proxy for nothing.
+/// Returns options that bypass the environment's proxy for an object store on loopback.
+/// `object_store` has no switch for this, but it ignores the environment when given an explicit
+/// proxy, so this sets one that excludes every host.
 fn without_proxy(options: &[(String, String)]) -> Vec<(String, String)> {
     let is_here =
         |url: &str| Url::parse(url).is_ok_and(|url| quokka_platform::proxy::is_loopback(&url));
@@ -215,10 +217,10 @@ fn unfinished(folder: &std::path::Path) -> io::Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-/// Gets a file to the disk, and the folders that name it; only its owner may read it.
+/// Syncs a file and its parent directories to disk, and makes it readable only by its owner.
 fn sync(root: &std::path::Path, name: &str) -> io::Result<()> {
     let file = root.join(name);
-    // Some file systems know no rights.
+    // Some file systems do not support permissions.
     let _ = std::fs::set_permissions(&file, Permissions::from_mode(0o600));
     for path in file.ancestors().take_while(|path| path.starts_with(root)) {
         std::fs::File::open(path)?.sync_all()?;

@@ -11,7 +11,7 @@ use std::sync::{Arc, OnceLock};
 const FILES: &str = "quokka_archive_files";
 const LOG: &str = "quokka_log";
 const KEY: [&str; 3] = ["entity_type", "shard", "first_event"];
-/// How many files are read at once, and the most bytes of anything here, which nothing reaches.
+/// The number of files per page, and a result size limit that no query here reaches.
 const PAGE: usize = 10_000;
 const BYTES_MAX: usize = 64 << 20;
 
@@ -21,7 +21,7 @@ impl From<TableRows> for Expr {
     }
 }
 
-/// The list in a database.
+/// The list of archive files in a database.
 #[derive(Clone)]
 pub struct List(Arc<dyn SqlStore>);
 
@@ -39,13 +39,13 @@ fn is(file: &File) -> Expr {
     is_of(&file.partition).and(Expr::col(name("first_event")).eq(file.first))
 }
 
-/// The same, and no other file that begins with the same event.
+/// Like `is`, but excludes any other file that starts with the same event.
 fn is_named(file: &File) -> Expr {
     is(file).and(Expr::col(name("name")).eq(file.name.as_str()))
 }
 
-/// True in a statement where the list names a file that is not about to leave it. That stays so
-/// until the statement is committed.
+/// A SQL condition: the file is listed and is not being restored. A lock keeps it true until the
+/// statement commits.
 fn is_listed(dialect: Dialect, file: Expr) -> Expr {
     let mut listed = Query::select();
     listed
@@ -58,18 +58,18 @@ fn is_listed(dialect: Dialect, file: Expr) -> Expr {
     Expr::cust_with_values(format!("EXISTS ({text}{lock})"), values)
 }
 
-/// True in a statement as long as the events of a file may be deleted from their table.
+/// A SQL condition: the events of the file may be deleted from their table.
 pub fn may_be_deleted(dialect: Dialect, file: &File) -> Expr {
     is_listed(dialect, is_named(file))
 }
 
 impl List {
-    /// Of a database.
+    /// Creates a handle to the list in `store`.
     pub fn new(store: Arc<dyn SqlStore>) -> List {
         List(store)
     }
 
-    /// One cell of the entry of a file.
+    /// Reads one column of a file's entry.
     async fn cell(
         &self,
         file: &File,
@@ -80,12 +80,12 @@ impl List {
         Ok(self.0.select_at(at, select, BYTES_MAX).await?.into_iter().flatten().flatten().next())
     }
 
-    /// Changes the entry of a file; how many rows that touched.
+    /// Updates a file's entry. Returns the number of affected rows.
     async fn change(&self, file: &File, statement: Sql) -> Result<u64, StoreError> {
         self.0.execute_at(Whereabouts::Shard(file.partition.shard), vec![statement]).await
     }
 
-    /// Which edition is in force, and how many entities were erased.
+    /// Returns the current fence and the number of erased entities.
     pub async fn edition(&self) -> Result<(u64, u64), StoreError> {
         let rows = self
             .0
@@ -98,7 +98,7 @@ impl List {
         numbers.next().flatten().zip(numbers.next().flatten()).ok_or_else(unreadable)
     }
 
-    /// Counts an entity that was erased, so that all nodes drop what they remember.
+    /// Increments the count of erased entities, which makes all nodes clear their caches.
     pub async fn count_erased(&self) -> Result<(), StoreError> {
         self.0
             .execute(vec![Sql::plain(format!("UPDATE {LOG} SET erased = erased + 1 WHERE id = 1"))])
@@ -106,17 +106,17 @@ impl List {
             .map(|_| ())
     }
 
-    /// Puts another edition in force. From then on nobody appends who does not know what the list
-    /// held before this call: it returns once all who append have done so.
+    /// Stores a new fence, and waits for appends in flight. After it returns, a writer can append
+    /// only if it knows everything that was listed before this call.
     pub async fn renew(&self) -> Result<(), StoreError> {
-        // A number that was never in force: a database that was restored may go on from an older
-        // list.
+        // The fence must never have been used before, because a restored database may continue from
+        // an older list.
         let edition = rand::random_range(1..=i64::MAX as u64);
         let renew = Sql::plain(format!("UPDATE {LOG} SET edition = {edition} WHERE id = 1"));
         self.0.change_edition(vec![renew]).await.map(drop)
     }
 
-    /// All files, those of each partition in their order.
+    /// Returns all files, in event order within each partition.
     pub async fn files(&self) -> Result<Vec<File>, StoreError> {
         let mut files: Vec<File> = Vec::new();
         loop {
@@ -181,8 +181,8 @@ impl List {
         Ok(files)
     }
 
-    /// What is surely not in a file. None where the list does not name it any more: then its events
-    /// are in their table.
+    /// Returns the membership filter of a file. Returns `None` if the file is no longer listed, in
+    /// which case its events are in their table.
     pub async fn filter<'f>(&self, file: &'f File) -> Result<Option<&'f Filter>, StoreError> {
         if let Some(filter) = file.filter.get() {
             return Ok(Some(filter));
@@ -194,9 +194,9 @@ impl List {
         Ok(Some(file.filter.get_or_init(|| filter)))
     }
 
-    /// Enters a file, unless another process has entered one with the same first event, or the list
-    /// lacks the file before it, as that of a database may that has taken the place of another one;
-    /// whether it did.
+    /// Adds a file to the list and returns whether it did. It does not if another process has added
+    /// a file with the same first event, or if the preceding file is missing, as can happen after a
+    /// failover.
     pub async fn enter(&self, file: &File, filter: &Filter) -> Result<bool, StoreError> {
         let keys = [
             text(file.partition.entity_type.as_str()),
@@ -234,15 +234,15 @@ impl List {
         Ok(self.cell(file, &select).await?.as_deref() == Some(&file.name))
     }
 
-    /// Notes which events of a file are in their table.
+    /// Records which events of a file are still in their table.
     pub async fn set(&self, file: &File, table_rows: TableRows) -> Result<(), StoreError> {
         let mut update = Query::update();
         update.table(name(FILES)).value(name("is_cleared"), table_rows).and_where(is_named(file));
         self.change(file, self.0.dialect().query(&update)).await.map(drop)
     }
 
-    /// Takes a file out of the list that is [`TableRows::Restoring`], unless one of its events is
-    /// not in the table, or another file follows it; whether it did.
+    /// Removes a [`TableRows::Restoring`] file from the list and returns whether it did. It does
+    /// not if any of its events is missing from the table, or if another file follows it.
     pub async fn remove(&self, file: &File) -> Result<bool, StoreError> {
         let events = restore::count(self.0.dialect(), &file.partition, file.first, file.last);
         let (mut next, mut is_next) = (Query::select(), Query::select());

@@ -15,13 +15,13 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use tokio::sync::Mutex;
 
-/// How many bytes of the end of a file are read at first, to find its index.
+/// The number of bytes first read from the end of a file to find its index.
 const END_BYTES: u64 = 256 << 10;
-/// The most bytes of files that are kept in memory, and about how many parts of files that is.
+/// The size limit of the file cache, and its estimated number of entries.
 const CACHE_BYTES_MAX: u64 = 64 << 20;
 const CACHE_PARTS: usize = 200;
 
-/// Parts of files, by their names: the index, or the lines of a block.
+/// A cached part of a file: the index, or the lines of a block.
 #[derive(Clone)]
 enum Part {
     Index(Arc<Index>),
@@ -45,18 +45,18 @@ pub struct Archive {
     /// The list of files.
     pub list: List,
     pub(in crate::log) store: Arc<dyn Store>,
-    /// Where they are; none where the configuration names no place.
+    /// The location of the files, or `None` if `archive.url` is not set.
     pub folder: Option<Folder>,
     known: ArcSwap<Catalog>,
     /// Held while the catalog is read.
     reading: Mutex<()>,
     parts: Cache<(String, Option<usize>), Part, Weigh>,
-    /// What is counted.
+    /// The archive's metrics.
     pub metrics: ArchiveMetrics,
 }
 
 impl Archive {
-    /// The archive of a database; its files are in this folder.
+    /// Creates a reader for the archive of `store`, whose files are in `folder`.
     pub fn new(store: Arc<dyn Store>, folder: Option<Folder>) -> Archive {
         Archive {
             list: List::new(store.clone()),
@@ -91,13 +91,13 @@ impl Archive {
         let known = self.known();
         let lost = self.store.connections_lost();
         let (fence, erased) = self.list.edition().await?;
-        // Many may ask at once.
+        // The fast path takes no lock, because there may be many concurrent callers.
         if is_known(&known, (fence, erased, lost)) {
             return Ok(known);
         }
         let _reading = self.reading.lock().await;
         let known = self.known();
-        // Before the list: it may hold more than the fence says, and never less.
+        // Read the fence before the list. The list may be newer than the fence, but never older.
         let lost = self.store.connections_lost();
         let (fence, erased) = self.list.edition().await?;
         if is_known(&known, (fence, erased, lost)) {
@@ -110,7 +110,7 @@ impl Archive {
             known.all().map(|file| (file.name.as_str(), file)).collect();
         let mut partitions: HashMap<Partition, Vec<Arc<File>>> = HashMap::new();
         for file in self.list.files().await? {
-            // Their filters are kept.
+            // Reuse known files to keep their cached filters.
             let kept = before
                 .get(file.name.as_str())
                 .filter(|kept| kept.table_rows == file.table_rows)
@@ -154,7 +154,7 @@ impl Archive {
         StoreError::Corrupt(format!("the archived file {}: {damage}", file.name))
     }
 
-    /// All events of a file, read anew and checked.
+    /// Reads and validates all events of a file, bypassing the cache.
     pub async fn whole(&self, file: &File) -> Result<Vec<StoredEvent>, StoreError> {
         let bytes = self
             .folder(file)?
@@ -170,20 +170,20 @@ impl Archive {
         if is_as_listed { Ok(events) } else { Err(self.damaged(file, &Damage::Index)) }
     }
 
-    /// What is surely not in a file.
+    /// Returns the membership filter of a file.
     pub async fn filter<'f>(&self, file: &'f File) -> Result<&'f Filter, StoreError> {
         match self.list.filter(file).await? {
             Some(filter) => Ok(filter),
             None => {
                 self.refresh_all().await?;
                 Err(StoreError::Unavailable(
-                    "the list of archived files has changed meanwhile".into(),
+                    "the list of archived files changed during the read".into(),
                 ))
             }
         }
     }
 
-    /// Drops what is remembered of a file.
+    /// Evicts a file from the cache.
     pub fn forget(&self, file: &File) {
         self.parts.retain(|(name, _), _| *name != file.name);
     }
@@ -200,11 +200,11 @@ impl Archive {
             return Ok(part);
         }
         self.metrics.misses.increment(1);
-        // Of many who want it at once, one reads it.
+        // Concurrent callers share one read.
         self.parts.get_or_insert_async(&key, read()).await
     }
 
-    /// Where everything stands in a file.
+    /// Returns the index of a file.
     pub async fn index(&self, file: &File) -> Result<Arc<Index>, StoreError> {
         let read = async || {
             let (folder, mut length) = (self.folder(file)?, END_BYTES);
@@ -259,7 +259,7 @@ impl Archive {
         }
     }
 
-    /// The events that stand at these places of a file, which rise: up to the one that reaches
+    /// Reads the events at `places`, which must be ascending. Stops after the event that reaches
     /// `bytes_max`.
     async fn events(
         &self,
@@ -270,13 +270,13 @@ impl Archive {
         let index = self.index(file).await?;
         let read = self.events_by(&index, file, places.clone(), bytes_max).await;
         let Err(error) = read else { return read };
-        // The file may have been written anew since its index was read: an entity was erased. All
-        // others stand at the same places.
+        // An erasure may have rewritten the file since its index was read. Events keep their
+        // positions when that happens.
         self.forget(file);
         match self.index(file).await {
             Ok(newer) if newer != index => self.events_by(&newer, file, places, bytes_max).await,
             _ => {
-                tracing::error!(file = file.name, %error, "an archived file cannot be read; nothing of it is given out");
+                tracing::error!(file = file.name, %error, "cannot read an archive file; its events are unavailable");
                 Err(error)
             }
         }
@@ -312,8 +312,8 @@ impl Archive {
         Ok(found)
     }
 
-    /// The events of a partition right after one, up to the end of their file, with the limits of
-    /// [`Store::read`]. None where they are not in files.
+    /// Reads the events of a partition that follow `after`, up to the end of their file and within
+    /// the limits of [`Store::read`]. The result is empty if they are not archived.
     pub async fn read(
         &self,
         known: &Catalog,
@@ -331,7 +331,7 @@ impl Archive {
         self.events(file, from as u32..to as u32, bytes_max).await
     }
 
-    /// The first file that holds a version of an entity above this one.
+    /// Finds the first file that holds a version of the entity above `after`.
     async fn file_after<'k>(
         &self,
         known: &'k Catalog,
@@ -345,12 +345,12 @@ impl Archive {
                 files.push(&**file);
             }
         }
-        // Versions rise from file to file, so it is found in a few steps, however many there are.
+        // Versions increase from file to file, which allows a binary search.
         let (mut low, mut high) = (0, files.len());
         while low < high {
             let middle = low + (high - low) / 2;
             match self.index(files[middle]).await?.versions(id).map(Versions::last) {
-                // It only seemed to hold the entity.
+                // A false positive of the filter.
                 None => {
                     files.remove(middle);
                     high -= 1;
@@ -365,8 +365,8 @@ impl Archive {
         }
     }
 
-    /// The archived events of an entity right after a version, up to the end of their file, with
-    /// the limits of [`Store::versions`]. None where they are not in files.
+    /// Reads the events of an entity that follow version `after`, up to the end of their file and
+    /// within the limits of [`Store::versions`]. The result is empty if they are not archived.
     pub async fn versions(
         &self,
         known: &Catalog,
@@ -392,7 +392,7 @@ impl Archive {
         Ok(events)
     }
 
-    /// Where an archived version of an entity stands; none where it is not in a file.
+    /// Returns the position of a version of an entity, or `None` if it is not archived.
     pub async fn place(
         &self,
         known: &Catalog,
@@ -414,8 +414,8 @@ impl Archive {
         }))
     }
 
-    /// Whether archived events of an entity below a version are erased. A file is erased as a
-    /// whole, so the first event in each file tells.
+    /// Whether any archived events of an entity below a version are erased. An erasure rewrites a
+    /// file atomically, so it is enough to check the entity's first event in each file.
     pub async fn has_erased_lines(
         &self,
         known: &Catalog,
@@ -446,7 +446,7 @@ impl Archive {
         Ok(events.iter().any(|stored| stored.event.is_erased()))
     }
 
-    /// Which of these commands may have events in files. Looks at no file.
+    /// Returns the indexes of the commands that may be archived. Reads only filters, not files.
     pub async fn may_hold(
         &self,
         known: &Catalog,
@@ -459,10 +459,10 @@ impl Archive {
             .enumerate()
             .collect();
         let mut found = Vec::new();
-        // One filter after another, for all commands: each one is as large as a processor's cache.
+        // Test all commands against one filter at a time, because each filter fills a CPU cache.
         for file in known.files(partition) {
-            // The events of a file that the list does not name any more are in their table, and its
-            // keys tell.
+            // If the file is no longer listed, its events are back in their table, where the unique
+            // keys detect duplicates.
             let Some(filter) = self.list.filter(file).await? else { continue };
             found.extend(
                 keys.extract_if(.., |(_, key)| filter.may_hold(*key)).map(|(number, _)| number),
@@ -472,8 +472,8 @@ impl Archive {
         Ok(found)
     }
 
-    /// The archived event of a command, without its state. Fails if the event may have been emptied
-    /// by an erasure that the database has lost: the command must not pass for a new one.
+    /// Finds the archived event of a command, without its state. Fails if the event may have been
+    /// emptied by an erasure that the database has lost, so that the command is not treated as new.
     pub async fn find(
         &self,
         known: &Catalog,
@@ -498,7 +498,7 @@ impl Archive {
                 let newest = self.store.newest(&partition.entity_type, ids, usize::MAX).await?;
                 if newest.iter().flatten().any(|stored| !stored.event.is_erased()) {
                     return Err(StoreError::Unavailable(format!(
-                        "the database has lost the erasure of {}/{id}, which has to be erased again",
+                        "the database has lost the erasure of {}/{id}; erase the entity again",
                         partition.entity_type
                     )));
                 }

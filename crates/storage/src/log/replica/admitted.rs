@@ -1,7 +1,7 @@
-//! Whether the replica may be asked, and asking it.
+//! Decides whether the replica may be used, and runs reads on it.
 //!
-//! Its [`Log`] has no archive, so what was archived looks like a hole there. Only methods that read
-//! once may be called on it: the others pass barriers, which write, and report damage.
+//! The replica's [`Log`] has no archive, so archived events look like gaps. Call only its methods
+//! that read once. The others pass barriers, which write, and report corruption.
 
 use crate::log::Log;
 use crate::store::{LogNow, StoreError};
@@ -11,96 +11,96 @@ use quokka_platform::metrics::ReplicaMetrics;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// How long a read waits for the replica before the primary is asked.
-const PATIENCE: Duration = Duration::from_secs(1);
-/// For how long a replica is left alone that has failed a read.
-const REST: Duration = Duration::from_secs(5);
-/// An erasure gives all nodes so long to hear of it.
-const HEARD_WITHIN: Duration = Duration::from_secs(2);
+/// How long a read waits for the replica before it falls back to the primary.
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a replica stays unused after a failed read.
+const COOLDOWN: Duration = Duration::from_secs(5);
+/// An erasure waits this long for all nodes to notice it.
+const LOG_STATE_AGE_MAX: Duration = Duration::from_secs(2);
 
-/// A replica of the database, as far as it can be used. [`Replica::watch`] has to run beside it.
+/// A read replica and whether it is usable. [`Replica::watch`] must run concurrently.
 pub struct Replica {
     pub(super) primary: Log,
     pub(super) lag_max: Duration,
     pub(super) metrics: ReplicaMetrics,
-    standing: Mutex<Standing>,
+    status: Mutex<Status>,
 }
 
 #[derive(Default)]
-struct Standing {
+struct Status {
     admitted: Option<Admitted>,
-    rests_until: Option<Instant>,
-    /// Whether the log says that it is not used.
-    is_told: bool,
+    cooldown_until: Option<Instant>,
+    /// Whether it has been logged that the replica is not in use.
+    is_logged: bool,
 }
 
-/// A replica that was found to be a copy of the primary.
+/// A replica that was verified to be a copy of the primary.
 pub(super) struct Admitted {
     pub log: Log,
-    /// It has all that was committed before this moment.
+    /// The replica has everything that was committed before this time.
     pub as_of: Instant,
     /// The [`crate::log::Published::beginning`] at which it was compared with the primary.
     pub beginning: u64,
 }
 
 impl Replica {
-    /// Of the database of this log; it is used while it is less than `lag_max` behind.
+    /// Creates a replica of `primary` that is used while its lag is below `lag_max`.
     pub fn new(primary: Log, lag_max: Duration) -> Replica {
-        Replica { primary, lag_max, metrics: ReplicaMetrics::new(), standing: Mutex::default() }
+        Replica { primary, lag_max, metrics: ReplicaMetrics::new(), status: Mutex::default() }
     }
 
-    /// Lets reads go there, unless it rests.
+    /// Enables reads from the replica, unless it is in its cooldown.
     pub(super) fn admit(&self, admitted: Admitted) {
-        let mut standing = self.standing.lock();
-        if standing.rests_until.is_some_and(|until| Instant::now() < until) {
+        let mut status = self.status.lock();
+        if status.cooldown_until.is_some_and(|until| Instant::now() < until) {
             return;
         }
-        if standing.admitted.replace(admitted).is_none() {
-            standing.is_told = false;
+        if status.admitted.replace(admitted).is_none() {
+            status.is_logged = false;
             self.metrics.in_use.set(1.0);
-            tracing::info!("reads may go to the replica");
+            tracing::info!("the replica is in use");
         }
     }
 
     pub(super) fn is_admitted(&self) -> bool {
-        self.standing.lock().admitted.is_some()
+        self.status.lock().admitted.is_some()
     }
 
-    /// Lets no more reads go there, and says so once.
+    /// Disables reads from the replica, and logs this once.
     pub(super) fn withdraw(&self, reason: &str) {
-        let mut standing = self.standing.lock();
-        standing.admitted = None;
+        let mut status = self.status.lock();
+        status.admitted = None;
         self.metrics.in_use.set(0.0);
-        if !std::mem::replace(&mut standing.is_told, true) {
-            tracing::warn!(reason, "the replica is not used; the primary answers");
+        if !std::mem::replace(&mut status.is_logged, true) {
+            tracing::warn!(reason, "the replica is not used; reading from the primary");
         }
     }
 
-    /// The same for a while, however well it looks to the watch.
-    pub(super) fn set_aside(&self, reason: &str) {
-        self.standing.lock().rests_until = Some(Instant::now() + REST);
+    /// Disables reads for the cooldown period, even if the watcher finds the replica healthy.
+    pub(super) fn suspend(&self, reason: &str) {
+        self.status.lock().cooldown_until = Some(Instant::now() + COOLDOWN);
         self.withdraw(reason);
     }
 
-    /// Its log, where it may be read now. That ends by itself where the watch is held up.
+    /// The replica's log, if it may be read now. Admission expires if the watcher stalls.
     fn usable(&self) -> Option<Log> {
-        let standing = self.standing.lock();
-        let Admitted { log, as_of, beginning } = standing.admitted.as_ref()?;
+        let status = self.status.lock();
+        let Admitted { log, as_of, beginning } = status.admitted.as_ref()?;
         let is_usable = as_of.elapsed() < self.lag_max
             && *beginning == self.primary.published().beginning()
             && self.primary.is_itself()
-            && self.primary.0.memory.heard.elapsed() < HEARD_WITHIN;
+            && self.primary.0.memory.observed.elapsed() < LOG_STATE_AGE_MAX;
         is_usable.then(|| log.clone())
     }
 
-    /// Whether a database that says this has followed all that the node has heard of.
+    /// Whether `now` reflects every erasure and rollback that this node knows of.
     fn has_followed(&self, now: LogNow) -> bool {
         now.restored == self.primary.identity().times_restored()
             && now.erased >= *self.primary.0.memory.erased.borrow()
     }
 
-    /// Reads from the replica where it has the events at these places; with what it said of the log
-    /// before that. None where the primary has to answer.
+    /// Runs `read` on the replica if it has the events at `places`. Also returns the replica's log
+    /// state from before the read. Returns `None` if the caller must read from the primary.
     pub(super) async fn ask<T, F: Future<Output = Result<T, StoreError>>>(
         &self,
         places: &[(Partition, u64)],
@@ -119,9 +119,9 @@ impl Replica {
             }
             Ok(Some((read(log.clone()).await?, now)))
         };
-        let reason = match timeout(PATIENCE, asked).await {
+        let reason = match timeout(READ_TIMEOUT, asked).await {
             Ok(Ok(found)) => {
-                // A replica that crashed between the look and the read may have gone back.
+                // A replica that crashed between the check and the read may have rolled back.
                 let is_unbroken =
                     log.read_start() == read_start && self.primary.no_rollback_since(of_primary);
                 return found.filter(|(_, now)| is_unbroken && self.has_followed(*now));
@@ -129,9 +129,9 @@ impl Replica {
             // The rows may be archived, or in the middle of being erased.
             Ok(Err(StoreError::Corrupt(_) | StoreError::TooLarge)) => return None,
             Ok(Err(StoreError::Unavailable(reason))) => reason,
-            Err(_) => "it does not answer in time".to_owned(),
+            Err(_) => "the read timed out".to_owned(),
         };
-        self.set_aside(&reason);
+        self.suspend(&reason);
         None
     }
 }

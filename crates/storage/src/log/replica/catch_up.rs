@@ -1,18 +1,18 @@
-//! Pages for followers who are behind.
+//! Reads pages from the replica for followers that are behind.
 //!
-//! A page is dense, and every event was appended behind the one before it. So where the primary has
-//! the page's last event, it has all of them, and one look at that event vouches for the page.
+//! A page is dense, and each event was appended on top of its predecessor. If the primary has the
+//! last event of the page, it therefore has all of them, and one lookup confirms the whole page.
 
 use super::admitted::Replica;
 use crate::log::Sequence;
 use quokka_core::{Head, StoredEvent};
 
-/// Why a replica is not used that has gone another way than the primary.
+/// The reason logged when a replica has diverged from the primary.
 pub(super) const DIVERGED: &str = "it holds events that the primary does not have";
 
 impl Replica {
-    /// The `limit` events right after a place, or those up to the one that reaches `bytes_max`, as
-    /// the primary has them. None where the primary has to be read.
+    /// Reads the `limit` events that follow `after`, stopping at the one that reaches `bytes_max`.
+    /// The result matches the primary. Returns `None` if the caller must read from the primary.
     pub(in crate::log) async fn page(
         &self,
         sequence: &Sequence<'_>,
@@ -20,16 +20,16 @@ impl Replica {
         limit: usize,
         bytes_max: usize,
     ) -> Option<Vec<StoredEvent>> {
-        // To vouch for one event costs the primary as much as to read it.
+        // Confirming a single event costs the primary as much as reading it.
         if limit <= 1 {
             return None;
         }
-        let page = self.vouched_page(sequence, after, limit, bytes_max.max(1)).await;
+        let page = self.confirmed_page(sequence, after, limit, bytes_max.max(1)).await;
         self.metrics.pages.count(&page);
         page
     }
 
-    async fn vouched_page(
+    async fn confirmed_page(
         &self,
         sequence: &Sequence<'_>,
         after: u64,
@@ -55,7 +55,7 @@ impl Replica {
         let (mut ends, now) = self.primary.store().table().ends(&wanted).await.ok()?;
         let there = ends.pop()?.known?;
         if !last.is_still(&there) {
-            self.set_aside(DIVERGED);
+            self.suspend(DIVERGED);
         }
         let is_same_log = (now.erased, now.restored) == (before.erased, before.restored);
         (there == last && is_same_log).then_some(events)

@@ -1,13 +1,13 @@
-//! Reads that spare the primary: a read-only replica answers them where that can be trusted.
+//! Offloads reads from the primary to a read-only replica, when that is safe.
 //!
-//! Nothing depends on the replica. Wherever it is away, slow, behind or in doubt, the primary
-//! answers, and only the primary can show that the log is damaged. Nothing is written to it.
+//! Nothing depends on the replica. If it is unavailable, slow, lagging or suspect, reads go to the
+//! primary. Only the primary can prove that the log is corrupt. The replica is never written to.
 //!
-//! - `watch` admits it while it is a copy of this log, and `heartbeat` tells how old that is.
-//! - `admitted` asks it, within a time limit, where it has all that a read must not miss.
-//! - `catch_up` reads pages for followers. The primary vouches for each, so they get what they
-//!   would have got from there.
-//! - `source` reads entities for callers who accept an older answer. The primary is not asked.
+//! - `watch` admits the replica while it is a copy of this log, and `heartbeat` measures its lag.
+//! - `admitted` runs a read with a timeout, if the replica has every event that the read requires.
+//! - `catch_up` reads pages for followers. The primary confirms each page, so the result is the
+//!   same as from the primary.
+//! - `source` reads entities for callers that accept stale reads, without querying the primary.
 
 mod admitted;
 mod catch_up;

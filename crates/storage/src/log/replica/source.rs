@@ -1,6 +1,6 @@
-//! Reads of entities that may be answered from the replica.
+//! Entity reads that the replica may serve.
 //!
-//! They pass no barrier: a replica has only what the primary has committed.
+//! They need no barrier, because a replica has only what the primary has committed.
 
 use super::admitted::Replica;
 use crate::log::{Found, History, Log, Order, When};
@@ -8,7 +8,7 @@ use crate::store::{Content, Listing, StoreError};
 use quokka_core::{EntityId, EntityKey, EntityType, Partition, StoredEvent, Version};
 use std::sync::Arc;
 
-/// Where the reads of one request go.
+/// The database that serves the reads of one request.
 pub struct Source {
     primary: Log,
     replica: Option<Arc<Replica>>,
@@ -17,12 +17,12 @@ pub struct Source {
 }
 
 impl Source {
-    /// The primary alone.
+    /// Reads only from the primary.
     pub fn primary(log: &Log) -> Source {
         Source { primary: log.clone(), replica: None, places: Vec::new() }
     }
 
-    /// The replica where it has the events at these places, and else its primary.
+    /// Reads from the replica if it has the events at `places`, and otherwise from the primary.
     pub fn not_before(replica: &Arc<Replica>, places: Vec<(Partition, u64)>) -> Source {
         Source { primary: replica.primary.clone(), replica: Some(replica.clone()), places }
     }
@@ -32,7 +32,7 @@ impl Source {
         read: impl FnOnce(Log) -> F,
     ) -> Option<T> {
         let replica = self.replica.as_ref()?;
-        // Boxed, or every read of the primary would have room for it.
+        // Boxed so that it does not enlarge the future of every read from the primary.
         let found = Box::pin(replica.ask(&self.places, read)).await.and_then(|(found, _)| found);
         replica.metrics.reads.count(&found);
         found
@@ -42,7 +42,7 @@ impl Source {
     pub async fn entity(&self, entity: &EntityKey, when: When) -> Result<Found, StoreError> {
         let read = |log: Log| async move {
             let found = log.find_entity(entity, when).await?;
-            // A version that was asked for by its number may be on its way.
+            // A version requested by number may not have been replicated yet.
             let may_come = matches!(when, When::Version(_)) && !matches!(found, Found::Event(_));
             Ok((!may_come).then_some(found))
         };
@@ -52,8 +52,8 @@ impl Source {
         }
     }
 
-    /// As [`Log::entities`], from the replica. None where the primary has to answer, as it has where
-    /// a document is in a shape before this one.
+    /// As [`Log::entities`], from the replica. Returns `None` if the caller must read from the
+    /// primary, for example because a document has a schema version below `shape`.
     pub async fn entities_of_replica(
         &self,
         entity_type: &EntityType,
@@ -90,8 +90,8 @@ impl Source {
     ) -> Result<Option<History>, StoreError> {
         let read = |log: Log| async move {
             let found = log.find_history(entity, order, next_to, limits, content).await?;
-            // The page before may have come from the primary, and the replica may not reach it yet:
-            // then this one would leave versions out, or end the history too early.
+            // The previous page may have come from the primary. If the replica has not reached it,
+            // this page would skip versions or end the history too early.
             let first = found.as_ref().and_then(|history| history.events.first());
             let is_joined = next_to.is_none_or(|next_to| {
                 first.is_some_and(|first| first.event.version.abs_diff(next_to) == 1)

@@ -1,4 +1,4 @@
-//! What is taken from a replica, between two databases in memory.
+//! Tests of replica reads, using two in-memory databases.
 
 use super::admitted::Admitted;
 use super::heartbeat::Beats;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, advance};
 
-/// Holds a version of one entity for each letter, which is its command id too; none for a space.
+/// A database with one version of an entity per letter (also its command id). A space is a gap.
 fn database(commands: &str) -> Arc<MemoryStore> {
     let commands = (1..).zip(commands.chars()).filter(|(_, command)| *command != ' ');
     let stored = commands.map(|(place, command)| StoredEvent {
@@ -23,11 +23,11 @@ fn database(commands: &str) -> Arc<MemoryStore> {
 }
 
 fn admit(replica: &Replica, copy: &Arc<MemoryStore>) {
-    replica.primary.0.memory.heard.set();
+    replica.primary.0.memory.observed.set();
     replica.admit(Admitted { log: Log::new(copy.clone()), as_of: Instant::now(), beginning: 0 });
 }
 
-/// Of a primary with five events.
+/// A replica whose primary has five events.
 fn replica(copy: &Arc<MemoryStore>) -> Arc<Replica> {
     let replica = Replica::new(Log::new(database("abcde")), Duration::from_secs(5));
     admit(&replica, copy);
@@ -47,7 +47,7 @@ async fn version(replica: &Arc<Replica>, min: u64, when: When) -> u64 {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_page_is_taken_only_where_it_is_whole_and_the_primary_vouches_for_it() {
+async fn a_page_is_used_only_if_it_is_complete_and_the_primary_confirms_it() {
     for (copy, is_taken, is_still_used) in [
         ("abcde", true, true),
         ("abcd", true, true),
@@ -69,14 +69,14 @@ async fn a_page_is_taken_only_where_it_is_whole_and_the_primary_vouches_for_it()
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_page_is_taken_from_before_a_restore_that_the_node_has_not_heard_of() {
+async fn no_page_is_used_from_before_a_restore_that_the_node_has_not_noticed() {
     let replica = replica(&database("abcde"));
     replica.primary.store().table().raise_restored(0, 9).await.unwrap();
     assert_eq!(replica.page(&Sequence::Partition(&partition(0)), 0, 3, usize::MAX).await, None);
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_entity_is_never_from_before_the_token_or_the_version_that_is_asked_for() {
+async fn an_entity_is_never_older_than_the_token_or_the_requested_version() {
     let replica = replica(&database("abc"));
     for (min, when, expected) in
         [(0, When::Now, 3), (3, When::Now, 3), (4, When::Now, 5), (0, When::Version(4), 4)]
@@ -86,7 +86,7 @@ async fn an_entity_is_never_from_before_the_token_or_the_version_that_is_asked_f
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_history_goes_on_where_the_page_before_ended() {
+async fn a_history_continues_where_the_previous_page_ended() {
     let source = Source::not_before(&replica(&database("abc")), Vec::new());
     for (order, next_to, expected) in [
         (Order::Ascending, None, vec![1, 2, 3]),
@@ -101,8 +101,8 @@ async fn a_history_goes_on_where_the_page_before_ended() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_primary_answers_where_the_replica_may_show_what_is_gone() {
-    for case in ["erased", "restored", "went back", "not heard", "not watched"] {
+async fn the_primary_is_read_if_the_replica_may_have_erased_or_lost_events() {
+    for case in ["erased", "restored", "rolled back", "stale state", "not watched"] {
         let copy = database("abc");
         let replica = replica(&copy);
         let primary = &replica.primary;
@@ -110,8 +110,8 @@ async fn the_primary_answers_where_the_replica_may_show_what_is_gone() {
         match case {
             "erased" => drop(primary.0.memory.erased.send_replace(1)),
             "restored" => drop(copy.raise_restored(0, 9).await),
-            "went back" => assert!(primary.published().begin_anew(0, || ())),
-            "not heard" => advance(Duration::from_secs(2)).await,
+            "rolled back" => assert!(primary.published().begin_anew(0, || ())),
+            "stale state" => advance(Duration::from_secs(2)).await,
             _ => {
                 advance(Duration::from_secs(5)).await;
                 primary.look().await.unwrap();
@@ -122,7 +122,7 @@ async fn the_primary_answers_where_the_replica_may_show_what_is_gone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_replica_that_hangs_holds_one_read_for_a_second_and_then_rests() {
+async fn a_hanging_replica_delays_one_read_by_a_second_and_is_then_suspended() {
     let copy = database("abc");
     let (replica, began) = (replica(&copy), Instant::now());
     *copy.read_takes.lock() = Duration::from_secs(3600);
@@ -138,7 +138,7 @@ async fn a_replica_that_hangs_holds_one_read_for_a_second_and_then_rests() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_copy_is_true_where_the_primary_has_its_newest_events() {
+async fn a_replica_matches_if_the_primary_has_its_newest_events() {
     for (copy, is_true) in
         [("", true), ("abc", true), ("abcde", true), ("abx", false), ("abcdef", false)]
     {
@@ -148,7 +148,7 @@ async fn a_copy_is_true_where_the_primary_has_its_newest_events() {
 }
 
 #[test]
-fn a_replica_is_as_new_as_the_last_beat_that_it_shows() {
+fn a_replica_is_as_fresh_as_its_last_heartbeat() {
     let (mut beats, began) = (Beats::default(), Instant::now());
     let at = |second| began + Duration::from_secs(second);
     for (count, second) in [(10, 0), (13, 1), (16, 2)] {
@@ -161,7 +161,7 @@ fn a_replica_is_as_new_as_the_last_beat_that_it_shows() {
 }
 
 #[test]
-fn vitess_is_refused_in_words() {
+fn vitess_fails_with_a_clear_error() {
     assert!(refuse_vitess("Vitess 22.0").unwrap_err().to_string().contains("storage.replica_url"));
     assert!(refuse_vitess("MySQL 9.1.0").is_ok());
 }

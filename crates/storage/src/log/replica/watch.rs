@@ -1,6 +1,7 @@
 //! The task that opens the replica, measures its lag, and admits it while it is a copy of the log.
 //!
-//! After any fault it is opened and compared anew: another server may answer at its address.
+//! After any failure, the replica is reopened and compared again, because its address may now
+//! belong to another server.
 
 use super::admitted::{Admitted, Replica};
 use super::catch_up::DIVERGED;
@@ -15,39 +16,40 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
 const BEAT_EVERY: Duration = Duration::from_secs(1);
-/// How long a beat is given to arrive before it is looked for.
+/// The delay between writing a heartbeat and looking for it on the replica.
 const ARRIVES_WITHIN: Duration = Duration::from_millis(100);
-/// How often its newest events are compared with the primary's while nothing gives a reason to.
+/// The interval of routine comparisons of the replica's newest events with the primary's.
 const COMPARE_EVERY: Duration = Duration::from_secs(30);
 
-/// Why a replica is not used. The text never holds a password.
+/// The reason a replica is not used. The message never contains a password.
 #[derive(Debug, thiserror::Error)]
 pub enum ReplicaError {
-    /// Vitess spreads reads over tablets, so two statements in a row may see different moments.
+    /// Vitess spreads reads over tablets, so consecutive statements may see different snapshots.
     #[error(
-        "storage.replica_url is for plain MySQL and MariaDB, and cannot be used with Vitess: leave it out"
+        "storage.replica_url requires plain MySQL or MariaDB and cannot be used with Vitess; \
+         remove the setting"
     )]
     Vitess,
-    /// It was not made from the primary.
+    /// The replica was not copied from the primary.
     #[error("it is a copy of another database")]
     Foreign,
-    /// It was, and has gone another way.
+    /// The replica was copied from the primary, but has diverged.
     #[error("{DIVERGED}")]
     Diverged,
-    /// It cannot be opened.
+    /// The replica cannot be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// It, or the primary, does not answer.
+    /// The replica or the primary does not respond.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
 
-/// Fails for an engine, as [`Store::engine`] names it, that can neither have a replica nor be one.
+/// Fails if `engine`, as returned by [`Store::engine`], does not support replicas.
 pub fn refuse_vitess(engine: &str) -> Result<(), ReplicaError> {
     if engine.starts_with("Vitess") { Err(ReplicaError::Vitess) } else { Ok(()) }
 }
 
-/// Opens a replica of the log with this identity, and changes nothing.
+/// Opens a replica of the log with this identity, without writing to it.
 pub async fn open_replica(
     options: &Options,
     identity: &LogIdentity,
@@ -61,8 +63,7 @@ pub async fn open_replica(
 }
 
 impl Replica {
-    /// Watches the replica that the options name, and opens it anew whenever they are sent again.
-    /// Runs for ever.
+    /// Monitors the replica in `options`, and reopens it whenever they are updated. Never returns.
     pub async fn watch(&self, primary: &dyn Store, mut options: watch::Receiver<Options>) {
         loop {
             let current = options.borrow_and_update().clone();
@@ -89,7 +90,7 @@ impl Replica {
             let shown = heartbeat::count(&*replica).await?;
             let count = heartbeat::raise(primary).await?;
             if count <= shown {
-                // It had this beat before it was made, so its count tells nothing.
+                // The replica had this count before the primary wrote it.
                 return Err(ReplicaError::Diverged);
             }
             beats.sent(count, began);
@@ -98,7 +99,7 @@ impl Replica {
             let lag = beats.as_of().or(beats.awaited_since()).unwrap_or(began).elapsed();
             self.metrics.lag.set(lag.as_secs_f64());
             if lag >= self.lag_max {
-                self.withdraw("it is more than storage.replica_lag_max behind");
+                self.withdraw("its lag exceeds storage.replica_lag_max");
             } else if let Some(as_of) = beats.as_of() {
                 let is_compared = compared
                     .is_some_and(|(then, at)| then == starts && at.elapsed() < COMPARE_EVERY);
@@ -113,9 +114,9 @@ impl Replica {
     }
 
     /// Fails unless the primary has the newest event of each of the replica's partitions. A replica
-    /// may have got what a primary lost, and go on following that.
+    /// may have received events that the primary lost, and still keep replicating.
     pub(super) async fn compare(&self, replica: &Log) -> Result<(), ReplicaError> {
-        // So that the node knows of all erasures, also right after its start.
+        // Makes the node aware of all erasures, even right after startup.
         self.primary.heads_of(&[]).await?;
         let (primary, replica) = (self.primary.store().table(), replica.store().table());
         let (known, mut entity_types) = (primary.tables().await?, replica.tables().await?);
@@ -126,7 +127,7 @@ impl Replica {
         for (((_, event_id), copy), original) in heads.iter().zip(copies).zip(originals) {
             let is_there = match (copy.known, original.known) {
                 (Some(copy), Some(original)) => copy.is_still(&original),
-                // Events have come behind it, and it was archived.
+                // The event has successors and was archived.
                 _ => Head::id_of(original.newest.as_ref()) > *event_id,
             };
             if !is_there {

@@ -1,4 +1,4 @@
-//! What the tests of the suite begin with.
+//! Fixtures for the conformance suite.
 
 use crate::store::{AppendError, Content, Options, Store, open};
 use quokka_core::{
@@ -18,7 +18,7 @@ pub fn options(url: &str) -> Options {
     }
 }
 
-/// A store on the database, with the entity type `account`.
+/// Opens the database and creates the entity type `account`.
 pub async fn store(url: &str) -> Arc<dyn Store> {
     let store = open(&options(url)).await.unwrap();
     store.create_type(&account()).await.unwrap();
@@ -49,7 +49,7 @@ pub fn account() -> EntityType {
     EntityType::new("account").unwrap()
 }
 
-/// A partition of it.
+/// A partition of `account`.
 pub fn partition(shard: u16) -> Partition {
     Partition { entity_type: account(), shard: ShardId(shard) }
 }
@@ -64,7 +64,7 @@ pub fn command(text: &str) -> CommandId {
     CommandId::new(text).unwrap()
 }
 
-/// An event of the entity, with a state that tells its version.
+/// An event whose state contains its version.
 pub fn event(event_id: u64, entity_id: &str, version: u64, command_id: &str) -> Event {
     Event {
         event_id,
@@ -87,7 +87,7 @@ pub fn event(event_id: u64, entity_id: &str, version: u64, command_id: &str) -> 
     }
 }
 
-/// Appends at the head, reading it again as often as others take the place.
+/// Appends at the head, retrying whenever another writer takes the position.
 pub async fn append_at_head(
     store: &dyn Store,
     partition: &Partition,

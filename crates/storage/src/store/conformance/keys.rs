@@ -1,5 +1,5 @@
-//! The three keys decide who wins, and nothing is ever half won. Guards the invariants keys-decide
-//! and dense-log.
+//! The three unique keys resolve every conflict, and appends are atomic. Guards the invariants
+//! keys-decide and dense-log.
 
 use super::{account, append_at_head, command, event, id, newest, partition, store, versions};
 use crate::store::AppendError;
@@ -20,8 +20,8 @@ fn name(outcome: &Result<(), AppendError>) -> &'static str {
     }
 }
 
-/// The first event that meets a taken key names it; within an event, the position goes before the
-/// version and the command.
+/// The first conflicting event determines the error. Within an event, the position takes precedence
+/// over the version and the command id.
 pub async fn taken_keys_are_told_apart(url: &str) {
     let store = store(url).await;
     let there = [event(1, "a", 1, "k1"), event(2, "a", 2, "k2"), event(3, "b", 1, "k1")];
@@ -62,7 +62,7 @@ pub async fn taken_keys_are_told_apart(url: &str) {
     );
 }
 
-/// A key that is taken at the end undoes what stood before it.
+/// A conflict on the last event undoes the whole append.
 pub async fn appends_are_atomic(url: &str) {
     let store = store(url).await;
     store.append(&partition(7), &[event(1, "a", 1, "k1")]).await.unwrap();
@@ -77,8 +77,8 @@ pub async fn appends_are_atomic(url: &str) {
     assert_eq!(store.head(&partition(7)).await.unwrap(), 499);
 }
 
-/// A database that crashed, or failed over, may lack rows that it has shown. What was built on them
-/// is then refused as a whole, by itself and in company.
+/// After a crash or failover, a database may lack rows that it has returned. An append that depends
+/// on them fails atomically, both alone and together with other partitions.
 pub async fn what_an_event_is_built_on_must_be_there(url: &str) {
     let store = store(url).await;
     let first = event(1, "a", 1, "k1");
@@ -128,7 +128,7 @@ pub async fn what_an_event_is_built_on_must_be_there(url: &str) {
     assert_eq!(store.head(&partition(7)).await.unwrap(), 3);
 }
 
-/// Writers on two stores race for one partition; every batch lands once, and the ids have no holes.
+/// Writers on two stores race for one partition. Every batch commits once, and ids have no gaps.
 pub async fn racing_writers_make_a_dense_log(url: &str) {
     const WRITERS: u64 = 6;
     const BATCHES: u64 = 12;
@@ -161,8 +161,8 @@ pub async fn racing_writers_make_a_dense_log(url: &str) {
     assert_eq!(ids, (1..=WRITERS * BATCHES * 3).collect::<Vec<_>>());
 }
 
-/// Of many appends at one place exactly one is written; tried again until that is decided, all
-/// others learn that the place is taken.
+/// Of many appends at one position, exactly one succeeds. The others, retried until they have a
+/// definite outcome, find the position taken.
 pub async fn one_of_two_equal_appends_wins(url: &str) {
     let stores = [store(url).await, store(url).await];
     for round in 1..=20 {
@@ -196,7 +196,7 @@ pub async fn a_command_id_belongs_to_one_entity(url: &str) {
     );
 }
 
-/// Case, length and the last character count.
+/// Ids that differ only in case, length or the last character are distinct.
 pub async fn ids_that_nearly_agree_are_different(url: &str) {
     let store = store(url).await;
     let long = |last: &str| "x".repeat(63) + last;
@@ -238,11 +238,11 @@ pub async fn ids_that_nearly_agree_are_different(url: &str) {
     assert_eq!(
         listed.into_iter().map(|(id, _)| id).collect::<Vec<_>>(),
         sorted,
-        "listings go by bytes"
+        "listings are in byte order"
     );
 }
 
-/// Of many entities in one append, each has to be as it was read.
+/// Every entity in an append must still be as it was read.
 pub async fn every_version_that_was_read_must_be_there(url: &str) {
     let store = store(url).await;
     let events = |version: u64| -> Vec<Event> {

@@ -15,17 +15,17 @@ fn lease(holder: &str, term: u64, beat: u64) -> Lease {
     }
 }
 
-/// The lease is what was put there last by somebody who had seen the one before.
+/// The lease changes only if the writer has seen its current value.
 pub async fn a_lease_changes_hands_only_as_it_was_seen(url: &str) {
     let (one, other) = (store(url).await, store(url).await);
     assert_eq!(one.lease().await.unwrap(), None);
     let first = lease("a", 1, 0);
     assert!(
         !one.swap_lease(Some(&first), &lease("b", 2, 0)).await.unwrap(),
-        "there is none to be seen"
+        "there is no lease yet"
     );
     assert!(one.swap_lease(None, &first).await.unwrap());
-    assert!(!other.swap_lease(None, &lease("b", 1, 0)).await.unwrap(), "somebody was faster");
+    assert!(!other.swap_lease(None, &lease("b", 1, 0)).await.unwrap(), "the lease already exists");
     assert_eq!(other.lease().await.unwrap(), Some(first.clone()));
     let second = lease("a", 1, 1);
     assert!(one.swap_lease(Some(&first), &second).await.unwrap());
@@ -35,16 +35,16 @@ pub async fn a_lease_changes_hands_only_as_it_was_seen(url: &str) {
     );
     assert!(
         !other.swap_lease(Some(&lease("", 1, 1)), &lease("b", 2, 0)).await.unwrap(),
-        "somebody holds it"
+        "the lease is held"
     );
-    let laid_down = lease("", 1, 1);
-    assert!(one.swap_lease(Some(&second), &laid_down).await.unwrap());
+    let released = lease("", 1, 1);
+    assert!(one.swap_lease(Some(&second), &released).await.unwrap());
     let third = lease("b", 2, 0);
-    assert!(other.swap_lease(Some(&laid_down), &third).await.unwrap());
+    assert!(other.swap_lease(Some(&released), &third).await.unwrap());
     assert_eq!(one.lease().await.unwrap(), Some(third));
 }
 
-/// Of many at once, one succeeds: when it is entered, and whenever it changes hands.
+/// Exactly one of several concurrent swaps succeeds, both on creation and on every takeover.
 pub async fn of_many_who_take_a_lease_one_gets_it(url: &str) {
     let stores = join_all((0..4).map(|_| store(url))).await;
     let mut seen = None;

@@ -1,4 +1,4 @@
-//! Reading partitions in order: heads, pages, and states as rows hold them.
+//! Reading partitions in order: heads, pages, and stored states.
 
 use super::{account, event, id, newest, partition, store, versions};
 use crate::store::{End, KeptState, LogNow, Store};
@@ -21,7 +21,7 @@ async fn all(
     }
 }
 
-/// Of several types at once; partitions without events are left out.
+/// Reads the heads of several types at once. Empty partitions are omitted.
 pub async fn heads_are_those_of_all_partitions(url: &str) {
     let store = store(url).await;
     let other = EntityType::new("order").unwrap();
@@ -51,8 +51,8 @@ pub async fn heads_are_those_of_all_partitions(url: &str) {
     assert_eq!(store.heads(&[other]).await.unwrap().partitions, [(elsewhere, 2)]);
 }
 
-/// Of several partitions at once, of several types; where nothing is remembered or there, nothing
-/// comes back.
+/// Reads the ends of several partitions and types at once. An event that is missing or was not
+/// requested is `None`.
 pub async fn ends_are_told_with_what_is_remembered(url: &str) {
     let store = store(url).await;
     let other = EntityType::new("order").unwrap();
@@ -84,13 +84,13 @@ pub async fn ends_are_told_with_what_is_remembered(url: &str) {
             (head(1), head(1))
         ]
     );
-    // More than one statement may ask for.
+    // More partitions than fit into one statement.
     let many: Vec<(Partition, u64)> = (0..1500).map(|number| (partition(number % 64), 5)).collect();
     let found = store.ends(&many).await.unwrap().0;
     assert!(found.len() == 1500 && found.iter().zip(&many).all(|(end, (partition, _))| end.known.is_some() == (partition.shard == ShardId(7))));
 }
 
-/// Of two who notice it, one changes the number, and it comes with whatever is read.
+/// If two nodes detect a rollback, only one changes `restored`, and reads return the new value.
 pub async fn all_hear_that_the_log_went_back(url: &str) {
     let stores = [store(url).await, store(url).await];
     let before = stores[1].ends(&[]).await.unwrap().1;
@@ -118,7 +118,7 @@ pub async fn partitions_are_read_in_order_from_any_place(url: &str) {
     assert_eq!(store.read(&partition(9), 0, 10, 1 << 20).await.unwrap(), []);
 }
 
-/// A page ends with the event that reaches the limit, and holds one where there is one.
+/// A page ends with the event that reaches the limit, and has at least one event if any exists.
 pub async fn pages_are_bounded_in_bytes(url: &str) {
     let store = store(url).await;
     let state = Some(Json::canonical(format!("\"{}\"", "x".repeat(10_000)).as_bytes()).unwrap());
@@ -138,7 +138,7 @@ pub async fn pages_are_bounded_in_bytes(url: &str) {
     assert_eq!(all(&*store, &partition(7), 1000, 25_000).await, events);
 }
 
-/// A state that was written as a change is read as one; and that of any versions by itself.
+/// A state written as a patch is read as a patch, also when only a range of states is read.
 pub async fn rows_are_read_as_they_are_kept(url: &str) {
     let store = store(url).await;
     let patch = |version: u64| StatePatch {

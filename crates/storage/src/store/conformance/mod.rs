@@ -1,14 +1,13 @@
-//! The suite that every store passes. Each test takes the URL of a fresh, empty database and fails
-//! by panicking.
+//! The conformance suite for every store. Each test takes the URL of an empty database and fails by
+//! panicking.
 //!
-//! [`store_conformance!`](crate::store_conformance) makes one `#[test]` of each. What only one
-//! engine can be made to do (a lost reply, a deadlock, a killed query) is tested beside that
-//! engine.
+//! [`store_conformance!`](crate::store_conformance) generates a `#[test]` for each. Engine-specific
+//! faults (a lost reply, a deadlock, a killed query) are covered by the tests of that engine.
 
 #![allow(
     clippy::unwrap_used,
     clippy::missing_panics_doc,
-    reason = "a suite of tests: its failures are panics"
+    reason = "a test suite fails by panicking"
 )]
 
 mod fixtures;
@@ -25,9 +24,9 @@ pub use fixtures::{
     account, append_at_head, command, event, id, newest, options, partition, store, versions,
 };
 
-/// Makes one test of each case of the suite; `$database` is an expression that is evaluated in each
-/// test, to a value with a method `url()`, and dropped after the test. Where it is `None`, the
-/// engine is not there and the test ends. `sql:` before it makes those for engines that speak SQL.
+/// Generates a test for each case. Each test evaluates `$database` to an optional value with a
+/// `url()` method, and drops it afterwards. `None` means that the engine is not available, and
+/// skips the test. With the prefix `sql:`, it generates the cases for SQL engines instead.
 #[macro_export]
 macro_rules! store_conformance {
     ($database:expr; $($module:ident::$case:ident)*) => {

@@ -1,11 +1,11 @@
-//! Opening, again and by several processes at once.
+//! Opening a database repeatedly and concurrently.
 
 use super::{account, event, options, partition, store};
 use crate::store::{OpenError, Options, open};
 use futures_util::future::{join_all, try_join_all};
 use quokka_core::ShardCount;
 
-/// Four nodes start on an empty database: all succeed, on one log, and it is the same log later.
+/// Four nodes start on an empty database. All succeed and share one log, which later opens find.
 pub async fn opening_twice_at_once_gives_one_log(url: &str) {
     let opening = (0..4).map(|_| {
         let options = options(url);
@@ -28,7 +28,7 @@ pub async fn opening_twice_at_once_gives_one_log(url: &str) {
     assert_eq!(again.head(&partition(7)).await.unwrap(), 4);
 }
 
-/// A node that disagrees on the number of shards does not start, and says why.
+/// A node configured with a different number of shards fails to start, with a specific error.
 pub async fn the_number_of_shards_is_fixed(url: &str) {
     let first = open(&options(url)).await.unwrap();
     assert_eq!(first.shards(), options(url).shards);
@@ -40,7 +40,7 @@ pub async fn the_number_of_shards_is_fixed(url: &str) {
     open(&options(url)).await.unwrap();
 }
 
-/// A store that works says so; many callers pass the barrier at once.
+/// A working store reports that it is ready, and many callers can pass the barrier concurrently.
 pub async fn stores_are_ready_and_pass_the_barrier(url: &str) {
     let store = store(url).await;
     store.ready().await.unwrap();

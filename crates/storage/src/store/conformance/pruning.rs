@@ -1,4 +1,4 @@
-//! What the archive and erasing do to the rows of events.
+//! How archiving and erasure change event rows.
 
 use super::{account, event, id, partition, store, versions};
 use crate::store::prune::{Versions, delete, erase, needed};
@@ -6,7 +6,7 @@ use crate::store::restore;
 use quokka_core::{Event, Json};
 use sea_query::{Expr, ExprTrait};
 
-/// The first versions of an entity, with all that a row can hold beside them.
+/// The first versions of an entity, with the optional columns set.
 fn full_events(count: u64) -> Vec<Event> {
     let full = |number| Event {
         caller: Some(Json::trusted(r#"{"subject":"alice"}"#)),
@@ -17,7 +17,7 @@ fn full_events(count: u64) -> Vec<Event> {
     (1..=count).map(full).collect()
 }
 
-/// Rows that were deleted come back as they were, times included, beside those that are there.
+/// Deleted rows are restored exactly, including timestamps, and existing rows are kept.
 pub async fn rows_leave_and_come_back(url: &str) {
     let store = store(url).await;
     let events = full_events(4);
@@ -32,8 +32,8 @@ pub async fn rows_leave_and_come_back(url: &str) {
     assert_eq!(store.read(&partition(7), 0, 10, usize::MAX).await.unwrap(), whole);
 }
 
-/// Of an erased version, only its place is left. The newest state says from which version on it
-/// needs its rows.
+/// An erased version keeps only its position. `needed` returns the oldest version that the newest
+/// state depends on.
 pub async fn erased_versions_keep_their_places(url: &str) {
     let store = store(url).await;
     let events = full_events(3);

@@ -1,4 +1,4 @@
-//! What each way of reading finds, in which order, and where its bounds are.
+//! The results, order and limits of each read method.
 
 use super::{account, command, event, id, partition, store};
 use crate::store::{Content, Listing, Store, StoreError};
@@ -22,7 +22,7 @@ fn rejected_creation(event_id: u64, entity_id: &str, version: u64) -> Event {
     }
 }
 
-/// More ids than one statement names, some of them twice, some unknown.
+/// Uses more ids than fit into one statement, including duplicate and unknown ones.
 pub async fn newest_events_come_in_the_order_asked(url: &str) {
     let store = store(url).await;
     many(store.as_ref(), 1100).await;
@@ -43,7 +43,7 @@ pub async fn newest_events_come_in_the_order_asked(url: &str) {
     assert!(store.newest(&account(), &[], 1).await.unwrap().is_empty());
 }
 
-/// Commands by entity and id; the rest of the event is whole.
+/// Commands are found by entity id and command id. Only the state is omitted.
 pub async fn commands_are_found_without_states(url: &str) {
     let store = store(url).await;
     many(store.as_ref(), 600).await;
@@ -72,7 +72,7 @@ pub async fn commands_are_found_without_states(url: &str) {
     assert!(store.find(&account(), &[]).await.unwrap().is_empty());
 }
 
-/// Of the newest versions and of any; with the times at which they were committed.
+/// Positions and commit times are exact, for the newest version and for any other.
 pub async fn places_are_exact(url: &str) {
     let store = store(url).await;
     for version in 1..=3 {
@@ -111,7 +111,7 @@ pub async fn places_are_exact(url: &str) {
     );
 }
 
-/// Of several entities at once; what one holds is read however large it is.
+/// The size limit applies to reads of several entities. A single entity is read at any size.
 pub async fn what_takes_too_much_is_refused(url: &str) {
     let store = store(url).await;
     let state = Some(Json::trusted(format!("\"{}\"", "x".repeat(100_000))));
@@ -140,7 +140,7 @@ pub async fn what_takes_too_much_is_refused(url: &str) {
     }
 }
 
-/// Above any version, with and without states.
+/// Reads from any version, with and without states.
 pub async fn versions_are_read_in_order(url: &str) {
     let store = store(url).await;
     let events: Vec<Event> =
@@ -219,7 +219,7 @@ pub async fn listings_hold_existing_entities_only(url: &str) {
     assert!(store.list(&account(), None, 0).await.unwrap().entities.is_empty());
 }
 
-/// Neither many entities that do not exist nor one with very many versions ends a listing early.
+/// Neither many nonexistent entities nor an entity with many versions ends a listing early.
 pub async fn listings_pass_what_does_not_exist(url: &str) {
     let store = store(url).await;
     let mut rows = Vec::new();

@@ -1,4 +1,4 @@
-//! Appends of several partitions and entity types: all or none.
+//! Atomic appends across partitions and entity types.
 
 use super::{account, event, id, store};
 use crate::store::{AppendError, Store};
@@ -21,8 +21,8 @@ async fn heads(store: &dyn Store) -> Vec<u64> {
     heads
 }
 
-/// Whatever key is taken, wherever it stands, nothing of the append is there; and odd texts come
-/// through.
+/// A conflict on any key of any partition undoes the whole append. Special characters are
+/// preserved.
 pub async fn appends_happen_together_or_not_at_all(url: &str) {
     let store = store(url).await;
     store.create_type(&transfer()).await.unwrap();
@@ -98,8 +98,8 @@ pub async fn appends_happen_together_or_not_at_all(url: &str) {
     assert_eq!(heads(&*store).await, [3, 2, 2]);
 }
 
-/// Writers race for the same partitions of two tables, together and alone: every append lands once
-/// and whole, and the ids have no holes.
+/// Writers race for the same partitions of two tables, with single- and multi-partition appends.
+/// Every append commits exactly once and atomically, and ids have no gaps.
 pub async fn racing_writers_of_several_tables_leave_dense_logs(url: &str) {
     let store = store(url).await;
     store.create_type(&transfer()).await.unwrap();
@@ -150,8 +150,7 @@ pub async fn racing_writers_of_several_tables_leave_dense_logs(url: &str) {
     );
 }
 
-/// An append fails where an entity that it only rests on has another newest event, and leaves
-/// nothing of it.
+/// An append fails atomically if an entity that it only read has a different newest event.
 pub async fn what_was_only_read_has_to_be_unchanged(url: &str) {
     let store = store(url).await;
     store

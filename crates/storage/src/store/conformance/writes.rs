@@ -1,4 +1,4 @@
-//! What is written is read back, whole or not at all.
+//! Writes are atomic and are read back unchanged.
 
 use super::{account, append_at_head, event, id, newest, options, partition, store, versions};
 use crate::store::{AppendError, open};
@@ -10,8 +10,8 @@ fn now() -> i64 {
     i64::try_from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_micros()).unwrap()
 }
 
-/// All fields, with and without a request and a state; the time of commit is the database's, in UTC
-/// whatever its zone.
+/// All fields round-trip, with and without a request and a state. The commit time comes from the
+/// database, in UTC regardless of its time zone.
 pub async fn every_field_is_read_back(url: &str) {
     let store = store(url).await;
     let before = now();
@@ -44,7 +44,7 @@ pub async fn every_field_is_read_back(url: &str) {
     }
 }
 
-/// Texts that trip up literals, character sets and JSON readers.
+/// Strings that are hard on SQL literals, character sets and JSON parsers.
 pub async fn odd_texts_are_read_back(url: &str) {
     let store = store(url).await;
     let deep = "[".repeat(100) + &"]".repeat(100);
@@ -80,7 +80,7 @@ pub async fn odd_texts_are_read_back(url: &str) {
     }
 }
 
-/// A state of a megabyte, all of it characters that have to be escaped.
+/// A state of one megabyte in which every character needs escaping.
 pub async fn large_states_are_read_back(url: &str) {
     let store = store(url).await;
     let mut event = event(1, "a", 1, "k");
@@ -89,7 +89,7 @@ pub async fn large_states_are_read_back(url: &str) {
     assert_eq!(newest(&*store, "a").await, Some(event));
 }
 
-/// `append_bytes_max` is what surely goes; far more is refused before anything is sent.
+/// An append of `append_bytes_max` succeeds. A much larger one fails before anything is sent.
 pub async fn more_than_one_statement_may_hold_is_refused(url: &str) {
     let store = store(url).await;
     let max = store.append_bytes_max();
@@ -112,7 +112,7 @@ pub async fn more_than_one_statement_may_hold_is_refused(url: &str) {
     assert_eq!(store.head(&partition(7)).await.unwrap(), 8);
 }
 
-/// Event ids count up in each shard of each entity type alone.
+/// Each shard of each entity type has its own sequence of event ids.
 pub async fn partitions_have_heads_of_their_own(url: &str) {
     let store = store(url).await;
     let transfer = EntityType::new("transfer").unwrap();
@@ -133,7 +133,7 @@ pub async fn partitions_have_heads_of_their_own(url: &str) {
     assert_eq!(futures_util::future::try_join_all(heads).await.unwrap(), [3, 1, 0, 2]);
 }
 
-/// Every name that the rules allow names a table, words of SQL included.
+/// Every valid type name works as a table name, including SQL keywords.
 pub async fn reserved_words_are_fine_as_names(url: &str) {
     let store = store(url).await;
     let longest = "a".repeat(48);
@@ -162,8 +162,8 @@ pub async fn reserved_words_are_fine_as_names(url: &str) {
     }
 }
 
-/// On one connection, two hundred appends are dropped at any point; each is there whole or not at
-/// all, and the store works on.
+/// Two hundred appends on one connection are cancelled at arbitrary points. Each is atomic, and the
+/// store keeps working.
 pub async fn dropped_appends_leave_nothing_in_the_way(url: &str) {
     let writer = open(&crate::store::Options { pool: 1, ..options(url) }).await.unwrap();
     writer.create_type(&account()).await.unwrap();
@@ -187,11 +187,11 @@ pub async fn dropped_appends_leave_nothing_in_the_way(url: &str) {
     assert_eq!(newest(&*reader, "last").await, Some(last));
     for round in 0..200 {
         let versions = versions(&*reader, &format!("e{round}")).await.len();
-        assert!(versions == 0 || versions == 2, "append {round} is there by half");
+        assert!(versions == 0 || versions == 2, "append {round} is partially written");
     }
 }
 
-/// Two stores on one database see each other's events at once.
+/// Two stores on one database see each other's events immediately.
 pub async fn what_was_appended_is_seen_by_others(url: &str) {
     let (one, other) = (store(url).await, store(url).await);
     for version in 1..=20 {

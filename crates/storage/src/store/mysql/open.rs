@@ -205,7 +205,7 @@ pub(super) async fn agree_on_settings(
             "UPDATE quokka_meta SET schema_version = {OLDEST_SCHEMA} WHERE schema_version < {OLDEST_SCHEMA}"
         );
         query(pool, raise.as_bytes()).await?;
-        format::tell_raised(stored);
+        format::log_upgrade(stored);
     }
     Ok(LogIdentity::new(secret).restored(restored))
 }

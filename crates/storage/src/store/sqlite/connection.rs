@@ -155,7 +155,7 @@ pub(super) fn prepare(
     let restored: i64 = transaction.query_row(read, [], |row| row.get(0))?;
     transaction.commit()?;
     if stored < OLDEST_SCHEMA {
-        format::tell_raised(stored);
+        format::log_upgrade(stored);
     }
     Ok(LogIdentity::new(secret).restored(restored.unsigned_abs()))
 }
