@@ -12,7 +12,7 @@ fn main() {
 }
 
 fn checked_out() -> Option<String> {
-    // Else git would find the repository of a project that holds a copy of these sources.
+    // Otherwise git could find the repository of a project that vendors these sources.
     if !Path::new(".git").exists() {
         return None;
     }

@@ -1,11 +1,14 @@
-//! quokka: a document database server on top of MySQL, MariaDB or SQLite.
+//! quokka is a document database server that stores its data in MySQL, MariaDB or SQLite.
 //!
-//! Services POST JSON commands; a handler turns a command and the state of an entity into a
-//! response and a new state, or refuses. Every handled command is one event, guarded by the
-//! database's unique keys, so a command id is handled once and always answered the same.
+//! Clients send JSON commands over HTTP. A handler receives the request and the state of one entity
+//! (a versioned JSON document), and either returns a response and a new state, or rejects the
+//! command. The result is recorded as one event under the database's unique keys, so each command
+//! id takes effect exactly once and a retry gets the original response.
 //!
-//! As a program, quokka runs handlers written in JavaScript. As a library, it serves handlers
-//! written in Rust:
+//! The `quokka` binary runs handlers that are written in JavaScript or TypeScript. Use this crate
+//! to build a server whose handlers are written in Rust.
+//!
+//! # Example
 //!
 //! ```no_run
 //! use quokka::{Config, Entity, Quokka, Rejection};
@@ -23,28 +26,31 @@
 //! }
 //!
 //! fn charge(request: Amount, account: &mut Account) -> Result<u64, Rejection> {
-//!     account.balance = account.balance.checked_sub(request.amount).ok_or_else(|| Rejection::new("insufficient_funds", "balance too low"))?;
+//!     account.balance = account
+//!         .balance
+//!         .checked_sub(request.amount)
+//!         .ok_or_else(|| Rejection::new("insufficient_funds", "balance too low"))?;
 //!     Ok(account.balance)
 //! }
 //!
 //! # async fn run() -> Result<(), quokka::server::ServeError> {
-//! Quokka::builder()
-//!     .entity(Entity::new("account").creates_if_missing("deposit", deposit).command("charge", charge))
-//!     .serve(Config::default())
-//!     .await
+//! let account = Entity::new("account")
+//!     .creates_if_missing("deposit", deposit)
+//!     .command("charge", charge);
+//! Quokka::builder().entity(account).serve(Config::default()).await
 //! # }
 //! ```
 //!
 //! # The stable API
 //!
-//! | task | names |
+//! | To | Use |
 //! |---|---|
 //! | start a server | [`Quokka`], [`server::Builder`], [`server::ServeError`], [`server::Reread`] |
 //! | load settings | [`Config`], [`config::load`], [`config::Overrides`], [`config::ConfigError`] |
 //! | write logs | [`logging::init`], [`logging::Options`], [`logging::Format`], [`logging::LoggingError`] |
 //! | write handlers | [`Entity`], [`Context`], [`Rejection`] |
-//! | schedule work | [`Timer`], [`Call`], [`Fired`] |
-//! | write views | [`view::View`], [`view::RecordedEvent`], [`view::ViewError`] |
+//! | schedule commands and outgoing HTTP calls | [`Timer`], [`Call`], [`Fired`] |
+//! | write views (projections) | [`view::View`], [`view::RecordedEvent`], [`view::ViewError`] |
 //!
 //! Everything else, including the `quokka-*` crates, is internal and hidden from this
 //! documentation. Paths that an earlier release exported still compile.
@@ -61,7 +67,7 @@ pub use quokka_handler::native::{Call, Context, Entity, Fired, Rejection, Timer}
 #[doc(inline)]
 pub use quokka_server::config::Config;
 
-/// Settings, from a file, the environment and overrides.
+/// Loads settings from a file, the environment and overrides.
 pub mod config {
     #[doc(hidden)]
     pub use quokka_server::config::*;
@@ -105,8 +111,8 @@ impl Quokka {
         server::Builder::default()
     }
 
-    /// Runs this process as a JavaScript worker and never returns, if a server started it as one.
-    /// Otherwise it returns at once.
+    /// If a server started this process as a JavaScript worker, runs the worker and never returns.
+    /// Otherwise, returns immediately.
     ///
     /// A server runs JavaScript in child processes of its own executable. If your server loads
     /// JavaScript views from `views.path`, call this first in `main`, before you start a runtime

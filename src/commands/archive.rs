@@ -10,14 +10,18 @@ use quokka_maintenance::archive::status::{ArchiveStatus, Files, Job};
 const PATH: &str = "/v1/admin/archive";
 
 pub(super) const EXAMPLES: &str = "\
-Servers archive by themselves what is older than archive.after, once it is worth a file; `run` takes all of it now, and
-counts what was left for it.
+Servers automatically archive events that are older than archive.after, once there are enough for a
+file. `run` archives all such events now, and reports how many it added to the archive.
 
 Examples:
+  # Archive all eligible events now
   quokka archive run
-  quokka archive verify                         reads every file, and exits with 1 where one is damaged
+  # Read every archive file, and exit with 1 if one is damaged
+  quokka archive verify
+  # List the archive files
   quokka archive list --files
-  quokka archive restore                        once archive.after is \"100years\" on all servers";
+  # Turn the archive off, after setting archive.after to \"100years\" on all servers
+  quokka archive restore";
 
 /// The arguments of `quokka archive`.
 #[derive(Debug, Clone, Args)]
@@ -25,13 +29,13 @@ pub struct ArchiveArgs {
     /// The action
     #[command(subcommand)]
     pub action: ArchiveAction,
-    /// The server
+    /// Server URL
     #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:9865", global = true)]
     pub url: String,
     /// Credentials
     #[command(flatten)]
     pub trust: Trust,
-    /// Print what the server answers as one line of JSON
+    /// Print the response as one line of JSON
     #[arg(long, global = true)]
     pub json: bool,
 }
@@ -41,15 +45,15 @@ pub struct ArchiveArgs {
 pub enum ArchiveAction {
     /// Archive all events that are old enough
     Run,
-    /// Read all files and compare them with what they should hold
+    /// Read all archive files and verify their contents
     Verify,
     /// Show how much is archived
     List {
-        /// Show each file
+        /// List each file
         #[arg(long)]
         files: bool,
     },
-    /// Bring all archived events back into the database, to do without the archive
+    /// Restore all archived events to the database, to turn the archive off
     Restore,
 }
 
@@ -65,9 +69,9 @@ pub(super) async fn run(args: &ArchiveArgs) -> anyhow::Result<()> {
             return print_response(args.json, &files, &files);
         }
         ArchiveAction::Run => ("run", "were archived"),
-        ArchiveAction::Verify => ("verify", "were read back, and all are as they should be"),
+        ArchiveAction::Verify => ("verify", "were verified, and no damage was found"),
         ArchiveAction::Restore => {
-            ("restore", "are back in the database, which needs the files no more")
+            ("restore", "were restored to the database; the archive files are no longer needed")
         }
     };
     let job = run_job(&client, action).await?;

@@ -7,52 +7,58 @@ use clap::Args;
 use std::time::Duration;
 
 pub(super) const EXAMPLES: &str = "\
-The commands go to fresh entities, so the command must create them where they are missing, as `deposit` of the example type `account` does. In the
-end each entity's version is compared with the number of answers; where they disagree, bench exits with 1.
+The load goes to new entities, so the command must create a missing entity, as `deposit` of the
+example type `account` does. At the end, bench compares each entity's version with the number of
+commands acknowledged for it, and exits with 1 if they differ.
 
 Examples:
-  quokka bench                                  the built-in account.deposit on a local server
-  quokka bench --entities 1 --connections 256   all load on one entity
-  quokka bench --bulk --duration 30s --json     streamed, with the figures as one line of JSON
-  quokka bench --type red_packet --command create --request '{\"amount\":100,\"count\":10}' --entities 1000000";
+  # Send the built-in account.deposit to a local server
+  quokka bench
+  # Put all load on one entity
+  quokka bench --entities 1 --connections 256
+  # Stream the commands, and print the results as JSON
+  quokka bench --bulk --duration 30s --json
+  # Send another command
+  quokka bench --type red_packet --command create --entities 1000000 \\
+    --request '{\"amount\":100,\"count\":10}'";
 
 /// The arguments of `quokka bench`.
 #[derive(Debug, Clone, Args)]
 pub struct BenchArgs {
-    /// The server
+    /// Server URL
     #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:9865")]
     pub url: String,
     /// Credentials
     #[command(flatten)]
     pub trust: Trust,
-    /// How many fresh entities the commands go to
+    /// Number of new entities to spread the commands over
     #[arg(long, value_name = "N", default_value_t = 1000)]
     pub entities: usize,
-    /// How many connections send at the same time
+    /// Number of concurrent connections
     #[arg(long, value_name = "N", default_value_t = 64)]
     pub connections: usize,
-    /// For how long
+    /// Duration of the test
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = humantime_serde::re::humantime::parse_duration)]
     pub duration: Duration,
-    /// The entity type
+    /// Entity type
     #[arg(long = "type", value_name = "TYPE", default_value = "account")]
     pub entity_type: String,
-    /// The command
+    /// Command to send
     #[arg(long, value_name = "COMMAND", default_value = "deposit")]
     pub command: String,
-    /// The request of every command
+    /// Request body of every command
     #[arg(long, value_name = "JSON", default_value = r#"{"amount":1}"#)]
     pub request: String,
-    /// Stream the commands to POST /v1/commands instead of posting each
+    /// Stream the commands to POST /v1/commands instead of sending one request for each
     #[arg(long)]
     pub bulk: bool,
-    /// Send each command in a bundle with the same one on a new entity: both happen, or neither
+    /// Send each command in a bundle (an atomic batch) with the same command for a new entity
     #[arg(long, conflicts_with = "bulk")]
     pub bundle: bool,
-    /// Measure beside the load how long after its answer a command is in this view
+    /// Also measure the lag of this view: the time from a response until the view reflects it
     #[arg(long, value_name = "NAME")]
     pub view: Option<String>,
-    /// Print the figures as one line of JSON instead of a summary
+    /// Print the results as one line of JSON instead of a summary
     #[arg(long)]
     pub json: bool,
 }

@@ -7,21 +7,25 @@ use quokka_platform::tls::issue::{self, Holder, Issued};
 use std::path::PathBuf;
 
 pub(super) const EXAMPLES: &str = "\
-A certificate is written as NAME.pem, its key as NAME-key.pem, which only its owner can read. Nothing is overwritten. An authority is valid for ten
-years, all else for two. Keep ca-key.pem where no server is: whoever has it can make nodes.
+The certificate is written to NAME.pem, and its key to NAME-key.pem, which only its owner can read.
+Existing files are never overwritten. A certificate authority (CA) is valid for ten years, and other
+certificates for two. Do not store ca-key.pem on a server: anyone who has it can add cluster nodes.
 
 Examples:
+  # Create the certificate authority
   quokka cert ca
+  # Issue a certificate for a node that has two addresses
   quokka cert node node-1 --host 10.0.0.1 --host node-1.internal
+  # Issue a client certificate
   quokka cert client till-3";
 
 /// The arguments of `quokka cert`.
 #[derive(Debug, Clone, Args)]
 pub struct CertArgs {
-    /// The holder
+    /// The kind of certificate
     #[command(subcommand)]
     pub holder: CertHolder,
-    /// The folder of the authority, to which all files are written
+    /// Directory that contains the CA and receives all new files
     #[arg(long, value_name = "DIR", default_value = ".", global = true)]
     pub folder: PathBuf,
 }
@@ -29,20 +33,20 @@ pub struct CertArgs {
 /// The kinds of certificates.
 #[derive(Debug, Clone, Subcommand)]
 pub enum CertHolder {
-    /// An authority, which signs all others: ca.pem
+    /// Create the certificate authority (ca.pem) that signs all other certificates
     Ca,
-    /// A server, which may also be a node of a cluster
+    /// Issue a certificate for a server or a cluster node
     Node {
-        /// The name of the files, such as that of the node
+        /// Base name of the files, such as the node id
         #[arg(value_parser = name)]
         name: String,
-        /// A name or address by which clients and other nodes reach it; may be given several times
+        /// Host name or IP address at which clients and other nodes reach the server; repeatable
         #[arg(long = "host", value_name = "HOST", required = true)]
         hosts: Vec<String>,
     },
-    /// A client, which servers with this authority as tls.client_ca know by its name
+    /// Issue a client certificate, for servers that have this CA as tls.client_ca
     Client {
-        /// The client's name, and that of the files
+        /// Name that identifies the client, and base name of the files
         #[arg(value_parser = name)]
         name: String,
     },
@@ -51,7 +55,7 @@ pub enum CertHolder {
 fn name(text: &str) -> Result<String, String> {
     NodeId::new(text)
         .map(|name| name.as_str().to_owned())
-        .map_err(|_| "a name has 1 to 64 letters, digits, '.', '_' and '-'".to_owned())
+        .map_err(|_| "expected 1 to 64 letters, digits, '.', '_' or '-'".to_owned())
 }
 
 pub(super) fn run(args: &CertArgs) -> anyhow::Result<()> {
@@ -68,25 +72,26 @@ pub(super) fn run(args: &CertArgs) -> anyhow::Result<()> {
     let (certificate, key) = (certificate.display(), key.display());
     let used = match &args.holder {
         CertHolder::Ca => format!(
-            "It signs what `quokka cert node` and `quokka cert client` make. Settings that take {certificate}:
-  cluster.ca       nodes know each other by certificates
-  tls.client_ca    clients may show certificates
-  --ca, QUOKKA_CA  for quokka's own commands, such as `quokka cluster --url https://...`
-No server needs {key}: keep it where you make certificates."
+            "This CA signs the certificates of `quokka cert node` and `quokka cert client`.
+Use {certificate} for:
+  cluster.ca       to authenticate cluster nodes to each other
+  tls.client_ca    to accept client certificates
+  --ca, QUOKKA_CA  for CLI commands, such as `quokka cluster --url https://...`
+Servers do not need {key}. Keep it on the machine that issues certificates."
         ),
         CertHolder::Node { .. } => format!(
-            "The settings of the server that take them:
+            "Add them to the server's configuration:
   [tls]
   certificate = \"{certificate}\"
   key = \"{key}\""
         ),
         CertHolder::Client { name } => format!(
-            "The client shows them where the server's tls.client_ca is the authority, such as:
+            "If the server's tls.client_ca is this CA, the client can authenticate with them:
   curl --cert {certificate} --key {key} --cacert ca.pem https://...
-What it may do then is in the configuration:
+Assign the client's roles in the server's configuration:
   [auth.certificates.{name:?}]
   roles = [\"service\"]"
         ),
     };
-    print(format!("{certificate} and {key} are written, valid until {until}.\n{used}"))
+    print(format!("Wrote {certificate} and {key}, valid until {until}.\n{used}"))
 }

@@ -17,14 +17,18 @@ use tokio::time::timeout;
 const UNDECIDED: u8 = 3;
 
 pub(super) const EXAMPLES: &str = "\
-Exits with 1 and prints file and line where something is wrong. With --url, it exits with 1 where a change breaks callers, else
-with 3 where it cannot tell.
+If it finds an error, check prints the file and line and exits with 1. With --url, it exits with 1
+if a change breaks callers, and otherwise with 3 if it cannot decide whether one does.
 
 Examples:
+  # Validate the entity modules
   quokka check --entities ./entities
+  # Validate a configuration and the modules that it names
   quokka check --config quokka.toml
-  quokka check --config quokka.toml --documents   before new modules are served
-  quokka check --url https://prod:9865            what would ./entities and ./views break for callers?";
+  # Test new modules against the stored documents before you deploy them
+  quokka check --config quokka.toml --documents
+  # Find breaking changes between a running server and ./entities and ./views
+  quokka check --url https://prod:9865";
 
 /// The arguments of `quokka check`.
 #[derive(Debug, Clone, Args)]
@@ -32,10 +36,10 @@ pub struct CheckArgs {
     /// The configuration
     #[command(flatten)]
     pub settings: Settings,
-    /// Try reshape, the schemas and unique on all stored documents; writes nothing
+    /// Run the migrations, schemas and unique constraints on all stored documents, without writing
     #[arg(long)]
     pub documents: bool,
-    /// Compare the modules with those that are active on this server, for callers; needs no database
+    /// Report breaking changes from the modules that are active on this server; needs no database
     #[arg(long, value_name = "URL", conflicts_with = "documents")]
     pub url: Option<String>,
     /// Credentials for --url
@@ -66,9 +70,9 @@ pub(super) async fn run(args: &CheckArgs) -> anyhow::Result<ExitCode> {
 /// Compares the local modules with those that a server runs, from the point of view of callers.
 async fn compare(config: &Config, client: &Client) -> anyhow::Result<ExitCode> {
     let response = timeout(QUICK_RESPONSE_WITHIN, client.get::<Declared>("/v1/schemas")).await;
-    let served = response.context("the server gave no answer in time")?.map_err(|error| match error.cause {
+    let served = response.context("the request to the server timed out")?.map_err(|error| match error.cause {
         PeerError::Refused { status, .. } if status == 404 => anyhow!(
-            "{client} has no /v1/schemas: it is quokka 0.3 or older, or the address of admin.listen"
+            "{client} has no /v1/schemas: it runs quokka 0.3 or older, or is the admin.listen address"
         ),
         _ => error.into(),
     })?;
@@ -81,7 +85,7 @@ async fn compare(config: &Config, client: &Client) -> anyhow::Result<ExitCode> {
     let folder = config.entities.path.as_ref().map(|folder| folder.display().to_string());
     let here = folder.unwrap_or_else(|| "the built-in examples".into());
     print(match changes.len() {
-        0 => format!("from {client} to {here}, nothing changes that is declared"),
+        0 => format!("from {client} to {here}: no changes to the declared API"),
         _ => format!(
             "from {client} to {here}: {breaks} breaking, {undecided} undecided, {safe} safe"
         ),

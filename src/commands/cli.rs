@@ -9,8 +9,7 @@ use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 use std::process::ExitCode;
 use tokio::runtime::Runtime;
 
-/// A document database server: JSON commands in, versioned JSON documents out, every command
-/// handled once.
+/// A document database server that runs each JSON command exactly once
 #[derive(Debug, Parser)]
 #[command(name = "quokka", version = quokka_platform::program::IN_WORDS.as_str())]
 #[command(after_help = EXAMPLES, arg_required_else_help = true)]
@@ -21,14 +20,19 @@ pub struct Cli {
 }
 
 const EXAMPLES: &str = "\
-Examples:
-  quokka serve                                  on 127.0.0.1:9865, with SQLite in ./quokka-data and the example entity types
-  quokka serve --storage mysql://app:secret@db:3306/quokka --entities ./entities
-  quokka new shop && cd shop && quokka dev      begin with rules of your own
-  quokka check --entities ./entities            are the modules fit to serve?
-  quokka bench --duration 10s                   load a running server and check its answers
+Run `quokka COMMAND --help` for the options and examples of a command.
 
-`quokka COMMAND --help` says more about each command.";
+Examples:
+  # Serve the example entity types on 127.0.0.1:9865, with SQLite in ./quokka-data
+  quokka serve
+  # Serve your own entity types from MySQL
+  quokka serve --storage mysql://app:secret@db:3306/quokka --entities ./entities
+  # Create a project and start a development server
+  quokka new shop && cd shop && quokka dev
+  # Validate the entity modules
+  quokka check --entities ./entities
+  # Run a load test against a local server
+  quokka bench --duration 10s";
 
 /// The subcommands.
 #[derive(Debug, Subcommand)]
@@ -36,73 +40,71 @@ pub enum Command {
     /// Run the server until SIGTERM or Ctrl-C
     #[command(after_help = serve::EXAMPLES)]
     Serve(Settings),
-    /// Make a folder with an entity type, its tests, seeds and types
+    /// Create a project with an entity type, tests, seed data and type declarations
     #[command(after_help = new::EXAMPLES)]
     New(new::NewArgs),
-    /// Serve this folder; test and reload it at each save
+    /// Run a development server that tests and reloads the modules on every save
     #[command(after_help = dev::EXAMPLES)]
     Dev(dev::DevArgs),
-    /// Run the tests of the modules, or any program beside a throw-away server
+    /// Run the tests of the modules, or run a program against a temporary server
     #[command(after_help = test::EXAMPLES)]
     Test(test::TestArgs),
-    /// Write TypeScript declarations for modules and their tests
+    /// Generate TypeScript declarations for the modules and their tests
     #[command(after_help = types::EXAMPLES)]
     Types(types::TypesArgs),
-    /// Write a typed client into your project
+    /// Generate a typed client
     #[command(after_help = client::EXAMPLES)]
     Client(client::ClientArgs),
-    /// Run recorded commands through the files here, and list those that would differ
+    /// Replay recorded commands against the local modules and list the differences
     #[command(after_help = replay::EXAMPLES)]
     Replay(replay::ReplayArgs),
     /// Validate the configuration and the entity modules, without serving
     #[command(after_help = check::EXAMPLES)]
     Check(check::CheckArgs),
-    /// Say what a code of errors means, and what to do
+    /// Explain an error code and what to do about it
     #[command(after_help = explain::EXAMPLES)]
     Explain {
-        /// Such as outcome-unknown [default: list all]
+        /// Error code, such as outcome-unknown [default: list all codes]
         code: Option<String>,
     },
-    /// Wait until all documents have the shape of their modules, and try again those that did not
-    /// fit
+    /// Wait until all documents are migrated, and retry those that failed
     #[command(after_help = reshape::EXAMPLES)]
     Reshape(cluster::ClusterArgs),
-    /// Print the effective configuration, defaults included, without passwords
+    /// Print the effective configuration, with defaults and without passwords
     #[command(after_help = config::EXAMPLES)]
     Config(Settings),
-    /// Send load to a running server, measure it, and check that it kept its word
+    /// Run a load test and verify the final versions
     #[command(after_help = bench::EXAMPLES)]
     Bench(bench::BenchArgs),
-    /// Send the lines of a CSV or JSON file as commands that happen once
+    /// Send the lines of a CSV or JSON Lines file as idempotent commands
     #[command(after_help = send::EXAMPLES)]
     Send(send::SendArgs),
-    /// Show the nodes of a cluster, as one of them sees it
+    /// Show the status of a cluster, as seen by one node
     #[command(after_help = cluster::EXAMPLES)]
     Cluster(cluster::ClusterArgs),
-    /// Archive old events, look whether all archived ones are there, show the files, or do without
-    /// them again
+    /// Manage the archive: run, verify, list, restore
     #[command(after_help = archive::EXAMPLES)]
     Archive(archive::ArchiveArgs),
-    /// Read the whole log, and name holes and other damage
+    /// Check the event log and its derived data for holes and other damage
     #[command(after_help = verify::EXAMPLES)]
     #[command(arg = verify::views_flag())]
     Verify(verify::VerifyArgs),
-    /// Write all events to a file, or those of some types, or of one person
+    /// Export all events, or those of some types or entities, to a file
     #[command(after_help = export::EXAMPLES)]
     Export(export::ExportArgs),
-    /// Fill a new database from an export, with histories and command ids
+    /// Import an export into a new database, with histories and command ids
     #[command(after_help = import::EXAMPLES)]
     Import(import::ImportArgs),
-    /// Make a token for a caller
+    /// Create access tokens
     #[command(after_help = token::EXAMPLES)]
     Token(token::TokenArgs),
-    /// List or rebuild the views of a server, or retry or skip their dead letters
+    /// List or rebuild views; retry or skip dead letters
     #[command(after_help = view::EXAMPLES)]
     View(view::ViewArgs),
-    /// Show pending timers and calls, run or cancel one, or let calls go after a restore
+    /// List, run or cancel pending timers and calls; release calls after a restore
     #[command(after_help = tasks::EXAMPLES)]
     Tasks(tasks::TasksArgs),
-    /// Make certificates for servers, nodes and clients
+    /// Create TLS certificates for servers, cluster nodes and clients
     #[command(after_help = cert::EXAMPLES)]
     Cert(cert::CertArgs),
 }

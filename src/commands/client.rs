@@ -11,16 +11,19 @@ use std::path::PathBuf;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
+  # Generate a TypeScript client for the project in the current directory
   quokka client typescript --to src/quokka
+  # Generate a Python client for the modules of another project
   quokka client python --to quokka --entities ../shop/entities --views ../shop/views
+  # Exit with 1 if the Go client is out of date
   quokka client go --to internal/quokka --check";
 
 /// The arguments of `quokka client`.
 #[derive(Debug, Clone, Args)]
 pub struct ClientArgs {
-    /// Its language
+    /// Language of the client
     pub language: Language,
-    /// The folder that gets its files
+    /// Output directory
     #[arg(long, value_name = "DIR")]
     pub to: PathBuf,
     /// The modules

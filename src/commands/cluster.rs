@@ -9,23 +9,26 @@ use quokka_engine::cluster::Status;
 use tokio::time::timeout;
 
 pub(super) const EXAMPLES: &str = "\
-Each node tells what it knows: the map that it follows, its number (the epoch) and its age, and when the leader last heard each node. A map that
-grows old means that there is no leader to confirm it; requests are served all the same.
+The node reports the shard map that it follows, the map's number (the epoch) and age, and when the
+leader last received a heartbeat from each node. If the age keeps growing, there is no leader to
+confirm the map. Requests are still served.
 
 Examples:
+  # Query the local node
   quokka cluster
+  # Query another node, and print JSON
   quokka cluster --url http://10.0.0.2:9865 --json";
 
 /// The arguments of `quokka cluster` and `quokka reshape`.
 #[derive(Debug, Clone, Args)]
 pub struct ClusterArgs {
-    /// The node
+    /// URL of any node
     #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:9865")]
     pub url: String,
     /// Credentials
     #[command(flatten)]
     pub trust: Trust,
-    /// Print what the node answers as one line of JSON
+    /// Print the response as one line of JSON
     #[arg(long)]
     pub json: bool,
 }
@@ -33,6 +36,6 @@ pub struct ClusterArgs {
 pub(super) async fn run(args: &ClusterArgs) -> anyhow::Result<()> {
     let client = args.trust.client(&args.url)?;
     let response = timeout(QUICK_RESPONSE_WITHIN, client.get::<Status>("/v1/cluster")).await;
-    let status = response.context("the node gave no answer in time")??;
+    let status = response.context("the request to the node timed out")??;
     print_response(args.json, &status, &status)
 }

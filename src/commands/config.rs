@@ -5,8 +5,10 @@ use crate::tools::terminal::print;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
-  quokka config > quokka.toml                   a file to start from
-  quokka config --config quokka.toml            what the file, the environment and the defaults come to";
+  # Create a configuration file with the defaults
+  quokka config > quokka.toml
+  # Show the result of combining a file, the environment and the defaults
+  quokka config --config quokka.toml";
 
 pub(super) fn run(settings: &Settings) -> anyhow::Result<()> {
     print(settings.load()?.to_toml()?.trim_end())

@@ -18,14 +18,17 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 const ADVICE: &str = "fix the code or the documents, and save again; \
-                          `quokka dev --fresh` begins without the stored documents";
+                          `quokka dev --fresh` starts without the stored documents";
 
 pub(super) const EXAMPLES: &str = "\
-Keeps its data in ./.quokka, whatever database the configuration names, and sends ./seed.jsonl.
-Files that do not load, fail a test or do not fit the documents are not put in force.
+The server keeps its data in ./.quokka, regardless of the configured database, and sends the seed
+data in ./seed.jsonl. A saved version is not activated if it fails to load, fails a test or is
+incompatible with the stored documents.
 
 Examples:
+  # Serve the project in the current directory
   quokka dev
+  # Start with an empty database, on another port
   quokka dev --fresh --listen 127.0.0.1:9000";
 
 /// The arguments of `quokka dev`.
@@ -34,13 +37,13 @@ pub struct DevArgs {
     /// The modules
     #[command(flatten)]
     pub folders: Folders,
-    /// Where to listen [default: 127.0.0.1:9865]
+    /// Address to listen on [default: 127.0.0.1:9865]
     #[arg(long, value_name = "ADDR")]
     pub listen: Option<String>,
-    /// Throw the data in ./.quokka away first
+    /// Delete the data in ./.quokka before starting
     #[arg(long)]
     pub fresh: bool,
-    /// How long one test may take
+    /// Timeout of each test
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = humantime_serde::re::humantime::parse_duration)]
     pub timeout: Duration,
 }
@@ -74,7 +77,7 @@ pub async fn run(args: &DevArgs) -> anyhow::Result<()> {
         say(format!("quokka listens on {}", server.url));
         say(format!("the console is at {}/console", server.url));
         if let Some(token) = &server.token {
-            say(format!("a token for everything, until it stops: {token}"));
+            say(format!("admin token, valid until the server stops: {token}"));
         }
         say(format!("{}{}  data in ./{DATA}; {report}", report.failures(), time_of_day()));
         dev.follow(&server, is_seeded).await
@@ -98,7 +101,7 @@ fn lock_data(args: &DevArgs) -> anyhow::Result<File> {
     let taken = flock(&folder, FlockOperation::NonBlockingLockExclusive);
     ensure!(
         taken != Err(rustix::io::Errno::WOULDBLOCK),
-        "`quokka dev` runs in this folder already"
+        "`quokka dev` is already running in this directory"
     );
     for ending in ["-wal", "-shm", ""].into_iter().filter(|_| args.fresh) {
         match std::fs::remove_file(format!("{DATA}/quokka.sqlite{ending}")) {
@@ -151,12 +154,12 @@ impl Dev<'_> {
                     since = time_of_day();
                     is_seeded = is_seeded || seed(server).await;
                     say(format!(
-                        "{heading}: {report}, in force ({} ms)",
+                        "{heading}: {report}, activated ({} ms)",
                         began.elapsed().as_millis()
                     ));
                 }
                 Err(error) => {
-                    say(format!("{heading}:\n{error:#}\nthe version of {since} goes on serving"))
+                    say(format!("{heading}:\n{error:#}\nstill serving the version of {since}"))
                 }
             }
         }
@@ -166,7 +169,7 @@ impl Dev<'_> {
         let report = self.test().await?;
         ensure!(report.failed() == 0, "{}{report}", report.failures());
         // The server reads the files again, and must not get untested ones.
-        ensure!(!self.watch.has_changed(), "files were saved again while these were tested");
+        ensure!(!self.watch.has_changed(), "the files changed again during the tests");
         let (_, warnings) = (server.reload)().await.map_err(|error| match error {
             ReloadError::Unavailable(reason) => anyhow!(reason),
             ReloadError::Invalid(errors) => {

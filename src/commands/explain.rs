@@ -4,10 +4,12 @@ use crate::tools::terminal::print;
 use quokka_server::http;
 
 pub(super) const EXAMPLES: &str = "\
-A server shows the same at /problems/CODE, where the `type` of each error leads.
+A server shows the same text at /problems/CODE, which the `type` field of each error links to.
 
 Examples:
+  # List all error codes
   quokka explain
+  # Explain one code
   quokka explain outcome-unknown";
 
 pub(super) fn run(code: Option<&str>) -> anyhow::Result<()> {

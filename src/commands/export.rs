@@ -11,22 +11,25 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 pub(super) const EXAMPLES: &str = "\
-Reads database and archive by itself, beside servers or without them, and changes nothing. An export
-of everything holds the secret of the database: keep it as you keep a backup.
+The export reads the database and the archive directly and changes nothing. Servers may keep
+running. A full export contains the database's secret, so protect it like a backup.
 
 Examples:
-  quokka export --storage sqlite:quokka.sqlite --to all.jsonl.zst   where it is cut off, it goes on
+  # Export everything; if it is interrupted, the same command resumes
+  quokka export --storage sqlite:quokka.sqlite --to all.jsonl.zst
+  # Export one entity type
   quokka export --config quokka.toml account > accounts.jsonl.zst
-  quokka export customer/bob order/o-17 > bob.jsonl                 for a person who asks";
+  # Export one person's entities, for a data access request
+  quokka export customer/bob order/o-17 > bob.jsonl";
 
 /// The arguments of `quokka export`.
 #[derive(Debug, Clone, Args)]
 pub struct ExportArgs {
-    /// Entity types, or single entities [default: everything]
+    /// Entity types or individual entities to export [default: everything]
     #[arg(value_name = "TYPE[/ID]")]
     pub what: Vec<String>,
-    /// The file; compressed where its name ends in .zst [default: the standard output, compressed
-    /// unless entities are named]
+    /// Output file, compressed if its name ends in .zst [default: standard output, compressed
+    /// unless individual entities are exported]
     #[arg(long, value_name = "FILE")]
     pub to: Option<PathBuf>,
     /// The source
@@ -50,7 +53,7 @@ fn wanted(names: &[String]) -> anyhow::Result<(Vec<EntityType>, Vec<EntityKey>)>
     names.sort();
     names.dedup();
     for name in &names {
-        let unfit = || format!("{name} is neither TYPE nor TYPE/ID; --to names the file");
+        let unfit = || format!("{name} is neither TYPE nor TYPE/ID; use --to for the output file");
         match name.split_once('/') {
             None => types.push(EntityType::new(name).with_context(unfit)?),
             Some((entity_type, id)) => entities.push(EntityKey {
@@ -59,6 +62,6 @@ fn wanted(names: &[String]) -> anyhow::Result<(Vec<EntityType>, Vec<EntityKey>)>
             }),
         }
     }
-    ensure!(types.is_empty() || entities.is_empty(), "name either types or entities");
+    ensure!(types.is_empty() || entities.is_empty(), "specify either types or entities, not both");
     Ok((types, entities))
 }

@@ -9,17 +9,19 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 pub(super) const EXAMPLES: &str = "\
-Import first, then start the servers. Versions, times, answers and command ids stay as they were, so
-a retry gets its first answer. Where it is cut off, the same command goes on.
+Import before you start the servers. Versions, times, responses and command ids are preserved, so a
+retry gets the original response. If the import is interrupted, the same command resumes it.
 
 Examples:
+  # Import a file into MySQL
   quokka import --storage mysql://app:secret@db:3306/quokka all.jsonl.zst
+  # Copy one database to another without a file
   quokka export --config old.toml | quokka import --config new.toml -";
 
 /// The arguments of `quokka import`.
 #[derive(Debug, Clone, Args)]
 pub struct ImportArgs {
-    /// What `quokka export` has made; - for the standard input
+    /// File written by `quokka export`, or - for standard input
     pub file: PathBuf,
     /// The destination
     #[command(flatten)]
@@ -29,7 +31,8 @@ pub struct ImportArgs {
 /// Imports the file, and writes a summary to standard error.
 pub async fn run(args: &ImportArgs) -> anyhow::Result<()> {
     let began = Instant::now();
-    let config = database::find(&args.database, |_| bail!("name the new database by --storage"))?;
+    let config =
+        database::find(&args.database, |_| bail!("specify the new database with --storage"))?;
     let Imported { events, types, skipped, shards } = transfer::import(&config, &args.file).await?;
     let (events, types) = (counted(events, "event"), counted(types, "type"));
     let seconds = began.elapsed().as_secs_f64();
@@ -38,7 +41,7 @@ pub async fn run(args: &ImportArgs) -> anyhow::Result<()> {
         eprintln!("an earlier run had written {skipped} of them");
     }
     if shards.get() != config.storage.shards {
-        eprintln!("its servers need storage.shards = {}", shards.get());
+        eprintln!("servers of this database need storage.shards = {}", shards.get());
     }
     Ok(())
 }

@@ -10,7 +10,7 @@ use quokka_server::config::{self, Overrides};
 use quokka_server::examples::TEMPLATES;
 use std::path::PathBuf;
 
-const SETTINGS: &str = "# `quokka dev` and `quokka test` read this by themselves; a server needs \
+const SETTINGS: &str = "# `quokka dev` and `quokka test` read this file by default; a server needs \
                         `--config quokka.toml`.\n# `quokka config` shows all settings.\n\n\
                         [entities]\npath = \"entities\"\n\n";
 const TSCONFIG: &str = include_str!("new/tsconfig.json");
@@ -18,15 +18,17 @@ const GLOBALS: &str = include_str!("new/globals.d.ts");
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
+  # Create a project and start a development server
   quokka new shop && cd shop && quokka dev
-  quokka new store --template stock             in TypeScript";
+  # Start from the TypeScript example
+  quokka new store --template stock";
 
 /// The arguments of `quokka new`.
 #[derive(Debug, Clone, Args)]
 pub struct NewArgs {
-    /// The folder to make
+    /// Directory to create
     pub name: PathBuf,
-    /// The example to begin with
+    /// Example to start from
     #[arg(long, value_name = "NAME", default_value = "bank", value_parser = TEMPLATES.map(|(name, _)| name))]
     pub template: String,
 }
@@ -47,7 +49,7 @@ pub async fn run(NewArgs { name: folder, template }: &NewArgs) -> anyhow::Result
     files.extend((!folder.join(".gitignore").exists()).then_some((".gitignore", ignored.as_str())));
     for (path, _) in &files {
         let top = folder.join(path.split('/').next().unwrap_or(path));
-        ensure!(!top.exists(), "{} is there already; nothing was written", top.display());
+        ensure!(!top.exists(), "{} already exists; nothing was written", top.display());
     }
     for (path, text) in files {
         let path = folder.join(path);
@@ -60,6 +62,6 @@ pub async fn run(NewArgs { name: folder, template }: &NewArgs) -> anyhow::Result
     for (path, _) in generate::write(&entities, generate::declarations(&code.declared()))? {
         say(path.display());
     }
-    say(format!("\nGo on with: cd {} && quokka dev", folder.display()));
+    say(format!("\nNext: cd {} && quokka dev", folder.display()));
     Ok(())
 }

@@ -12,29 +12,31 @@ use quokka_server::server::code::js_options;
 use std::path::Path;
 
 pub(super) const EXAMPLES: &str = "\
-Each command runs on the state that it had, with its time, caller and random numbers. Nothing is
-written, so a replica or a backup will do. Exits with 1 where something would differ.
+Each command runs on its original state, with its original time, caller and random numbers. Nothing
+is written, so you can use a replica or a backup. Exits with 1 if any result would differ.
 
 Examples:
-  quokka replay                                 all that `quokka dev` has recorded here
+  # Replay everything that `quokka dev` has recorded in this directory
+  quokka replay
+  # Replay the latest events of one type from a replica
   quokka replay account --last 10000 --storage mysql://reader@replica:3306/quokka";
 
 /// The arguments of `quokka replay`.
 #[derive(Debug, Clone, Args)]
 pub struct ReplayArgs {
-    /// The entity types [default: all]
+    /// Entity types to replay [default: all]
     #[arg(value_name = "TYPE")]
     pub types: Vec<String>,
     /// The modules
     #[command(flatten)]
     pub folders: Folders,
-    /// The database [default: that of the configuration, else that of `quokka dev`]
+    /// Database URL [default: the configured database, or else that of `quokka dev`]
     #[arg(long, value_name = "URL")]
     pub storage: Option<String>,
-    /// Only so many of the newest events of each type
+    /// Replay only the latest N events of each type
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub last: Option<u64>,
-    /// How many of each type that differ are shown; all are counted
+    /// Maximum number of differences to print for each type; all are counted
     #[arg(long, value_name = "N", default_value_t = 20)]
     pub show: u64,
 }
@@ -49,16 +51,16 @@ pub async fn run(args: &ReplayArgs) -> anyhow::Result<()> {
     let patient = project::handlers(&config, &again::patient(options.clone())).await?;
     let mut tables = store.tables().await?;
     for name in &args.types {
-        ensure!(handlers.contains_key(name.as_str()), "there is no module of {name} here");
+        ensure!(handlers.contains_key(name.as_str()), "no module found for entity type {name}");
     }
     tables.retain(|name| args.types.is_empty() || args.types.contains(&name.to_string()));
     let log = database::log(&store, &config, &tables).await?;
     let code = config.entities.path.as_deref().unwrap_or(Path::new("the built-in types"));
-    say(format!("the commands of {}, through {}", config.storage.url, code.display()));
+    say(format!("replaying {} against {}", config.storage.url, code.display()));
     let (mut commands, mut differing) = (0, 0);
     for name in tables {
         let Some((handlers, patient)) = handlers.get(&name).zip(patient.get(&name)) else {
-            say(format!("{name}: left out, since it has no module here"));
+            say(format!("{name}: skipped, because it has no local module"));
             continue;
         };
         let (handlers, patient, large) = (&**handlers, &**patient, options.resident_min);
@@ -67,7 +69,7 @@ pub async fn run(args: &ReplayArgs) -> anyhow::Result<()> {
         say(format!("{name}: {found}"));
         (commands, differing) = (commands + found.commands, differing + found.differing());
     }
-    ensure!(commands > 0, "no command was found to run");
+    ensure!(commands > 0, "found no commands to replay");
     ensure!(differing == 0, "{} of {commands} would differ", counted(differing, "command"));
     Ok(())
 }

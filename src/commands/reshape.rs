@@ -8,11 +8,14 @@ use quokka_engine::rules::{Status, TypeStatus};
 const PATH: &str = "/v1/admin/reshape";
 
 pub(super) const EXAMPLES: &str = "\
-Servers reshape documents by themselves once a module has a longer list `reshape`, and go on where this command is ended.
-Exits with 1 where documents do not fit: `quokka check --documents` names them.
+Servers migrate documents automatically when a function is appended to a module's `reshape` list,
+and continue if you interrupt this command. Exits with 1 if some documents cannot be migrated;
+`quokka check --documents` lists them.
 
 Examples:
+  # Wait for the migrations of the local server
   quokka reshape
+  # Wait on another server, and print the result as JSON
   quokka reshape --url http://10.0.0.2:9865 --json";
 
 pub(super) async fn run(args: &ClusterArgs) -> anyhow::Result<()> {
@@ -26,7 +29,10 @@ pub(super) async fn run(args: &ClusterArgs) -> anyhow::Result<()> {
     }
     bar.finish_and_clear();
     let line = |TypeStatus { name, shape, documents, misfits, .. }: &TypeStatus| {
-        format!("{name}: {} of {documents} documents have shape {shape}", documents - misfits)
+        format!(
+            "{name}: {} of {documents} documents are at schema version {shape}",
+            documents - misfits
+        )
     };
     let text = match status.entity_types.as_slice() {
         [] => "no active module exports `reshape`".into(),
@@ -36,7 +42,7 @@ pub(super) async fn run(args: &ClusterArgs) -> anyhow::Result<()> {
     let misfits: u64 = status.entity_types.iter().map(|one| one.misfits).sum();
     ensure!(
         misfits == 0,
-        "documents that do not fit: {misfits}; `quokka check --documents` names them"
+        "documents that cannot be migrated: {misfits}; `quokka check --documents` lists them"
     );
     Ok(())
 }

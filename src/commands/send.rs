@@ -7,43 +7,47 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 pub(super) const EXAMPLES: &str = "\
-Sent again, nothing happens twice: so goes on what was cut off. Lines that were refused go to
-FILE.refused, to be mended and sent. Exits with 1 where one was refused, is unknown or was not sent.
+Sending a file is idempotent: to resume an interrupted run, send the file again. Lines that fail or
+are rejected are written to FILE.refused, which you can fix and send. Exits with 1 if any line was
+refused, has an unknown outcome or was not sent.
 
 Examples:
+  # Create one account for each row
   quokka send customers.csv --command account.open --id-from customer_no
+  # Run each row once under a batch name
   quokka send rent.csv --command account.charge --id-from account --batch rent-2027-01
+  # Take the command ids from a column
   quokka send paid.csv --command account.deposit --id-from account --command-id-from payment_no
-  quokka send seed.jsonl                        whole commands and bundles, one a line";
+  # Send complete commands and bundles, one per line
+  quokka send seed.jsonl";
 
 /// The arguments of `quokka send`.
 #[derive(Debug, Clone, Args)]
 pub struct SendArgs {
-    /// CSV with the names of its columns in the first line, or one JSON object a line
+    /// CSV file with a header row, or JSON Lines file with one object per line
     pub file: PathBuf,
-    /// The command that each line is a request for [default: each line is a whole command]
+    /// Command to run, with each line as its request [default: each line is a complete command]
     #[arg(long, value_name = "TYPE.COMMAND")]
     pub command: Option<String>,
-    /// The column with the id of the entity [default: entity_id]
+    /// Column that contains the entity id [default: entity_id]
     #[arg(long, value_name = "COLUMN", requires = "command")]
     pub id_from: Option<String>,
-    /// The column with the id of the command [default: command_id]
+    /// Column that contains the command id [default: command_id]
     #[arg(long, value_name = "COLUMN", requires = "command")]
     pub command_id_from: Option<String>,
-    /// What these lines are, such as rent-2027-01, where they have no command ids: each happens
-    /// once under this name
+    /// Batch name for lines without command ids, such as rent-2027-01; each line runs once per name
     #[arg(long, value_name = "NAME", value_parser = batch)]
     pub batch: Option<String>,
-    /// Columns to leave out
+    /// Columns to ignore, separated by commas
     #[arg(long, value_name = "COLUMNS", value_delimiter = ',', requires = "command")]
     pub skip: Vec<String>,
-    /// That of a file which is neither UTF-8 nor UTF-16, such as windows-1252
+    /// Encoding of a file that is neither UTF-8 nor UTF-16, such as windows-1252
     #[arg(long, value_name = "NAME")]
     pub encoding: Option<String>,
-    /// How long to try again while no line gets an answer
+    /// How long to keep retrying while no line completes
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = humantime_serde::re::humantime::parse_duration)]
     pub deadline: Duration,
-    /// The server
+    /// Server URL
     #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:9865")]
     pub url: String,
     /// Credentials

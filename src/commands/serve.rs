@@ -6,13 +6,17 @@ use std::sync::Arc;
 use tokio::runtime::Runtime;
 
 pub(super) const EXAMPLES: &str = "\
-Every setting can be given in the file (config/quokka.toml shows all), as an environment variable QUOKKA_SECTION__KEY, and some
-as a flag; the flag wins. A password given as a flag is seen by all users of the machine: give it in the file, by
-QUOKKA_STORAGE__URL or by storage.url_file.
+Settings come from the configuration file (config/quokka.toml lists them all), from environment
+variables named QUOKKA_SECTION__KEY, and from flags, which take precedence. All users of the machine
+can see flags, so put a database password in the file, QUOKKA_STORAGE__URL or storage.url_file.
 
 Examples:
+  # Serve the example entity types, with SQLite in ./quokka-data
   quokka serve
-  quokka serve --listen 0.0.0.0:9865 --storage sqlite:/var/lib/quokka/quokka.sqlite --entities ./entities
+  # Serve your own entity types on all interfaces
+  quokka serve --listen 0.0.0.0:9865 --entities ./entities \\
+    --storage sqlite:/var/lib/quokka/quokka.sqlite
+  # Override one setting of a configuration file
   QUOKKA_COMMANDS__TIMEOUT=5s quokka serve --config quokka.toml";
 
 pub(super) fn run(settings: Settings) -> anyhow::Result<()> {

@@ -9,19 +9,25 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use quokka_engine::tasks::status::TaskList;
 use serde_json::Value;
 
-/// The most tasks that a server returns in one page.
+/// The maximum number of tasks that a server returns in one page.
 const PAGE_MAX: usize = 1000;
 /// Ordinary names and ids are not escaped, so that they are readable in the server's log.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_');
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
-  quokka tasks list                             stuck ones with their reasons, then the others as they are due
+  # List stuck tasks with their reasons, then the others by due time
+  quokka tasks list
+  # List the stuck tasks of one entity type
   quokka tasks list --state stuck --type order
+  # List the tasks of one entity
   quokka tasks list --entity order/o-1
-  quokka tasks run order/o-1 expire             now, in the place of its next time
+  # Run a task now instead of at its next scheduled time
+  quokka tasks run order/o-1 expire
+  # Cancel a task
   quokka tasks cancel order/o-1 expire
-  quokka tasks release                          after a backup was restored";
+  # Release the held calls after restoring a backup
+  quokka tasks release";
 
 /// The arguments of `quokka tasks`.
 #[derive(Debug, Clone, Args)]
@@ -29,13 +35,13 @@ pub struct TasksArgs {
     /// The action
     #[command(subcommand)]
     pub action: TasksAction,
-    /// The server; its admin.listen, where that is set
+    /// Server URL; use the admin.listen address if one is configured
     #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:9865", global = true)]
     pub url: String,
     /// Credentials
     #[command(flatten)]
     pub trust: Trust,
-    /// Print what the server answers as one line of JSON
+    /// Print the response as one line of JSON
     #[arg(long, global = true)]
     pub json: bool,
 }
@@ -43,32 +49,32 @@ pub struct TasksArgs {
 /// The actions of `quokka tasks`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum TasksAction {
-    /// Show pending tasks
+    /// List pending tasks
     List(TaskFilter),
-    /// Have a task run now, also one that is stuck
+    /// Run a task now, even if it is stuck
     Run(NamedTask),
-    /// Cancel a task, by an event in the history of its entity
+    /// Cancel a task, and record that as an event of its entity
     Cancel(NamedTask),
-    /// Let the calls go that wait since a backup was restored
+    /// Release the calls that have been held since a backup was restored
     Release,
 }
 
 /// Which tasks to show.
 #[derive(Debug, Clone, Args)]
 pub struct TaskFilter {
-    /// Only those that stand so
+    /// Filter by state
     #[arg(long, value_parser = ["stuck", "overdue", "waiting"])]
     pub state: Option<String>,
-    /// Only those of one entity type
+    /// Filter by entity type
     #[arg(long = "type", value_name = "TYPE")]
     pub entity_type: Option<String>,
-    /// Only those of one entity: type/id
+    /// Filter by entity, given as type/id
     #[arg(long, value_name = "ENTITY")]
     pub entity: Option<String>,
-    /// Only those that are due before this time, such as 2027-01-01T00:00:00Z
+    /// List only tasks that are due before this time, such as 2027-01-01T00:00:00Z
     #[arg(long, value_name = "TIME")]
     pub before: Option<String>,
-    /// At most so many
+    /// Maximum number of tasks to list
     #[arg(long, value_name = "N", default_value = "100")]
     pub limit: std::num::NonZeroUsize,
 }
@@ -76,9 +82,9 @@ pub struct TaskFilter {
 /// One task.
 #[derive(Debug, Clone, Args)]
 pub struct NamedTask {
-    /// The entity that set it: type/id
+    /// Entity that scheduled the task, as type/id
     pub entity: String,
-    /// Its name
+    /// Name of the task
     pub name: String,
 }
 
@@ -101,18 +107,20 @@ pub(super) async fn run(args: &TasksArgs) -> anyhow::Result<()> {
         TasksAction::Cancel(task) => {
             response = client.delete(&path(task)?).await?;
             let version = &response["version"];
-            format!("{} of {} is cancelled, by version {version}", task.name, task.entity)
+            format!("{} of {} was cancelled at version {version}", task.name, task.entity)
         }
         TasksAction::Release => {
             response = client.post("/v1/admin/tasks/release", &()).await?;
-            if response["released"] == true { "calls go on" } else { "no calls were held" }.into()
+            if response["released"] == true { "calls released" } else { "no calls were held" }
+                .into()
         }
     };
     print_response(args.json, &response, text)
 }
 
 fn path(NamedTask { entity, name }: &NamedTask) -> anyhow::Result<String> {
-    let parts = entity.split_once('/').context("name the entity as type/id, such as order/o-1")?;
+    let parts =
+        entity.split_once('/').context("specify the entity as type/id, such as order/o-1")?;
     let [entity_type, id, name] = [parts.0, parts.1, name].map(escaped);
     Ok(format!("/v1/entities/{entity_type}/{id}/tasks/{name}"))
 }

@@ -21,36 +21,41 @@ use tokio::time::timeout;
 const GRACE: Duration = Duration::from_secs(3);
 
 pub(super) const EXAMPLES: &str = "\
-Runs the files in the folder `tests` among the entity modules (entities/tests), and exits with 1 where a test fails.
+Runs the test files in the `tests` subdirectory of the entity modules (entities/tests), and exits
+with 1 if a test fails.
 
 Examples:
+  # Run all tests
   quokka test
-  quokka test order --watch                     at each save, those with `order` in file or name
+  # On every save, run the tests that have `order` in their name or file name
+  quokka test order --watch
+  # Write a JUnit report
   quokka test --junit report.xml
-  quokka test -- pytest                         with a throw-away server at QUOKKA_URL";
+  # Run pytest against a temporary server, whose address is in QUOKKA_URL
+  quokka test -- pytest";
 
 /// The arguments of `quokka test`.
 #[derive(Debug, Clone, Args)]
 pub struct TestArgs {
-    /// Only tests with one of these texts in their file's name or their own
+    /// Run only tests whose name or file name contains one of these strings
     #[arg(value_name = "FILTER")]
     pub filters: Vec<String>,
     /// The modules
     #[command(flatten)]
     pub folders: Folders,
-    /// Run them again whenever a file is saved
+    /// Run the tests again whenever a file is saved
     #[arg(long)]
     pub watch: bool,
     /// Also write the results to this file, as JUnit XML
     #[arg(long, value_name = "FILE")]
     pub junit: Option<PathBuf>,
-    /// How long one test may take
+    /// Timeout of each test
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = humantime_serde::re::humantime::parse_duration)]
     pub timeout: Duration,
-    /// Send ./seed.jsonl to the throw-away server first
+    /// Send ./seed.jsonl to the temporary server before PROGRAM starts
     #[arg(long)]
     pub seed: bool,
-    /// Run this instead, beside a throw-away server, and exit as it does
+    /// Instead of the tests, run this program against a temporary server and exit with its status
     #[arg(last = true, value_name = "PROGRAM", conflicts_with_all = ["filters", "watch", "junit", "timeout"])]
     pub program: Vec<OsString>,
 }
@@ -63,7 +68,7 @@ pub async fn run(args: &TestArgs) -> anyhow::Result<ExitCode> {
     if !args.program.is_empty() {
         return with_server(&config, args).await;
     }
-    ensure!(!args.seed, "--seed is for a program, which stands behind `--`");
+    ensure!(!args.seed, "--seed requires a program after `--`");
     project::entities(&config)?;
     if !args.watch {
         return once(&config, args).await;
@@ -88,7 +93,7 @@ async fn once(config: &Config, args: &TestArgs) -> anyhow::Result<ExitCode> {
         generate::write_file(file, &text)?;
     }
     let ((report, _), folder) = (ran?, project::entities(config)?.join(testing::FOLDER));
-    ensure!(!report.cases.is_empty(), "there is no test in {}", folder.display());
+    ensure!(!report.cases.is_empty(), "no tests found in {}", folder.display());
     let (commands, time) = (counted(report.commands, "command"), began.elapsed().as_millis());
     say(format!("{}{report} ({commands}, {time} ms)", report.failures()));
     Ok(if report.failed() == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
@@ -118,8 +123,7 @@ async fn run_program(config: &Config, args: &TestArgs, folder: &Path) -> anyhow:
     command.args(&args.program[1..]).env("QUOKKA_URL", &server.url).kill_on_drop(true);
     command.envs(server.token.iter().map(|token| ("QUOKKA_TOKEN", token)));
     let started = command.spawn();
-    let mut child =
-        started.with_context(|| format!("{} cannot be run", args.program[0].display()))?;
+    let mut child = started.with_context(|| format!("cannot run {}", args.program[0].display()))?;
     let status = tokio::select! {
         status = child.wait() => status?,
         ended = &mut serving => {

@@ -5,11 +5,13 @@ use clap::{Args, Subcommand};
 use quokka_platform::access::token;
 
 pub(super) const EXAMPLES: &str = "\
-The section for the configuration goes to the standard output, and the token to the standard error, once. Servers take the section without a restart:
-send them SIGHUP.
+The configuration section is printed to standard output. The token is printed to standard error, and
+cannot be shown again. To load the new section without a restart, send SIGHUP to the servers.
 
 Examples:
+  # Create an admin token, and append its section to the configuration
   quokka token new admin --role admin >> quokka.toml
+  # Create a token for a service
   quokka token new shop --role service";
 
 /// The arguments of `quokka token`.
@@ -23,12 +25,11 @@ pub struct TokenArgs {
 /// The actions of `quokka token`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum TokenAction {
-    /// Make a token, and the section of the configuration that lets it in
+    /// Create a token and print the configuration section that authorizes it
     New {
-        /// What the caller is called
+        /// Name of the caller
         name: String,
-        /// What the caller may do: admin, service, monitor or a role of the configuration; can be
-        /// given several times
+        /// Role of the caller: admin, service, monitor or a role from the configuration; repeatable
         #[arg(long = "role", value_name = "ROLE", required = true)]
         roles: Vec<String>,
     },
@@ -39,8 +40,8 @@ pub(super) fn run(args: &TokenArgs) -> anyhow::Result<()> {
     let secret = token::make();
     let section = token::section(name, &token::hash(secret.as_bytes()), roles)?;
     eprintln!(
-        "This is the token of {name}. It is shown only now, and kept nowhere:\n\n  {secret}\n\n\
-         Requests show it as `Authorization: Bearer TOKEN`. The configuration gets its hash:\n"
+        "This is the token of {name}. It is not stored and cannot be shown again:\n\n  {secret}\n\n\
+         Send it as `Authorization: Bearer TOKEN`. Add its hash to the configuration:\n"
     );
     print(section)
 }

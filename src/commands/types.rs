@@ -7,10 +7,12 @@ use clap::Args;
 use quokka_server::config::Overrides;
 
 pub(super) const EXAMPLES: &str = "\
-Writes quokka.d.ts and quokka-test.d.ts beside the entity modules.
+Writes quokka.d.ts and quokka-test.d.ts to the directory of the entity modules.
 
 Examples:
+  # Generate the declarations and type-check the modules
   quokka types && tsc -p entities
+  # Exit with 1 if the declarations are out of date
   quokka types --check";
 
 /// The arguments of `quokka types`.
@@ -19,7 +21,7 @@ pub struct TypesArgs {
     /// The modules
     #[command(flatten)]
     pub folders: Folders,
-    /// Write nothing, and exit with 1 where the files are old
+    /// Write nothing, and exit with 1 if the generated files are out of date
     #[arg(long)]
     pub check: bool,
 }

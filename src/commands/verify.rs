@@ -19,34 +19,39 @@ Checks the log, unique values and pending tasks. Reads the database and the arch
 servers run or from a backup. Exits with 1 if it finds a fault. Changes nothing without --mend.
 
 Examples:
+  # Check the log, unique values and pending tasks
   quokka verify --config quokka.toml
+  # Also check the views
   quokka verify --views
+  # Save hashes of the log
   quokka verify --save monday.txt
+  # Prove that the log has only been appended to since then, and save new hashes
   quokka verify --against monday.txt --save tuesday.txt
+  # Repair the damage
   quokka verify --mend";
 
 /// The arguments of `quokka verify`.
 #[derive(Debug, Clone, Args)]
 pub struct VerifyArgs {
-    /// The configuration file (TOML)
+    /// Configuration file (TOML)
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// The database [default: sqlite:quokka-data/quokka.sqlite]
+    /// Database URL [default: sqlite:quokka-data/quokka.sqlite]
     #[arg(long, value_name = "URL")]
     pub storage: Option<String>,
     /// Write hashes of the log to this file
     #[arg(long, value_name = "FILE")]
     pub save: Option<PathBuf>,
-    /// Prove that the log which was saved there is the beginning of today's
+    /// Prove that the log whose hashes were saved in this file is a prefix of the current log
     #[arg(long, value_name = "FILE")]
     pub against: Option<PathBuf>,
-    /// Read only so many of the partitions, drawn at random: 1%
+    /// Check only a random sample of the partitions, such as 1%
     #[arg(long, value_name = "PERCENT", value_parser = share, conflicts_with_all = ["save", "mend"])]
     pub sample: Option<f64>,
-    /// Close holes in the log, and repair unique values and pending tasks; asks first
+    /// Close holes in the log, and repair unique values and pending tasks, after confirmation
     #[arg(long, conflicts_with_all = ["save", "against"])]
     pub mend: bool,
-    /// Do not ask
+    /// Repair without asking for confirmation
     #[arg(long, requires = "mend")]
     pub yes: bool,
 }
@@ -99,7 +104,7 @@ pub(super) async fn run(args: &VerifyArgs, checks_views: bool) -> anyhow::Result
         // Fail before saving, because --save could overwrite the evidence.
         ensure!(
             report.differences.is_empty(),
-            "the log of {path} is not the beginning of this one"
+            "the log saved in {path} is not a prefix of the current log"
         );
         ensure!(
             report.faults.is_empty() || report.not_comparable.is_empty(),
@@ -107,7 +112,7 @@ pub(super) async fn run(args: &VerifyArgs, checks_views: bool) -> anyhow::Result
         );
         let is_all = report.not_comparable.is_empty() && args.sample.is_none();
         let limit = if is_all { "" } else { ", as far as it was compared" };
-        print(format!("the log of {path} is the beginning of this one{limit}"))?;
+        print(format!("the log saved in {path} is a prefix of the current log{limit}"))?;
     }
     if let Some(path) = &args.save {
         report.saved.write(path).with_context(|| format!("cannot write {}", path.display()))?;
@@ -157,10 +162,10 @@ fn confirm(plans: &[Plan], args: &VerifyArgs) -> anyhow::Result<()> {
     let rows: usize = plans.iter().map(Plan::rows).sum();
     ensure!(rows > 0, "none of these holes can be closed; nothing was changed");
     print(format!(
-        "\nA lost command that is sent again runs again, though later states may hold what it \
-         did.\nWhere a backup or an earlier primary has the rows, copy them from there instead.\n\
-         Rows to write, for good: {rows}. Tables of an earlier schema are upgraded, views are \
-         rebuilt,\nand followers of the feed have to start from the beginning."
+        "\nA lost command runs again if it is retried, although later states may already include \
+         its effect.\nIf a backup or a former primary has the rows, copy them from there instead.\n\
+         Rows to write permanently: {rows}. Tables of an earlier schema are upgraded, views are \
+         rebuilt,\nand consumers of the feed must start from the beginning."
     ))?;
     ask(args)
 }

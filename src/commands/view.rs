@@ -9,14 +9,18 @@ use quokka_views::status::ViewsStatus;
 use serde_json::Value;
 use std::time::{Duration, Instant};
 
-/// How long a rebuild may be stopped before this command gives up waiting for it.
+/// How long a rebuild may be stalled before this command stops waiting for it.
 const STUCK_MAX: Duration = Duration::from_secs(5);
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
-  quokka view list                              how far each view is, and what stopped it
-  quokka view rebuild account_by_owner          from the first event on, beside the one that readers see
-  quokka view retry account_by_owner            once the cause is fixed: events that the view could not take
+  # Show the progress of each view, and why a view has stopped
+  quokka view list
+  # Rebuild a view from the first event, while readers use the current generation
+  quokka view rebuild account_by_owner
+  # Retry the dead letters after fixing their cause
+  quokka view retry account_by_owner
+  # Skip the dead letters of one entity
   quokka view skip account_by_owner --entity account/alice";
 
 /// The arguments of `quokka view`.
@@ -25,13 +29,13 @@ pub struct ViewArgs {
     /// The action
     #[command(subcommand)]
     pub action: ViewAction,
-    /// The server
+    /// Server URL
     #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:9865", global = true)]
     pub url: String,
     /// Credentials
     #[command(flatten)]
     pub trust: Trust,
-    /// Print what the server answers as one line of JSON
+    /// Print the response as one line of JSON
     #[arg(long, global = true)]
     pub json: bool,
 }
@@ -39,26 +43,26 @@ pub struct ViewArgs {
 /// The actions of `quokka view`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum ViewAction {
-    /// Show all views
+    /// List all views and their status
     List,
     /// Rebuild a view, and wait until readers see the new generation
     Rebuild {
-        /// The view
+        /// Name of the view
         name: String,
     },
-    /// Try events again that a view could not take
+    /// Retry the dead letters of a view (the events that it failed to process)
     Retry {
-        /// The view
+        /// Name of the view
         name: String,
-        /// Only those of one entity: type/id
+        /// Retry only the dead letters of this entity, given as type/id
         #[arg(long, value_name = "ENTITY")]
         entity: Option<String>,
     },
-    /// Leave events out for good that a view could not take
+    /// Skip the dead letters of a view permanently
     Skip {
-        /// The view
+        /// Name of the view
         name: String,
-        /// Only those of one entity: type/id
+        /// Skip only the dead letters of this entity, given as type/id
         #[arg(long, value_name = "ENTITY")]
         entity: Option<String>,
     },
@@ -88,7 +92,7 @@ async fn dead_letters(
     let path = format!("/v1/admin/views/{name}/dead-letters/{action}{query}");
     let response: Value = client.post(&path, &()).await?;
     let count = &response["dead_letters"];
-    let text = format!("{count} events wait now; `quokka view list` shows what becomes of them");
+    let text = format!("{count} dead letters queued; `quokka view list` shows the progress");
     Ok((response, text))
 }
 
@@ -100,7 +104,7 @@ async fn rebuild(client: &Client, name: &str) -> anyhow::Result<(Value, String)>
     loop {
         let ViewsStatus { views } = client.get("/v1/views").await?;
         let view = views.into_iter().find(|view| view.view == name);
-        let view = view.context("the server has lost the view")?;
+        let view = view.context("the server no longer lists the view")?;
         if Some(u64::from(view.generation)) >= response["generation"].as_u64() {
             let text = format!("{name} was rebuilt; readers see generation {}", view.generation);
             return Ok((response, text));
@@ -109,7 +113,7 @@ async fn rebuild(client: &Client, name: &str) -> anyhow::Result<(Value, String)>
             None => stuck_since = None,
             Some(reason) => ensure!(
                 stuck_since.get_or_insert_with(Instant::now).elapsed() <= STUCK_MAX,
-                "the new version has stopped, and replaces the current one once this is fixed: \
+                "the rebuild has stopped, and will replace the current generation once this is fixed: \
                  {reason}"
             ),
         }

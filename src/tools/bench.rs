@@ -1,12 +1,12 @@
-//! A closed-loop load generator: as many connections as asked, each sending its next command when
-//! the last is answered.
+//! A closed-loop load generator: each connection sends its next command when it has received the
+//! previous response.
 //!
-//! It costs little CPU itself (own sockets, prepared request bytes, reused buffers, few threads),
-//! because it usually shares the machine with what it measures. It holds the server to its word: a
-//! command whose outcome is unknown is sent again with the same id until it is known, and in the
-//! end each entity's version must be the number of commands that were recorded on it.
+//! It usually shares a machine with the server, so it is built to use little CPU: raw sockets,
+//! prepared request bytes, reused buffers and few threads. It also checks correctness. A command
+//! whose outcome is unknown is retried with the same id until the outcome is known, and at the end
+//! each entity's version must equal the number of commands that were recorded for it.
 //!
-//! It writes only to entities that it makes up for the run, and never deletes anything.
+//! It writes only to entities that it creates for the run, and never deletes anything.
 
 mod bulk;
 mod lag;
@@ -28,77 +28,76 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 use target::Target;
 
-/// How long after the end of the run a command is tried again whose outcome is not known.
+/// How long after the end of the run a command with an unknown outcome is retried.
 const RESOLVE_FOR: Duration = Duration::from_secs(30);
-/// How long after the end of the run a command is tried again that surely did not happen.
+/// How long after the end of the run a command that is known to have had no effect is retried.
 const RETRY_FOR: Duration = Duration::from_secs(5);
-/// How long to wait for one answer before its outcome counts as unknown.
-const ANSWER_WITHIN: Duration = Duration::from_secs(30);
-/// Pauses before a broken connection is made again, and the longest that `Retry-After` is followed.
+/// How long to wait for a response before the outcome counts as unknown.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The bounds of the reconnect backoff. The maximum also caps `Retry-After`.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
-/// The most connections.
 const CONNECTIONS_MAX: usize = 20_000;
-/// The most entities.
 const ENTITIES_MAX: usize = 10_000_000;
 
-/// What to run.
+/// The parameters of a load test.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Where the server is: `http://host:port` or `https://host:port`.
+    /// The server URL: `http://host:port` or `https://host:port`.
     pub url: String,
-    /// What shows who asks; none where the server asks nobody.
+    /// The bearer token, if the server requires authentication.
     pub token: Option<String>,
-    /// The authorities that its certificate may be of; none for those that the system trusts.
+    /// A PEM file of trusted CAs. `None` uses the system's trust store.
     pub ca: Option<PathBuf>,
-    /// How many fresh entities the commands go to.
+    /// The number of new entities that the commands are spread over.
     pub entities: usize,
-    /// How many connections send.
+    /// The number of concurrent connections.
     pub connections: usize,
-    /// For how long.
+    /// The duration of the test.
     pub duration: Duration,
     /// The entity type.
     pub entity_type: String,
     /// The command.
     pub command: String,
-    /// Its request, as JSON.
+    /// The request body, as JSON.
     pub request: String,
     /// Whether to stream commands to `POST /v1/commands` instead of posting each.
     pub bulk: bool,
-    /// Whether to send each command in a bundle, with the same one on a new entity.
+    /// Whether to send each command in a bundle with the same command for a new entity.
     pub bundle: bool,
-    /// The view whose lag is measured beside the load.
+    /// The view whose lag is measured during the test.
     pub view: Option<String>,
 }
 
-/// Why there is no result.
+/// Why a load test could not run.
 #[derive(Debug, thiserror::Error)]
 pub enum BenchError {
-    /// An argument cannot be used.
+    /// An argument is invalid.
     #[error("{0}")]
     Argument(String),
-    /// No connection, or no HTTP.
+    /// The connection failed, or the peer does not speak HTTP.
     #[error(
-        "{url} cannot be reached: {reason}\nIs the server running? Start it with `quokka serve`, or say where it is with --url http://HOST:PORT."
+        "{url} cannot be reached: {reason}\nIs the server running? Start it with `quokka serve`, \
+         or specify its address with --url http://HOST:PORT."
     )]
     Unreachable {
-        /// Where it was looked for.
+        /// The server URL.
         url: String,
         /// What went wrong.
         reason: String,
     },
-    /// A thread or a runtime cannot be made.
+    /// A thread or a runtime could not be created.
     #[error("the load generator cannot start: {0}")]
     Start(std::io::Error),
 }
 
-/// What was measured, and whether the server kept its word.
+/// The measurements, and the result of verifying the final versions.
 #[derive(Debug)]
 pub struct Outcome {
-    /// The figures.
+    /// The measurements.
     pub report: Report,
-    /// Errors by kind, such as `404 entity-not-found`, with their number.
+    /// Error counts by kind, such as `404 entity-not-found`.
     pub errors: Vec<(String, u64)>,
     /// How many entities were compared.
     pub checked: usize,
@@ -107,20 +106,18 @@ pub struct Outcome {
 }
 
 impl Outcome {
-    /// Why the run counts as failed, where it does.
+    /// Returns the reason if the run counts as failed.
     pub fn failure(&self) -> Option<String> {
         if let Some((kind, _)) = self.errors.first()
             && self.report.committed == 0
             && (kind.contains("unknown-entity-type") || kind.contains("unknown-command"))
         {
-            return Some(format!(
-                "no command was recorded: {kind}; name what the server has with --type and --command"
-            ));
+            return Some(format!("no command was recorded: {kind}; check --type and --command"));
         }
         if let Some(first) = self.disagreements.first() {
             let count = self.disagreements.len();
             return Some(format!(
-                "{count} of {} entities disagree with the answers, such as {first}",
+                "{count} of {} entities do not match the responses, such as {first}",
                 self.checked
             ));
         }
@@ -129,24 +126,26 @@ impl Outcome {
         }
         Some(match self.errors.first() {
             Some((kind, _)) if kind.contains("entity-not-found") => {
-                "no command was recorded: the entities are new, so the command must create them (creates: true or \"if-missing\")".into()
+                "no command was recorded: the entities are new, so the command must create them \
+                 (creates: true or \"if-missing\")"
+                    .into()
             }
             Some((kind, _)) => format!("no command was recorded: {kind}"),
-            None => "no command was recorded in this time".into(),
+            None => "no command was recorded during the run".into(),
         })
     }
 }
 
-/// What the answers said about one entity.
+/// The outcomes of the commands that were sent to one entity.
 #[derive(Default)]
 struct Count {
     accepted: AtomicU32,
     rejected: AtomicU32,
-    /// Commands that may or may not have happened.
+    /// Commands whose outcome is unknown.
     unresolved: AtomicU32,
 }
 
-/// What all connections share.
+/// The state that all connections share.
 struct Load {
     target: Target,
     counts: Vec<Count>,
@@ -156,18 +155,18 @@ struct Load {
     recorded: AtomicU64,
 }
 
-/// What became of one command, as far as it will be known.
+/// The final outcome of one command.
 enum Settled {
     Accepted,
     Rejected,
-    /// It did not happen: `404 entity-not-found`, for instance.
+    /// It had no effect, for example after `404 entity-not-found`.
     Failed(String),
-    /// It may have happened.
+    /// It may have been recorded.
     Unresolved(String),
 }
 
 impl Settled {
-    /// A command that is not retried any more.
+    /// The outcome of a command that is no longer retried.
     fn given_up(kind: String, may_have_happened: bool) -> Settled {
         if may_have_happened { Settled::Unresolved(kind) } else { Settled::Failed(kind) }
     }
@@ -178,8 +177,7 @@ impl Load {
         self.stop + if may_have_happened { RESOLVE_FOR } else { RETRY_FOR }
     }
 
-    /// The entity that a connection's command goes to: they take turns, so that all are used
-    /// evenly.
+    /// Picks the entity for a connection's next command, round-robin.
     fn entity(&self, connection: usize, step: usize) -> usize {
         (connection + step * self.connections) % self.counts.len()
     }
@@ -200,7 +198,7 @@ impl Load {
     }
 }
 
-/// Runs the load and checks the outcome. Blocks; shows its progress where standard error is a
+/// Runs the load test and verifies the result. Blocks, and shows progress if standard error is a
 /// terminal.
 pub fn run(options: &Options) -> Result<Outcome, BenchError> {
     let target = Target::new(options)?;
@@ -233,7 +231,7 @@ pub fn run(options: &Options) -> Result<Outcome, BenchError> {
     })
 }
 
-/// Spreads the connections over a few threads, each with a runtime of its own, and waits for all.
+/// Spreads the connections over a few threads, each with its own runtime, and waits for all.
 fn drive(load: &Arc<Load>, options: &Options, started: Instant) -> Result<Tally, BenchError> {
     let threads = (std::thread::available_parallelism().map_or(1, usize::from) / 4)
         .clamp(1, 8)
@@ -257,7 +255,7 @@ fn drive(load: &Arc<Load>, options: &Options, started: Instant) -> Result<Tally,
                 }
                 tasks.join_all().await.into_iter().reduce(Tally::add).unwrap_or_default()
             });
-            // The receiver waits for every thread; it is gone only where the process ends.
+            // The receiver waits for every thread, so this fails only if the process is exiting.
             let _ = send.send(tally);
         };
         std::thread::Builder::new().name("bench".into()).spawn(work).map_err(BenchError::Start)?;
@@ -265,7 +263,7 @@ fn drive(load: &Arc<Load>, options: &Options, started: Instant) -> Result<Tally,
     drop(send);
     let progress = progress_bar(Some(options.duration.as_millis() as u64), "{msg}");
     let mut total = Tally::default();
-    // Ends when the last thread has sent its part and is gone.
+    // Ends when the last thread has sent its tally and dropped its sender.
     loop {
         match receive.recv_timeout(Duration::from_millis(100)) {
             Ok(tally) => total = total.add(tally),
@@ -275,7 +273,7 @@ fn drive(load: &Arc<Load>, options: &Options, started: Instant) -> Result<Tally,
                 progress.set_position(elapsed.min(options.duration).as_millis() as u64);
                 let recorded = load.recorded.load(Ordering::Relaxed);
                 progress.set_message(format!(
-                    "{recorded} recorded, {:.0} a second",
+                    "{recorded} recorded, {:.0} per second",
                     recorded as f64 / elapsed.as_secs_f64()
                 ));
             }

@@ -17,18 +17,17 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// How long to wait for a response that a server gives from memory.
+/// The timeout of requests that a server handles from memory.
 pub const QUICK_RESPONSE_WITHIN: Duration = Duration::from_secs(5);
 
 /// The flags with which the client and the server authenticate each other.
 #[derive(Debug, Clone, Default, Args)]
 pub struct Trust {
-    /// The token that shows the server who asks. Better in QUOKKA_TOKEN: all users of the machine
-    /// see flags
+    /// Access token. Prefer QUOKKA_TOKEN, because all users of the machine can see flags
     #[arg(long, value_name = "TOKEN", env = "QUOKKA_TOKEN", hide_env_values = true, global = true)]
     pub token: Option<String>,
-    /// Trust the servers of this authority alone, where the URL is https (a PEM file) [default:
-    /// those that the system trusts]
+    /// PEM file with the only certificate authority to trust for an https URL [default: the
+    /// system's trust store]
     #[arg(long, value_name = "FILE", env = "QUOKKA_CA", hide_env_values = true, global = true)]
     pub ca: Option<PathBuf>,
 }
@@ -82,7 +81,7 @@ impl Client {
         self.call(Method::DELETE, path, None).await.map_err(|cause| self.failed(cause))
     }
 
-    /// Builds a request. `body` is a media type and a text.
+    /// Builds a request. `body` is the media type and the content.
     pub(crate) fn request(
         &self,
         method: Method,
@@ -140,11 +139,11 @@ impl fmt::Display for RequestError {
             && let (Some(code), Some(detail)) =
                 (problem["code"].as_str(), problem["detail"].as_str())
         {
-            write!(f, "{url} answered {} {code}: {detail}", status.as_u16())?;
+            write!(f, "{url} returned {} {code}: {detail}", status.as_u16())?;
             return problem["request_id"]
                 .as_str()
                 .map_or(Ok(()), |id| write!(f, " (request {id})"));
         }
-        write!(f, "cannot ask {url}: {cause}")
+        write!(f, "request to {url} failed: {cause}")
     }
 }

@@ -17,10 +17,10 @@ use std::sync::Arc;
 /// The flags that select a database.
 #[derive(Debug, Clone, Args)]
 pub struct Database {
-    /// The configuration file (TOML) [default: ./quokka.toml, where it is there]
+    /// Configuration file (TOML) [default: ./quokka.toml, if it exists]
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// The database [default: that of the configuration]
+    /// Database URL [default: the configured database]
     #[arg(long, value_name = "URL")]
     pub storage: Option<String>,
 }
@@ -66,7 +66,7 @@ pub fn the_one_here(config: Config) -> anyhow::Result<Config> {
     let (served, config) = (config.storage.url.to_string(), of_dev(config));
     ensure!(
         !served.strip_prefix("sqlite:").is_some_and(|file| Path::new(file).exists()),
-        "there are two databases here: name {served} or {} by --storage",
+        "this directory has two databases: select {served} or {} with --storage",
         config.storage.url
     );
     Ok(config)
@@ -91,7 +91,7 @@ pub async fn log(
         let is_outdated = Table::of(&**store, name).await?.is_outdated;
         ensure!(
             !is_outdated,
-            "the tables are of an earlier version: first serve them with this one"
+            "the tables are from an earlier version: run `quokka serve` once to upgrade them"
         );
     }
     let folder = config.archive.url.as_deref().map(Folder::as_it_is).transpose();

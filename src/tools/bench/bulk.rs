@@ -1,10 +1,10 @@
-//! One connection that streams commands to `POST /v1/commands` and reads the answers while it
-//! sends, with a bounded number of commands on the way.
+//! A connection that streams commands to `POST /v1/commands` and reads the responses concurrently,
+//! with a bounded number of commands in flight.
 
 use super::report::Tally;
 use super::target::{ID_LENGTH, Template, fresh_id};
 use super::wire::{Head, Wire, timed_out};
-use super::{ANSWER_WITHIN, Load, PAUSE_MAX, PAUSE_MIN, Settled, single};
+use super::{Load, PAUSE_MAX, PAUSE_MIN, RESPONSE_TIMEOUT, Settled, single};
 use bytes::{Buf, BytesMut};
 use quokka_platform::backoff::Backoff;
 use quokka_platform::tls;
@@ -13,18 +13,18 @@ use std::io::{Error, ErrorKind, Write};
 use std::time::Instant;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// The most commands on the way.
+/// The maximum number of commands in flight.
 const WINDOW_LINES: usize = 100;
-/// The most bytes of them.
+/// Their maximum total size.
 const WINDOW_BYTES: usize = 256 << 10;
 
-/// A command that is not settled.
+/// A command that has no final outcome yet.
 struct Line {
     entity: usize,
     id: [u8; ID_LENGTH],
     started: Instant,
     may_have_happened: bool,
-    /// What the last try came to.
+    /// The error of the last attempt.
     last: String,
 }
 
@@ -36,11 +36,11 @@ struct Stream<'a> {
     connection: usize,
     step: usize,
     window: usize,
-    /// On the way, in order.
+    /// In flight, in order.
     sent: VecDeque<Line>,
-    /// To be sent again, with the same ids.
+    /// Waiting for a retry with the same ids.
     again: VecDeque<Line>,
-    /// Nothing is sent before this: a server said that it has too much to do.
+    /// Nothing is sent before this time, because the server is overloaded.
     resume: Instant,
 }
 
@@ -82,8 +82,7 @@ impl Stream<'_> {
         self.is_over() && self.sent.is_empty() && self.again.is_empty()
     }
 
-    /// One request, for as long as it lasts. After an error, what was on the way is still in
-    /// `sent`.
+    /// Runs one streaming request. After an error, the commands in flight are still in `sent`.
     async fn request(&mut self) -> Result<(), Error> {
         let target = &self.load.target;
         let mut wire = Wire::connect(target).await?;
@@ -93,25 +92,25 @@ impl Stream<'_> {
             "POST {}/v1/commands HTTP/1.1\r\n{}Content-Type: application/x-ndjson\r\nTransfer-Encoding: chunked\r\n\r\n",
             target.base, target.greeting
         )?;
-        // Over TLS, what was written may wait in this process until it is flushed.
+        // TLS may buffer written bytes until they are flushed.
         let (is_buffered, mut is_flushed) = (matches!(wire.stream, tls::Stream::Tls(_)), true);
         let (mut reader, mut writer) = tokio::io::split(&mut wire.stream);
-        let (mut head, mut answers, mut written) = (None::<Head>, BytesMut::new(), 0);
+        let (mut head, mut responses, mut written) = (None::<Head>, BytesMut::new(), 0);
         let mut is_ended = false;
-        let mut heard = Instant::now();
+        let mut last_read = Instant::now();
         loop {
             if head.is_none() {
                 head = Head::take(&mut wire.input)?;
             }
             let is_whole = match &mut head {
-                Some(head) => head.body.take(&mut wire.input, &mut answers)?,
+                Some(head) => head.body.take(&mut wire.input, &mut responses)?,
                 None => false,
             };
             match &head {
                 Some(head) if head.status != 200 && is_whole => {
-                    return self.refused(head, &answers);
+                    return self.refused(head, &responses);
                 }
-                Some(head) if head.status == 200 => self.take_answers(&mut answers)?,
+                Some(head) if head.status == 200 => self.take_responses(&mut responses)?,
                 _ => {}
             }
             if is_whole {
@@ -135,7 +134,7 @@ impl Stream<'_> {
             let wake = if self.sent.len() < self.window && self.resume > Instant::now() {
                 self.resume
             } else {
-                heard + ANSWER_WITHIN
+                last_read + RESPONSE_TIMEOUT
             };
             wire.input.reserve(4 << 10);
             let write = async {
@@ -147,7 +146,7 @@ impl Stream<'_> {
             tokio::select! {
                 count = reader.read_buf(&mut wire.input) => match count? {
                     0 => return Err(ErrorKind::UnexpectedEof.into()),
-                    _ => heard = Instant::now(),
+                    _ => last_read = Instant::now(),
                 },
                 count = write, if written < output.len() || !is_flushed => match count? {
                     Some(count) => {
@@ -156,14 +155,14 @@ impl Stream<'_> {
                     }
                     None => is_flushed = true,
                 },
-                () = tokio::time::sleep_until(wake.into()) => if heard.elapsed() >= ANSWER_WITHIN {
+                () = tokio::time::sleep_until(wake.into()) => if last_read.elapsed() >= RESPONSE_TIMEOUT {
                     return Err(timed_out());
                 },
             }
         }
     }
 
-    /// Fills the window: one chunk with as many lines as there is room for.
+    /// Fills the window with one chunk of as many lines as fit.
     fn fill(&mut self, output: &mut Vec<u8>) -> Result<(), Error> {
         let now = Instant::now();
         if now < self.resume {
@@ -193,30 +192,29 @@ impl Stream<'_> {
         Ok(())
     }
 
-    /// Settles the commands whose answers are there.
-    fn take_answers(&mut self, answers: &mut BytesMut) -> Result<(), Error> {
-        while let Some(end) = memchr::memchr(b'\n', answers) {
-            let answer = answers.split_to(end);
-            answers.advance(1);
-            if answer.iter().all(u8::is_ascii_whitespace) {
+    /// Settles the commands whose responses have arrived.
+    fn take_responses(&mut self, responses: &mut BytesMut) -> Result<(), Error> {
+        while let Some(end) = memchr::memchr(b'\n', responses) {
+            let response = responses.split_to(end);
+            responses.advance(1);
+            if response.iter().all(u8::is_ascii_whitespace) {
                 continue;
             }
-            let line = self
-                .sent
-                .pop_front()
-                .ok_or_else(|| Error::new(ErrorKind::InvalidData, "more answers than commands"))?;
-            self.answered(line, &answer)?;
+            let line = self.sent.pop_front().ok_or_else(|| {
+                Error::new(ErrorKind::InvalidData, "more responses than commands")
+            })?;
+            self.handle_response(line, &response)?;
         }
         Ok(())
     }
 
-    fn answered(&mut self, mut line: Line, answer: &[u8]) -> Result<(), Error> {
-        if answer.starts_with(b"{\"status\":200,") {
+    fn handle_response(&mut self, mut line: Line, response: &[u8]) -> Result<(), Error> {
+        if response.starts_with(b"{\"status\":200,") {
             self.load.settle(&mut self.tally, line.entity, line.started, Settled::Accepted);
             return Ok(());
         }
-        let status = status(answer)?;
-        let code = single::code(answer);
+        let status = status(response)?;
+        let code = single::code(response);
         let kind = single::kind(status, &code);
         let settled = match status {
             200 => Settled::Accepted,
@@ -234,7 +232,7 @@ impl Stream<'_> {
         Ok(())
     }
 
-    /// Keeps the command for another try, unless its time is up.
+    /// Queues the command for a retry, unless its deadline has passed.
     fn retry(&mut self, line: Line) {
         if Instant::now() < self.load.give_up(line.may_have_happened) {
             return self.again.push_back(line);
@@ -243,7 +241,7 @@ impl Stream<'_> {
         self.load.settle(&mut self.tally, line.entity, line.started, settled);
     }
 
-    /// The whole request was refused: none of its commands happened.
+    /// Handles an error status for the whole request: none of its commands had an effect.
     fn refused(&mut self, head: &Head, body: &[u8]) -> Result<(), Error> {
         let kind = single::kind(head.status, &single::code(body));
         let is_temporary = matches!(head.status, 429 | 503);
@@ -263,9 +261,9 @@ impl Stream<'_> {
         Err(Error::other(kind))
     }
 
-    /// The request broke off: what was on the way may have happened.
+    /// Handles a broken connection: the commands in flight may have been recorded.
     fn lose(&mut self, error: &Error) {
-        // The order stays: first what was on the way, then what waited.
+        // Preserve the order: first the commands in flight, then the waiting ones.
         let waiting = std::mem::take(&mut self.again);
         for mut line in std::mem::take(&mut self.sent) {
             line.may_have_happened = true;
@@ -276,12 +274,12 @@ impl Stream<'_> {
     }
 }
 
-fn status(answer: &[u8]) -> Result<u16, Error> {
+fn status(response: &[u8]) -> Result<u16, Error> {
     #[derive(serde::Deserialize)]
-    struct Answer {
+    struct Response {
         status: u16,
     }
-    serde_json::from_slice(answer).map(|answer: Answer| answer.status).map_err(|error| {
-        Error::new(ErrorKind::InvalidData, format!("an answer line has no status: {error}"))
+    serde_json::from_slice(response).map(|response: Response| response.status).map_err(|error| {
+        Error::new(ErrorKind::InvalidData, format!("a response line has no status: {error}"))
     })
 }

@@ -1,4 +1,4 @@
-//! How long after its answer a command is in a view.
+//! Measures view lag: the time from a command's response until a view reflects it.
 
 use super::target::{ID_LENGTH, fresh_id};
 use super::{BenchError, Options};
@@ -7,13 +7,13 @@ use hdrhistogram::Histogram;
 use serde_json::Value;
 use std::time::{Duration, Instant};
 
-/// How long a view is waited for.
+/// How long each query waits for the view.
 const WAIT: &str = "30s";
 /// The pause between two samples.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// Sends commands of its own beside the load, and asks for each until the view holds it;
-/// microseconds from answer to view.
+/// Sends its own commands during the load test, and waits until the view reflects each. Returns the
+/// lags in microseconds.
 pub(super) async fn sample(
     options: &Options,
     view: &str,
@@ -24,7 +24,7 @@ pub(super) async fn sample(
         BenchError::Argument(format!("--view {view} cannot be measured: {cause}"))
     };
     let request: Value = serde_json::from_str(&options.request)
-        .map_err(|error| BenchError::Argument(format!("--request is no JSON: {error}")))?;
+        .map_err(|error| BenchError::Argument(format!("--request is not valid JSON: {error}")))?;
     let client = Client::new(&options.url, options.token.as_deref(), options.ca.as_deref())
         .map_err(|error| BenchError::Argument(format!("--ca {error}")))?;
     while Instant::now() < stop {
@@ -43,7 +43,7 @@ pub(super) async fn sample(
             .get(&format!("/v1/views/{view}?limit=1&min={token}&wait={WAIT}"))
             .await
             .map_err(failed)?;
-        // Refused only where the histogram could not grow, at centuries.
+        // Fails only for values too large for the histogram (centuries).
         let _ = lag.record(answered.elapsed().as_micros().max(1) as u64);
         tokio::time::sleep(PAUSE).await;
     }

@@ -1,4 +1,4 @@
-//! Figures: what one connection counts, how counts add up, what is shown.
+//! Collects the measurements of each connection, merges them and prints them.
 
 use super::{Options, Outcome};
 use hdrhistogram::Histogram;
@@ -7,44 +7,44 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::{Duration, Instant};
 
-/// The figures of a run; its JSON form is the last line of `bench --json`.
+/// The results of a run. Its JSON form is the last line of `bench --json`.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Report {
-    /// Commands recorded a second.
+    /// Commands recorded per second.
     pub tps: f64,
-    /// Half of the recorded commands were answered within this.
+    /// The median latency of recorded commands.
     pub p50_ms: f64,
-    /// 99 of 100 were.
+    /// The 99th percentile of that latency.
     pub p99_ms: f64,
-    /// Commands recorded: accepted or rejected, each one version.
+    /// Commands that were accepted or rejected. Each created one version.
     pub committed: u64,
-    /// Commands given up.
+    /// Commands that failed and were no longer retried.
     pub errors: u64,
-    /// From the first command to the last answer.
+    /// The time from the first command to the last response.
     pub seconds: f64,
-    /// Connections that sent.
+    /// The number of connections.
     pub connections: usize,
-    /// Entities that were written.
+    /// The number of entities.
     pub entities: usize,
-    /// Half of the sampled commands were in the view so long after their answer.
+    /// The median view lag of the sampled commands.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub view_lag_p50_ms: Option<f64>,
-    /// 99 of 100 were.
+    /// The 99th percentile of that lag.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub view_lag_p99_ms: Option<f64>,
 }
 
-/// What connections count.
+/// The measurements of one or more connections.
 pub(super) struct Tally {
     latency: Histogram<u64>,
     errors: BTreeMap<String, u64>,
-    /// When the last answer came.
+    /// When the last response arrived.
     pub ended: Instant,
 }
 
 impl Default for Tally {
     fn default() -> Tally {
-        // Three digits from 1 µs up; it grows with what it is given.
+        // Three significant digits from 1 µs up. The histogram resizes itself.
         let latency =
             Histogram::new(3).unwrap_or_else(|_| unreachable!("three digits are allowed"));
         Tally { latency, errors: BTreeMap::new(), ended: Instant::now() }
@@ -53,7 +53,7 @@ impl Default for Tally {
 
 impl Tally {
     pub fn record(&mut self, latency: Duration) {
-        // Refused only where the histogram could not grow, at centuries.
+        // Fails only for values too large for the histogram (centuries).
         let _ = self.latency.record(latency.as_micros().max(1) as u64);
         self.ended = Instant::now();
     }
@@ -110,7 +110,7 @@ fn round(value: f64, parts: f64) -> f64 {
     (value * parts).round() / parts
 }
 
-/// The summary for people.
+/// The human-readable summary.
 impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Report {
@@ -125,25 +125,18 @@ impl fmt::Display for Outcome {
             view_lag_p50_ms,
             view_lag_p99_ms,
         } = &self.report;
-        writeln!(f, "commands     {committed} recorded in {seconds:.1} s: {tps:.0} a second")?;
+        writeln!(f, "commands     {committed} recorded in {seconds:.1} s: {tps:.0} per second")?;
         writeln!(f, "sent by      {connections} connections to {entities} entities")?;
-        writeln!(f, "answered     half within {p50_ms} ms, 99 of 100 within {p99_ms} ms")?;
+        writeln!(f, "latency      p50 {p50_ms} ms, p99 {p99_ms} ms")?;
         if let (Some(p50), Some(p99)) = (view_lag_p50_ms, view_lag_p99_ms) {
-            writeln!(
-                f,
-                "in the view  half within {p50} ms after their answer, 99 of 100 within {p99} ms"
-            )?;
+            writeln!(f, "view lag     p50 {p50} ms, p99 {p99} ms")?;
         }
         writeln!(f, "errors       {errors}")?;
         for (kind, count) in &self.errors {
             writeln!(f, "             {count} × {kind}")?;
         }
         let agree = self.checked - self.disagreements.len();
-        write!(
-            f,
-            "checked      {agree} of {} entities are at the version that the answers add up to",
-            self.checked
-        )?;
+        write!(f, "checked      {agree} of {} entities are at the expected version", self.checked)?;
         for disagreement in self.disagreements.iter().take(10) {
             write!(f, "\n             {disagreement}")?;
         }

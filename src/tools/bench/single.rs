@@ -1,4 +1,4 @@
-//! One connection that posts one command after another.
+//! A connection that sends one command per request, sequentially.
 
 use super::report::Tally;
 use super::target::{ID_LENGTH, fresh_id};
@@ -7,7 +7,7 @@ use super::{Load, PAUSE_MAX, PAUSE_MIN, Settled};
 use quokka_platform::backoff::Backoff;
 use std::time::{Duration, Instant};
 
-/// Sends commands until the run ends and all of its own are settled.
+/// Sends commands until the run has ended and all of them are settled.
 pub(super) async fn connection(load: &Load, connection: usize) -> Tally {
     let mut tally = Tally::default();
     let mut template = load.target.template();
@@ -27,40 +27,40 @@ pub(super) async fn connection(load: &Load, connection: usize) -> Tally {
     tally
 }
 
-/// What one try came to.
-enum Try {
+/// The result of one attempt.
+enum Attempt {
     Settled(Settled),
-    /// It did not happen: try again later.
+    /// The command had no effect, and can be retried later.
     NotYet {
         kind: String,
         pause: Option<Duration>,
     },
-    /// It may have happened: try again with the same id.
+    /// The outcome is unknown, so the command must be retried with the same id.
     Unknown {
         kind: String,
     },
-    /// No connection.
+    /// Connecting failed.
     Unconnected {
         kind: String,
     },
 }
 
-/// Sends one request until it is known what became of it.
+/// Retries one request until its outcome is known or its deadline has passed.
 async fn settle(load: &Load, wire: &mut Option<Wire>, request: &[u8]) -> Settled {
     let mut may_have_happened = false;
     let mut backoff = Backoff::between(PAUSE_MIN, PAUSE_MAX);
     loop {
         let (kind, asked) = match attempt(load, wire, request).await {
-            Try::Settled(Settled::Failed(kind)) if may_have_happened => {
+            Attempt::Settled(Settled::Failed(kind)) if may_have_happened => {
                 return Settled::Unresolved(kind);
             }
-            Try::Settled(settled) => return settled,
-            Try::NotYet { kind, pause } => (kind, pause),
-            Try::Unknown { kind } => {
+            Attempt::Settled(settled) => return settled,
+            Attempt::NotYet { kind, pause } => (kind, pause),
+            Attempt::Unknown { kind } => {
                 may_have_happened = true;
                 (kind, None)
             }
-            Try::Unconnected { kind } => (kind, None),
+            Attempt::Unconnected { kind } => (kind, None),
         };
         let wait = asked.unwrap_or(backoff.next_delay()).min(PAUSE_MAX);
         if Instant::now() + wait >= load.give_up(may_have_happened) {
@@ -70,12 +70,12 @@ async fn settle(load: &Load, wire: &mut Option<Wire>, request: &[u8]) -> Settled
     }
 }
 
-async fn attempt(load: &Load, slot: &mut Option<Wire>, request: &[u8]) -> Try {
+async fn attempt(load: &Load, slot: &mut Option<Wire>, request: &[u8]) -> Attempt {
     let mut wire = match slot.take() {
         Some(wire) => wire,
         None => match Wire::connect(&load.target).await {
             Ok(wire) => wire,
-            Err(error) => return Try::Unconnected { kind: format!("no connection: {error}") },
+            Err(error) => return Attempt::Unconnected { kind: format!("no connection: {error}") },
         },
     };
     match exchange(&mut wire, request).await {
@@ -85,29 +85,29 @@ async fn attempt(load: &Load, slot: &mut Option<Wire>, request: &[u8]) -> Try {
             }
             outcome
         }
-        Err(error) => Try::Unknown { kind: format!("connection lost: {error}") },
+        Err(error) => Attempt::Unknown { kind: format!("connection lost: {error}") },
     }
 }
 
-async fn exchange(wire: &mut Wire, request: &[u8]) -> Result<(Try, Head), std::io::Error> {
+async fn exchange(wire: &mut Wire, request: &[u8]) -> Result<(Attempt, Head), std::io::Error> {
     let mut head = wire.request(request).await?;
     if head.status == 200 {
         wire.skip(&mut head).await?;
-        return Ok((Try::Settled(Settled::Accepted), head));
+        return Ok((Attempt::Settled(Settled::Accepted), head));
     }
     let body = wire.body(&mut head).await?;
     let outcome = match (head.status, code(&body)) {
-        (422, code) if code == "rejected" => Try::Settled(Settled::Rejected),
+        (422, code) if code == "rejected" => Attempt::Settled(Settled::Rejected),
         (429 | 503, code) => {
-            Try::NotYet { kind: kind(head.status, &code), pause: head.retry_after }
+            Attempt::NotYet { kind: kind(head.status, &code), pause: head.retry_after }
         }
-        (504, code) => Try::Unknown { kind: kind(504, &code) },
-        (status, code) => Try::Settled(Settled::Failed(kind(status, &code))),
+        (504, code) => Attempt::Unknown { kind: kind(504, &code) },
+        (status, code) => Attempt::Settled(Settled::Failed(kind(status, &code))),
     };
     Ok((outcome, head))
 }
 
-/// The `code` of a problem; empty where the body is something else.
+/// The `code` of a problem response, or an empty string for any other body.
 pub(super) fn code(body: &[u8]) -> String {
     #[derive(serde::Deserialize)]
     struct Problem {
@@ -116,7 +116,7 @@ pub(super) fn code(body: &[u8]) -> String {
     serde_json::from_slice(body).map(|problem: Problem| problem.code).unwrap_or_default()
 }
 
-/// How an error is counted, such as `404 entity-not-found`.
+/// The label under which an error is counted, such as `404 entity-not-found`.
 pub(super) fn kind(status: u16, code: &str) -> String {
     format!("{status} {code}").trim_end().to_string()
 }

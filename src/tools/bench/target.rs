@@ -1,4 +1,4 @@
-//! Where commands go and what they say, checked once and kept as bytes.
+//! Validates the options once, and prepares the requests as byte templates.
 
 use super::{BenchError, CONNECTIONS_MAX, ENTITIES_MAX, Options};
 use quokka_core::{CommandName, EntityType, Json};
@@ -6,24 +6,23 @@ use quokka_platform::http_client::Endpoint;
 use quokka_platform::tls::{Address, Connector};
 use std::io::Write;
 
-/// How long an xid is.
+/// The length of an xid.
 pub(super) const ID_LENGTH: usize = 20;
 
 /// The server, the command and the entities.
 pub(super) struct Target {
-    /// Where to connect to, and how.
     pub address: Address,
     pub connector: Connector,
-    /// The headers that every request has: where it goes, and who sends it.
+    /// The `Host` and `Authorization` headers of every request.
     pub greeting: String,
-    /// The path before `/v1`; mostly empty.
+    /// The path prefix before `/v1`, usually empty.
     pub base: String,
     pub entity_type: EntityType,
     pub command: CommandName,
     pub request: Json,
-    /// Whether each command goes in a bundle, with the same one on a new entity.
+    /// Whether each command is sent in a bundle with the same command for a new entity.
     pub in_bundles: bool,
-    /// Fresh ids.
+    /// The ids of the new entities.
     pub entities: Vec<[u8; ID_LENGTH]>,
 }
 
@@ -41,13 +40,13 @@ impl Target {
         within("--connections", options.connections, CONNECTIONS_MAX)?;
         within("--entities", options.entities, ENTITIES_MAX)?;
         if options.duration.is_zero() {
-            return Err(argument("--duration", "is 0; give a time such as 10s".into()));
+            return Err(argument("--duration", "is 0; specify a duration such as 10s".into()));
         }
         url::Url::parse(&options.url).map_err(|error| {
             argument(
                 "--url",
                 format!(
-                    "{:?} is no URL ({error}); give one such as http://127.0.0.1:9865",
+                    "{:?} is not a URL ({error}); expected one such as http://127.0.0.1:9865",
                     options.url
                 ),
             )
@@ -55,19 +54,19 @@ impl Target {
         let Some(Endpoint { address, authority, base }) = Endpoint::parse(&options.url) else {
             return Err(argument(
                 "--url",
-                format!("{:?} is no http URL; give one such as http://127.0.0.1:9865", options.url),
+                format!("{:?} is not an HTTP URL, such as http://127.0.0.1:9865", options.url),
             ));
         };
         let connector = Connector::to_server(&options.url, options.ca.as_deref())
             .map_err(|error| argument("--ca", error.to_string()))?;
         let request = Json::canonical(options.request.as_bytes())
-            .map_err(|error| argument("--request", format!("is no JSON: {error}")))?;
+            .map_err(|error| argument("--request", format!("is not valid JSON: {error}")))?;
         let caller = match &options.token {
             None => String::new(),
             Some(token) if token.chars().all(|letter| letter.is_ascii_graphic()) => {
                 format!("Authorization: Bearer {token}\r\n")
             }
-            Some(_) => return Err(argument("--token", "is no token".into())),
+            Some(_) => return Err(argument("--token", "contains invalid characters".into())),
         };
         let mut entities = vec![[0; ID_LENGTH]; options.entities];
         entities.iter_mut().for_each(fresh_id);
@@ -92,7 +91,7 @@ impl Target {
     pub fn template(&self) -> Template {
         let Target { entity_type, command, request, .. } = self;
         if self.in_bundles {
-            // The second entity is a new one, named like the command.
+            // The second entity is new, and uses the command id as its id.
             return self.post(
                 "bundles",
                 "",
@@ -128,17 +127,17 @@ impl Target {
     }
 }
 
-/// Writes a new xid; allocates nothing.
+/// Writes a new xid without allocating.
 pub(super) fn fresh_id(id: &mut [u8; ID_LENGTH]) {
     let written = write!(&mut id[..], "{}", xid::new());
     debug_assert!(written.is_ok(), "an xid has {ID_LENGTH} characters");
 }
 
-/// Where ids go in the text of a template. Neither comes in any JSON or header.
+/// The placeholders for ids in a template. Neither character can occur in JSON or in a header.
 const ENTITY: char = '\u{1}';
 const COMMAND: char = '\u{2}';
 
-/// Bytes with places for an entity id and a command id.
+/// Bytes with slots for an entity id and a command id.
 pub(super) struct Template {
     bytes: Vec<u8>,
     entity: Vec<usize>,
@@ -162,7 +161,7 @@ impl Template {
         template
     }
 
-    /// The bytes with these ids.
+    /// Fills in the ids and returns the bytes.
     pub fn fill(&mut self, entity: &[u8; ID_LENGTH], command: &[u8; ID_LENGTH]) -> &[u8] {
         for (places, id) in [(&self.entity, entity), (&self.command, command)] {
             for place in places {
@@ -172,7 +171,7 @@ impl Template {
         &self.bytes
     }
 
-    /// How many bytes that is.
+    /// The length in bytes.
     pub fn len(&self) -> usize {
         self.bytes.len()
     }

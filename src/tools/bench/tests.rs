@@ -1,4 +1,4 @@
-//! The load generator against servers that are honest, troubled, or lying.
+//! Tests the load generator against correct, unreliable and incorrect fake servers.
 
 use super::*;
 use axum::Router;
@@ -10,42 +10,41 @@ use axum::routing::{get, post};
 use std::collections::HashMap;
 use std::sync::Mutex;
 
-/// What a fake server does besides answering.
+/// How a fake server behaves.
 #[derive(Clone, Copy, PartialEq)]
-enum Manner {
+enum Behavior {
     Honest,
-    /// Refuses a third by a business rule; those are versions too.
+    /// Rejects a third of the commands. Rejections create versions too.
     Rejecting,
-    /// Is overloaded, does not know, or breaks the connection, before or after it recorded the
-    /// command.
+    /// Returns 503 or 504, or drops the connection, before or after it records the command.
     Troubled,
-    /// Gives an entity one version more than it answered.
+    /// Reports a version that is one higher than the number of recorded commands.
     Lying,
-    /// Loses each tenth command that it answered.
+    /// Loses every tenth command that it acknowledged.
     Forgetful,
-    /// Knows no such entity.
+    /// Returns `entity-not-found` for every command.
     Refusing,
 }
 
 struct Fake {
-    manner: Manner,
-    /// The answers by entity and command id; their number is the version.
+    behavior: Behavior,
+    /// The statuses by entity and command id. Their number is the entity's version.
     recorded: Mutex<HashMap<String, HashMap<String, u16>>>,
-    tries: AtomicU64,
+    attempts: AtomicU64,
 }
 
 impl Fake {
-    /// Status and body for one try of a command; none where the connection breaks.
+    /// Returns the status and body for one attempt, or `None` to drop the connection.
     fn handle(&self, entity: &str, id: &str) -> Option<(u16, String)> {
-        let tries = self.tries.fetch_add(1, Ordering::Relaxed);
-        // Broken connections are rarer: one takes the answers of a whole window with it.
-        let trouble = match tries % 997 {
-            _ if self.manner != Manner::Troubled => 0,
+        let attempts = self.attempts.fetch_add(1, Ordering::Relaxed);
+        // Dropped connections are rarer, because each loses the responses of a whole window.
+        let trouble = match attempts % 997 {
+            _ if self.behavior != Behavior::Troubled => 0,
             at @ (4 | 500) => at,
             at => [0, 0, 2, 3, 0, 5][(at % 6) as usize],
         };
-        match (self.manner, trouble) {
-            (Manner::Refusing, _) => {
+        match (self.behavior, trouble) {
+            (Behavior::Refusing, _) => {
                 return Some((404, r#"{"code":"entity-not-found","status":404}"#.into()));
             }
             (_, 2) => return Some((503, r#"{"code":"overloaded","status":503}"#.into())),
@@ -56,10 +55,14 @@ impl Fake {
         let mut recorded = self.recorded.lock().unwrap();
         let answers = recorded.entry(entity.to_string()).or_default();
         let status = *answers.entry(id.to_string()).or_insert(
-            if self.manner == Manner::Rejecting && tries.is_multiple_of(3) { 422 } else { 200 },
+            if self.behavior == Behavior::Rejecting && attempts.is_multiple_of(3) {
+                422
+            } else {
+                200
+            },
         );
         let version = answers.len();
-        if self.manner == Manner::Forgetful && tries % 10 == 9 {
+        if self.behavior == Behavior::Forgetful && attempts % 10 == 9 {
             answers.remove(id);
         }
         match trouble {
@@ -76,7 +79,7 @@ impl Fake {
 
     fn version(&self, entity: &str) -> usize {
         let recorded = self.recorded.lock().unwrap().get(entity).map_or(0, HashMap::len);
-        recorded + usize::from(self.manner == Manner::Lying)
+        recorded + usize::from(self.behavior == Behavior::Lying)
     }
 }
 
@@ -113,7 +116,7 @@ async fn read(
     }
 }
 
-/// Answers each line as it comes, while later ones are still being sent.
+/// Responds to each line as it arrives, while later ones are still being sent.
 async fn bulk(State(fake): State<Arc<Fake>>, body: Body) -> Response {
     use futures_util::StreamExt;
     let lines = futures_util::stream::unfold(
@@ -146,12 +149,13 @@ async fn bulk(State(fake): State<Arc<Fake>>, body: Body) -> Response {
     Response::new(Body::from_stream(lines))
 }
 
-/// Runs the load against a server of this manner, both posting and streaming.
-fn outcomes(manner: Manner, entities: usize) -> Vec<(Outcome, Arc<Fake>)> {
+/// Runs the load test against a fake server, with single requests and with streaming.
+fn outcomes(behavior: Behavior, entities: usize) -> Vec<(Outcome, Arc<Fake>)> {
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let run_one = |bulk| {
-        let fake = Arc::new(Fake { manner, recorded: Mutex::default(), tries: AtomicU64::new(0) });
+        let fake =
+            Arc::new(Fake { behavior, recorded: Mutex::default(), attempts: AtomicU64::new(0) });
         let routes = Router::new()
             .route("/v1/entities/{type}/{id}/{command}", post(command))
             .route("/v1/entities/{type}/{id}", get(read))
@@ -189,8 +193,8 @@ fn recorded(fake: &Fake) -> u64 {
 }
 
 #[test]
-fn every_answer_of_an_honest_server_counts() {
-    for (outcome, fake) in outcomes(Manner::Honest, 10) {
+fn every_response_of_a_correct_server_is_counted() {
+    for (outcome, fake) in outcomes(Behavior::Honest, 10) {
         assert!(outcome.report.committed > 0 && outcome.failure().is_none(), "{outcome}");
         assert_eq!(
             (outcome.report.committed, outcome.report.errors, outcome.checked),
@@ -207,7 +211,7 @@ fn every_answer_of_an_honest_server_counts() {
 
 #[test]
 fn rejections_are_versions_too() {
-    for (outcome, fake) in outcomes(Manner::Rejecting, 1) {
+    for (outcome, fake) in outcomes(Behavior::Rejecting, 1) {
         assert!(outcome.report.committed > 0 && outcome.failure().is_none(), "{outcome}");
         assert_eq!(
             (outcome.report.committed, outcome.report.errors),
@@ -218,21 +222,21 @@ fn rejections_are_versions_too() {
 }
 
 #[test]
-fn trouble_is_followed_up_with_the_same_command_id() {
-    for (outcome, fake) in outcomes(Manner::Troubled, 3) {
-        assert!(fake.tries.load(Ordering::Relaxed) > outcome.report.committed, "there was trouble");
+fn transient_errors_are_retried_with_the_same_command_id() {
+    for (outcome, fake) in outcomes(Behavior::Troubled, 3) {
+        assert!(fake.attempts.load(Ordering::Relaxed) > outcome.report.committed, "no retries");
         assert_eq!((outcome.failure(), outcome.report.errors), (None, 0), "{outcome}");
         assert_eq!(outcome.report.committed, recorded(&fake), "{outcome}");
     }
 }
 
 #[test]
-fn a_server_that_lies_about_versions_is_found_out() {
-    for manner in [Manner::Lying, Manner::Forgetful] {
-        for (outcome, _) in outcomes(manner, 3) {
+fn wrong_final_versions_are_detected() {
+    for behavior in [Behavior::Lying, Behavior::Forgetful] {
+        for (outcome, _) in outcomes(behavior, 3) {
             let failure = outcome.failure().unwrap_or_default();
             assert!(
-                failure.contains("3 of 3 entities disagree with the answers, such as account/"),
+                failure.contains("3 of 3 entities do not match the responses, such as account/"),
                 "{failure}\n{outcome}"
             );
         }
@@ -241,7 +245,7 @@ fn a_server_that_lies_about_versions_is_found_out() {
 
 #[test]
 fn a_run_without_a_recorded_command_fails_with_the_reason() {
-    for (outcome, _) in outcomes(Manner::Refusing, 3) {
+    for (outcome, _) in outcomes(Behavior::Refusing, 3) {
         assert_eq!((outcome.report.committed, outcome.report.tps), (0, 0.0));
         assert_eq!(outcome.errors[0].0, "404 entity-not-found");
         assert_eq!(outcome.errors[0].1, outcome.report.errors);
@@ -250,7 +254,7 @@ fn a_run_without_a_recorded_command_fails_with_the_reason() {
 }
 
 #[test]
-fn a_server_that_is_away_is_named() {
+fn an_unreachable_server_is_reported() {
     let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let error =
         run(&Options { url: format!("http://{closed}"), ..options() }).unwrap_err().to_string();
@@ -262,7 +266,7 @@ fn a_server_that_is_away_is_named() {
 }
 
 #[test]
-fn what_does_not_speak_http_is_named() {
+fn a_peer_that_does_not_speak_http_is_reported() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let server = std::thread::spawn(move || {
@@ -274,7 +278,7 @@ fn what_does_not_speak_http_is_named() {
 }
 
 #[test]
-fn arguments_outside_their_range_are_named() {
+fn invalid_arguments_are_reported() {
     let refused = |options: Options| run(&options).unwrap_err().to_string();
     assert_eq!(
         refused(Options { connections: 0, ..options() }),
@@ -289,7 +293,7 @@ fn arguments_outside_their_range_are_named() {
     );
     assert!(
         refused(Options { request: "{amount:1}".into(), ..options() })
-            .starts_with("--request is no JSON: ")
+            .starts_with("--request is not valid JSON: ")
     );
     assert!(
         refused(Options { entity_type: "Account".into(), ..options() })
@@ -298,7 +302,7 @@ fn arguments_outside_their_range_are_named() {
     assert!(refused(Options { command: "".into(), ..options() }).starts_with("--command \"\": "));
     assert!(
         refused(Options { url: "localhost:9865".into(), ..options() })
-            .starts_with("--url \"localhost:9865\" is no http URL")
+            .starts_with("--url \"localhost:9865\" is not an HTTP URL")
     );
     assert!(
         refused(Options {
@@ -329,7 +333,7 @@ fn the_json_line_has_the_promised_keys_in_order() {
 }
 
 #[test]
-fn bodies_are_read_however_they_are_cut() {
+fn responses_are_parsed_at_any_split_point() {
     let whole = b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\nRetry-After: 2\r\n\r\n4\r\nab\r\n\r\n3;x=y\r\nc\nd\r\n0\r\nA: b\r\n\r\nnext";
     for cut in 0..whole.len() {
         let (mut input, mut content, mut head) =

@@ -1,4 +1,4 @@
-//! Holding the server to its answers: an entity's version is the number of commands recorded on it.
+//! Verifies that each entity's version equals the number of commands acknowledged for it.
 
 use super::wire::Wire;
 use super::{BenchError, Count, Load, PAUSE_MIN, Target, runtime, single};
@@ -7,20 +7,20 @@ use std::io::{Error, ErrorKind};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-/// The most entities that are compared; with more, the first ones stand for all.
+/// The maximum number of entities to verify. If there are more, the first ones are the sample.
 const CHECKED_MAX: usize = 10_000;
 const CONNECTIONS: usize = 32;
-/// How long to try to read an entity.
+/// How long to retry reading an entity.
 const READ_FOR: Duration = Duration::from_secs(10);
 
-/// An entity that is not as the answers say.
+/// An entity whose version does not match the responses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Disagreement {
     /// `type/id`
     pub entity: String,
-    /// Commands recorded on it.
+    /// The number of commands that were acknowledged as recorded.
     pub answered: u64,
-    /// Commands that may have been recorded besides.
+    /// The number of further commands that may have been recorded.
     pub unresolved: u64,
     /// Its version, or why it cannot be read.
     pub found: Result<u64, String>,
@@ -30,16 +30,19 @@ impl fmt::Display for Disagreement {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Disagreement { entity, answered, unresolved, found } = self;
         match found {
-            Ok(version) => write!(
-                f,
-                "{entity}: version {version}, but {answered} commands were answered as recorded"
-            )?,
+            Ok(version) => {
+                write!(f, "{entity}: version {version}, but {answered} commands were acknowledged")?
+            }
             Err(reason) => write!(
                 f,
-                "{entity}: cannot be read ({reason}); {answered} commands were answered as recorded"
+                "{entity}: cannot be read ({reason}); {answered} commands were acknowledged"
             )?,
         }
-        if *unresolved > 0 { write!(f, " (and {unresolved} more may have been)") } else { Ok(()) }
+        if *unresolved > 0 {
+            write!(f, " ({unresolved} more have an unknown outcome)")
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -52,7 +55,7 @@ fn get(target: &Target, path: &str) -> Vec<u8> {
     format!("GET {}{path} HTTP/1.1\r\n{}\r\n", target.base, target.greeting).into_bytes()
 }
 
-/// Whether something at the address speaks HTTP.
+/// Checks that an HTTP server responds at the address.
 pub(super) fn reach(target: &Target, url: &str) -> Result<(), BenchError> {
     let asked = runtime()?.block_on(async {
         Wire::connect(target).await?.request(&get(target, "/health/live")).await
@@ -65,12 +68,12 @@ pub(super) fn reach(target: &Target, url: &str) -> Result<(), BenchError> {
 fn reason(error: &Error) -> String {
     match error.kind() {
         ErrorKind::ConnectionRefused => "connection refused".into(),
-        ErrorKind::UnexpectedEof => "the connection was closed without an answer".into(),
+        ErrorKind::UnexpectedEof => "the connection was closed without a response".into(),
         _ => error.to_string(),
     }
 }
 
-/// Reads the entities back and compares.
+/// Reads the entities back and compares their versions with the counts.
 pub(super) fn verify(load: &Load) -> Result<Checked, BenchError> {
     let checked = load.counts.len().min(CHECKED_MAX);
     let next = AtomicUsize::new(0);
@@ -101,7 +104,7 @@ fn compare(
         .map(|count| u64::from(count.load(Ordering::Relaxed)));
     let answered = accepted + rejected;
     let agrees = match found {
-        // An entity whose creation was only ever refused has a history, but does not exist.
+        // An entity with only rejected commands has a history, but does not exist.
         Ok(0) => accepted == 0,
         Ok(version) => (answered..=answered + unresolved).contains(&version),
         Err(_) => false,
@@ -111,7 +114,7 @@ fn compare(
     (!agrees).then_some(Disagreement { entity, answered, unresolved, found })
 }
 
-/// The entity's version; 0 where it does not exist.
+/// Returns the entity's version, or 0 if it does not exist.
 async fn version(load: &Load, slot: &mut Option<Wire>, at: usize) -> Result<u64, String> {
     let id = String::from_utf8_lossy(&load.target.entities[at]);
     let request = get(&load.target, &format!("/v1/entities/{}/{id}", load.target.entity_type));
@@ -140,7 +143,7 @@ fn parse_version(body: &[u8]) -> Result<u64, String> {
     }
     serde_json::from_slice(body)
         .map(|entity: Entity| entity.version)
-        .map_err(|error| format!("the answer is no entity: {error}"))
+        .map_err(|error| format!("the response is not an entity: {error}"))
 }
 
 async fn read(

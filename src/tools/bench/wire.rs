@@ -1,7 +1,7 @@
-//! HTTP/1.1 as a client, by hand: one socket, one buffer, no more work for an answer than its
-//! framing asks.
+//! A minimal HTTP/1.1 client with one socket and one buffer. It parses only the framing of a
+//! response.
 
-use super::ANSWER_WITHIN;
+use super::RESPONSE_TIMEOUT;
 use super::target::Target;
 use bytes::{Buf, BytesMut};
 use quokka_platform::tls::Stream;
@@ -12,14 +12,14 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 const HEADERS_MAX: usize = 64;
 const CONNECT_WITHIN: Duration = Duration::from_secs(5);
 
-/// A keep-alive connection. After an error it must be dropped: what follows on it belongs to
-/// nobody.
+/// A keep-alive connection. Drop it after an error, because later bytes cannot be matched to a
+/// request.
 pub(super) struct Wire {
     pub stream: Stream,
     pub input: BytesMut,
 }
 
-/// The head of an answer.
+/// The status line and headers of a response.
 #[derive(Debug)]
 pub(super) struct Head {
     pub status: u16,
@@ -28,20 +28,20 @@ pub(super) struct Head {
     pub body: Body,
 }
 
-/// Where the body of an answer ends, and how much of it was taken.
+/// The state of the parser of a response body.
 #[derive(Debug)]
 pub(super) enum Body {
-    /// So many bytes are left.
+    /// This many bytes remain.
     Length(usize),
-    /// So many bytes of the chunk are left.
+    /// This many bytes of the current chunk remain.
     Chunk(usize),
-    /// The line end after a chunk comes next, then a chunk head.
+    /// The line ending after a chunk comes next, then a chunk header.
     ChunkEnd,
-    /// A chunk head comes next.
+    /// A chunk header comes next.
     ChunkHead,
     /// Trailers come next.
     Trailers,
-    /// It was taken whole.
+    /// The body is complete.
     Done,
 }
 
@@ -50,7 +50,7 @@ fn invalid(message: &str) -> Error {
 }
 
 pub(super) fn timed_out() -> Error {
-    Error::new(ErrorKind::TimedOut, format!("no answer within {} s", ANSWER_WITHIN.as_secs()))
+    Error::new(ErrorKind::TimedOut, format!("no response within {} s", RESPONSE_TIMEOUT.as_secs()))
 }
 
 impl Wire {
@@ -66,7 +66,7 @@ impl Wire {
         Ok(Wire { stream, input: BytesMut::with_capacity(16 << 10) })
     }
 
-    /// Sends a request and reads the head of its answer.
+    /// Sends a request and reads the head of its response.
     pub async fn request(&mut self, request: &[u8]) -> Result<Head, Error> {
         let exchange = async {
             self.stream.write_all(request).await?;
@@ -78,12 +78,12 @@ impl Wire {
                 self.read().await?;
             }
         };
-        tokio::time::timeout(ANSWER_WITHIN, exchange).await.map_err(|_| timed_out())?
+        tokio::time::timeout(RESPONSE_TIMEOUT, exchange).await.map_err(|_| timed_out())?
     }
 
-    /// Reads past the body of an answer.
+    /// Discards the body of a response.
     pub async fn skip(&mut self, head: &mut Head) -> Result<(), Error> {
-        // Answers mostly arrive in one piece: no copy, no timer.
+        // Most responses arrive in one piece, and need neither a copy nor a timer.
         if let Body::Length(left) = &mut head.body
             && self.input.len() >= *left
         {
@@ -94,7 +94,7 @@ impl Wire {
         self.body(head).await.map(drop)
     }
 
-    /// Reads the body of an answer.
+    /// Reads the body of a response.
     pub async fn body(&mut self, head: &mut Head) -> Result<BytesMut, Error> {
         let mut content = BytesMut::new();
         let whole = async {
@@ -103,7 +103,7 @@ impl Wire {
             }
             Ok(content)
         };
-        tokio::time::timeout(ANSWER_WITHIN, whole).await.map_err(|_| timed_out())?
+        tokio::time::timeout(RESPONSE_TIMEOUT, whole).await.map_err(|_| timed_out())?
     }
 
     async fn read(&mut self) -> Result<(), Error> {
@@ -116,42 +116,42 @@ impl Wire {
 }
 
 impl Head {
-    /// Takes a head from the input; none where it is not all there yet.
+    /// Consumes a head from the input. Returns `None` if it is incomplete.
     pub fn take(input: &mut BytesMut) -> Result<Option<Head>, Error> {
         loop {
             let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
-            let mut answer = httparse::Response::new(&mut headers);
-            let length = match answer
+            let mut response = httparse::Response::new(&mut headers);
+            let length = match response
                 .parse(input)
-                .map_err(|_| invalid("what answers does not speak HTTP/1.1"))?
+                .map_err(|_| invalid("the server does not speak HTTP/1.1"))?
             {
                 httparse::Status::Complete(length) => length,
                 httparse::Status::Partial => return Ok(None),
             };
-            let head = Head::of(&answer)?;
+            let head = Head::of(&response)?;
             input.advance(length);
-            // Interim answers (100 Continue) say nothing yet.
+            // Skip informational responses (100 Continue).
             if head.status >= 200 {
                 return Ok(Some(head));
             }
         }
     }
 
-    fn of(answer: &httparse::Response<'_, '_>) -> Result<Head, Error> {
-        let status = answer.code.unwrap_or_default();
+    fn of(response: &httparse::Response<'_, '_>) -> Result<Head, Error> {
+        let status = response.code.unwrap_or_default();
         let mut head = Head {
             status,
             retry_after: None,
-            keep_alive: answer.version == Some(1),
+            keep_alive: response.version == Some(1),
             body: Body::Length(0),
         };
-        for header in answer.headers.iter() {
+        for header in response.headers.iter() {
             let value = std::str::from_utf8(header.value).unwrap_or_default().trim();
             if header.name.eq_ignore_ascii_case("content-length") {
                 head.body = Body::Length(
                     value
                         .parse()
-                        .map_err(|_| invalid("the answer's Content-Length is no number"))?,
+                        .map_err(|_| invalid("the response has an invalid Content-Length"))?,
                 );
             } else if header.name.eq_ignore_ascii_case("transfer-encoding") {
                 head.body = Body::ChunkHead;
@@ -169,7 +169,7 @@ impl Head {
 }
 
 impl Body {
-    /// Moves what is there of the body to `content`; true where that was all of it.
+    /// Moves the available bytes of the body to `content`. Returns whether the body is complete.
     pub fn take(&mut self, input: &mut BytesMut, content: &mut BytesMut) -> Result<bool, Error> {
         loop {
             match self {
@@ -196,7 +196,7 @@ impl Body {
                     *self = Body::ChunkHead;
                 }
                 Body::ChunkHead => match httparse::parse_chunk_size(input)
-                    .map_err(|_| invalid("the answer's chunks are broken"))?
+                    .map_err(|_| invalid("the response has invalid chunked encoding"))?
                 {
                     httparse::Status::Partial => return Ok(false),
                     httparse::Status::Complete((length, size)) => {

@@ -1,4 +1,4 @@
-//! Runs commands again, each on the state that it had, and tells what is different now.
+//! Runs commands again, each on its original state, and describes how the results differ.
 
 use super::show::{differences, short};
 use quokka_core::batch::SchemaError;
@@ -7,33 +7,34 @@ use quokka_core::{
 };
 use quokka_handler::{Handlers, HandlersUnavailable, js};
 
-/// How many times its limit a command may take where only its result matters.
-const PATIENCE: u32 = 20;
+/// The factor by which the time limit is raised when only a command's result matters.
+const TIME_LIMIT_FACTOR: u32 = 20;
 
-/// A command, and what came of it.
+/// A command and its original result.
 pub struct Happened {
     pub before: LoadedEntity,
     pub task: Invocation,
     pub outcome: EventOutcome,
     /// The response, or the rejection.
     pub answer: Json,
-    /// The state after it, in the shape of the code. Looked at where it was accepted.
+    /// The resulting state, at the code's schema version. Compared only for an accepted command.
     pub after: Option<Json>,
-    /// What it set and cancelled. Looked at where it was accepted.
+    /// The tasks that it scheduled and cancelled. Compared only for an accepted command.
     pub tasks: Option<Json>,
 }
 
-/// For handlers that run commands again. They keep no states: one batch has an entity many times.
+/// Options for handlers that run commands again. They cache no states, because one batch can
+/// contain several versions of an entity.
 pub fn options(options: js::Options) -> js::Options {
     js::Options { resident_min: usize::MAX, is_quiet: true, ..options }
 }
 
-/// The same, with more time.
+/// Like [`options`], with a longer time limit.
 pub fn patient(plain: js::Options) -> js::Options {
-    js::Options { time_limit: plain.time_limit * PATIENCE, ..options(plain) }
+    js::Options { time_limit: plain.time_limit * TIME_LIMIT_FACTOR, ..options(plain) }
 }
 
-/// A batch in which each command has a state of its own.
+/// Builds a batch in which each command has its own state.
 pub fn work(
     handlers: &dyn Handlers,
     commands: impl IntoIterator<Item = (LoadedEntity, Invocation)>,
@@ -47,14 +48,14 @@ pub fn work(
         done: 0,
         bytes_left: usize::MAX,
         row_bytes_max,
-        // So it shares no call with other batches.
+        // This keeps the batch from sharing a worker call with other batches.
         after_refusal: AfterRefusal::EndBundle,
         ended: None,
         shape: handlers.description().shape,
     }
 }
 
-/// The commands that come to something else now, each with lines that say what.
+/// Returns the commands whose results differ, each with a description of the differences.
 pub async fn run<'h>(
     handlers: &dyn Handlers,
     all: &'h [Happened],
@@ -71,22 +72,23 @@ pub async fn run<'h>(
 }
 
 fn compare(then: &Happened, now: &Outcome, state: Option<Json>) -> String {
-    let told = |outcome, answer: &Json| match outcome {
+    let describe = |outcome, answer: &Json| match outcome {
         EventOutcome::Accepted => format!("accepted with {}", short(Some(answer))),
         EventOutcome::Rejected => format!("rejected with {}", short(Some(answer))),
     };
-    let changed = |now| format!("\n    was {}\n    now {now}", told(then.outcome, &then.answer));
-    // Who held a value then is not known any more; that the command still wants it has to do.
+    let changed =
+        |now| format!("\n    was {}\n    now {now}", describe(then.outcome, &then.answer));
+    // The former holder of a unique value is unknown, so it suffices that the command claims it.
     let mut wanted = now.unique().into_iter().flat_map(|change| change.wanted());
     if then.outcome == EventOutcome::Rejected && wanted.any(|one| one.rejection() == then.answer) {
         return String::new();
     }
     match answer_of(now) {
         Err((code, message)) => changed(format!("{code}: {message}")),
-        Ok((outcome, answer)) if outcome != then.outcome => changed(told(outcome, answer)),
+        Ok((outcome, answer)) if outcome != then.outcome => changed(describe(outcome, answer)),
         Ok((outcome, answer)) => {
             let mut lines =
-                differences(["the answer had", "now"], [Some(&then.answer), Some(answer)]);
+                differences(["the response had", "now"], [Some(&then.answer), Some(answer)]);
             if outcome == EventOutcome::Accepted {
                 lines +=
                     &differences(["the state had", "now"], [then.after.as_ref(), state.as_ref()]);
@@ -99,7 +101,7 @@ fn compare(then: &Happened, now: &Outcome, state: Option<Json>) -> String {
     }
 }
 
-/// What the handler answered; else the code of the problem that a server would tell, and why.
+/// Returns the handler's response, or the error code and message that a server would return.
 pub fn answer_of(outcome: &Outcome) -> Result<(EventOutcome, &Json), (&'static str, String)> {
     let failure = match outcome {
         Outcome::Accepted { response, .. } => return Ok((EventOutcome::Accepted, response)),

@@ -1,4 +1,4 @@
-//! Writes generated files. Declarations and clients never replace a file that a person wrote.
+//! Writes generated files. Declarations and clients never overwrite a handwritten file.
 
 use crate::tools::terminal::say;
 use anyhow::{Context, ensure};
@@ -27,7 +27,7 @@ pub fn update(folder: &Path, files: Files, only_check: bool) -> anyhow::Result<(
         say(format!("the files in {} are up to date", folder.display()));
         return Ok(());
     }
-    ensure!(!only_check, "old or missing: {}; run this without --check", names.join(", "));
+    ensure!(!only_check, "outdated or missing: {}; run this without --check", names.join(", "));
     say(format!("wrote {}", names.join(", ")));
     Ok(())
 }
@@ -55,8 +55,8 @@ fn outdated(folder: &Path, files: Files) -> anyhow::Result<Vec<(PathBuf, String)
             there => there.with_context(|| format!("{} cannot be read", path.display()))?,
         };
         let is_ours = there.lines().next().is_none_or(|line| line.to_lowercase().contains(MARK));
-        ensure!(is_ours, "{} was not {MARK}, so nothing is written there", path.display());
-        // Git may have changed the ends of lines.
+        ensure!(is_ours, "{} was not {MARK}, so it is not overwritten", path.display());
+        // Git may have converted the line endings.
         if there.lines().ne(text.lines()) {
             found.push((path, text));
         }
