@@ -1,8 +1,8 @@
-//! What the subcommands in `commands` are built from. Nothing here imports `commands`.
+//! The implementation behind the subcommands in `commands`. Nothing here imports `commands`.
 //!
 //! - [`settings`], [`database`], [`client`]: flags that several subcommands share, and how they
 //!   lead to a configuration, a database or a running server.
-//! - [`terminal`]: output for people.
+//! - [`terminal`]: human-readable output.
 //! - [`bench`], [`develop`], [`send`], [`transfer`]: the work of the larger subcommands.
 
 pub mod bench;

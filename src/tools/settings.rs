@@ -14,20 +14,20 @@ pub const DATA: &str = ".quokka";
 /// The flags that configure a server.
 #[derive(Debug, Clone, Default, Args)]
 pub struct Settings {
-    /// The configuration file (TOML)
+    /// Configuration file (TOML)
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Where to listen [default: 127.0.0.1:9865]
+    /// Address to listen on [default: 127.0.0.1:9865]
     #[arg(long, value_name = "ADDR")]
     pub listen: Option<String>,
-    /// The database: mysql://user:password@host:port/database or sqlite:PATH [default:
+    /// Database URL: mysql://user:password@host:port/database or sqlite:PATH [default:
     /// sqlite:quokka-data/quokka.sqlite]
     #[arg(long, value_name = "URL")]
     pub storage: Option<String>,
-    /// The folder of entity modules [default: the built-in examples]
+    /// Directory of the entity modules [default: the built-in examples]
     #[arg(long, value_name = "DIR")]
     pub entities: Option<PathBuf>,
-    /// The folder of view modules [default: no views]
+    /// Directory of the view modules [default: no views]
     #[arg(long, value_name = "DIR")]
     pub views: Option<PathBuf>,
 }
@@ -51,18 +51,18 @@ impl Settings {
 /// The flags that locate the modules of a project.
 #[derive(Debug, Clone, Default, Args)]
 pub struct Folders {
-    /// The configuration file (TOML) [default: ./quokka.toml, where there is one]
+    /// Configuration file (TOML) [default: ./quokka.toml, if it exists]
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// The folder of entity modules [default: ./entities]
+    /// Directory of the entity modules [default: ./entities]
     #[arg(long, value_name = "DIR")]
     pub entities: Option<PathBuf>,
-    /// The folder of view modules [default: ./views, beside ./entities]
+    /// Directory of the view modules [default: ./views, if ./entities is used by default]
     #[arg(long, value_name = "DIR")]
     pub views: Option<PathBuf>,
 }
 
-/// Loads the configuration. Whatever is not named is looked for in the current directory.
+/// Loads the configuration. Paths that are not specified default to the current directory.
 pub fn find(folders: &Folders, overrides: Overrides) -> anyhow::Result<Config> {
     let Folders { config, entities, views } = folders.clone();
     let here = |name: &str| Some(PathBuf::from(name)).filter(|path| path.exists());
@@ -79,8 +79,8 @@ pub fn find(folders: &Folders, overrides: Overrides) -> anyhow::Result<Config> {
 
 /// A warning if there is an `./entities` directory that the configuration does not use.
 pub fn ignored_entities_warning(config: &Config) -> Option<&'static str> {
-    let warning = "these are the built-in entity types: ./entities counts only where \
-                   --config quokka.toml or --entities names it";
+    let warning = "using the built-in entity types: ./entities is ignored unless \
+                   --config quokka.toml or --entities selects it";
     (config.entities.path.is_none() && Path::new("entities").is_dir()).then_some(warning)
 }
 

@@ -1,4 +1,4 @@
-//! Output for people: lines on standard output, and progress bars on standard error.
+//! Human-readable output: lines on standard output, and progress bars on standard error.
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde::Serialize;
@@ -17,7 +17,7 @@ pub fn print(text: impl Display) -> anyhow::Result<()> {
     }
 }
 
-/// Prints a line that is not worth failing for.
+/// Prints a line and ignores errors.
 pub fn say(text: impl Display) {
     let _ = print(text);
 }

@@ -1,4 +1,4 @@
-//! A server on a database of its own, for `quokka dev` and `quokka test -- PROGRAM`.
+//! A server with its own SQLite database, for `quokka dev` and `quokka test -- PROGRAM`.
 
 use futures_util::future::LocalBoxFuture;
 use quokka_platform::access::settings::Token;
@@ -10,13 +10,13 @@ use quokka_server::server::{Ready, ServeError, serve_locally};
 use std::path::Path;
 use tokio::sync::oneshot;
 
-/// Serves for as long as it is awaited, and until the process is told to stop.
+/// Runs the server while it is polled, until the process gets a signal to stop.
 pub type Serving = LocalBoxFuture<'static, Result<(), ServeError>>;
 
-/// One that is ready.
+/// A server that is ready for requests.
 pub struct Server {
     pub url: String,
-    /// That of an administrator; none where the server asks nobody who they are.
+    /// An admin token, or `None` if the server does not require authentication.
     pub token: Option<String>,
     pub reload: Reload,
 }
@@ -41,14 +41,14 @@ pub fn config(wanted: &Config, folder: &Path) -> Config {
         ..Config::default()
     };
     config.storage.url = StorageUrl::new(format!("sqlite:{}/quokka.sqlite", folder.display()));
-    // So that other commands can be pointed at these data.
+    // This lets other subcommands open the database with the same configuration.
     config.storage.shards = wanted.storage.shards;
     config.handlers.dev = true;
     config.calls.retain(|_, call| is_on_this_machine(call));
     config
 }
 
-/// Others may be real providers, who charge and send mail to real people.
+/// Other addresses may be real providers, which charge money or send mail to real people.
 fn is_on_this_machine(call: &Call) -> bool {
     let url = call.url.as_ref().and_then(|url| url.expose().parse().ok());
     url.is_some_and(|url| proxy::is_loopback(&url))
@@ -57,7 +57,9 @@ fn is_on_this_machine(call: &Call) -> bool {
 pub async fn start(wanted: &Config, folder: &Path) -> anyhow::Result<(Server, Serving)> {
     let mut config = config(wanted, folder);
     for name in wanted.calls.keys().filter(|name| !config.calls.contains_key(*name)) {
-        eprintln!("calls to {name} are not made: this server calls addresses on loopback only");
+        eprintln!(
+            "calls to {name} are disabled: a development server calls only loopback addresses"
+        );
     }
     let token = (!config.auth.is_open()).then(token::make);
     if let Some(token) = &token {
@@ -81,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_server_for_development_calls_nobody_outside() {
+    fn a_development_server_calls_only_loopback_addresses() {
         let to = |url: &str| Call { url: Some(StorageUrl::new(url)), ..Call::default() };
         let calls = [
             ("mock".into(), to("http://127.0.0.1:9000/pay")),

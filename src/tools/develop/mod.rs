@@ -1,4 +1,4 @@
-//! What `quokka new`, `dev`, `test`, `types`, `client` and `replay` are built from.
+//! The implementation of `quokka new`, `dev`, `test`, `types`, `client` and `replay`.
 //!
 //! Handlers run in the same worker processes as under a server. Nothing here writes to the
 //! database, the archive or the sinks that a configuration names.

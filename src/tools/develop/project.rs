@@ -12,19 +12,19 @@ use quokka_server::server::code::{faultless_views, in_folder, js_options, load};
 use quokka_views::Module;
 use std::path::Path;
 
-/// The folder of entity modules, for commands to which the built-in ones are of no use.
+/// Returns the directory of entity modules, for subcommands that cannot use the built-in types.
 pub fn entities(config: &Config) -> anyhow::Result<&Path> {
-    let lacking = "there is no ./entities: name the folder of modules with --entities, \
-                   or make one with `quokka new NAME`";
+    let lacking = "./entities not found: specify the directory of the modules with --entities, \
+                   or create a project with `quokka new NAME`";
     config.entities.path.as_deref().context(lacking)
 }
 
-/// How handlers run without a database: strictly, and with the same random numbers everywhere.
+/// Options for handlers without a database: development checks, and a fixed random key.
 pub fn options(config: &Config) -> js::Options {
     js::Options { dev: true, ..js_options(config, RandomKey::of(&LogIdentity::new([0; 32]))) }
 }
 
-/// The entity types. An error shows its lines.
+/// Loads the entity types. An error includes the source lines that caused it.
 pub async fn handlers(config: &Config, options: &js::Options) -> anyhow::Result<HandlerSet> {
     load(config, options).await.map_err(|error| shown(config.entities.path.as_deref(), error))
 }
@@ -38,7 +38,7 @@ fn shown(folder: Option<&Path>, error: LoadError) -> anyhow::Error {
     }
 }
 
-/// All modules, loaded.
+/// The loaded entity and view modules.
 pub struct Code {
     pub handlers: HandlerSet,
     pub views: Vec<Module>,

@@ -17,21 +17,21 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// How many events are read and run at once, and of how many bytes.
+/// The limits on the events that are read and run at once.
 const EVENTS_MAX: usize = 250;
 const BYTES_MAX: usize = 4 << 20;
-/// How many bytes of states are remembered for later commands; others are read again, some at once.
-const REMEMBERED_MAX: usize = 128 << 20;
+/// The size of the cache of previous states, and the number of concurrent reads for cache misses.
+const CACHE_BYTES_MAX: usize = 128 << 20;
 const READS_MAX: usize = 4;
-/// More than any server takes: its limit for events is not known here.
+/// More than any server accepts, because the original limit on events is not known here.
 const ROW_BYTES_MAX: usize = 64 << 20;
 
-/// What was found among the events of a type.
+/// The result of replaying one entity type.
 #[derive(Default)]
 pub struct Found {
     pub commands: u64,
-    /// Those that were erased, lost, or written by quokka itself.
-    left_out: u64,
+    /// Events that were erased, lost, or written by quokka itself.
+    skipped: u64,
     by_command: BTreeMap<CommandName, u64>,
 }
 
@@ -47,22 +47,22 @@ impl std::fmt::Display for Found {
         for (command, count) in &self.by_command {
             write!(f, "\n  {command}: {count}")?;
         }
-        match self.left_out {
+        match self.skipped {
             0 => Ok(()),
-            count => write!(f, "\n  left out as reshaping, erased or lost: {count}"),
+            count => write!(f, "\n  skipped (migrations, erased or lost): {count}"),
         }
     }
 }
 
-/// The last event that was met of each entity.
-type Remembered = HashMap<EntityId, Arc<Entry>>;
+/// The latest event seen for each entity.
+type EntryCache = HashMap<EntityId, Arc<Entry>>;
 
 /// The replay of one entity type.
 pub struct Replay<'r> {
     pub log: &'r Log,
     pub handlers: &'r dyn Handlers,
-    /// With a longer time limit, for states of `large` bytes and more, which a server would not
-    /// read and write whole.
+    /// Handlers with a longer time limit, for states of at least `large` bytes, which a server
+    /// would not read and write in full.
     pub patient: &'r dyn Handlers,
     pub large: usize,
     /// Replays only this many of the newest events.
@@ -71,8 +71,8 @@ pub struct Replay<'r> {
     pub show: u64,
 }
 
-/// Events that quokka itself writes have names that no command can have. An operator's cancelling
-/// has one, too, but goes the way of commands.
+/// System events have names that are not valid command names. So does an operator's cancellation of
+/// a task, but it runs like a command.
 fn is_command(event: &Event) -> bool {
     CommandName::new(event.command.as_str()).is_ok() || event.command.as_str() == CANCELLED
 }
@@ -84,18 +84,18 @@ impl Replay<'_> {
         let bar = progress_bar(Some(total), "{pos} of {len}, {per_sec}");
         let mut found = Found::default();
         for (partition, Range { start: mut after, end }) in parts {
-            let (sequence, mut remembered) = (Sequence::Partition(&partition), Remembered::new());
+            let (sequence, mut cached) = (Sequence::Partition(&partition), EntryCache::new());
             let mut bytes = 0;
             while after < end {
                 let page = self.log.entries_after(&sequence, after, end, EVENTS_MAX, BYTES_MAX);
                 let page = page.await.with_context(|| format!("{partition} cannot be read"))?;
                 bytes += page.iter().map(|entry| entry.weight()).sum::<usize>();
-                if bytes > REMEMBERED_MAX {
-                    (remembered, bytes) = Default::default();
+                if bytes > CACHE_BYTES_MAX {
+                    (cached, bytes) = Default::default();
                 }
-                let commands = self.commands(&page, &mut remembered).await?;
+                let commands = self.commands(&page, &mut cached).await?;
                 found.commands += commands.len() as u64;
-                found.left_out += (page.len() - commands.len()) as u64;
+                found.skipped += (page.len() - commands.len()) as u64;
                 let (small, large): (Vec<_>, _) = commands
                     .into_iter()
                     .partition(|one| one.before.state.as_ref().map_or(0, State::len) < self.large);
@@ -124,7 +124,7 @@ impl Replay<'_> {
         format!("{entity_type}/{} version {version}, {origin}: {command} {request}", before.id)
     }
 
-    /// Of each partition, after which event id to begin, and the last one.
+    /// Returns, for each partition, the event id to start after and the last event id.
     async fn parts(&self) -> Result<Vec<(Partition, Range<u64>)>, StoreError> {
         let mut parts = Vec::new();
         for shard in (0..self.log.shards().get()).map(ShardId) {
@@ -133,7 +133,7 @@ impl Replay<'_> {
                 self.log.head_seen(&partition).await?.max(self.log.catalog().end(&partition));
             parts.push((partition, self.last.map_or(0, |_| head)..head));
         }
-        // One event at a time, each part grows downwards where the newest of the rest is.
+        // Extend the ranges backwards, always by the newest event that is not yet included.
         let last = self.last.unwrap_or(0);
         let limit = (last as usize / parts.len()).clamp(8, EVENTS_MAX);
         let mut times = vec![VecDeque::new(); parts.len()];
@@ -154,15 +154,15 @@ impl Replay<'_> {
         Ok(parts)
     }
 
-    /// The event of the version before; none of the first.
+    /// Returns the event of the previous version, or `None` for version 1.
     async fn before(
         &self,
         event: &Event,
-        remembered: Option<Arc<Entry>>,
+        cached: Option<Arc<Entry>>,
     ) -> Result<Option<Arc<Entry>>, StoreError> {
         let version = event.version - 1;
-        if remembered.as_ref().map_or(0, |entry| entry.event().version) == version {
-            return Ok(remembered);
+        if cached.as_ref().map_or(0, |entry| entry.event().version) == version {
+            return Ok(cached);
         }
         let entity_type = self.handlers.entity_type().clone();
         let entity = EntityKey { entity_type, entity_id: event.entity_id.clone() };
@@ -170,15 +170,15 @@ impl Replay<'_> {
         Ok(self.log.entries_down_from(&sequence, version, 1, BYTES_MAX).await?.pop())
     }
 
-    /// The commands among these events whose states are known.
+    /// Returns the commands among these events whose previous states are known.
     async fn commands(
         &self,
         page: &[Arc<Entry>],
-        remembered: &mut Remembered,
+        cached: &mut EntryCache,
     ) -> anyhow::Result<Vec<Happened>> {
         let reads = page.iter().map(|entry| {
             let event = entry.event();
-            self.before(event, remembered.insert(event.entity_id.clone(), entry.clone()))
+            self.before(event, cached.insert(event.entity_id.clone(), entry.clone()))
         });
         let earlier: Vec<_> = stream::iter(reads).buffered(READS_MAX).try_collect().await?;
         let shape = self.handlers.description().shape;
@@ -199,7 +199,7 @@ impl Replay<'_> {
             }
             commands.push(happened(event, before));
         }
-        // A state that cannot be reshaped is compared as it is.
+        // A state that cannot be migrated is compared as it is.
         let reshaped =
             system_commands::run(self.handlers, SystemCommand::Show, shape, &behind).await?;
         for (place, made) in places.into_iter().zip(reshaped) {

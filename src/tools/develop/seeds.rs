@@ -1,4 +1,4 @@
-//! Sends `seed.jsonl`: commands and bundles with ids, which happen once however often they are sent.
+//! Sends `seed.jsonl`. Its commands and bundles have ids, so sending it again has no effect.
 
 use super::local::Server;
 use crate::tools::send::{Attempt, Link, RECORD_BYTES_MAX};
@@ -9,7 +9,7 @@ use std::path::Path;
 
 pub const FILE: &str = "seed.jsonl";
 
-/// One line after another, up to the first that is not accepted. Says how many were new.
+/// Sends the lines in order, and stops at the first that is not accepted. Returns a summary.
 pub async fn send(server: &Server) -> anyhow::Result<String> {
     let text = quokka_platform::text_file::read(Path::new(FILE)).context(FILE)?;
     let mut link = Link::new(&server.url, server.token.as_deref(), None)?;
@@ -22,17 +22,20 @@ pub async fn send(server: &Server) -> anyhow::Result<String> {
     Ok(format!("{}, {new} new", counted(all, "seed")))
 }
 
-/// Whether it was new.
+/// Returns whether the line was newly recorded.
 async fn send_line(link: &mut Link, line: &str) -> anyhow::Result<bool> {
-    ensure!(line.len() <= RECORD_BYTES_MAX, "it is longer than 4 MiB, which no server accepts");
-    let seed: Value = serde_json::from_str(line).context("a line holds one JSON object")?;
+    ensure!(
+        line.len() <= RECORD_BYTES_MAX,
+        "the line is longer than 4 MiB, which no server accepts"
+    );
+    let seed: Value = serde_json::from_str(line).context("expected one JSON object per line")?;
     let bundled = seed["commands"].as_array();
     let commands = bundled.map_or(std::slice::from_ref(&seed), Vec::as_slice);
     let has_id = commands.iter().any(|command| command["command_id"].is_string());
-    ensure!(has_id, "without a command_id it would happen at every start");
+    ensure!(has_id, "add a command_id, or the command would run again at every start");
     let attempt = match bundled {
         Some(_) => link.bundle(line).await,
-        None => link.commands(&[line]).await.pop().context("it got no answer")?,
+        None => link.commands(&[line]).await.pop().context("the server did not respond")?,
     };
     match attempt {
         Attempt::Recorded { is_mismatch: true, .. } => {

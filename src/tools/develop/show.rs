@@ -1,4 +1,4 @@
-//! Places in code, and differences of documents, for people at a terminal.
+//! Formats source locations and differences between documents for the terminal.
 
 use quokka_core::Json;
 use quokka_handler::js::Problem;
@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::path::Path;
 
-/// How many differences of two documents are shown, and how many characters of a value or a line.
+/// The maximum number of differences shown, and the maximum width of a value or a line.
 const DIFFERENCES_MAX: usize = 5;
 const WIDTH_MAX: usize = 160;
 
@@ -16,7 +16,7 @@ pub fn problem(problem: &Problem) -> String {
     format!("{problem}{}", lines.unwrap_or_default())
 }
 
-/// A line of a file, and a mark under a column of it, each after a line end.
+/// Formats a source line with a caret under one column. Both lines start with a newline.
 pub fn frame(file: &Path, (line, column): (u32, u32)) -> Option<String> {
     let source = std::fs::read_to_string(file).ok()?;
     let text = source.lines().nth((line as usize).checked_sub(1)?)?.replace('\t', " ");
@@ -26,7 +26,7 @@ pub fn frame(file: &Path, (line, column): (u32, u32)) -> Option<String> {
     Some(format!("\n{line:>6} | {text}\n       | {}^", " ".repeat(column - passed)))
 }
 
-/// Where two documents differ, each place after a line end: `/balance: wanted 60, got 70`.
+/// Lists the differences, each after a newline: `/balance: wanted 60, got 70`.
 pub fn differences(labels: [&str; 2], documents: [Option<&Json>; 2]) -> String {
     let mut found = Vec::new();
     if documents[0] != documents[1] {
@@ -64,7 +64,7 @@ fn compare(pointer: &str, values: [Option<&Value>; 2], found: &mut Vec<(String, 
     }
 }
 
-/// The beginning of a value.
+/// Formats a value, truncated to [`WIDTH_MAX`] characters.
 pub fn short(value: Option<impl Display>) -> String {
     let text = value.map_or("nothing".to_owned(), |value| value.to_string());
     match text.char_indices().nth(WIDTH_MAX) {

@@ -1,4 +1,4 @@
-//! Notices saved files. Their texts and times are compared, which works on every file system.
+//! Detects saved files by polling their contents and times, which works on every file system.
 
 use quokka_handler::js::Sources;
 use quokka_server::config::Config;
@@ -7,13 +7,14 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime};
 use tokio::time::sleep;
 
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_EVERY: Duration = Duration::from_millis(50);
 /// How long an editor is given to finish a file.
 const SETTLED_AFTER: Duration = Duration::from_millis(10);
-/// Large folders are looked at less often: for this part of the time at most.
+/// Large directories are polled less often, so that polling takes at most this fraction of the
+/// time.
 const BUSY_ONE_IN: u32 = 20;
 
-/// Of each file its text, or what is wrong with it, and when it was written.
+/// The content (or the read error) and the modification time of each file.
 type Seen = BTreeMap<PathBuf, (Vec<u8>, Option<SystemTime>)>;
 
 /// The modules of a configuration and some other files, as they were last seen.
@@ -35,7 +36,8 @@ impl Watch {
         for folder in &self.folders {
             let files =
                 Sources::read(folder).map(|sources| sources.files).unwrap_or_else(|problems| {
-                    // The others cannot be read meanwhile, and have not gone.
+                    // The other files cannot be read until this is fixed, but have not been
+                    // deleted.
                     seen.extend(
                         self.seen.clone().into_iter().filter(|(file, _)| file.starts_with(folder)),
                     );
@@ -59,12 +61,12 @@ impl Watch {
         self.read() != self.seen
     }
 
-    /// Waits until files have changed, and names them.
+    /// Waits until files have changed, and returns their paths.
     pub async fn saved(&mut self) -> BTreeSet<PathBuf> {
         loop {
             let (began, now) = (Instant::now(), self.read());
             if now == self.seen {
-                sleep(LOOK_EVERY.max(began.elapsed() * BUSY_ONE_IN)).await;
+                sleep(POLL_EVERY.max(began.elapsed() * BUSY_ONE_IN)).await;
                 continue;
             }
             sleep(SETTLED_AFTER).await;

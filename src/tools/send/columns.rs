@@ -1,5 +1,5 @@
-//! Where the cells of a column go in a request, and as what. Types come from the command's schema,
-//! never from what a cell looks like.
+//! Maps a CSV column to a field of the request. The field's type comes from the command's schema,
+//! and is never inferred from the cells.
 
 use super::described::Described;
 use anyhow::{bail, ensure};
@@ -9,9 +9,9 @@ use serde_json::{Map, Number, Value};
 use std::collections::BTreeSet;
 
 pub struct Column {
-    /// The names of the members that lead to it.
+    /// The path of the field in the request.
     path: Vec<String>,
-    /// As JSON Schema names them.
+    /// The allowed JSON Schema types.
     types: BTreeSet<String>,
     is_required: bool,
     /// Whether its `format` is `date` or `date-time`, which the server does not check.
@@ -19,33 +19,33 @@ pub struct Column {
 }
 
 impl Column {
-    /// That of this name, in which dots lead into objects.
+    /// Looks up a column by name. Dots in the name select nested fields.
     pub fn of(described: &Described, request: &Value, name: &str) -> anyhow::Result<Column> {
         let mut parts = described.parts(request);
         let is_whole = parts.iter().any(|part| part["properties"].get(name).is_some());
         let path: Vec<&str> = if is_whole { vec![name] } else { name.split('.').collect() };
-        ensure!(path.len() <= DEPTH_MAX, "it is nested deeper than {DEPTH_MAX} levels");
+        ensure!(path.len() <= DEPTH_MAX, "the field is nested deeper than {DEPTH_MAX} levels");
         let mut is_required = true;
         for step in &path {
             let lists = parts.iter().filter_map(|part| part["required"].as_array());
             is_required &= lists.flatten().any(|required| required == step);
-            let members = parts.iter().filter_map(|part| {
+            let fields = parts.iter().filter_map(|part| {
                 let other = part.get("additionalProperties").filter(|other| other.is_object());
                 part["properties"].get(step).or(other)
             });
-            let members: Vec<&Value> = members.flat_map(|member| described.parts(member)).collect();
-            if members.is_empty() {
+            let fields: Vec<&Value> = fields.flat_map(|field| described.parts(field)).collect();
+            if fields.is_empty() {
                 let known = parts.iter().filter_map(|part| part["properties"].as_object());
                 let known: Vec<&str> = known.flat_map(Map::keys).map(String::as_str).collect();
-                ensure!(!known.is_empty(), "the schema of the request names no members there");
-                bail!("the request has no {step:?}, but: {}", known.join(", "));
+                ensure!(!known.is_empty(), "the request schema declares no fields at this path");
+                bail!("the request has no field {step:?}; its fields are: {}", known.join(", "));
             }
-            parts = members;
+            parts = fields;
         }
         let mut formats = parts.iter().filter_map(|part| part["format"].as_str());
         let is_date = formats.any(|format| matches!(format, "date" | "date-time"));
         let types: BTreeSet<String> = parts.into_iter().flat_map(types).collect();
-        ensure!(!types.is_empty(), "the schema of the request does not tell its type");
+        ensure!(!types.is_empty(), "the request schema declares no type for this field");
         Ok(Column {
             path: path.into_iter().map(str::to_owned).collect(),
             types,
@@ -54,7 +54,7 @@ impl Column {
         })
     }
 
-    /// Whether one of the two holds the other.
+    /// Whether one of the two fields contains the other.
     pub fn overlaps(&self, other: &Column) -> bool {
         self.path.starts_with(&other.path) || other.path.starts_with(&self.path)
     }
@@ -64,7 +64,8 @@ impl Column {
         self.types.contains(name)
     }
 
-    /// What is not of the column's type stays text, which the server refuses in its own words.
+    /// Sets the field. A cell of the wrong type is sent as a string, so the server reports the
+    /// error.
     pub fn put(&self, cell: &str, request: &mut Value) {
         let value = match cell.trim() {
             "" if cell.is_empty() || !self.takes("string") => {
@@ -116,13 +117,13 @@ fn boolean(text: &str) -> Option<bool> {
     }
 }
 
-/// Digits only. `1.000` may be a thousand, `10.00` may be meant as 1000 cents, and `1.2E+15` is
-/// what a spreadsheet has left of a longer number.
+/// Accepts digits only. `1.000` may be a thousand, `10.00` may mean 1000 cents, and `1.2E+15` is a
+/// longer number that a spreadsheet has rounded.
 fn integer(text: &str) -> Option<Number> {
     text.parse::<i64>().map(Number::from).or_else(|_| text.parse::<u64>().map(Number::from)).ok()
 }
 
-/// The decimal mark is a point or a comma. `screen` has stopped at one that may separate thousands.
+/// Accepts a decimal point or comma. `screen` has already ruled out thousands separators.
 fn number(text: &str) -> Option<Number> {
     let digits = text.trim_start_matches(['+', '-']);
     if digits.bytes().all(|byte| byte.is_ascii_digit()) {

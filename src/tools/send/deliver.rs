@@ -1,7 +1,8 @@
-//! Sends lines until each has its outcome, by the rules of the clients (`docs/reference/clients`).
+//! Retries lines until each has an outcome, with the retry policy of the clients
+//! (`docs/reference/clients`).
 //!
-//! An entity has one line under way at a time. The server keeps the order within a request, but it
-//! may be too busy for one line and take the next, and then the first could only come second.
+//! Each entity has at most one line in flight. The server preserves the order within a request, but
+//! under load it may fail one line and accept the next, which would reorder them.
 
 use super::ids::next_try;
 use super::lines::{Line, Target};
@@ -19,14 +20,14 @@ const REUSED_ADVICE: &str = "if that was this line, mended, it has happened; if 
 
 #[derive(Debug, Clone)]
 pub enum Outcome {
-    /// No try can have done anything.
+    /// No attempt can have had an effect.
     NotSent,
-    /// A try may have happened. Only what is recorded settles that: any other "no" speaks of a
-    /// later try, while that one may still be under way.
+    /// An attempt may have had an effect. Only a recorded result resolves this: any other error
+    /// applies to a later attempt, while the first may still be in flight.
     Unknown,
     New,
     There,
-    /// With the id under which it can be sent again.
+    /// `id` is the command id with which the line can be sent again.
     Refused {
         reason: String,
         id: Option<String>,
@@ -35,13 +36,13 @@ pub enum Outcome {
 
 pub struct Courier {
     pub link: Link,
-    /// How long no line may get its outcome.
+    /// How long to keep retrying while no line gets an outcome.
     pub deadline: Duration,
     pub bar: ProgressBar,
 }
 
 impl Courier {
-    /// The outcome of each, and why nothing more can be sent where that is so.
+    /// Returns the outcome of each line, and an error if sending cannot continue.
     pub async fn deliver(&mut self, lines: &[Line]) -> (Vec<Outcome>, Result<(), String>) {
         let mut outcomes = vec![Outcome::NotSent; lines.len()];
         for round in rounds(lines) {
@@ -62,26 +63,29 @@ impl Courier {
         let (mut since, mut stop) = (Instant::now(), None);
         loop {
             let texts: Vec<&str> = open.iter().map(|at| lines[*at].text.as_str()).collect();
-            let answers = match lines[open[0]].to {
+            let attempts = match lines[open[0]].to {
                 Target::Bundle => vec![self.link.bundle(texts[0]).await],
                 Target::Entity(_) | Target::New => self.link.commands(&texts).await,
             };
             let (mut retry_after, mut last) = (Duration::ZERO, String::new());
-            for (at, attempt) in std::mem::take(&mut open).into_iter().zip(answers) {
+            for (at, attempt) in std::mem::take(&mut open).into_iter().zip(attempts) {
                 let is_in_doubt = matches!(outcomes[at], Outcome::Unknown);
-                let told = || format!("line {}: {}", lines[at].number, attempt.reason());
+                let describe = || format!("line {}: {}", lines[at].number, attempt.reason());
                 match &attempt {
                     Attempt::Busy { wait, .. } => {
-                        (retry_after, last) = (retry_after.max(*wait), told());
+                        (retry_after, last) = (retry_after.max(*wait), describe());
                         open.push(at);
                     }
                     Attempt::Unknown(_) => {
-                        (outcomes[at], last) = (Outcome::Unknown, told());
+                        (outcomes[at], last) = (Outcome::Unknown, describe());
                         open.push(at);
                     }
-                    Attempt::Barred(_) => stop = stop.or(Some(told())),
+                    Attempt::Barred(_) => stop = stop.or(Some(describe())),
                     Attempt::Refused { .. } if is_in_doubt => {
-                        stop = stop.or(Some(format!("{}, after a try without an answer", told())));
+                        stop = stop.or(Some(format!(
+                            "{}, after an attempt with an unknown outcome",
+                            describe()
+                        )));
                     }
                     Attempt::Refused { .. } | Attempt::Recorded { .. } => {
                         outcomes[at] = self.judge(&lines[at], attempt).await;
@@ -99,12 +103,12 @@ impl Courier {
             if since.elapsed().saturating_add(wait) > self.deadline {
                 return Err(last);
             }
-            self.bar.set_message(format!("trying again: {last}"));
+            self.bar.set_message(format!("retrying: {last}"));
             tokio::time::sleep(wait).await;
         }
     }
 
-    /// What a last word of the server means for a line.
+    /// Converts the server's final response to the outcome of a line.
     async fn judge(&mut self, line: &Line, attempt: Attempt) -> Outcome {
         let refused =
             |reason: &str| Outcome::Refused { reason: reason.into(), id: line.id.clone() };
@@ -130,7 +134,7 @@ impl Courier {
                     outcome => outcome,
                 }
             }
-            // With `commands.reuse = "refuse"`, this is all that is said of a line that was mended.
+            // With `commands.reuse = "refuse"`, this is the only response to a corrected line.
             (Attempt::Refused { code, reason }, Some(id))
                 if code == "command-id-reused" && line.is_id_made =>
             {
@@ -140,8 +144,8 @@ impl Courier {
         }
     }
 
-    /// Looks whether a line has happened under this id, or that of a later try. Where that cannot
-    /// be read it stays refused, under an id that cannot happen twice.
+    /// Checks whether a line was accepted under this id or that of a later attempt. If a lookup
+    /// fails, the line stays refused, with an id that prevents it from taking effect twice.
     async fn follow(&mut self, line: &Line, mut id: String, reason: &str) -> Outcome {
         let mut reason = reason.to_owned();
         while let Target::Entity(entity) = &line.to
@@ -154,7 +158,7 @@ impl Courier {
     }
 }
 
-/// Which lines go together, by their places. A bundle goes alone, behind all lines before it.
+/// Groups line indexes into requests. A bundle is sent alone, after all lines that precede it.
 fn rounds(lines: &[Line]) -> Vec<Vec<usize>> {
     let mut rounds: Vec<Vec<usize>> = Vec::new();
     let (mut first, mut next_of) = (0, HashMap::new());

@@ -1,4 +1,4 @@
-//! What a server says of its commands. This is read from its OpenAPI, which every caller may have.
+//! Reads a server's commands and schemas from its OpenAPI document, which any caller may fetch.
 
 use anyhow::bail;
 use serde_json::Value;
@@ -10,17 +10,17 @@ impl Described {
         &self.0["paths"][format!("/v1/entities/{entity_type}/{{id}}/{command}")]["post"]
     }
 
-    /// Whether an entity takes the command only to come into being.
+    /// Whether the command applies only to an entity that does not exist yet.
     pub fn only_creates(&self, entity_type: &str, command: &str) -> bool {
         self.operation(entity_type, command)["responses"].get("409").is_some()
     }
 
-    /// Whether the server makes the entity's id where none is given.
+    /// Whether the server generates the entity id if none is given.
     pub fn makes_ids(&self, entity_type: &str, command: &str) -> bool {
         self.0["paths"][format!("/v1/entities/{entity_type}/{command}")].get("post").is_some()
     }
 
-    /// The schema of a command's requests; `null` where it has none.
+    /// Returns the schema of a command's request, or `null` if it has none.
     pub fn request(&self, entity_type: &str, command: &str) -> anyhow::Result<&Value> {
         let operation = self.operation(entity_type, command);
         if operation.is_null() {
@@ -34,14 +34,14 @@ impl Described {
                 }
             }
             bail!(
-                "the server has no {entity_type}.{command} for you; it has: {}",
+                "the server has no {entity_type}.{command} for this caller; it has: {}",
                 known.join(", ")
             );
         }
         Ok(&operation["requestBody"]["content"]["application/json"]["schema"])
     }
 
-    /// A schema, and all that it refers to or is combined from.
+    /// Returns a schema and all schemas that it references or combines.
     pub fn parts<'d>(&'d self, schema: &'d Value) -> Vec<&'d Value> {
         let (mut parts, mut open) = (Vec::<&Value>::new(), vec![schema]);
         while let Some(part) = open.pop() {

@@ -1,4 +1,4 @@
-//! The records of a file as people save it: CSV or JSON Lines, recognized by the content.
+//! Reads the records of a CSV or JSON Lines file. The format is detected from the content.
 //!
 //! Anything that cannot be parsed with certainty is an error that names its line.
 
@@ -10,14 +10,14 @@ use serde_json::{Map, Value};
 use std::path::Path;
 
 pub enum Record {
-    /// As many as there are columns.
+    /// One cell for each column.
     Cells(Vec<Cell>),
     /// A line for [`parse_object`]. Parsed, it can take a hundred times the memory.
     Object(String),
 }
 
 impl Record {
-    /// About how much memory it takes.
+    /// Its approximate size in memory.
     pub fn bytes(&self) -> usize {
         match self {
             Record::Cells(cells) => cells.iter().map(|it| size_of::<Cell>() + it.text.len()).sum(),
@@ -38,10 +38,10 @@ pub enum Records {
 impl Records {
     pub fn open(path: &Path, encoding: Option<&str>) -> anyhow::Result<Records> {
         let mut text = Text::open(path, encoding)?;
-        let first = next_filled(&mut text)?.context("it is empty")?;
+        let first = next_filled(&mut text)?.context("the file is empty")?;
         match trimmed(&first).chars().next() {
             Some('{') => Ok(Records::Json { text, first: Some(first) }),
-            Some('[') => bail!("it is one JSON list; `jq -c '.[]'` makes lines of that"),
+            Some('[') => bail!("the file is a JSON array; convert it with `jq -c '.[]'`"),
             _ => Table::new(text, first).map(Records::Csv),
         }
     }
@@ -68,7 +68,7 @@ impl Records {
 
 /// Parses as the server does, so a duplicate key or an integer beyond 64 bits is an error.
 pub fn parse_object(text: &str) -> anyhow::Result<Map<String, Value>> {
-    let form = "a line holds one JSON object";
+    let form = "expected one JSON object per line";
     Json::canonical_around(text.as_bytes(), 3).context(form)?.parse().ok().context(form)
 }
 

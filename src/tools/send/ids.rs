@@ -1,18 +1,19 @@
-//! Command ids for lines that have none: `BATCH:HASH:COUNT`.
+//! Generates command ids for lines that have none: `BATCH:HASH:COUNT`.
 //!
-//! The hash is that of the command in its canonical form, and the count tells equal lines apart.
-//! So an id depends on neither the name of a file, nor its form, nor the place of a line in it.
-//! Whether an equal line of another file is the same command nobody can see: the name of the batch
-//! says so.
+//! The hash covers the canonical form of the command, and the count distinguishes identical lines.
+//! An id therefore does not depend on the file's name or format, or on the line's position. The
+//! batch name decides whether an identical line in another file is the same command, because the
+//! content cannot.
 //!
-//! Ids are recorded for ever. Made in another way, they would let all old files happen again.
+//! Never change this scheme. Ids are recorded permanently, and with different ids an old file that
+//! is sent again would run a second time.
 
 use data_encoding::BASE32_DNSSEC;
 use quokka_core::Json;
 use rusqlite::Connection;
 use sha2::{Digest, Sha256};
 
-/// Stands between an id and the number of its try.
+/// Separates an id from its attempt number.
 const TRY: &str = ".try";
 const TABLE: &str = "PRAGMA journal_mode = OFF; PRAGMA cache_size = -32768;
     CREATE TABLE quokka_seen (hash BLOB PRIMARY KEY, count INTEGER NOT NULL) WITHOUT ROWID; BEGIN";
@@ -21,7 +22,7 @@ const COUNT: &str = "INSERT INTO quokka_seen VALUES (?, 1)
 
 pub struct Ids {
     batch: String,
-    /// How often each hash has come, in a database that moves to a nameless file as it grows.
+    /// The count of each hash, in a database that spills to an anonymous file as it grows.
     seen: Connection,
 }
 
@@ -39,8 +40,8 @@ impl Ids {
     }
 }
 
-/// The id under which a command is tried anew whose rejection is recorded. There is only one, so
-/// that however often the rejection is heard, the command happens once.
+/// Returns the id with which to retry a command whose rejection is recorded. The id is
+/// deterministic, so the command takes effect once, however often the rejection is replayed.
 pub fn next_try(id: &str) -> String {
     match id.rsplit_once(TRY).and_then(|(first, tries)| Some((first, tries.parse::<u32>().ok()?))) {
         Some((first, tries)) => format!("{first}{TRY}{}", u64::from(tries) + 1),

@@ -1,4 +1,4 @@
-//! The records of a file as commands and bundles, each with its id.
+//! Converts the records of a file to commands and bundles, and assigns their ids.
 
 use super::columns::Column;
 use super::described::Described;
@@ -13,15 +13,14 @@ use serde_json::{Map, Value, json};
 use std::collections::HashMap;
 use std::path::PathBuf;
 
-/// The two columns that a file of refused lines has more: the id that stays with a line however it
-/// is mended, and what was wrong.
+/// The two extra columns in a file of refused lines: the command id, which a line keeps when it is
+/// corrected, and the error.
 pub const KEPT_ID: &str = "quokka_id";
 pub const REASON: &str = "quokka_refused";
 
-const NEEDS_BATCH: &str = "it has no command id, and nobody can see whether an equal line that was \
-    sent before is this one, or last month's. Say what these lines are, such as --batch \
-    rent-2027-01: under one name, each happens once. Or name a column that tells commands apart by \
-    --command-id-from";
+const NEEDS_BATCH: &str = "the line has no command id, so a retry cannot be distinguished from a \
+    new, identical command. Name the batch, such as --batch rent-2027-01 (each line runs once per \
+    name), or select a column of unique ids with --command-id-from";
 
 /// The file and how to read it. Each field is the argument of `quokka send` with the same name.
 pub struct Input {
@@ -38,20 +37,20 @@ pub struct Input {
 pub struct Line {
     pub number: u64,
     pub record: Record,
-    /// As the server takes it.
+    /// The JSON that is sent to the server.
     pub text: String,
     pub to: Target,
-    /// None for a bundle whose commands have ids of their own.
+    /// `None` for a bundle whose commands have their own ids.
     pub id: Option<String>,
-    /// Whether the id was made from what the line says. Another request under such an id can only
-    /// be this line, mended.
+    /// Whether the id was generated from the line's content. A different request with such an id
+    /// can only be a corrected version of this line.
     pub is_id_made: bool,
 }
 
 pub enum Target {
     /// As `type/id`.
     Entity(String),
-    /// One whose id the server makes.
+    /// An entity whose id the server generates.
     New,
     Bundle,
 }
@@ -60,12 +59,12 @@ pub struct Lines<'a> {
     input: &'a Input,
     described: &'a Described,
     records: Records,
-    /// None where each line is a whole command.
+    /// `None` if each line is a complete command.
     requests: Option<Requests<'a>>,
     /// None for JSON.
     screen: Option<Screen>,
     ids: Ids,
-    /// Whether these are lines that were refused.
+    /// Whether this is a file of refused lines.
     has_kept_ids: bool,
 }
 
@@ -82,7 +81,7 @@ impl<'a> Lines<'a> {
         let requests = match (&input.command, records.header()) {
             (Some(command), header) => Some(Requests::new(input, described, command, header)?),
             (None, None) => None,
-            (None, Some(_)) => bail!("say by --command TYPE.COMMAND what the lines of CSV are"),
+            (None, Some(_)) => bail!("a CSV file requires --command TYPE.COMMAND"),
         };
         let ids = Ids::new(input.batch.as_deref())?;
         let screen = requests.as_ref().and_then(Requests::screen);
@@ -93,7 +92,7 @@ impl<'a> Lines<'a> {
         self.records.header().cloned()
     }
 
-    /// Reads all lines, and counts them.
+    /// Validates and counts all lines.
     pub fn check(mut self, on_line: impl Fn()) -> anyhow::Result<u64> {
         let mut count = 0;
         while self.read()?.is_some() {
@@ -153,7 +152,7 @@ impl<'a> Lines<'a> {
             body["commands"].as_array().map_or(std::slice::from_ref(&body), Vec::as_slice);
         ensure!(
             commands.iter().all(|command| command.get("entity_type").is_some()),
-            "it has no entity_type; where the lines are requests, name their --command"
+            "the line has no entity_type; if the lines are requests, specify --command"
         );
         let has_own_id = commands.iter().any(|command| !command["command_id"].is_null());
         let happens_once = commands.iter().any(|command| {
@@ -166,15 +165,19 @@ impl<'a> Lines<'a> {
         let id = kept_id.filter(|id| !id.is_empty()).or(own_id);
         let is_id_wanted = id.is_none() && !has_own_id;
         if is_id_wanted {
-            // Counted here, it could get the id of an equal line in the file that these came from.
-            ensure!(!self.has_kept_ids, "it has no {KEPT_ID}: add new lines to the first file");
+            // An id generated here could collide with that of an identical line in the original
+            // file.
+            ensure!(
+                !self.has_kept_ids,
+                "the line has no {KEPT_ID}: add new lines to the original file"
+            );
             ensure!(happens_once || self.input.batch.is_some(), NEEDS_BATCH);
         }
         Ok(Draft { body, id, is_id_wanted })
     }
 }
 
-/// All commands of a bundle get the same, but for further ones of one entity.
+/// All commands of a bundle get the same id, with a suffix if an entity occurs again.
 fn give_id(body: &mut Value, id: &str) {
     let Some(commands) = body.get_mut("commands").and_then(Value::as_array_mut) else {
         return body["command_id"] = id.into();
@@ -213,7 +216,7 @@ fn as_id(value: &Value) -> anyhow::Result<String> {
     }
 }
 
-/// Makes commands of lines that are requests, and hold their ids among them.
+/// Builds commands from lines that contain a request and its ids.
 struct Requests<'a> {
     entity_type: &'a str,
     command: &'a str,
@@ -222,16 +225,16 @@ struct Requests<'a> {
     skip: &'a [String],
     makes_ids: bool,
     header: Option<Header>,
-    /// For each name of the header; none where it is not for the request.
+    /// One entry for each header name, `None` if the column is not part of the request.
     columns: Vec<Option<Column>>,
 }
 
 struct IdSource<'a> {
-    member: &'static str,
+    field: &'static str,
     column: &'a str,
-    /// Whether a flag names it, so that it has to be there.
+    /// Whether a flag names the column, which makes it required.
     is_named: bool,
-    /// Whether the request has a member of that name, too.
+    /// Whether the request also has a field of that name.
     is_in_request: bool,
 }
 
@@ -242,14 +245,15 @@ impl<'a> Requests<'a> {
         command: &'a str,
         header: Option<&Header>,
     ) -> anyhow::Result<Requests<'a>> {
-        let (entity_type, command) =
-            command.split_once('.').context("--command takes TYPE.COMMAND, as account.open")?;
+        let (entity_type, command) = command
+            .split_once('.')
+            .context("--command takes TYPE.COMMAND, such as account.open")?;
         let schema = described.request(entity_type, command)?;
-        let source = |member: &'static str, named: &'a Option<String>| {
-            let column = named.as_deref().unwrap_or(member);
+        let source = |field: &'static str, named: &'a Option<String>| {
+            let column = named.as_deref().unwrap_or(field);
             let mut parts = described.parts(schema).into_iter();
             let is_in_request = parts.any(|part| part["properties"].get(column).is_some());
-            IdSource { member, column, is_named: named.is_some(), is_in_request }
+            IdSource { field, column, is_named: named.is_some(), is_in_request }
         };
         let sources =
             [source("entity_id", &input.id_from), source("command_id", &input.command_id_from)];
@@ -282,7 +286,7 @@ impl<'a> Requests<'a> {
         Some(Screen::new(header, &self.columns, ids, position(KEPT_ID).is_some()))
     }
 
-    /// The command, and the id that was kept for it.
+    /// Returns the command, and the id from its [`KEPT_ID`] column.
     fn of_cells(&self, cells: &[Cell]) -> anyhow::Result<(Value, Option<String>)> {
         let Header { names, .. } = self.header.as_ref().context("there is no header")?;
         let mut request = json!({});
@@ -292,7 +296,7 @@ impl<'a> Requests<'a> {
                 column.put(cell, &mut request);
             }
             let is_lost = name.is_empty() && !cell.trim().is_empty() && !self.skip.contains(name);
-            ensure!(!is_lost, "{cell:?} is in a column without a name; --skip '' leaves those out");
+            ensure!(!is_lost, "{cell:?} is in a column without a name; ignore it with --skip ''");
         }
         let cell = |wanted: &str| {
             names.iter().position(|name| name == wanted).map(|at| cells[at].text.trim().to_owned())
@@ -315,17 +319,17 @@ impl<'a> Requests<'a> {
         let mut body = json!({"entity_type": self.entity_type, "command": self.command});
         body["request"] = request;
         for (source, id) in self.sources.iter().zip(ids) {
-            // An empty id of an entity goes to the server, which refuses it. One of a command
-            // cannot: nothing would tie the mended line to this one.
+            // An empty entity id is sent, and the server reports the error. An empty command id
+            // must fail here, because nothing would link the corrected line to this one.
             let id = id.or(source.is_named.then(String::new));
-            let is_lacking = source.member == "command_id" && id.as_deref() == Some("");
-            ensure!(!is_lacking, "it has no {}", source.column);
+            let is_lacking = source.field == "command_id" && id.as_deref() == Some("");
+            ensure!(!is_lacking, "the line has no {}", source.column);
             if let Some(id) = id {
-                body[source.member] = id.into();
+                body[source.field] = id.into();
             }
         }
         let has_entity = self.makes_ids || body.get("entity_id").is_some();
-        ensure!(has_entity, "name the column with the id of the {} by --id-from", self.entity_type);
+        ensure!(has_entity, "specify the column of the {} id with --id-from", self.entity_type);
         Ok(body)
     }
 }
@@ -344,7 +348,7 @@ fn match_case(name: &mut String, sources: &[IdSource; 2], described: &Described,
     }
 }
 
-/// For each name of the header, where its cells go; none if they are not for the request.
+/// Maps each header name to its field, or to `None` if the column is not part of the request.
 fn columns(
     names: &[String],
     sources: &[IdSource; 2],
@@ -354,7 +358,7 @@ fn columns(
 ) -> anyhow::Result<Vec<Option<Column>>> {
     for IdSource { column, .. } in sources.iter().filter(|source| source.is_named) {
         let is_there = names.iter().any(|name| name == column);
-        ensure!(is_there, "there is no column {column:?}; the first line names {names:?}");
+        ensure!(is_there, "there is no column {column:?}; the header has {names:?}");
     }
     let mut columns: Vec<Option<Column>> = Vec::new();
     for (at, name) in names.iter().enumerate() {
@@ -367,10 +371,10 @@ fn columns(
             continue;
         }
         let column = Column::of(described, schema, name).map_err(|error| {
-            anyhow!("column {name:?}: {error}. Rename it, or leave it out by --skip")
+            anyhow!("column {name:?}: {error}. Rename the column, or ignore it with --skip")
         })?;
         let overlaps = columns.iter().flatten().any(|other| other.overlaps(&column));
-        ensure!(!overlaps, "column {name:?} and one before it fill the same member");
+        ensure!(!overlaps, "column {name:?} and an earlier column set the same field");
         columns.push(Some(column));
     }
     Ok(columns)

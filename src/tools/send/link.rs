@@ -1,5 +1,5 @@
-//! Makes single attempts over a kept connection, and says whether each may have had an effect.
-//! It never retries.
+//! Makes single attempts over a keep-alive connection, and reports whether each may have had an
+//! effect. It never retries.
 
 use super::printable::printable;
 use crate::tools::client::Client;
@@ -15,9 +15,9 @@ use std::path::Path;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// How long a server may be silent. Longer than the default of `commands.timeout`.
-const SILENCE_MAX: Duration = Duration::from_secs(15);
-/// The codes of status 500 that mean that nothing happened.
+/// The timeout of each connect and read. Longer than the default of `commands.timeout`.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
+/// The error codes with status 500 that guarantee that the command had no effect.
 const FAULTS: [&str; 4] = ["handler-failed", "state-invalid", "response-invalid", "internal"];
 
 /// The result of one attempt to send a command or a bundle.
@@ -56,13 +56,13 @@ struct Reply {
 
 impl Link {
     pub fn new(url: &str, token: Option<&str>, ca: Option<&Path>) -> anyhow::Result<Link> {
-        ensure!(Endpoint::parse(url).is_some(), "{url:?} is no http URL");
+        ensure!(Endpoint::parse(url).is_some(), "{url:?} is not an HTTP URL");
         let client = Client::new(url, token, ca)?;
         // The client would omit such a token, and the lines would be recorded without a caller.
         token
             .map(HeaderValue::from_str)
             .transpose()
-            .with_context(|| format!("cannot ask {url}"))?;
+            .with_context(|| format!("request to {url} failed"))?;
         Ok(Link { client, connection: None })
     }
 
@@ -84,7 +84,7 @@ impl Link {
             let answer: Value = serde_json::from_slice(answers.next()?).ok()?;
             Some(classify(answer["status"].as_u64()?, &answer))
         };
-        let cut_off = || Attempt::Unknown("the answer ended before this line".into());
+        let cut_off = || Attempt::Unknown("the response ended before this line".into());
         lines.iter().map(|_| next().unwrap_or_else(cut_off)).collect()
     }
 
@@ -104,7 +104,7 @@ impl Link {
     pub async fn get(&mut self, path: &str) -> anyhow::Result<Value> {
         let attempt = match self.exchange(path, None).await {
             Ok(Reply { status: 200, body, .. }) => {
-                return serde_json::from_slice(&body).context("the answer cannot be read");
+                return serde_json::from_slice(&body).context("cannot parse the response");
             }
             Ok(reply) => reply.result(),
             Err(attempt) => attempt,
@@ -122,23 +122,23 @@ impl Link {
         let request = self.client.request(method, path, body);
         let request = request.map_err(|error| Attempt::Barred(error.to_string()))?;
         let unsent = |reason: String| Attempt::Busy { reason, wait: Duration::ZERO };
-        let mut connection = timeout(SILENCE_MAX, self.connect())
+        let mut connection = timeout(IDLE_TIMEOUT, self.connect())
             .await
             .unwrap_or_else(|elapsed| Err(PeerError::Connect(std::io::Error::other(elapsed))))
             .map_err(|error| unsent(error.to_string()))?;
-        let response = match timeout(SILENCE_MAX, connection.send(request)).await {
+        let response = match timeout(IDLE_TIMEOUT, connection.send(request)).await {
             Ok(Ok(response)) => response,
             Ok(Err(mut error)) => {
                 let was_sent = error.take_message().is_none();
                 let reason = format!("the connection broke: {:#}", anyhow!(error.into_error()));
                 return Err(if was_sent { Attempt::Unknown(reason) } else { unsent(reason) });
             }
-            Err(_) => return Err(Attempt::Unknown("no answer came in time".into())),
+            Err(_) => return Err(Attempt::Unknown("the request timed out".into())),
         };
         let (head, mut rest) = response.into_parts();
         let mut body = Vec::new();
         loop {
-            match timeout(SILENCE_MAX, rest.frame()).await {
+            match timeout(IDLE_TIMEOUT, rest.frame()).await {
                 Ok(Some(Ok(frame))) => body.extend(frame.into_data().unwrap_or_default()),
                 Ok(None) => break self.connection = Some(connection),
                 Ok(Some(Err(_))) | Err(_) => break,
@@ -196,7 +196,7 @@ fn classify(status: u64, answer: &Value) -> Attempt {
     };
     let code = answer["code"].as_str();
     let reason = || match (code, answer["index"].as_u64()) {
-        (None, _) => format!("status {status}, and no answer of quokka"),
+        (None, _) => format!("status {status}, with a body that is not from quokka"),
         (Some(_), Some(index)) if answer["problem"].is_object() => {
             format!("command {index}: {}", fault(&answer["problem"]))
         }

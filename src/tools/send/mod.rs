@@ -3,10 +3,9 @@
 //! It keeps no state between runs. A line has the same command id whenever it is sent, so the
 //! server recognizes what it has already recorded, and any interrupted run can be repeated.
 //!
-//! `file` reads records from `text` and `table`, `screen` stops at those that are ambiguous,
-//! `columns` gives cells their types, `lines` makes commands of records with the help of `ids`,
-//! `deliver` sends them over a `link` until each has its outcome, and `refused` writes the lines
-//! that have to be fixed.
+//! `file` reads records from `text` and `table`, `screen` fails on ambiguous ones, `columns`
+//! converts cells to their types, `lines` builds commands with ids from `ids`, `deliver` sends them
+//! over a `link` until each has an outcome, and `refused` writes the lines that must be fixed.
 
 mod columns;
 mod deliver;

@@ -1,6 +1,6 @@
 //! Makes text from a file or a server safe to print.
 
-/// Of a longer text, the middle is omitted: the end of a message says what to do.
+/// Longer text is cut in the middle, because the end of a message says what to do.
 const CHARACTERS_MAX: usize = 1000;
 
 /// One short line, without characters that control a terminal or reorder its text.

@@ -1,6 +1,6 @@
-//! The file of refused lines: in the form in which they came, each with its id and its reason.
+//! Writes the refused lines in their original format, each with its command id and its error.
 //!
-//! It never takes the place of another one, which somebody may have mended and not yet sent.
+//! It never overwrites an existing file, which may contain corrections that have not been sent yet.
 
 use super::file::{Record, parse_object};
 use super::lines::{KEPT_ID, REASON};
@@ -11,7 +11,7 @@ use std::fs::File;
 use std::io::{self, BufWriter, Seek, Write};
 use std::path::{Path, PathBuf};
 
-/// Lines wait in a nameless file, so that a run which is cut off leaves nothing behind.
+/// Buffers the lines in an anonymous file, so that an interrupted run leaves nothing behind.
 pub struct Refused {
     writer: BufWriter<File>,
     /// None for JSON.
@@ -20,8 +20,8 @@ pub struct Refused {
 
 impl Refused {
     pub fn new(header: Option<Header>, encoding: Option<&str>) -> anyhow::Result<Refused> {
-        let mut file = tempfile::tempfile().context("there is no place for temporary files")?;
-        // By this mark spreadsheets know UTF-8, and it counts for more than `--encoding`.
+        let mut file = tempfile::tempfile().context("cannot create a temporary file")?;
+        // Spreadsheets detect UTF-8 by the byte-order mark, which also overrides `--encoding`.
         if header.is_some() || encoding.is_some() {
             file.write_all("\u{feff}".as_bytes())?;
         }
@@ -45,12 +45,12 @@ impl Refused {
                 object.insert(REASON.to_owned(), reason.into());
                 writeln!(self.writer, "{}", serde_json::to_string(&object)?)?;
             }
-            _ => anyhow::bail!("a file has one form"),
+            _ => anyhow::bail!("a file cannot mix CSV and JSON"),
         }
         Ok(())
     }
 
-    /// Saves them beside the file that they came from, and says where.
+    /// Saves the lines next to the input file, and returns the path.
     pub fn save(self, beside: &Path) -> anyhow::Result<PathBuf> {
         let mut lines = self.writer.into_inner()?;
         let (wanted, mut number) = (hash(&mut lines)?, 1);

@@ -12,12 +12,13 @@ use std::fmt;
 use std::io::Write;
 use std::time::Duration;
 
-/// The most lines in memory, and their bytes but for the last one: proxies take a MiB by default.
+/// The limits on one part of the file. The last line may exceed the byte limit, which is chosen to
+/// stay below the 1 MiB that proxies accept by default.
 const PART_LINES: usize = 4000;
 const PART_BYTES: usize = 768 * 1024;
 /// The same for the records of those lines, which include the columns that are not sent.
 const PART_RECORD_BYTES: usize = 16 << 20;
-/// How many refusals are shown; the file has all.
+/// The maximum number of refused lines to print. The file contains all of them.
 const SHOWN_MAX: u64 = 10;
 
 #[derive(Default)]
@@ -33,10 +34,11 @@ struct Tally {
 pub async fn send_file(input: &Input, mut link: Link, deadline: Duration) -> anyhow::Result<()> {
     let file = printable(&input.file.to_string_lossy());
     let described = link.get("/v1/openapi.json").await;
-    let described = Described(described.with_context(|| format!("cannot ask {}", link.client))?);
+    let described =
+        Described(described.with_context(|| format!("request to {} failed", link.client))?);
     let bar = progress_bar(None, "{pos} lines read");
     let all = Lines::open(input, &described).and_then(|lines| lines.check(|| bar.inc(1)));
-    let all = all.map_err(for_terminal).with_context(|| format!("nothing of {file} was sent"))?;
+    let all = all.map_err(for_terminal).with_context(|| format!("no lines of {file} were sent"))?;
     drop(bar);
     let bar = progress_bar(Some(all), "{pos} of {len} lines, {eta} left {wide_msg}");
     let lines = Lines::open(input, &described).map_err(for_terminal)?;
@@ -47,15 +49,13 @@ pub async fn send_file(input: &Input, mut link: Link, deadline: Duration) -> any
     drop(courier);
     say(format!("{file}: {tally}"));
     if let Err(error) = sent.map_err(for_terminal) {
-        bail!(
-            "{error:#}\nSend the file again as you did now: it goes on, and nothing happens twice"
-        );
+        bail!("{error:#}\nRun the same command again to resume; no line will take effect twice");
     }
     if tally.refused > 0 {
         let path = refused.save(&input.file);
         let path = path.with_context(|| format!("{file}.refused cannot be written"))?;
         let path = printable(&path.to_string_lossy());
-        bail!("what was refused is in {path}: fix it there, and send that file");
+        bail!("the refused lines are in {path}: fix them there, and send that file");
     }
     Ok(())
 }
@@ -108,7 +108,7 @@ async fn send_all(
 impl fmt::Display for Tally {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Tally { all, new, there, refused, unknown } = *self;
-        write!(f, "{new} new, {there} there already, {refused} refused")?;
+        write!(f, "{new} new, {there} already recorded, {refused} refused")?;
         let not_sent = all.saturating_sub(new + there + refused + unknown);
         for (count, words) in [(unknown, "unknown"), (not_sent, "not sent")] {
             if count > 0 {

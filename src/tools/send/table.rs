@@ -7,9 +7,9 @@ use super::text::{RECORD_BYTES_MAX, Text};
 use anyhow::{Context, bail, ensure};
 use std::io::{self, Write};
 
-/// As many as a sheet of Excel has.
+/// The column limit of Excel.
 const COLUMNS_MAX: usize = 16_384;
-/// Of two that are equally frequent in the header, the later one is the delimiter.
+/// If two are equally frequent in the header, the later one is the delimiter.
 const DELIMITERS: [char; 4] = ['|', '\t', ';', ','];
 
 #[derive(Debug, Clone, PartialEq)]
@@ -46,7 +46,7 @@ impl Table {
             } else if line.contains(|c: char| c.is_alphanumeric() || !c.is_ascii()) {
                 break;
             }
-            line = text.next()?.context("it has no line that names the columns")?;
+            line = text.next()?.context("the file has no header row")?;
         }
         let has_pairs = line.matches('"').count().is_multiple_of(2);
         let unquoted: Vec<&str> = line.split('"').step_by(if has_pairs { 2 } else { 1 }).collect();
@@ -80,9 +80,9 @@ impl Table {
         let names = &self.header.names;
         while cells.len() > names.len() && cells.pop_if(|last| last.is_blank()).is_some() {}
         let (has, wanted) = (cells.len(), names.len());
-        ensure!(has == wanted, "it has {has} cells, and the first line names {wanted} columns");
+        ensure!(has == wanted, "the row has {has} cells, but the header has {wanted} columns");
         let bare = cells.iter().map(|cell| cell.text.trim_start_matches('\u{feff}').trim());
-        ensure!(!bare.eq(names), "it names the columns again");
+        ensure!(!bare.eq(names), "the row repeats the header");
         ensure!(
             cells.iter().all(|cell| cell.is_quoted) || !self.has_swallowed_rows(cells),
             "a quote there is closed on line {}, but these lines look like separate rows; remove \
@@ -133,7 +133,7 @@ impl Table {
             if cells.len() < COLUMNS_MAX {
                 cells.push(Cell { text, is_quoted });
             } else if !text.is_empty() {
-                bail!("line {}: it has more than {COLUMNS_MAX} cells", self.text.line);
+                bail!("line {}: the row has more than {COLUMNS_MAX} cells", self.text.line);
             }
             if !record[at..].starts_with(delimiter) {
                 return Ok(cells);

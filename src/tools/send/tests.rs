@@ -1,4 +1,4 @@
-//! What `send` makes of files, without a server.
+//! Tests how `send` parses and validates files, without a server.
 
 use super::described::Described;
 use super::file::{Record, Records};
@@ -61,7 +61,7 @@ fn utf_16(text: &str, to_bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
 }
 
 #[test]
-fn ordinary_files_make_the_commands_and_ids_of_a_clean_one() {
+fn all_file_dialects_produce_the_same_commands_and_ids() {
     let clean = "id,name,price\na1,\"Zoë; \"\"Z\"\"\",12.5\na2,Bob,1234.5\n";
     let wanted = read(clean, "").unwrap();
     assert_eq!(wanted[0]["request"], json!({"name": "Zoë; \"Z\"", "price": 12.5}));
@@ -139,7 +139,7 @@ fn ids_that_a_spreadsheet_has_changed_stop_the_run() {
 }
 
 #[test]
-fn a_mark_that_may_separate_thousands_stops_the_run() {
+fn a_possible_thousands_separator_stops_the_run() {
     for (text, line, cause) in [
         ("id\tprice\na1\t12,50\na2\t1.234\n", 3, "\"1.234\" on line 3 may be 1234"),
         ("id|price|weight\na1|1.234|\na2||0,5\n", 3, "\"1.234\" on line 2 may be 1234"),
@@ -258,7 +258,7 @@ fn records(mut records: Records) -> Vec<Record> {
 }
 
 fn texts(record: &Record) -> Vec<String> {
-    let Record::Cells(cells) = record else { panic!("it was taken for JSON") };
+    let Record::Cells(cells) = record else { panic!("the file was detected as JSON") };
     cells.iter().map(|cell| cell.text.clone()).collect()
 }
 
@@ -266,7 +266,7 @@ const CELLS: [&str; 3] = ["x[é,;|\t\" \\\\]{0,5}", "[é,\" \r\n]{0,5}", "[a\" ]
 
 proptest! {
     #[test]
-    fn what_the_csv_crate_writes_is_read_back_and_so_are_refused_lines(
+    fn csv_and_refused_lines_round_trip(
         rows in prop::collection::vec(CELLS, 1..5),
         delimiter in prop::sample::select(b",;|\t:".as_slice()),
         quotes_all: bool,

@@ -1,7 +1,7 @@
 //! The lines of a text file, decoded to UTF-8.
 //!
-//! No line is read past [`RECORD_BYTES_MAX`], and no byte is replaced: one that the encoding does
-//! not have is an error that names its line.
+//! No line is read past [`RECORD_BYTES_MAX`], and no byte is replaced. A byte that is invalid in
+//! the encoding is an error that names its line.
 
 use anyhow::{Context, bail, ensure};
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
@@ -34,11 +34,14 @@ pub struct Text {
 impl Text {
     /// A byte-order mark overrides the `label` of an encoding.
     pub fn open(path: &Path, label: Option<&str>) -> anyhow::Result<Text> {
-        ensure!(path.metadata()?.is_file(), "it is read twice, so it has to be a plain file");
+        ensure!(
+            path.metadata()?.is_file(),
+            "the input must be a plain file, because it is read twice"
+        );
         let (mut file, mut start) = (File::open(path)?, Vec::new());
         file.by_ref().take(4).read_to_end(&mut start)?;
         let is_binary = BINARY_FORMATS.iter().any(|magic| start.starts_with(magic));
-        ensure!(!is_binary, "it is a workbook or a compressed file; save it as CSV");
+        ensure!(!is_binary, "the file is a workbook or is compressed; save it as CSV");
         let (encoding, mark) = match (Encoding::for_bom(&start), label, start.as_slice()) {
             (Some(marked), ..) => marked,
             (None, Some(label), _) => {
@@ -92,7 +95,7 @@ impl Text {
             let length = ending.map_or(buffer.len(), |at| at + 1);
             ensure!(
                 line.len() + length <= RECORD_BYTES_MAX,
-                "it is longer than 4 MiB, which no server accepts; write one record per line"
+                "the line is longer than 4 MiB, which no server accepts; write one record per line"
             );
             line.extend_from_slice(&buffer[..length]);
             self.reader.consume(length);
@@ -116,7 +119,8 @@ impl Text {
             return self.decode_legacy(&bytes);
         }
         let text = String::from_utf8(bytes).ok().context(
-            "it is not in UTF-8; save it so, or name its encoding, such as --encoding windows-1252",
+            "it is not in UTF-8; convert the file, or specify its encoding, such as \
+             --encoding windows-1252",
         )?;
         let was_replaced = self.encoding != UTF_8 && text.contains(char::REPLACEMENT_CHARACTER);
         ensure!(!was_replaced, "it has a damaged character; export the file again");
@@ -128,7 +132,7 @@ impl Text {
         match str::from_utf8(bytes) {
             Ok(text) if text.is_ascii() => {}
             Ok(text) => {
-                // A line can be valid UTF-8 by chance, but then hardly in its own alphabet.
+                // A line can be valid UTF-8 by chance, but then rarely in the encoding's alphabet.
                 let (.., has_foreign_letters) = encoding.encode(text);
                 ensure!(
                     has_foreign_letters || !encoding.is_single_byte(),

@@ -1,7 +1,7 @@
 //! Exports a snapshot of the log, or the histories of some entities. Only reads.
 //!
-//! Events never move in their partitions, so the heads of one moment say what belongs to it,
-//! however long the reading takes.
+//! Events never move within their partitions, so the heads at one moment define a snapshot, however
+//! long it takes to read.
 
 use super::format::{FORMAT, FORMAT_WITHOUT_TASKS, Header, Holds, RulesInForce, Tally, TypeLine};
 use super::output::{Output, Packing};
@@ -22,11 +22,11 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-/// How many events are read at once, and of how many bytes.
+/// The limits on the events that are read at once.
 const EVENTS_MAX: usize = 2000;
 const BYTES_MAX: usize = 4 << 20;
-/// How often the heads of several servers are read, to find them standing still.
-const LOOKS_MAX: usize = 10;
+/// The maximum number of attempts to read a consistent set of heads from several servers.
+const SNAPSHOT_ATTEMPTS_MAX: usize = 10;
 const PROGRESS: &str = "{human_pos} of {human_len} events exported, {eta} left";
 
 struct Source {
@@ -56,12 +56,12 @@ pub async fn export(
     };
     ensure!(
         !imports::unfinished(&*store).await?.keys().any(is_wanted),
-        "an import into this database has not ended, so events are missing there"
+        "an import into this database has not finished, so events are missing"
     );
     let log = database::log(&store, config, &tables).await?;
     ensure!(
         config.archive.url.is_some() || log.catalog().all().next().is_none(),
-        "this database has archived events: name a configuration with archive.url, by --config"
+        "this database has archived events: pass --config with a file that sets archive.url"
     );
     let source = Source { then: store.ends(&[]).await?.1, store, log };
     let newest = source.newest_versions(entities).await.context(config.storage.url.to_string())?;
@@ -83,7 +83,7 @@ pub async fn export(
     }
     ensure!(
         source.store.ends(&[]).await?.1.restored == source.then.restored,
-        "the database has lost events meanwhile: export again"
+        "the database lost events during the export: export again"
     );
     let events = output.tally.events;
     output.finish()?;
@@ -110,13 +110,13 @@ impl Source {
         let header = Header { quokka_export, ..self.header(holds) };
         match output.left(&header)? {
             Some(left) if left.0.events > 0 && self.still_has(&left.0).await => {
-                eprintln!("going on behind {}", counted(left.0.events, "event"));
+                eprintln!("resuming after {}", counted(left.0.events, "event"));
                 output.go_on(left)?;
             }
             _ => output.begin(&header)?,
         }
-        // Only now: an export that goes on ends with the log of today.
-        let (types, heads) = self.moment(&header.holds).await?;
+        // Take the snapshot only now, so that a resumed export includes the latest events.
+        let (types, heads) = self.snapshot(&header.holds).await?;
         let bar = progress_bar(Some(heads.values().sum()), PROGRESS);
         bar.set_position(output.tally.events);
         bar.reset_eta();
@@ -124,7 +124,10 @@ impl Source {
             while let left @ 1.. = head.saturating_sub(output.tally.end_of(partition)) {
                 let limit = left.min(EVENTS_MAX as u64) as usize;
                 let rows = self.log.rows_seen(partition, head - left, limit, BYTES_MAX).await?;
-                ensure!(!rows.is_empty(), "{partition} has lost events meanwhile: export again");
+                ensure!(
+                    !rows.is_empty(),
+                    "{partition} lost events during the export: export again"
+                );
                 for stored in &rows {
                     output.tally.count(partition, &stored.event)?;
                     write_line(&mut output.lines, partition, stored);
@@ -145,8 +148,8 @@ impl Source {
         }
     }
 
-    /// Whether the log has the events with which an earlier run ended. A backup may have been
-    /// restored without a word.
+    /// Whether the log still has the last events of an earlier run. A backup may have been restored
+    /// unnoticed.
     async fn still_has(&self, earlier: &Tally) -> bool {
         for (partition, end) in &earlier.ends {
             let rows = self.log.rows_seen(partition, end.event_id - 1, 1, BYTES_MAX).await;
@@ -158,30 +161,30 @@ impl Source {
         true
     }
 
-    /// The types, and heads that they all had at once: so no bundle is there in part, and no unique
-    /// value is held twice.
-    async fn moment(
+    /// Returns the types and a consistent snapshot of their heads, so that the export contains no
+    /// partial bundle and no duplicate unique value.
+    async fn snapshot(
         &self,
         holds: &Holds,
     ) -> anyhow::Result<(Vec<EntityType>, BTreeMap<Partition, u64>)> {
         let store = &*self.store;
         let is_one_server = (0..store.shards().get()).all(|at| store.server_of(ShardId(at)) == 0);
-        for _ in 0..LOOKS_MAX {
+        for _ in 0..SNAPSHOT_ATTEMPTS_MAX {
             let names = self.types(holds).await?;
             let heads = match is_one_server {
                 true => scan::heads_at_once(store, &names, store.shards()).await?,
                 false => store.heads(&names).await?.partitions.into_iter().collect(),
             };
-            let is_moment = is_one_server
+            let is_consistent = is_one_server
                 || heads == store.heads(&names).await?.partitions.into_iter().collect();
-            if is_moment && names == self.types(holds).await? {
+            if is_consistent && names == self.types(holds).await? {
                 return Ok((names, heads));
             }
         }
-        bail!("the shards of this database have no moment in common while commands come: stop them")
+        bail!("cannot take a consistent snapshot of the database shards: stop sending commands")
     }
 
-    /// Rules are read after the events, so that no document has a later shape.
+    /// Rules are read after the events, so that no document has a later schema version.
     async fn write_types(&self, types: Vec<EntityType>, output: &mut Output) -> anyhow::Result<()> {
         let mut all = rules::read(&*self.store).await?;
         for entity_type in types {
@@ -213,14 +216,14 @@ impl Source {
         Ok(versions)
     }
 
-    /// Each line has its whole state, so that people can read it.
+    /// Writes the full state in each line, so that the file is human-readable.
     async fn write_entities(
         &self,
         newest: &[(&EntityKey, Version)],
         output: &mut Output,
     ) -> anyhow::Result<()> {
         let entities = newest.iter().map(|(entity, _)| entity.to_string()).collect();
-        // The file goes to somebody else, whom the erasures of others do not concern.
+        // The file goes to a third party, who must not learn about other people's erasures.
         output.begin(&Header { erased: 0, ..self.header(Holds::Entities { entities }) })?;
         let total = newest.iter().map(|(_, version)| version).sum();
         let bar = progress_bar(Some(total), PROGRESS);

@@ -1,14 +1,14 @@
-//! The form of an export: lines of JSON.
+//! The export format, which is JSON Lines:
 //!
 //! 1. A [`Header`].
-//! 2. The events, as in files of the archive. Those of a partition follow one another from its
-//!    first one on; partitions may take turns. An export of entities has their versions instead.
-//! 3. A [`TypeLine`] for each entity type, also for one without events.
-//! 4. A [`TaskLine`] for each timer and call that is pending.
-//! 5. A [`Trailer`], by which half a file, or a changed one, is noticed.
+//! 2. The events, as in archive files. Each partition's events are consecutive from its first one,
+//!    but partitions may be interleaved. An export of entities is ordered by version instead.
+//! 3. A [`TypeLine`] for each entity type, even one without events.
+//! 4. A [`TaskLine`] for each pending timer and call.
+//! 5. A [`Trailer`], which detects a truncated or modified file.
 //!
-//! Members that a program does not know are passed over. Where that would lose something, the
-//! header names a later format or schema.
+//! Readers ignore unknown fields. If that would lose data, the header names a later format or
+//! schema.
 
 use anyhow::ensure;
 use data_encoding::HEXLOWER;
@@ -22,7 +22,7 @@ use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 
-/// The latest format, and the one that is written where no task is pending.
+/// The latest format, and the format that is written if no task is pending.
 pub const FORMAT: u32 = 2;
 pub const FORMAT_WITHOUT_TASKS: u32 = 1;
 
@@ -31,27 +31,27 @@ pub const FORMAT_WITHOUT_TASKS: u32 = 1;
 pub struct Header {
     /// The format of the file.
     pub quokka_export: u32,
-    /// The format of the tables, which says what an event may hold.
+    /// The table format, which determines what an event may contain.
     pub schema: u32,
     pub made_by: String,
     pub shards: u16,
-    /// Names the log, for as long as it has lost no events.
+    /// Identifies the source log. It changes if the log loses events.
     pub source: String,
-    /// How many of its entities were erased when the export began.
+    /// The number of erased entities when the export began.
     pub erased: u64,
     #[serde(flatten)]
     pub holds: Holds,
 }
 
-/// What was asked for.
+/// The scope of an export.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "holds", rename_all = "snake_case")]
 pub enum Holds {
-    /// With what makes the log itself: all tokens and random numbers derive from that.
+    /// Includes the identity of the log, from which all tokens and random numbers are derived.
     Everything {
         secret: String,
         restored: u64,
-        /// Whether calls wait for an operator.
+        /// Whether calls are held until an operator releases them.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         calls_held: bool,
     },
@@ -69,12 +69,12 @@ pub enum Holds {
 pub struct TypeLine {
     #[serde(rename = "type")]
     pub entity_type: EntityType,
-    /// None where its code never had `reshape` or `unique`.
+    /// `None` if the type's code has never exported `reshape` or `unique`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rules: Option<RulesInForce>,
 }
 
-/// What keeps a server from starting with code that is older than the documents.
+/// The active rules, which prevent a server from starting with code older than the documents.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct RulesInForce {
     pub shape: u32,
@@ -85,7 +85,7 @@ pub struct RulesInForce {
 /// A row of `quokka_tasks`.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct TaskLine {
-    /// Its name.
+    /// The name of the task.
     task: String,
     entity_type: String,
     entity_id: String,
@@ -103,7 +103,7 @@ pub struct TaskLine {
 }
 
 impl TaskLine {
-    /// What such a line begins with.
+    /// The prefix of such a line.
     pub const BEGINNING: &str = "{\"task\":";
 
     pub fn of(row: Row) -> anyhow::Result<TaskLine> {
@@ -153,11 +153,11 @@ impl TaskLine {
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trailer {
     pub events: u64,
-    /// Of all lines before this one.
+    /// The hash of all preceding lines.
     pub sha256: String,
 }
 
-/// What is known of the lines so far, by writer and reader alike.
+/// The running hash and counts of the lines, kept by both the writer and the reader.
 #[derive(Clone, Default)]
 pub struct Tally {
     hash: Sha256,
@@ -175,10 +175,10 @@ impl Tally {
         Head::id_of(self.ends.get(partition))
     }
 
-    /// Counts an event, which has to be the next one of its partition.
+    /// Counts an event, which must be the next one in its partition.
     pub fn count(&mut self, partition: &Partition, event: &Event) -> anyhow::Result<()> {
         let (next, found) = (self.end_of(partition) + 1, event.event_id);
-        ensure!(found == next, "{partition} has event {found} in the place of {next}");
+        ensure!(found == next, "{partition} has event {found} instead of {next}");
         self.ends.insert(partition.clone(), Head::from(event));
         self.events += 1;
         Ok(())

@@ -16,13 +16,13 @@ use std::path::Path;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
-/// How many events one statement writes, and of how many bytes.
+/// The limits on the events that one statement writes.
 const EVENTS_MAX: usize = 1000;
 const BYTES_MAX: usize = 1 << 20;
-/// How many statements' events are read ahead.
+/// The number of batches that are read ahead.
 const AHEAD: usize = 4;
 
-/// What is written at once.
+/// Rows that are written together.
 enum Batch {
     Events(Partition, Vec<StoredEvent>),
     Tasks(Vec<Row>),
@@ -62,10 +62,10 @@ pub async fn import(config: &Config, file: &Path) -> anyhow::Result<Imported> {
     };
     let bar = progress_bar(total, details);
     let (batches, mut read) = mpsc::channel(AHEAD);
-    // Not a task of the runtime, whose end would wait for a pipe that has nothing to say.
+    // Not a runtime task, because shutting down the runtime would wait for an idle pipe.
     let reading = std::thread::spawn(move || read_batches(reader, bytes_max, &batches));
     let unfinished =
-        "the import has not ended; where that can be mended, it goes on when run again";
+        "the import has not finished; if the cause can be fixed, run it again to resume";
     while let Some(batch) = read.recv().await {
         match batch {
             Batch::Events(partition, events) => {
@@ -82,7 +82,7 @@ pub async fn import(config: &Config, file: &Path) -> anyhow::Result<Imported> {
     Ok(Imported { events: reader.tally.events, types: reader.types.len(), skipped, shards })
 }
 
-/// Reads a whole file before anything is written; how many events it has.
+/// Validates a whole file before anything is written. Returns the number of events.
 fn check(file: File) -> anyhow::Result<u64> {
     let bar = progress_bar(Some(file.metadata()?.len()), "{bytes} of {total_bytes} checked");
     let mut reader = Reader::new(bar.wrap_read(file))?;
@@ -90,7 +90,7 @@ fn check(file: File) -> anyhow::Result<u64> {
     Ok(reader.tally.events)
 }
 
-/// Events keep their places, so the database has the shards of the export.
+/// Opens the database with the export's shard count, because events keep their positions.
 async fn open_store(config: &Config, shards: ShardCount) -> anyhow::Result<Arc<dyn Store>> {
     match store::open(&store::Options { shards, ..store_options(config)? }).await {
         Err(OpenError::Shards { configured, stored }) => bail!(
@@ -101,13 +101,13 @@ async fn open_store(config: &Config, shards: ShardCount) -> anyhow::Result<Arc<d
     }
 }
 
-/// Gives the reader back, which knows what it has read.
+/// Sends all lines as batches, and returns the reader with its tally.
 fn read_batches(
     mut reader: Reader,
     bytes_max: usize,
     batches: &mpsc::Sender<Batch>,
 ) -> anyhow::Result<Reader> {
-    let send = |batch| batches.blocking_send(batch).map_err(|_| anyhow!("nobody writes any more"));
+    let send = |batch| batches.blocking_send(batch).map_err(|_| anyhow!("the writer has stopped"));
     let (mut batch, mut bytes) = (None::<Batch>, 0);
     while let Some(line) = reader.next()? {
         let weight = match &line {

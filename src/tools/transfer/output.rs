@@ -1,7 +1,7 @@
-//! Where an export goes: the standard output, or a file that gets its name once it is whole.
+//! Writes an export to standard output, or to a `.part` file that is renamed when it is complete.
 //!
-//! Each piece is compressed by itself, with a checksum. So what a killed run left is good up to its
-//! last whole piece, and the next run goes on from there.
+//! Each piece is a separate zstd frame with a checksum. The output of a killed run is therefore
+//! valid up to its last complete piece, and the next run resumes from there.
 
 use super::format::{Header, Tally};
 use super::reader;
@@ -16,9 +16,9 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use zstd::bulk::Compressor;
 
-/// From how many bytes of lines on a piece ends.
+/// A piece ends when its lines reach this size.
 const PIECE_BYTES: usize = 1 << 20;
-/// As in the archive.
+/// The same compression level as the archive.
 const LEVEL: i32 = 3;
 
 /// Whether lines are compressed.
@@ -30,10 +30,10 @@ pub enum Packing {
 
 pub struct Output {
     file: File,
-    /// The name that it has now, and the one that it gets.
+    /// The temporary path and the final path.
     names: Option<(PathBuf, PathBuf)>,
     compressor: Option<Compressor<'static>>,
-    /// What is not written yet.
+    /// The lines that have not been written yet.
     pub lines: String,
     pub tally: Tally,
 }
@@ -42,14 +42,14 @@ impl Output {
     pub fn standard(packing: Packing) -> anyhow::Result<Output> {
         ensure!(
             packing == Packing::Plain || !std::io::stdout().is_terminal(),
-            "name a file for the export: --to all.jsonl.zst"
+            "specify a file for the export, such as --to all.jsonl.zst"
         );
         Output::new(std::io::stdout().as_fd().try_clone_to_owned()?.into(), None, packing)
     }
 
     pub fn to(path: &Path) -> anyhow::Result<Output> {
         let shown = path.display();
-        ensure!(path.is_file() || !path.exists(), "--to takes a file, and {shown} is none");
+        ensure!(path.is_file() || !path.exists(), "--to requires a file, but {shown} is not one");
         let mut part = path.as_os_str().to_owned();
         part.push(".part");
         let mut options = File::options();
@@ -58,7 +58,7 @@ impl Output {
         if flock(&file, FlockOperation::NonBlockingLockExclusive).err()
             == Some(rustix::io::Errno::AGAIN)
         {
-            bail!("another export writes {shown} now");
+            bail!("another export is writing {shown}");
         }
         let is_compressed = path.extension().is_some_and(|ending| ending == "zst");
         let packing = if is_compressed { Packing::Compressed } else { Packing::Plain };
@@ -77,7 +77,7 @@ impl Output {
         Ok(Output { file, names, compressor, lines: String::new(), tally: Tally::default() })
     }
 
-    /// What an earlier run of the same export has left: its events, and where they end.
+    /// Returns the tally and the end offset of the events that an earlier run of this export wrote.
     pub fn left(&mut self, header: &Header) -> anyhow::Result<Option<(Tally, u64)>> {
         if self.names.is_none() || self.compressor.is_none() {
             return Ok(None);
@@ -89,7 +89,7 @@ impl Output {
         tally.hash(first.as_bytes());
         loop {
             let end = pieces.stream_position()?;
-            // The lines behind the events are a piece of their own, and are written anew.
+            // The lines after the events are a separate piece, and are written again.
             let lines = piece(&mut pieces).unwrap_or_default();
             let read = lines.lines().map(|line| reader::event(line, shards).ok().flatten());
             let events = read.collect::<Option<Vec<_>>>().unwrap_or_default();
@@ -103,14 +103,14 @@ impl Output {
         }
     }
 
-    /// Goes on behind what [`Output::left`] has found.
+    /// Resumes after the events that [`Output::left`] found.
     pub fn go_on(&mut self, (tally, end): (Tally, u64)) -> anyhow::Result<()> {
         self.tally = tally;
         self.file.set_len(end)?;
         Ok(self.file.seek(SeekFrom::Start(end)).map(drop)?)
     }
 
-    /// Begins anew.
+    /// Starts from scratch.
     pub fn begin(&mut self, header: &Header) -> anyhow::Result<()> {
         if self.names.is_some() {
             self.go_on((Tally::default(), 0))?;
@@ -140,7 +140,7 @@ impl Output {
         written.context("the export cannot be written")
     }
 
-    /// Writes the last line, and gives the file its name once it is on disk.
+    /// Writes the trailer, syncs the file and renames it.
     pub fn finish(mut self) -> anyhow::Result<()> {
         self.end_piece()?;
         self.add(&self.tally.trailer())?;
@@ -157,7 +157,7 @@ impl Output {
     }
 }
 
-/// The lines of the next piece; none where that is not whole.
+/// Reads the lines of the next piece. Returns `None` if the piece is incomplete.
 fn piece(pieces: &mut BufReader<&File>) -> Option<String> {
     let mut lines = String::new();
     zstd::Decoder::with_buffer(pieces).ok()?.single_frame().read_to_string(&mut lines).ok()?;

@@ -1,7 +1,7 @@
 //! The timers and calls that are pending at the moment of an export.
 //!
-//! Their table changes while it is read. So it is read before that moment, and what the events in
-//! between have done to tasks is done to what was read. That may be done twice without harm.
+//! The task table changes while it is read. It is therefore read before the snapshot, and the
+//! effects of the events in between are applied to the rows. Applying an effect twice is harmless.
 
 use super::format::TaskLine;
 use super::output::Output;
@@ -15,26 +15,26 @@ use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
 use std::io::{BufRead, BufReader, BufWriter, Seek, Write};
 
-/// How many events are read at once, and of how many bytes.
+/// The limits on the events that are read at once.
 const EVENTS_MAX: u64 = 2000;
 const BYTES_MAX: usize = 4 << 20;
 
 /// The tasks as they were read.
 pub struct Pending {
-    /// From before any was read.
+    /// The heads before any task was read.
     heads: HashMap<Partition, u64>,
     identity: LogIdentity,
-    /// As lines; none where there is no task.
+    /// A temporary file with one line per task, or `None` if there are no tasks.
     read: Option<BufWriter<File>>,
 }
 
-/// What events have done since those heads.
+/// The effects of the events after those heads.
 #[derive(Default)]
 struct Since {
     changes: BTreeMap<TaskKey, Vec<Change>>,
     /// The last version that cancelled all tasks of each entity.
     cleared: HashMap<EntityKey, Version>,
-    /// With the times of their commits.
+    /// The runs of each task, with their commit times.
     fired: HashMap<TaskKey, Vec<(i64, Firing)>>,
 }
 
@@ -67,7 +67,7 @@ impl Pending {
         self.read.is_none()
     }
 
-    /// Writes those that were pending when the partitions had these later heads.
+    /// Writes the tasks that were pending at these later heads.
     pub async fn write(
         self,
         log: &Log,
@@ -80,7 +80,10 @@ impl Pending {
             while after < *head {
                 let limit = (head - after).min(EVENTS_MAX) as usize;
                 let rows = log.rows_seen(partition, after, limit, BYTES_MAX).await?;
-                ensure!(!rows.is_empty(), "{partition} has lost events meanwhile: export again");
+                ensure!(
+                    !rows.is_empty(),
+                    "{partition} lost events during the export: export again"
+                );
                 after += rows.len() as u64;
                 rows.iter().for_each(|stored| since.add(partition, stored, &self.identity));
             }
@@ -94,11 +97,11 @@ impl Pending {
             file.rewind()?;
             for line in BufReader::new(file).lines() {
                 let row = serde_json::from_str::<TaskLine>(&line?)?.row()?;
-                write(since.made_of(&row.task.clone(), Some(row)))?;
+                write(since.final_row(&row.task.clone(), Some(row)))?;
             }
         }
         while let Some(task) = since.changes.keys().next().cloned() {
-            write(since.made_of(&task, None))?;
+            write(since.final_row(&task, None))?;
         }
         Ok(())
     }
@@ -121,8 +124,8 @@ impl Since {
         }
     }
 
-    /// What has become of a task, given the row that was read of it.
-    fn made_of(&mut self, task: &TaskKey, read: Option<Row>) -> Option<Row> {
+    /// Returns the final row of a task, given the row that was read.
+    fn final_row(&mut self, task: &TaskKey, read: Option<Row>) -> Option<Row> {
         let cleared = self.cleared.get(&task.entity).copied().unwrap_or(0);
         let runs = self.fired.get(task).map_or(&[][..], Vec::as_slice);
         let mut row = read.filter(|row| row.version >= cleared);
@@ -147,7 +150,7 @@ impl Since {
     }
 }
 
-/// A task after those of its runs that were committed up to a time.
+/// Applies the runs of a task that were committed by `until`.
 fn after_runs(mut row: Row, runs: &[(i64, Firing)], until: i64) -> Option<Row> {
     for (time, run) in runs {
         if *time <= until && run.version == row.version && run.next? > row.planned_at {
@@ -217,7 +220,7 @@ mod tests {
             {
                 let mut since = Since::default();
                 events[head..].iter().for_each(|stored| since.add(&partition, stored, &log));
-                let exported = since.made_of(&task, rows[read].clone());
+                let exported = since.final_row(&task, rows[read].clone());
                 assert_eq!(brief(exported), brief(rows[12].clone()), "{seed} {head} {read}");
             }
         }

@@ -1,4 +1,4 @@
-//! Reads an export, compressed or not, and holds it to its [format](super::format).
+//! Reads an export, compressed or not, and validates its [format](super::format).
 
 use super::format::{FORMAT, Header, Holds, Tally, TaskLine, Trailer, TypeLine};
 use anyhow::{Context, bail, ensure};
@@ -10,18 +10,18 @@ use quokka_storage::store::tasks::Row;
 use serde::Deserialize;
 use std::io::{BufRead, BufReader, Cursor, Read};
 
-/// The first bytes of what zstd has compressed.
+/// The magic number of zstd.
 const COMPRESSED: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
-/// More than any event takes.
+/// Larger than any event.
 const LINE_BYTES_MAX: u64 = 256 << 20;
 const BUFFER_BYTES: usize = 256 << 10;
-const CUT_OFF: &str = "it ends before its last line: the export, or a copy of it, was cut off";
+const CUT_OFF: &str = "unexpected end of file: the export, or this copy of it, is truncated";
 
 /// An export that is being read.
 pub struct Reader {
     lines: Box<dyn BufRead + Send>,
     line: Vec<u8>,
-    /// Of the line that was read last.
+    /// The number of the line that was read last.
     number: u64,
     pub header: Header,
     pub shards: ShardCount,
@@ -30,21 +30,21 @@ pub struct Reader {
     pub types: Vec<TypeLine>,
 }
 
-/// What is written into the database.
+/// A line that becomes a row in the database.
 pub enum Line {
     Event(Partition, Box<StoredEvent>),
     Task(Box<Row>),
 }
 
-/// The type of the event in a line; none where it is a line of another kind.
+/// Returns the entity type of an event line, or `None` for any other line.
 fn type_of_event(line: &str) -> Option<&str> {
     Some(line.strip_prefix("{\"entity_type\":\"")?.split_once('"')?.0)
 }
 
-/// The event in a line, with its partition; none where it is a line of another kind.
+/// Parses an event line and finds its partition. Returns `None` for any other line.
 pub fn event(line: &str, shards: ShardCount) -> anyhow::Result<Option<(Partition, StoredEvent)>> {
     let Some(name) = type_of_event(line) else { return Ok(None) };
-    let stored = file::read_line(line).context("it is no event")?;
+    let stored = file::read_line(line).context("invalid event")?;
     let id = EntityId::new(stored.event.entity_id.as_str(), ENTITY_ID_LIMIT)?;
     Ok(Some((
         Partition { entity_type: EntityType::new(name)?, shard: shards.shard_of(&id) },
@@ -60,11 +60,11 @@ fn header(line: &[u8]) -> anyhow::Result<Header> {
         made_by: String,
     }
     let Ok(Formats { quokka_export, schema, made_by }) = serde_json::from_slice(line) else {
-        bail!("`quokka export` has not made it; `quokka send` takes data from elsewhere");
+        bail!("not a file from `quokka export`; use `quokka send` to load other data");
     };
     ensure!(
         quokka_export <= FORMAT && schema <= SCHEMA,
-        "it was made by quokka {made_by}, and needs a program as new as that"
+        "the export was written by quokka {made_by}, and requires that version or a later one"
     );
     let header: Header = serde_json::from_slice(line).context("its first line is damaged")?;
     match &header.holds {
@@ -74,9 +74,7 @@ fn header(line: &[u8]) -> anyhow::Result<Header> {
             types.iter().try_for_each(|name| EntityType::new(name.as_str()).map(drop))?;
         }
         Holds::Entities { .. } => {
-            bail!(
-                "it holds single entities, which are for reading; export their types to move them"
-            )
+            bail!("an export of individual entities cannot be imported; export their types instead")
         }
     }
     Ok(header)
@@ -87,7 +85,7 @@ impl Reader {
     pub fn new(mut input: impl Read + Send + 'static) -> anyhow::Result<Reader> {
         let mut first = Vec::new();
         input.by_ref().take(COMPRESSED.len() as u64).read_to_end(&mut first)?;
-        ensure!(!first.is_empty(), "it is empty");
+        ensure!(!first.is_empty(), "the export is empty");
         let is_compressed = first == COMPRESSED;
         let input = Cursor::new(first).chain(input);
         let input: Box<dyn Read + Send> =
@@ -101,7 +99,7 @@ impl Reader {
         Ok(Reader { lines, line, number: 1, header, shards, tally, types })
     }
 
-    /// The next event or task; none once the file has ended, and is found to be whole.
+    /// Returns the next event or task, or `None` after the trailer has been verified.
     pub fn next(&mut self) -> anyhow::Result<Option<Line>> {
         loop {
             read_line(&mut self.lines, &mut self.line)?;
@@ -146,9 +144,15 @@ impl Reader {
 
     fn end(&mut self) -> anyhow::Result<()> {
         let trailer = serde_json::from_slice::<Trailer>(&self.line).ok();
-        ensure!(trailer == Some(self.tally.trailer()), "it was changed: its checksum does not fit");
+        ensure!(
+            trailer == Some(self.tally.trailer()),
+            "checksum mismatch: the export was modified"
+        );
         read_line(&mut self.lines, &mut self.line)?;
-        ensure!(self.line.is_empty(), "it goes on behind its last line: import each file alone");
+        ensure!(
+            self.line.is_empty(),
+            "unexpected data after the end of the export: import each file separately"
+        );
         Ok(())
     }
 }
@@ -157,6 +161,6 @@ fn read_line(lines: &mut dyn BufRead, line: &mut Vec<u8>) -> anyhow::Result<()> 
     line.clear();
     match lines.take(LINE_BYTES_MAX).read_until(b'\n', line) {
         Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => bail!(CUT_OFF),
-        read => read.map(drop).context("it cannot be read"),
+        read => read.map(drop).context("cannot read the export"),
     }
 }

@@ -1,8 +1,8 @@
 //! The database that an import writes to.
 //!
-//! It has no table of the types, so no server has them; and none takes them up before the import
-//! has ended ([`imports`]). Each partition is written from its first event on, by statements that
-//! happen whole or not at all. So its head says where a run that was cut off goes on.
+//! The database has no tables of the imported types, so no server is serving them, and none starts
+//! to before the import has finished ([`imports`]). Each partition is written in order by atomic
+//! statements, so its head shows where an interrupted run resumes.
 
 use super::format::{Header, Holds, RulesInForce, Tally, TypeLine};
 use anyhow::{Context, bail, ensure};
@@ -19,33 +19,33 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often a statement is tried, and the pause between.
-const TRIES_MAX: usize = 4;
+/// The maximum number of attempts for a statement, and the delay between them.
+const ATTEMPTS_MAX: usize = 4;
 const PAUSE: Duration = Duration::from_secs(1);
-/// How many rows one statement counts, or empties.
+/// The maximum number of rows that one statement counts or erases.
 const COUNTED_MAX: u64 = 100_000;
 const EMPTIED_MAX: u64 = 1000;
-const ANEW: &str = "drop what was imported, and import again";
+const START_OVER: &str = "drop what was imported, and import again";
 
 pub struct Target {
     store: Arc<dyn Store>,
-    /// What [`imports`] knows this one by.
+    /// The names under which [`imports`] tracks this import.
     names: Vec<String>,
-    /// The types whose tables are made, each with its erased entities.
+    /// The types whose tables have been created, each with its erased entities.
     types: HashMap<EntityType, HashMap<EntityId, Erased>>,
-    /// How many events were there already.
+    /// The number of events that were skipped because they were already in the database.
     pub passed_over: u64,
 }
 
 struct Erased {
     last: Version,
-    /// Whether rows may hold something of it: it was erased while it was exported, or after an
-    /// earlier export, with which this import began.
+    /// Whether rows may still contain its data: it was erased during the export, or after an
+    /// earlier export with which this import began.
     has_remains: bool,
 }
 
 impl Target {
-    /// Keeps servers away, unless an earlier run has.
+    /// Locks servers out, unless an earlier run has done so.
     pub async fn begin(store: Arc<dyn Store>, header: &Header) -> anyhow::Result<Target> {
         let names = match &header.holds {
             Holds::Types { types } => types.iter().map(ToString::to_string).collect(),
@@ -57,7 +57,7 @@ impl Target {
             target.refuse_used().await?;
             imports::begin(store, &target.names(), &header.source).await?;
             ensure!(target.has_begun(header).await?, "another import has begun at the same time");
-            // A server makes its tables and then looks for imports: one of the two sees the other.
+            // A server creates its tables and then checks for imports, so one sees the other.
             if let Err(used) = target.refuse_used().await {
                 imports::end(store, &target.names()).await?;
                 return Err(used);
@@ -82,19 +82,19 @@ impl Target {
         self.names.iter().any(|own| own == imports::WHOLE_LOG || own == name)
     }
 
-    /// Whether an import of the same things from the same log has begun. Fails where another has.
+    /// Whether an import of the same scope from the same log has begun. Fails if another one has.
     async fn has_begun(&self, header: &Header) -> anyhow::Result<bool> {
         let mut begun = imports::unfinished(&*self.store).await?;
         begun.retain(|name, _| name == imports::WHOLE_LOG || self.takes(name));
         let is_same = begun.keys().eq(&self.names) && begun.values().all(|of| *of == header.source);
         ensure!(
             begun.is_empty() || is_same,
-            "an import of another export has not ended here: go on with that one, or {ANEW}"
+            "the import of another export has not finished: resume that one, or {START_OVER}"
         );
         Ok(is_same)
     }
 
-    /// Fails where there is anything of the types: rules and archived files outlast a table.
+    /// Fails if the database has any data of the types. Rules and archive files outlive a table.
     async fn refuse_used(&self) -> anyhow::Result<()> {
         let mut used: BTreeSet<EntityType> = self.store.tables().await?.into_iter().collect();
         used.extend(rules::read(&*self.store).await?.into_keys());
@@ -104,8 +104,8 @@ impl Target {
             used.iter().map(EntityType::as_str).filter(|name| self.takes(name)).collect();
         ensure!(
             used.is_empty(),
-            "it has {} already, from a server or an import, and nothing was imported: name a new \
-             database, or drop this one if it is unused, and start servers only afterwards",
+            "the database already has {}, from a server or an import, and nothing was imported: \
+             use a new database, or drop this one if it is unused, and start servers only afterwards",
             used.join(", ")
         );
         Ok(())
@@ -114,25 +114,25 @@ impl Target {
     async fn make_table(&mut self, entity_type: &EntityType) -> Result<(), StoreError> {
         if !self.types.contains_key(entity_type) {
             self.store.create_type(entity_type).await?;
-            // An earlier run may have left those of an earlier export.
+            // An earlier run may have left the tasks of an earlier export.
             tasks::clear(&*self.store, entity_type).await?;
             self.types.insert(entity_type.clone(), HashMap::new());
         }
         Ok(())
     }
 
-    /// Writes the next events of a partition, as far as they are not there.
+    /// Writes the next events of a partition, and skips those that already exist.
     pub async fn write(
         &mut self,
         partition: &Partition,
         events: &[StoredEvent],
     ) -> anyhow::Result<()> {
         self.make_table(&partition.entity_type).await?;
-        let mut tries = 1;
+        let mut attempts = 1;
         let there = loop {
             match self.try_write(partition, events).await {
-                // Also where the last statement of a killed run has landed only now.
-                Err(error) if error.is::<StoreError>() && tries < TRIES_MAX => tries += 1,
+                // This also covers the last statement of a killed run that commits only now.
+                Err(error) if error.is::<StoreError>() && attempts < ATTEMPTS_MAX => attempts += 1,
                 written => break written.with_context(|| places(partition, events))?,
             }
             tokio::time::sleep(PAUSE).await;
@@ -157,7 +157,7 @@ impl Target {
         tasks::put(&*self.store, rows).await
     }
 
-    /// How many of them were there.
+    /// Returns the number of events that already existed.
     async fn try_write(
         &self,
         partition: &Partition,
@@ -166,27 +166,27 @@ impl Target {
         let head = self.store.head(partition).await?;
         let (there, rest) =
             events.split_at(events.partition_point(|one| one.event.event_id <= head));
-        // All of each: a pipe may have brought damaged lines before its checksum showed that.
+        // Compare whole events: a pipe may have delivered damaged lines before the checksum.
         if let Some(first) = there.first() {
             let after = first.event.event_id - 1;
             let rows = self.store.read(partition, after, there.len(), usize::MAX).await?;
             let mut pairs = there.iter().zip(&rows);
             let is_all = rows.len() == there.len() && pairs.all(|(own, row)| is_same(own, row));
-            ensure!(is_all, "the database has other events there: {ANEW}");
+            ensure!(is_all, "the database has different events at these positions: {START_OVER}");
         }
         if let Some(first) = rest.first() {
-            ensure!(first.event.event_id == head + 1, "the database has lost those before");
+            ensure!(first.event.event_id == head + 1, "the database has lost the preceding events");
             restore::append(&*self.store, partition, rest).await?;
         }
         Ok(there.len())
     }
 
-    /// Lets servers have the types, where they hold all of the export and nothing else.
+    /// Releases the types to servers, if the database contains exactly the exported events.
     pub async fn finish(mut self, tally: &Tally, types: &[TypeLine]) -> anyhow::Result<()> {
         for TypeLine { entity_type, rules } in types {
             self.make_table(entity_type).await?;
             if let Some(rules) = rules {
-                self.put_in_force(entity_type, rules).await?;
+                self.activate_rules(entity_type, rules).await?;
             }
         }
         for (entity_type, erased) in &self.types {
@@ -203,7 +203,7 @@ impl Target {
         tables.retain(|name| self.takes(name.as_str()));
         for (partition, head) in self.store.heads(&tables).await?.partitions {
             if head > tally.end_of(&partition) {
-                bail!("{partition} has more events than this export: go on with a later one");
+                bail!("{partition} has more events than this export: resume with a later export");
             }
         }
         for (partition, end) in &tally.ends {
@@ -212,8 +212,8 @@ impl Target {
         Ok(imports::end(&*self.store, &self.names()).await?)
     }
 
-    /// The shape only. The first server finds that its code has `unique`, and makes the index.
-    async fn put_in_force(
+    /// Activates only the schema version. The first server builds the index of unique values.
+    async fn activate_rules(
         &self,
         entity_type: &EntityType,
         RulesInForce { shape, handler_version, files }: &RulesInForce,
@@ -228,7 +228,7 @@ impl Target {
         rules::swap(store, entity_type, &seen, &next).await.map(drop)
     }
 
-    /// A database that has failed over may lack rows that it has confirmed.
+    /// Counts the rows, because a failover may have lost some that were acknowledged.
     async fn count(&self, partition: &Partition, end: u64) -> anyhow::Result<()> {
         let dialect = self.store.dialect();
         for first in (1..=end).step_by(COUNTED_MAX as usize) {
@@ -237,14 +237,14 @@ impl Target {
             let rows = self.store.select_at(Whereabouts::Shard(partition.shard), count, 1).await?;
             let counted = rows.into_iter().flatten().flatten().next();
             let is_whole = counted == Some((last + 1 - first).to_string());
-            ensure!(is_whole, "the database has lost events of {partition}: {ANEW}");
+            ensure!(is_whole, "the database has lost events of {partition}: {START_OVER}");
         }
         Ok(())
     }
 }
 
-/// Between two exports, an entity may be erased, and the archive may hold a state whole that was a
-/// change.
+/// Between two exports, an entity may have been erased, or the archive may have replaced a patch
+/// with a full state.
 fn is_same(own: &StoredEvent, row: &StoredEvent) -> bool {
     let (one, other) = (&own.event, &row.event);
     let stateless = |event: &Event| Event { state: None, patch: None, ..event.clone() };

@@ -1,5 +1,5 @@
-//! What a database keeps of entities, for one test: states, answers, unique values, and a
-//! transaction for a bundle.
+//! The in-memory database of one test: states, responses, unique values, and the transaction of a
+//! bundle.
 
 use crate::tools::develop::again::Happened;
 use quokka_core::unique::ValueHash;
@@ -20,9 +20,9 @@ struct Stored {
 pub struct Entities {
     stored: HashMap<EntityKey, Stored>,
     taken: HashSet<(EntityType, ValueHash)>,
-    /// Without their states.
+    /// The recorded events, without their states.
     recorded: HashMap<(EntityKey, CommandId), Event>,
-    /// The events that are not committed, each with what it has replaced.
+    /// The uncommitted events, each with the entity that it replaced.
     open: Vec<(EntityKey, Event, Stored)>,
 }
 
@@ -37,7 +37,7 @@ impl Entities {
         self.stored(key).entity
     }
 
-    /// Whether it existed, and does not any more.
+    /// Whether the entity existed and was deleted.
     pub fn is_deleted(&self, key: &EntityKey) -> bool {
         let is_accepted = |((of, _), event): (&(EntityKey, _), &Event)| {
             of == key && event.outcome == EventOutcome::Accepted
@@ -63,7 +63,7 @@ impl Entities {
         self.stored.insert(key.clone(), stored);
     }
 
-    /// Gives an entity its next version, and other unique values where those are given.
+    /// Appends the next version of an entity, and replaces its unique values if `values` is given.
     pub fn append(
         &mut self,
         key: &EntityKey,
@@ -99,7 +99,7 @@ impl Entities {
         self.open.push((key.clone(), Event { state: after.clone(), ..event }, before));
     }
 
-    /// Keeps the events since the last commit, as parts of a bundle where one is named.
+    /// Commits the uncommitted events, as a bundle if `bundle` is given.
     pub fn commit(&mut self, bundle: Option<BundleId>) -> impl Iterator<Item = (EntityKey, Event)> {
         let size = self.open.len() as u32;
         (0..).zip(self.open.drain(..)).map(move |(index, (key, event, _))| {
@@ -110,7 +110,7 @@ impl Entities {
         })
     }
 
-    /// Undoes them.
+    /// Rolls back the uncommitted events.
     pub fn take_back(&mut self) {
         while let Some((key, event, before)) = self.open.pop() {
             self.put(&key, before);

@@ -1,4 +1,4 @@
-//! What came of tests, for people and as JUnit XML.
+//! Formats test results as text and as JUnit XML.
 
 use crate::tools::terminal::counted;
 use std::fmt;
@@ -9,11 +9,11 @@ pub struct Case {
     pub file: String,
     pub name: String,
     pub time: Duration,
-    /// Why it failed, with the lines of code.
+    /// The failure message, with source lines.
     pub failure: Option<String>,
 }
 
-/// All tests, those of one file next to each other. Shown as how many passed.
+/// All results, grouped by file. Displays as the numbers of passed and failed tests.
 #[derive(Default)]
 pub struct Report {
     pub cases: Vec<Case>,
@@ -25,7 +25,7 @@ fn failed(cases: &[Case]) -> usize {
 }
 
 impl Report {
-    /// Where no test could be run.
+    /// A report for an error that prevented all tests from running.
     pub fn of_error(error: &anyhow::Error) -> Report {
         let (file, name, failure) =
             ("modules".into(), "loading".into(), Some(format!("{error:#}")));
@@ -45,15 +45,15 @@ impl Report {
     }
 
     pub fn junit(&self) -> String {
-        let figures = |cases: &[Case]| {
+        let totals = |cases: &[Case]| {
             let time: f64 = cases.iter().map(|case| case.time.as_secs_f64()).sum();
             format!(r#"tests="{}" failures="{}" time="{time:.3}""#, cases.len(), failed(cases))
         };
         let mut lines = vec![r#"<?xml version="1.0" encoding="UTF-8"?>"#.to_owned()];
-        lines.push(format!("<testsuites {}>", figures(&self.cases)));
+        lines.push(format!("<testsuites {}>", totals(&self.cases)));
         for cases in self.cases.chunk_by(|one, next| one.file == next.file) {
             let file = escaped(&cases[0].file);
-            lines.push(format!(r#"  <testsuite name="{file}" {}>"#, figures(cases)));
+            lines.push(format!(r#"  <testsuite name="{file}" {}>"#, totals(cases)));
             for Case { name, time, failure, .. } in cases {
                 let (name, time) = (escaped(name), time.as_secs_f64());
                 let place = format!(r#"classname="{file}" file="{file}""#);
@@ -70,7 +70,7 @@ impl Report {
     }
 }
 
-/// XML has no way to write most control characters.
+/// Escapes text for XML, which cannot represent most control characters.
 fn escaped(text: &str) -> String {
     let is_forbidden =
         |one| matches!(one, '\0'..='\x08' | '\x0b'..='\x1f' | '\u{fffe}' | '\u{ffff}');

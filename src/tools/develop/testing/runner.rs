@@ -1,4 +1,4 @@
-//! Finds the tests, and runs one after another.
+//! Finds the tests and runs them sequentially.
 
 use super::report::{Case, Report};
 use super::stage::World;
@@ -14,25 +14,25 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// Where tests are, below the folder of entity modules.
+/// The directory of tests, relative to that of the entity modules.
 pub const FOLDER: &str = "tests/";
-/// For JavaScript, and for the native code under it.
+/// The stack size for JavaScript and the native code that runs it.
 const THREAD_STACK: usize = 16 << 20;
-/// How many of the calls that led to a failure are shown.
+/// The maximum number of stack frames shown for a failure.
 const PLACES_MAX: usize = 4;
 
-/// Runs the tests that have one of the filters in their names; all where there is none. Fails
-/// where the modules cannot be loaded.
+/// Runs the tests whose names contain one of the filters, or all tests if there are no filters.
+/// Fails if the modules cannot be loaded.
 pub async fn run(
     config: &Config,
     filters: &[String],
     time_limit: Duration,
 ) -> anyhow::Result<(Report, Declared)> {
     let (config, filters) = (config.clone(), filters.to_vec());
-    let (tell, told) = tokio::sync::oneshot::channel();
-    let run = move || drop(tell.send(run_here(&config, &filters, time_limit)));
+    let (sender, receiver) = tokio::sync::oneshot::channel();
+    let run = move || drop(sender.send(run_here(&config, &filters, time_limit)));
     std::thread::Builder::new().name("tests".into()).stack_size(THREAD_STACK).spawn(run)?;
-    told.await.context("the tests were broken off")?
+    receiver.await.context("the test run was aborted")?
 }
 
 fn run_here(
@@ -57,7 +57,7 @@ fn run_here(
             continue;
         }
         let path = folder.join(file).display().to_string();
-        // The folders above are in the path of every test.
+        // Do not match parent directories, because they are in the path of every test.
         let is_file_wanted = is_wanted(&|filter| {
             let whole = filter.trim_start_matches("./");
             short.contains(filter) || whole == file || whole == path.trim_start_matches("./")
@@ -80,7 +80,7 @@ fn run_here(
         }
     }
     if let Some(filter) = unmet.first().filter(|_| report.failed() == 0) {
-        bail!("there is no such test: {filter}. A program to run stands behind `--`");
+        bail!("there is no such test: {filter}. To run a program, put it after `--`");
     }
     report.commands = world.borrow().commands;
     Ok((report, declared))
@@ -90,8 +90,8 @@ fn imports_tests(text: &str) -> bool {
     text.split(['"', '\'']).any(|quoted| quoted == MODULE)
 }
 
-/// For this thread, and the processes that it starts. A test and its handlers take turns, and to
-/// wake another core for each command takes longer than the command. Where it fails, that is all.
+/// Pins this thread and its child processes to the current core, if possible. A test and its
+/// handlers run alternately, and waking another core takes longer than running a command.
 fn stay_on_this_core() {
     #[cfg(target_os = "linux")]
     {

@@ -1,5 +1,5 @@
-//! Answers what `quokka:test` asks. Each command goes to a handler process at once, and later to
-//! a second one, where it has to come to the same bytes.
+//! Handles the requests of the `quokka:test` module. Each command runs in a handler process
+//! immediately, and later in a second process, which must produce the same bytes.
 
 mod tasks;
 
@@ -29,25 +29,26 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::rc::Rc;
 use tokio::runtime::Runtime;
 
-/// About how many bytes of commands wait to be repeated and mapped, and what each counts at least.
+/// The approximate size of the commands that may wait to be run again and mapped by views, and the
+/// overhead counted for each.
 const UNSETTLED_MAX: usize = 2 << 20;
 const COMMAND_OVERHEAD: usize = 4 << 10;
 
-/// The code under test, and all that one test has done with it.
+/// The code under test, and the state of the current test.
 pub struct World {
-    /// How many were sent by all tests.
+    /// The number of commands sent by all tests.
     pub commands: u64,
     config: Config,
     handlers: HandlerSet,
     repeaters: HandlerSet,
     targets: Targets,
-    /// The addresses that tests have called and the configuration lacks.
+    /// The destinations that tests have called but that are not configured.
     unconfigured: HashSet<String>,
-    /// By what [`integers`] calls documents.
+    /// Keyed by the names that [`integers`] assigns.
     integers: HashMap<String, Rc<Integers>>,
     views: Views,
     test: Test,
-    /// Of this thread alone: no other has to be woken for a command.
+    /// A single-threaded runtime, so that a command does not wake another thread.
     runtime: Rc<Runtime>,
 }
 
@@ -57,7 +58,7 @@ struct Test {
     agenda: Agenda,
     /// The task that is about to be fired.
     due: Option<(TaskKey, Pending)>,
-    /// How many ids were made for commands and bundles.
+    /// The number of ids generated for commands and bundles.
     ids: u64,
     bundle: Option<Bundle>,
     unrepeated: BTreeMap<EntityType, Vec<Happened>>,
@@ -69,13 +70,13 @@ struct Bundle {
     now: i64,
     size: usize,
     request_bytes: usize,
-    /// Of the commands that write: whether they were given ids, and whether those were used.
+    /// Whether the commands that write have explicit ids, and whether those ids were already used.
     ids: Option<(bool, bool)>,
-    /// The first one, which the test may have caught.
+    /// The first failure, which the test may have caught.
     refusal: Option<Reply>,
 }
 
-/// Where documents have BigInts: `type`, `type command`, `type command code`, `/view`.
+/// Finds the `BigInt` fields, keyed by `type`, `type command`, `type command code` or `/view`.
 fn integers(declared: &Declared) -> HashMap<String, Rc<Integers>> {
     let mut found = HashMap::new();
     let mut add = |name: String, schema: Option<&Value>| {
@@ -153,7 +154,7 @@ impl World {
                 self.views.forget();
             }
             ("settle", []) => self.settle().await?,
-            ("log", [text]) => terminal::say(read::<String>(text, "a text")?),
+            ("log", [text]) => terminal::say(read::<String>(text, "a string")?),
             ("compare", [got, wanted]) => {
                 let lines = show::differences(["wanted", "got"], [wanted.as_ref(), got.as_ref()]);
                 return Ok(plain(lines.into()));
@@ -165,7 +166,7 @@ impl World {
                 }
             }
             ("begin", [now]) => {
-                ensure!(self.test.bundle.is_none(), "a bundle cannot stand in another one");
+                ensure!(self.test.bundle.is_none(), "bundles cannot be nested");
                 self.test.bundle = Some(Bundle { now: read(now, "a time")?, ..Bundle::default() });
             }
             ("commit" | "take back", []) => {
@@ -178,7 +179,7 @@ impl World {
                 return Ok(refusal.unwrap_or(Json::null().into()));
             }
             ("move", [by]) => {
-                ensure!(self.test.bundle.is_none(), "no time passes within a bundle");
+                ensure!(self.test.bundle.is_none(), "the clock cannot move inside a bundle");
                 self.test.agenda.begin();
                 return Ok(plain(tasks::duration(by)?.into()));
             }
@@ -195,14 +196,14 @@ impl World {
             (_, [entity_type, id, rest @ ..]) => {
                 return self.of_entity(question, &self.key(entity_type, id)?, rest).await;
             }
-            _ => bail!("there is no question {question}"),
+            _ => bail!("unknown test request {question}"),
         }
         Ok(Json::null().into())
     }
 
     fn key(&self, entity_type: &Option<Json>, id: &Option<Json>) -> anyhow::Result<EntityKey> {
         let name: String = read(entity_type, "an entity type")?;
-        self.known(&name, &read::<String>(id, "an entity id as a text")?)
+        self.known(&name, &read::<String>(id, "an entity id as a string")?)
     }
 
     fn known(&self, name: &str, id: &str) -> anyhow::Result<EntityKey> {
@@ -238,7 +239,7 @@ impl World {
             }
             ("version", []) => return Ok(plain(entity.version.into())),
             ("tasks", []) => {
-                ensure!(self.test.bundle.is_none(), "tasks are known once the bundle has ended");
+                ensure!(self.test.bundle.is_none(), "tasks cannot be read inside a bundle");
                 return self.test.agenda.of(key).map(plain);
             }
             ("state", []) => {
@@ -249,7 +250,7 @@ impl World {
             }
             ("given", [now, state, shape]) => {
                 let newest = code.description().shape;
-                let shape = read::<Option<u32>>(shape, "a shape")?.unwrap_or(newest);
+                let shape = read::<Option<u32>>(shape, "a schema version")?.unwrap_or(newest);
                 let state = Some(state.clone().context("given takes a state")?.into());
                 let task = Invocation::new(
                     SystemCommand::command_id(newest),
@@ -260,7 +261,7 @@ impl World {
                 self.run(key, LoadedEntity { state, shape, ..entity }, task).await?
             }
             ("command", [now, name, request, id, version, caller]) => {
-                let given: Option<String> = read(id, "a command id as a text")?;
+                let given: Option<String> = read(id, "a command id as a string")?;
                 let id = CommandId::new(&given.clone().unwrap_or_else(|| self.next_id()))?;
                 let name = CommandName::new(&read::<String>(name, "a command")?)?;
                 let mut task = Invocation {
@@ -277,7 +278,7 @@ impl World {
                     None => self.run(key, entity, task).await?,
                 }
             }
-            _ => bail!("there is no question {question}"),
+            _ => bail!("unknown test request {question}"),
         };
         match &mut self.test.bundle {
             Some(bundle) if reply.refusal.is_some() => {
@@ -286,17 +287,17 @@ impl World {
             Some(_) => {}
             None => self.commit(None),
         }
-        self.settle_where_much_waits().await?;
+        self.settle_if_over_limit().await?;
         Ok(reply)
     }
 
-    /// Tasks and views learn of events only here, so a bundle that is taken back leaves them alone.
+    /// Tasks and views see events only here, so a bundle that is rolled back does not affect them.
     fn commit(&mut self, bundle: Option<BundleId>) {
         let Test { entities, agenda, .. } = &mut self.test;
         self.views.hear(entities.commit(bundle).inspect(|(key, event)| agenda.hear(key, event)));
     }
 
-    /// Holds a command to the rules of the bundle that is open, if one is.
+    /// Validates a command against the constraints of the open bundle, if there is one.
     fn join_bundle(
         &mut self,
         key: &EntityKey,
@@ -317,27 +318,27 @@ impl World {
         Ok(())
     }
 
-    /// The answer to a request that is too large, or whose id was used.
+    /// Returns the reply to a request that is too large or whose command id was already used.
     fn without_handler(&self, key: &EntityKey, task: &Invocation) -> anyhow::Result<Option<Reply>> {
         let most = self.config.limits.body_max;
         let of_bundle = self.test.bundle.as_ref().map(|bundle| bundle.request_bytes);
         if of_bundle.unwrap_or(task.request.len()) > most.as_usize() {
-            let message = format!("a request takes at most {most} (limits.body_max)");
+            let message = format!("the request is larger than {most} (limits.body_max)");
             return Ok(Some(refusal("request-too-large", message, Value::Null)));
         }
         let Some(first) = self.test.entities.recorded(key, &task.command_id) else {
             return Ok(None);
         };
         let is_same = first.command == task.command && first.request == task.request;
-        // As the clients tell it, whatever `commands.reuse` says.
+        // Report this as the clients do, regardless of `commands.reuse`.
         if !is_same {
             let message = "the id was used for another request";
             return Ok(Some(refusal("command-id-reused", message, Value::Null)));
         }
-        self.told(key, &first.command, first.outcome, &first.response).map(Some)
+        self.reply_for(key, &first.command, first.outcome, &first.response).map(Some)
     }
 
-    fn told(
+    fn reply_for(
         &self,
         key: &EntityKey,
         command: &CommandName,
@@ -379,7 +380,7 @@ impl World {
             Ok((outcome, answer)) => (outcome, answer.clone()),
             Err((code, message)) => return Ok(refusal(code, message, place_of(&made))),
         };
-        let reply = self.told(key, &task.command, outcome, &answer)?;
+        let reply = self.reply_for(key, &task.command, outcome, &answer)?;
         let tasks = made.tasks().cloned();
         let sizes = [&task.request, &answer].into_iter().chain(&after).chain(&tasks).map(Json::len);
         self.test.unsettled_bytes += COMMAND_OVERHEAD + sizes.sum::<usize>();
@@ -393,11 +394,11 @@ impl World {
         Ok(reply)
     }
 
-    async fn settle_where_much_waits(&mut self) -> anyhow::Result<()> {
+    async fn settle_if_over_limit(&mut self) -> anyhow::Result<()> {
         if self.test.unsettled_bytes > UNSETTLED_MAX { self.settle().await } else { Ok(()) }
     }
 
-    /// Checks that all commands so far can be repeated, and that all views take them.
+    /// Checks that all commands so far are deterministic, and that all views can process them.
     async fn settle(&mut self) -> anyhow::Result<()> {
         self.test.unsettled_bytes = 0;
         let unrepeated = std::mem::take(&mut self.test.unrepeated);
@@ -410,7 +411,7 @@ impl World {
                 {
                     let (id, command) = (&one.before.id, &one.task.command);
                     bail!(
-                        "{entity_type}/{id} {command} is not the same when it is run again{lines}"
+                        "{entity_type}/{id} {command} gives a different result when it is run again{lines}"
                     );
                 }
             }
@@ -421,7 +422,7 @@ impl World {
     }
 }
 
-/// Where a handler has failed, as the details of that refusal.
+/// Returns the source location of a handler failure, as error details.
 fn place_of(outcome: &Outcome) -> Value {
     let Outcome::Failed(Failure::HandlerFailed(fault)) = outcome else { return Value::Null };
     let place = fault.trace.as_ref().map(|at| format!("{}:{}:{}", at.file, at.line, at.column));

@@ -1,5 +1,5 @@
-//! The views of one test. Changes are kept in memory; a query is answered as a server does it,
-//! from a table of SQLite that is filled for it.
+//! The views of one test. Changes are kept in memory. A query runs as it does on a server, against
+//! a SQLite table that is filled on demand.
 
 use crate::tools::develop::local;
 use anyhow::{Context, anyhow, ensure};
@@ -21,7 +21,7 @@ pub struct Views {
     views: Vec<View>,
     /// Accepted events that were not mapped yet.
     pending: Vec<Arc<Entry>>,
-    /// Orders all changes, whatever the clock of a test says.
+    /// A counter that orders all changes, independently of the test's clock.
     time: i64,
     database: Option<(Arc<dyn Store>, TempDir)>,
 }
@@ -29,7 +29,7 @@ pub struct Views {
 struct View {
     module: Module,
     changes: Vec<Sourced>,
-    /// How many of them its table has; none where that has to be made anew.
+    /// How many changes the table contains, or `None` if it must be recreated.
     applied: Option<usize>,
 }
 
@@ -64,7 +64,7 @@ impl Views {
         }
     }
 
-    /// Maps all events; fails at one that a server would put aside.
+    /// Maps all pending events. Fails on one that would be a dead letter on a server.
     pub async fn follow(&mut self) -> anyhow::Result<()> {
         let pending = std::mem::take(&mut self.pending);
         for View { module, changes, applied } in &mut self.views {
@@ -82,7 +82,7 @@ impl Views {
                     continue;
                 }
                 let failed =
-                    |why| anyhow!("the view {} cannot take {source} {command}: {why}", module.name);
+                    |why| anyhow!("the view {} failed on {source} {command}: {why}", module.name);
                 for change in mapped.next().transpose().map_err(failed)?.unwrap_or_default() {
                     self.time += 1;
                     let (source, version, time) = (source.clone(), *version, self.time);
@@ -97,13 +97,13 @@ impl Views {
         if let Some((store, _)) = &self.database {
             return Ok(store.clone());
         }
-        // In memory, commits wait for no disk.
+        // Prefer a directory in memory, so that commits do not wait for the disk.
         let folder = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir())?;
         let store = store::open(&store_options(&local::config(config, folder.path()))?).await?;
         Ok(self.database.insert((store, folder)).0.clone())
     }
 
-    /// The documents or groups that a query finds: all of them, unless it has a `limit`.
+    /// Returns all rows or groups that match a query, unless it has a `limit`.
     pub async fn find(&mut self, config: &Config, name: &str, query: &str) -> anyhow::Result<Json> {
         self.follow().await?;
         let store = self.store(config).await?;
@@ -112,12 +112,15 @@ impl Views {
         let place = names.iter().position(|known| known == name);
         let place = place.with_context(|| match &config.views.path {
             Some(_) => format!("there is no view {name}; there are: {}", names.join(", ")),
-            None => "there are no views: name their folder by views.path or --views".into(),
+            None => "there are no views: set their directory with views.path or --views".into(),
         })?;
         let view = self.views[place].in_table(&store).await?;
         let sink = config.sinks.get(&view.definition.sink);
         let is_cache = sink.is_some_and(|sink| sink.kind == SinkKind::Redis);
-        ensure!(query.is_empty() || !is_cache, "{name} is in Redis, which answers no queries");
+        ensure!(
+            query.is_empty() || !is_cache,
+            "{name} is in Redis, which does not support queries"
+        );
         let query = query.trim_start_matches('?');
         let (mut asked, mut found) = (query.to_owned(), Vec::new());
         loop {
@@ -144,7 +147,7 @@ impl View {
         let new = &self.changes[self.applied.replace(self.changes.len()).unwrap_or(0)..];
         let refused = apply(&*sink, definition.columns.len(), new).await?;
         let reason = refused.documents.values().next().map_or(CROWDED, String::as_str);
-        ensure!(refused.is_empty(), "the view {name} refuses a document: {reason}");
+        ensure!(refused.is_empty(), "the view {name} cannot store a row: {reason}");
         Ok(Arc::new(LiveView {
             name,
             generation: 1,

@@ -1,4 +1,4 @@
-//! Entity ids and command ids that a spreadsheet has taken for numbers or dates.
+//! Detects entity ids and command ids that a spreadsheet has converted to numbers or dates.
 //!
 //! A changed id names another entity, makes a new command look like a retry, or makes a retry look
 //! new. Spreadsheets do not quote numbers or dates, so a quoted id is exempt from the comparisons.
@@ -25,7 +25,7 @@ static DATE: LazyLock<Regex> = LazyLock::new(|| {
     pattern(&format!(r"^({named}|{day}/{day}/{year}|{day}\.{day}\.[0-9]{{4}})$"))
 });
 
-/// Refuses an id in scientific notation: many different numbers are rounded to the same text.
+/// Fails on an id in scientific notation, because many numbers are rounded to the same string.
 pub fn check_id(id: &str) -> anyhow::Result<()> {
     ensure!(
         !SCIENTIFIC.is_match(id),
@@ -40,11 +40,11 @@ struct Seen {
     id: String,
 }
 
-/// What the ids of one column have shown so far.
+/// The evidence collected from the ids of one column.
 #[derive(Default)]
 pub struct IdColumn {
     is_selection: bool,
-    /// Of the ids that are all digits: the shortest with a leading zero, and the shortest without.
+    /// Among ids that are all digits, the shortest with a leading zero and the shortest without.
     padded: Option<Seen>,
     unpadded: Option<Seen>,
     /// The first id that looks like a date, and the first that does not.

@@ -1,5 +1,5 @@
-//! Finds rows of valid CSV that probably do not mean what they say, because a spreadsheet or a
-//! database export has changed or added them.
+//! Detects rows of valid CSV that are probably wrong, because a spreadsheet or a database export
+//! has changed or added them.
 //!
 //! A finding stops the run and is never repaired here. The id of a line is a hash of its request,
 //! so a line that was read differently by an earlier run would be executed again.

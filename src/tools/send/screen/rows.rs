@@ -17,7 +17,7 @@ static ISO_DATE: LazyLock<Regex> = LazyLock::new(|| pattern("^[0-9]{4}-[0-9]{2}-
 /// How a spreadsheet displays a number of 12 or more digits.
 static ROUNDED: LazyLock<Regex> = LazyLock::new(|| pattern(r"^[1-9]([.,][0-9]+)?E\+[1-9][0-9]$"));
 
-/// Sees the rows of one file in order. Its memory does not grow with their number.
+/// Checks the rows of one file in order, in constant memory.
 pub struct Screen {
     /// The columns that are sent, with their positions and names.
     columns: Vec<(usize, String, Kind)>,
@@ -84,7 +84,7 @@ impl Screen {
         Ok(())
     }
 
-    /// Checks what only the whole file shows.
+    /// Runs the checks that need the whole file.
     pub fn finish(&self) -> anyhow::Result<()> {
         self.totals.as_ref().map_or(Ok(()), Totals::finish)?;
         self.numbers.finish()?;
@@ -95,7 +95,7 @@ impl Screen {
     }
 }
 
-/// Refuses what an export writes in place of a value.
+/// Fails on a placeholder that an export wrote instead of a value.
 fn check_placeholder(cell: &Cell) -> anyhow::Result<()> {
     let text = cell.text.trim();
     let meaning = match text {

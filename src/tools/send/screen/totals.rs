@@ -1,4 +1,4 @@
-//! Rows that hold the totals of other rows. Sent, such a row would count every amount twice.
+//! Detects rows that contain the totals of other rows. Sending one would count every amount twice.
 //!
 //! Neither a word nor a sum is enough in general: Suma is a name, and 100 + 200 = 300 happens. So a
 //! row is judged by its label, its place, its sums, and whether it looks like the rows above it.
@@ -6,18 +6,18 @@
 use crate::tools::send::table::{Cell, Header};
 use anyhow::bail;
 
-/// Labels that make a total of the last row, and of any row whose numbers add up.
+/// Labels that mark a total in the last row, or in any row whose numbers add up.
 const TOTALS: &str = "total totals totale totales totali totaux totais totaal totalt sum summe \
     summa suma somme somma soma gesamt insgesamt ergebnis result razem celkem spolu ukupno \
     összesen yhteensä toplam jumlah ialt σύνολο итого итог всего всього разом 合计 总计 合計 總計 \
     総計 합계 총계";
-/// Labels that make a total of any row.
+/// Labels that mark a total in any row.
 const CERTAIN_TOTALS: &str = "subtotal subtotals subtotale subtotaal grandtotal soustotal \
     totalgénéral totalgeneral totalgeral eindtotaal zwischensumme gesamtsumme gesamtergebnis \
     endsumme teilergebnis delsumma 小计 小計 소계";
-/// A last row that is the sum of so many is a total even if it looks like them.
+/// A last row that is the sum of this many rows is a total, even if it looks like them.
 const ADDENDS_CERTAIN: u64 = 5;
-/// By how much each row may make a labelled total differ, because amounts are shown in cents.
+/// The rounding error allowed per row in a labelled total, because amounts are shown in cents.
 const ROUNDING: f64 = 0.0051;
 
 pub struct Totals {
@@ -38,7 +38,7 @@ pub struct Totals {
 struct Sum {
     is_id: bool,
     value: f64,
-    /// How many numbers other than zero it has had.
+    /// The number of nonzero values so far.
     addends: u64,
     is_always_filled: bool,
 }
@@ -97,7 +97,7 @@ impl Totals {
             self.top = is_labelled.then(|| (row(), numbers.to_vec()));
             return Ok(());
         }
-        // For each number of this row: of how many rows it is the sum, or 0.
+        // For each number in this row, how many rows it is the sum of, or 0.
         let addends = |rounding: f64| {
             self.columns.iter().zip(numbers).filter_map(move |(sum, number)| {
                 let is_rounded =
@@ -141,7 +141,7 @@ impl Totals {
     }
 }
 
-/// None for zero too, which says nothing about a sum.
+/// Parses a number. Returns `None` for zero too, which is not evidence of a sum.
 fn number(cell: &Cell) -> Option<f64> {
     let text = cell.text.trim();
     let number = text.parse().ok().or_else(|| {

@@ -1,5 +1,6 @@
-//! Runs the tasks of a test as a server would, one at a time. The test asks what is `due`, lets its
-//! stand-in answer where that is a call, and has it fired. No request is ever sent.
+//! Runs the tasks of a test as a server would, one at a time. The test asks which task is `due`,
+//! gets the response from its mock if the task is a call, and then fires it. No HTTP request is
+//! sent.
 
 use super::{World, plain, read, refusal};
 use crate::tools::develop::show;
@@ -18,7 +19,7 @@ use serde_json::{Value, json};
 /// A hundred years.
 const MOVE_MAX: f64 = 36_525.0 * 86_400_000.0;
 
-/// By how many milliseconds the clock is moved.
+/// Parses the duration by which the clock moves, in milliseconds.
 pub(super) fn duration(by: &Option<Json>) -> anyhow::Result<i64> {
     let found = match read(by, "a time")? {
         Value::String(text) => parse_duration(&text).ok().map(|time| time.as_millis() as f64),
@@ -27,7 +28,7 @@ pub(super) fn duration(by: &Option<Json>) -> anyhow::Result<i64> {
     let found = found.filter(|time| (0.0..=MOVE_MAX).contains(time));
     found.map(|time| time.ceil() as i64).with_context(|| {
         let got = show::short(by.as_ref());
-        format!("the clock moves forwards, by milliseconds or a text such as \"10m\", not by {got}")
+        format!("the clock moves forwards, by milliseconds or a string like \"10m\", not by {got}")
     })
 }
 
@@ -36,7 +37,7 @@ fn firing(task: &TaskKey, Pending { set, planned, .. }: &Pending) -> Firing {
     Firing { task, version, planned, next: None, missed: 0, cause: Cause::Due, origin: set.origin }
 }
 
-/// What a server would read if a receiver responded as this stand-in has; none for no response.
+/// Converts a mock's response to what a server would read. `None` means no response.
 fn reply(answer: Option<&Json>) -> anyhow::Result<Option<calls::Reply>> {
     #[derive(Deserialize)]
     struct Answer {
@@ -62,7 +63,7 @@ fn reply(answer: Option<&Json>) -> anyhow::Result<Option<calls::Reply>> {
 }
 
 impl World {
-    /// The next task up to `end`: when it runs, and what a stand-in is to answer.
+    /// Returns the next task that is due by `end`: its time, and for a call the mock's request.
     pub(super) fn due(&mut self, now: i64, end: i64) -> anyhow::Result<Reply> {
         self.test.due = self.test.agenda.next(end)?;
         let Some((task, pending)) = &self.test.due else { return Ok(Json::null().into()) };
@@ -90,8 +91,8 @@ impl World {
         Ok(plain(told))
     }
 
-    /// Runs that task, unless the stand-in has ended it meanwhile. `answer` is that of the stand-in.
-    /// The refusal is that of a command which has failed.
+    /// Runs the due task, unless the mock has cancelled or replaced it. `answer` is the mock's
+    /// response. If the task's command fails, the reply carries the error.
     pub(super) async fn fire(&mut self, now: i64, answer: Option<&Json>) -> anyhow::Result<Reply> {
         let due = self.test.due.take().filter(|(task, seen)| self.test.agenda.has(task, seen));
         let Some((task, pending)) = due else { return Ok(Json::null().into()) };
@@ -102,7 +103,7 @@ impl World {
                 self.send(&firing, on.as_ref().unwrap_or(own), run, request, now).await
             }
             Wanted::Call(call) => {
-                let told = self.note_try(&task, &pending, &call, reply(answer)?, now);
+                let told = self.record_attempt(&task, &pending, &call, reply(answer)?, now);
                 match call.then.zip(told) {
                     Some((then, request)) => self.send(&firing, own, then, request, now).await,
                     None => Ok(Json::null().into()),
@@ -116,7 +117,7 @@ impl World {
         pending.planned + settings.give_up.as_millis() as i64
     }
 
-    /// Why a call that is due is given up without a try.
+    /// Returns the reason if a due call fails without another attempt.
     fn why_not_sent(
         &self,
         task: &TaskKey,
@@ -127,7 +128,7 @@ impl World {
         let settings = self.config.calls.get(&call.to);
         let is_anywhere = settings.map_or(call.url.is_some(), |settings| settings.any);
         let settings = settings.cloned().unwrap_or_default();
-        // It is only asked whether the call may go where it wants to.
+        // This destination only validates the call's URL.
         let destination = Destination::new(Options {
             url: "http://stand-in.invalid".parse().ok().filter(|_| !is_anywhere),
             keys: None,
@@ -145,8 +146,8 @@ impl World {
         self.test.agenda.reason(task).filter(|_| is_late).map(str::to_owned)
     }
 
-    /// Notes what came of a call that was due; the request of `then`, where it has ended.
-    fn note_try(
+    /// Records the result of a due call. If the call has ended, returns the request for `then`.
+    fn record_attempt(
         &mut self,
         task: &TaskKey,
         pending: &Pending,
@@ -200,14 +201,14 @@ impl World {
         self.commands += 1;
         let task = Invocation { now, ..Invocation::new(firing.command_id(), command, request) };
         let reply = self.run(key, self.test.entities.get(key), task).await?;
-        // A rejection is recorded, and so an answer.
+        // A rejection is recorded, so it does not count as a failure.
         let is_recorded = self.test.entities.recorded(key, &firing.command_id()).is_some();
         if let Some((code, message)) = reply.refusal.filter(|_| !is_recorded) {
             let message = format!("{what}, which fails with {code}: {message}");
             return Ok(refusal(&code, message, reply.document.parse()?));
         }
         self.commit(None);
-        self.settle_where_much_waits().await?;
+        self.settle_if_over_limit().await?;
         Ok(Json::null().into())
     }
 }
