@@ -1,4 +1,4 @@
-//! Compares code with that of the rules in force.
+//! Loads the code of the active rules, and compares new code with it.
 
 use super::error::RulesError;
 use super::migrations::{self, Migrations};
@@ -9,7 +9,7 @@ use quokka_storage::store::rules::{self, Rules};
 use quokka_storage::store::{Store, StoreError, sources};
 use std::sync::Arc;
 
-/// The code that put these rules in force; none where it is part of a program.
+/// Loads the code that activated these rules. Returns `None` if it is compiled into a binary.
 pub async fn code(
     store: &dyn Store,
     entity_type: &EntityType,
@@ -24,8 +24,8 @@ pub async fn code(
     Ok(loaded.map_err(|error| StoreError::Unavailable(error.to_string()))?.remove(entity_type))
 }
 
-/// Refuses a `reshape` that does not continue that of `before`, which keeps these rules.
-/// Gives back warnings of what else may not be meant.
+/// Rejects a `reshape` that does not extend that of `before`, the code of the active rules. Returns
+/// warnings about changes that may be unintended.
 pub fn compare(
     handlers: &dyn Handlers,
     rules: &Rules,
@@ -35,8 +35,8 @@ pub fn compare(
     let refused = |reason| Err(RulesError::Refused(entity_type.clone(), vec![reason]));
     if code.shape < rules.shape {
         return refused(format!(
-            "reshape is shorter than the list in force ({}, not {}): \
-             keep all functions, and undo one by adding another",
+            "reshape has fewer functions than the active one ({}, not {}): \
+             keep all functions; to undo one, append another",
             code.shape, rules.shape
         ));
     }
@@ -48,12 +48,12 @@ pub fn compare(
     };
     let new = &code.functions;
     for name in old.unique.iter().filter(|name| !new.unique.contains(name)) {
-        warnings.push(format!("{entity_type}: this code drops unique.{name}, on all nodes"));
+        warnings.push(format!("{entity_type}: this code drops unique.{name} on all nodes"));
     }
     Ok(warnings)
 }
 
-/// What a reload with this code would warn of or be refused for, as far as [`compare`] tells.
+/// Returns the warnings or the error that [`compare`] would report for a reload with this code.
 pub async fn preview(
     store: &dyn Store,
     handlers: &dyn Handlers,

@@ -1,12 +1,12 @@
-//! Builds the index of a type's unique values, while commands go on under other rules.
+//! Builds the index of a type's unique values online, while commands continue under the old rules.
 //!
-//! All documents are entered, and then again those that were changed meanwhile. Two that seem to
-//! have the same value may have been read at different times, so they are looked at again in each
-//! round. The last round is made while nobody writes, and is exact.
+//! It indexes all documents, and then reindexes in rounds those that changed meanwhile. Two
+//! documents that seem to share a value may have been read at different times, so they are
+//! rechecked in every round. The last round runs while writes are blocked, and is exact.
 
 use super::error::{RulesError, refuse_misfits};
 use super::stored::{PAGE, Stored, run};
-use super::trial::give;
+use super::trial::assign_values;
 use quokka_core::unique::{Claims, UniqueIndex};
 use quokka_core::{EntityId, Partition, SystemCommand};
 use quokka_handler::Handlers;
@@ -14,23 +14,23 @@ use quokka_storage::log::ReadStart;
 use quokka_storage::store::unique;
 use std::collections::{BTreeMap, HashMap};
 
-/// How many documents may seem not to fit before that is believed.
+/// The build fails immediately once more than this many documents appear to be incompatible.
 const DOUBTFUL_MAX: usize = 10_000;
-/// Rounds end once they have so few documents, or are so many.
+/// Catching up ends when a round has at most `FEW` documents, or after `ROUNDS_MAX` rounds.
 const FEW: usize = 200;
 const ROUNDS_MAX: usize = 12;
 
-/// An index that is not in force yet.
+/// An index that is not active yet.
 pub(super) struct Building<'b> {
     pub index: UniqueIndex,
     stored: Stored<'b>,
     handlers: &'b dyn Handlers,
-    /// That of the rules which it is to replace.
+    /// The revision of the rules that it will replace.
     revision: u64,
     read_start: ReadStart,
-    /// All events up to these are entered.
+    /// All events up to these heads are indexed.
     heads: HashMap<Partition, u64>,
-    /// Documents that are not entered, with the reasons.
+    /// Documents that could not be indexed, with the reasons.
     doubtful: BTreeMap<EntityId, String>,
 }
 
@@ -53,22 +53,22 @@ impl<'b> Building<'b> {
         })
     }
 
-    /// Enters all documents.
+    /// Indexes all documents.
     pub async fn fill(&mut self) -> Result<(), RulesError> {
         tracing::info!(
             entity_type = %self.index.entity_type,
-            "looking at the unique values of all documents"
+            "indexing the unique values of all documents"
         );
         let mut next = Stored::beginning();
         while let Some(after) = next {
             let ids;
             (ids, next) = self.stored.ids_after(&after).await?;
-            self.enter(&ids).await?;
+            self.index_documents(&ids).await?;
         }
         Ok(())
     }
 
-    /// Comes as close to the writers as it can.
+    /// Catches up with concurrent writes as far as possible.
     pub async fn catch_up(&mut self) -> Result<(), RulesError> {
         for _ in 0..ROUNDS_MAX {
             let before = self.doubtful.clone();
@@ -91,7 +91,7 @@ impl<'b> Building<'b> {
         if is_whole { Ok(()) } else { Err(RulesError::Overtaken) }
     }
 
-    /// Enters anew what was changed, or is in doubt; how many documents that is.
+    /// Reindexes the documents that changed or could not be indexed. Returns their number.
     async fn round(&mut self) -> Result<usize, RulesError> {
         let mut ids = self.stored.changed_since(&mut self.heads).await?;
         ids.extend(std::mem::take(&mut self.doubtful).into_keys());
@@ -99,11 +99,11 @@ impl<'b> Building<'b> {
         for ids in ids.chunks(PAGE) {
             unique::change(self.stored.store, &Claims::release(&self.index, ids)).await?;
         }
-        self.enter(&ids).await?;
+        self.index_documents(&ids).await?;
         Ok(ids.len())
     }
 
-    async fn enter(&mut self, mut ids: &[EntityId]) -> Result<(), RulesError> {
+    async fn index_documents(&mut self, mut ids: &[EntityId]) -> Result<(), RulesError> {
         let Stored { store, log, entity_type } = self.stored;
         while !ids.is_empty() {
             log.refresh_catalog().await?;
@@ -122,9 +122,9 @@ impl<'b> Building<'b> {
             let mut claims = Claims::release(&self.index, &[]);
             for (event, made) in events.into_iter().zip(made) {
                 let id = event.entity_id;
-                match made
-                    .and_then(|made| give(&mut holders, &id, &made.values).map(|()| made.values))
-                {
+                match made.and_then(|made| {
+                    assign_values(&mut holders, &id, &made.values).map(|()| made.values)
+                }) {
                     Ok(values) => {
                         claims.taken.extend(values.iter().map(|value| (value.hash, id.clone())))
                     }

@@ -1,7 +1,8 @@
-//! Decides which code this node serves: its own, or that of the rules in force.
+//! Decides which code this node serves: its own, or that of the active rules.
 //!
-//! Code with other rules than those in force is either new, and puts its own in force, or it was
-//! served under earlier ones. Then this node is behind, and serves the code that the database has.
+//! Code whose rules differ from the active ones is either new or outdated. New code activates its
+//! own rules. Outdated code was served under earlier rules; the node then serves the code stored in
+//! the database instead.
 
 use super::error::RulesError;
 use super::own::{self, Own, Standing};
@@ -20,60 +21,60 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
-/// How often code and rules are compared where no command waits, and where one does.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// The interval between comparisons of code and rules, normally and while a command is waiting.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(10);
 /// The longest pause between attempts to activate lost rules, each of which reads all documents.
 const BACKOFF_MAX: Duration = Duration::from_secs(600);
-/// How often code is tried to be put in force while other nodes do the same.
-const TRIES_MAX: usize = 5;
+/// The maximum number of activation attempts when other nodes activate code concurrently.
+const ATTEMPTS_MAX: usize = 5;
 
-/// Why code is to be served.
+/// What triggers an activation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Occasion {
-    /// A server starts that knows of no others.
+    /// A standalone server starts.
     StartAlone,
-    /// A node starts among others, or finds that the database has lost the rules.
+    /// A cluster node starts, or a node finds that the database has lost the rules.
     Join,
-    /// An operator asks for it.
+    /// An operator requests a reload.
     Reload {
-        /// Nodes whose programs know no rules.
+        /// Nodes that run a version without support for rules.
         old_nodes: Vec<NodeId>,
     },
 }
 
-/// When lost rules are activated again after an attempt was refused.
+/// When to retry activating lost rules after a rejected attempt.
 struct Backoff {
     next_at: Instant,
     pause: Duration,
 }
 
-/// Puts code in force, and follows the rules that other nodes put in force.
+/// Activates code, and follows the rules that other nodes activate.
 pub struct Keeper {
     store: Arc<dyn Store>,
     partitions: Partitions,
     js: js::Options,
     /// Locked while the handlers of the partitions are replaced.
     own: Mutex<BTreeMap<EntityType, Own>>,
-    /// Locked while code is put in force, which may take minutes.
+    /// Locked during an activation, which may take minutes.
     turn: Mutex<()>,
 }
 
 impl Keeper {
-    /// It has no code yet.
+    /// Creates a keeper without any code.
     pub fn new(store: Arc<dyn Store>, partitions: Partitions, js: js::Options) -> Keeper {
         Keeper { store, partitions, js, own: Mutex::default(), turn: Mutex::default() }
     }
 
-    /// Serves this code, unless it does not fit what is stored. The tables of its types must exist.
-    /// Gives back what it has warned of.
+    /// Activates this code, unless it is incompatible with the stored data. The tables of its types
+    /// must exist. Returns the warnings that it logged.
     pub async fn serve(
         &self,
         code: &HandlerSet,
         occasion: &Occasion,
     ) -> Result<Vec<String>, RulesError> {
         let _turn = self.turn.lock().await;
-        for _ in 1..TRIES_MAX {
+        for _ in 1..ATTEMPTS_MAX {
             match self.try_serve(code, occasion).await {
                 Err(RulesError::Overtaken) => {}
                 ended => return ended,
@@ -114,8 +115,8 @@ impl Keeper {
                 }
                 Standing::Behind(own) => {
                     warnings.push(format!(
-                        "{entity_type}: this node's code is not served, since newer code has another \
-                         reshape or unique; to activate it anyway, change its file"
+                        "{entity_type}: this node's code is not active because newer code has a \
+                         different reshape or unique; to activate it anyway, change its file"
                     ));
                     served.insert(entity_type.clone(), self.instead_of(handlers, &rules).await?);
                     all.insert(entity_type.clone(), Own { handlers: handlers.clone(), ..own });
@@ -144,7 +145,7 @@ impl Keeper {
             Ok(warnings)
         }
         .await;
-        // Also after a failover, which may have kept the hold.
+        // Use a new pin, because the hold may have survived a failover.
         ServerPin::now().scope(switch::give_up(&switches)).await;
         switched
     }
@@ -164,9 +165,9 @@ impl Keeper {
         let own = self.own.lock().await.get(entity_type).cloned();
         let unchanged = own.filter(|own| own.handlers.version() == version);
         let noted = sources::revision(store, entity_type, version).await?;
-        let is_asked_for = matches!(occasion, Occasion::Reload { .. }) && unchanged.is_none();
+        let is_requested = matches!(occasion, Occasion::Reload { .. }) && unchanged.is_none();
         if keeps(&**handlers, rules) {
-            if is_asked_for || (noted.is_none() && unchanged.is_none()) {
+            if is_requested || (noted.is_none() && unchanged.is_none()) {
                 let before = self.active_code(entity_type, rules, occasion).await?;
                 let has_names = |code: &Arc<dyn Handlers>| !code.reshape_names().is_empty();
                 let adds_names = has_names(handlers) && !before.as_ref().is_some_and(has_names);
@@ -181,19 +182,20 @@ impl Keeper {
                     sources::keep(store, entity_type, version, rules.revision, handlers.files())
                         .await
             {
-                // The user may not be allowed to make a table, and never had to be.
-                tracing::warn!(%entity_type, %error, "the code is not kept in quokka_handlers");
+                // The database user may lack the permission to create tables, which is optional.
+                tracing::warn!(%entity_type, %error, "cannot store the code in quokka_handlers");
             }
             return Ok(Standing::Active);
         }
         let shape = handlers.description().shape;
-        let is_meant = is_asked_for || (*occasion == Occasion::StartAlone && shape >= rules.shape);
-        // A later revision is noted just before it is activated, so that proves nothing.
+        let is_intended =
+            is_requested || (*occasion == Occasion::StartAlone && shape >= rules.shape);
+        // A later revision is recorded just before its activation, so it proves nothing.
         let served_earlier = noted
             .filter(|revision| *revision < rules.revision)
             .map(|revision| Own { handlers: handlers.clone(), revision, lineage: Vec::new() });
         let known = unchanged.or(served_earlier);
-        if let Some(known) = known.filter(|known| known.is_behind(rules) && !is_meant) {
+        if let Some(known) = known.filter(|known| known.is_behind(rules) && !is_intended) {
             return Ok(Standing::Behind(known));
         }
         if let Occasion::Reload { old_nodes } = occasion
@@ -208,8 +210,8 @@ impl Keeper {
         Ok(Standing::Next)
     }
 
-    /// The code that new code is compared with: at a reload what this node serves, otherwise that of
-    /// the rules.
+    /// The code to compare new code with: on a reload the code that this node serves, and otherwise
+    /// that of the active rules.
     async fn active_code(
         &self,
         entity_type: &EntityType,
@@ -245,20 +247,21 @@ impl Keeper {
         match trial::on_newest(&*self.store, self.partitions.log(), handlers, before.as_deref())
             .await
         {
-            // Its handlers may fill in what is missing, and a damaged document stops no other.
+            // Its handlers may fill in missing fields, and one invalid document must not block the
+            // others.
             Err(error) if !is_reload && before.is_none() && keeps(handlers, rules) => {
                 tracing::warn!("{error}")
             }
             Err(RulesError::Store(error @ StoreError::Corrupt(_))) => {
-                tracing::warn!(%entity_type, %error, "the code was not tried")
+                tracing::warn!(%entity_type, %error, "cannot test the code on stored documents")
             }
             tried => warnings.extend(tried?),
         }
         Ok(warnings)
     }
 
-    /// What is served in the place of code that is behind. Where there is nothing else it stays,
-    /// and takes no commands.
+    /// Returns the code to serve instead of outdated code. If there is none, the outdated code
+    /// stays and accepts no commands.
     async fn instead_of(
         &self,
         own: &Arc<dyn Handlers>,
@@ -273,19 +276,20 @@ impl Keeper {
         let Some(loaded) = loaded else {
             tracing::warn!(
                 %entity_type, %version,
-                "newer code has another reshape or unique: this node takes no commands of the type"
+                "newer code has a different reshape or unique; \
+                 this node accepts no commands for the type"
             );
             return Ok(own.clone());
         };
         tracing::warn!(
             %entity_type, %version,
-            "newer code has another reshape or unique: \
-             it is served from the database, not this node's file"
+            "newer code has a different reshape or unique; \
+             serving it from the database instead of this node's file"
         );
         Ok(loaded)
     }
 
-    /// Follows the rules in force. Runs for ever.
+    /// Follows the active rules. Never returns.
     pub async fn follow(&self) {
         let (log, mut holds) = (self.partitions.log(), HashMap::new());
         let (mut backoff, mut tables_checked) = (None, ServerPin::now());
@@ -293,9 +297,9 @@ impl Keeper {
             let are_known = tokio::select! {
                 () = self.partitions.waits_for_rules() => false,
                 () = log.has_other_edition() => false,
-                () = sleep(LOOK_EVERY) => true,
+                () = sleep(POLL_INTERVAL) => true,
             };
-            // Others tell of a database that is away.
+            // Other components report a database outage.
             if are_known || log.refresh_catalog().await.is_ok() {
                 let followed = async {
                     self.keep_tables(&mut tables_checked).await?;
@@ -304,8 +308,8 @@ impl Keeper {
                 };
                 self.partitions.check_code();
                 if let Err(error) = followed.await {
-                    tracing::error!(%error, "this node has no code for the rules in force");
-                    sleep(LOOK_EVERY).await;
+                    tracing::error!(%error, "this node has no code for the active rules");
+                    sleep(POLL_INTERVAL).await;
                 }
             }
             sleep(PAUSE).await;
@@ -335,7 +339,7 @@ impl Keeper {
             {
                 tracing::warn!(
                     %entity_type,
-                    "new rules were not put in force in time: commands go on under those before"
+                    "activation of new rules timed out; commands resume under the previous rules"
                 );
             }
         }
@@ -347,15 +351,15 @@ impl Keeper {
         let mut lost = Vec::new();
         for (entity_type, own) in all.iter() {
             let rules = self.partitions.log().rules(entity_type);
-            let is_right = |one: &Arc<dyn Handlers>| one.is_retired() || keeps(&**one, &rules);
-            if !is_right(&own.handlers) && !own.is_behind(&rules) {
+            let matches_rules = |one: &Arc<dyn Handlers>| one.is_retired() || keeps(&**one, &rules);
+            if !matches_rules(&own.handlers) && !own.is_behind(&rules) {
                 lost.push(own.handlers.clone());
-            } else if self.partitions.handlers().get(entity_type).is_none_or(is_right) {
+            } else if self.partitions.handlers().get(entity_type).is_none_or(matches_rules) {
                 continue;
-            } else if is_right(&own.handlers) {
-                self.serve_if_right(own.handlers.clone(), &rules);
+            } else if matches_rules(&own.handlers) {
+                self.serve_if_matching(own.handlers.clone(), &rules);
             } else if own.handlers.files().is_some() {
-                self.serve_if_right(self.instead_of(&own.handlers, &rules).await?, &rules);
+                self.serve_if_matching(self.instead_of(&own.handlers, &rules).await?, &rules);
             }
         }
         if lost.is_empty() {
@@ -368,11 +372,15 @@ impl Keeper {
         drop(all);
         match self.try_serve(&code, &Occasion::Join).await {
             Err(error @ RulesError::Refused(..)) => {
-                tracing::error!(%error, "the database has lost this node's reshape or unique, which cannot be activated again yet; serving the earlier code");
+                tracing::error!(
+                    %error,
+                    "the database has lost this node's reshape or unique, which cannot be \
+                     reactivated yet; serving the earlier code"
+                );
                 for own in lost.iter().filter(|own| own.files().is_some()) {
                     self.serve_earlier_code(own.entity_type()).await?;
                 }
-                let pause = backoff.as_ref().map_or(LOOK_EVERY, |last| last.pause * 2);
+                let pause = backoff.as_ref().map_or(POLL_INTERVAL, |last| last.pause * 2);
                 let pause = pause.min(BACKOFF_MAX);
                 *backoff = Some(Backoff { next_at: Instant::now() + pause, pause });
                 Ok(())
@@ -381,7 +389,7 @@ impl Keeper {
         }
     }
 
-    fn serve_if_right(&self, handlers: Arc<dyn Handlers>, rules: &Rules) {
+    fn serve_if_matching(&self, handlers: Arc<dyn Handlers>, rules: &Rules) {
         if handlers.is_retired() || keeps(&*handlers, rules) {
             let mut served = HandlerSet::clone(&self.partitions.handlers());
             served.insert(handlers.entity_type().clone(), handlers);
@@ -404,7 +412,7 @@ impl Keeper {
             }
             let wanted = Rules { handler_version, ..rules.clone() };
             if let Some(code) = in_force::code(store, entity_type, &wanted, &self.js).await? {
-                self.serve_if_right(code, &rules);
+                self.serve_if_matching(code, &rules);
             }
         }
         Ok(())

@@ -15,7 +15,7 @@ pub(super) struct Migrations<'a> {
     count: usize,
     /// Empty for a list.
     names: &'a [String],
-    /// Empty if the code is in Rust, or is not stored.
+    /// The source texts. Empty if the code is in Rust or is not stored.
     texts: &'a [String],
 }
 
@@ -30,14 +30,14 @@ impl<'a> Migrations<'a> {
         Migrations { count: shape as usize, names: &[], texts: &[] }
     }
 
-    /// The positions, from 0, at which both have a function and the texts differ.
+    /// The zero-based positions at which both have a function and the sources differ.
     fn changed(self, new: Migrations<'a>) -> impl Iterator<Item = usize> {
         (0..self.texts.len().min(new.texts.len()))
             .filter(move |at| self.texts[*at] != new.texts[*at])
     }
 }
 
-/// Returns warnings, or the reason to refuse `new`, which must be at least as long as `old`.
+/// Returns warnings, or the reason to reject `new`, which must be at least as long as `old`.
 pub(super) fn compare(old: Migrations<'_>, new: Migrations<'_>) -> Result<Vec<String>, String> {
     if old.names.is_empty() || new.names.is_empty() {
         compare_texts(old, new)?;
@@ -48,7 +48,7 @@ pub(super) fn compare(old: Migrations<'_>, new: Migrations<'_>) -> Result<Vec<St
         let name = new.names.get(at).map_or((at + 1).to_string(), |name| format!("`{name}`"));
         format!(
             "function {name} of reshape was changed; \
-             documents that have seen it do not see it again"
+             it does not run again on documents that are already migrated"
         )
     };
     Ok(old.changed(new).map(warning).collect())
@@ -69,7 +69,7 @@ fn compare_texts(old: Migrations<'_>, new: Migrations<'_>) -> Result<(), String>
         let has_arrived = |at: &usize| new.texts.get(*at) == text && old.texts.get(*at) != text;
         if let Some(to) = (0..new.texts.len()).find(has_arrived) {
             return Err(format!(
-                "function {} of reshape has moved to place {}, so documents would see one \
+                "function {} of reshape has moved to position {}, so a function would run \
                  twice or never: add new functions at the end",
                 from + 1,
                 to + 1
@@ -124,7 +124,7 @@ mod tests {
             ("", "f f", Ok("")),
             ("f", "f g", Ok("")),
             ("f g", "f h", Ok("function 2 of reshape was changed")),
-            ("f", "g f", Err("function 1 of reshape has moved to place 2")),
+            ("f", "g f", Err("function 1 of reshape has moved to position 2")),
             ("f g", "g f", Err("has moved")),
             ("f", "f f", Err("functions 1 and 2 have the same source text")),
             ("f", "g F", Err("its function 1 was changed")),

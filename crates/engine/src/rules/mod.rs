@@ -1,9 +1,9 @@
-//! The rules of an entity type: the shape of its documents, and which of their values are unique.
+//! The rules of an entity type: its schema version and its unique constraints.
 //!
 //! Modules declare them (`reshape`, `unique`), and the database records which are active on all
 //! nodes ([`quokka_storage::store::rules`]). [`Keeper`] activates new code: it compares it with the
-//! active code (`in_force`), tries it on stored documents (`trial`), builds the `index` of its
-//! unique values, and makes the `switch`. Other nodes then load that code from the database.
+//! active code (`in_force`), tests it on stored documents (`trial`), builds the `index` of its
+//! unique values, and performs the `switch`. Other nodes then load that code from the database.
 //! [`Reshaper`] migrates the documents.
 
 mod error;

@@ -1,8 +1,8 @@
-//! Brings stored documents into the shape in force: those that are read, and all others by and by.
+//! Migrates stored documents to the active schema version, on read and in the background.
 //!
-//! Each gets a command, [`SystemCommand::Reshape`], which goes the way of all commands and does nothing
-//! where there is nothing to do. So it does not matter who sends it, or how often. One node goes
-//! through a type by ids and notes how far it is, so that another can go on from there.
+//! Each document gets a [`SystemCommand::Reshape`] through the normal write path. The command is
+//! idempotent, so any node may send it any number of times. One node scans a type in id order and
+//! records its progress, so that another node can resume.
 
 use super::stored::{Stored, run};
 use crate::cluster::{Asker, Cluster};
@@ -16,41 +16,41 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// How often it is looked whether there is work.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// How long a read waits for documents to be written.
+/// The polling interval while there is no work.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a read waits for its documents to be migrated.
 const READ_WAIT_MAX: Duration = Duration::from_secs(2);
-/// Beside other commands it rests for this part of the time that it has worked.
+/// While other commands are running, the migration pauses for its working time divided by this.
 const REST_PART: u32 = 2;
 
-/// How far the types are that have `reshape`.
+/// The migration progress of all types that have `reshape`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Status {
-    /// By their names.
+    /// The types, sorted by name.
     pub entity_types: Vec<TypeStatus>,
 }
 
-/// How far one is.
+/// The migration progress of one type.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct TypeStatus {
     /// The type.
     pub name: EntityType,
-    /// How many functions its list has.
+    /// The schema version, which is the number of `reshape` functions.
     pub shape: u32,
-    /// Whether all documents were looked at.
+    /// Whether all documents have been processed.
     pub done: bool,
-    /// How many were so far.
+    /// The number of documents processed so far.
     pub documents: u64,
-    /// How many of those do not fit, and stay as they are.
+    /// How many of those failed to migrate and are unchanged.
     pub misfits: u64,
 }
 
-/// Reshapes documents.
+/// Migrates documents.
 #[derive(Clone)]
 pub struct Reshaper {
-    /// Where the progress is noted.
+    /// Stores the progress.
     pub store: Arc<dyn Store>,
-    /// The way of its commands.
+    /// Routes the migration commands.
     pub cluster: Cluster,
 }
 
@@ -59,9 +59,10 @@ impl Reshaper {
         self.cluster.router().partitions()
     }
 
-    /// As [`quokka_storage::log::Log::entities`], in the newest shape. A document is written in that first,
-    /// so that a version means one state. Where that fails it is only shown so, and where a
-    /// function throws, as it is stored.
+    /// Like [`quokka_storage::log::Log::entities`], but in the newest schema version. An outdated
+    /// document is migrated first, so that each version identifies one state. If that write fails,
+    /// the migration is applied only to the result. If a function throws, the stored state is
+    /// returned.
     pub async fn read(
         &self,
         entity_type: &EntityType,
@@ -101,7 +102,7 @@ impl Reshaper {
         Ok(found)
     }
 
-    /// Has documents reshaped; how many there are, and how many of them do not fit.
+    /// Migrates documents. Returns how many exist, and how many of those failed to migrate.
     async fn reshape(
         &self,
         entity_type: &EntityType,
@@ -113,7 +114,7 @@ impl Reshaper {
             let command = Command {
                 entity_id: id.clone(),
                 command_id: SystemCommand::command_id(shape),
-                // The shape of the document tells of an earlier try.
+                // The document's schema version already reveals an earlier attempt.
                 is_fresh_id: true,
                 name: SystemCommand::Reshape.name(),
                 request: Json::null(),
@@ -148,7 +149,7 @@ impl Reshaper {
             .collect())
     }
 
-    /// How far the work is, on whichever node.
+    /// The migration progress, regardless of which node does the work.
     pub async fn status(&self) -> Result<Status, StoreError> {
         let types = self.rules().await?.into_iter().filter(|(_, rules)| rules.shape > 0);
         let types = types.map(|(name, Rules { shape, progress, .. })| TypeStatus {
@@ -161,7 +162,7 @@ impl Reshaper {
         Ok(Status { entity_types: types.collect() })
     }
 
-    /// Has the types gone through again of which documents were left that did not fit.
+    /// Restarts the completed migrations in which some documents failed.
     pub async fn try_again(&self) -> Result<(), StoreError> {
         for (entity_type, rules) in self.rules().await? {
             if rules.progress.misfits > 0 && rules.progress.reshaped_to.is_none() {
@@ -171,26 +172,26 @@ impl Reshaper {
         Ok(())
     }
 
-    /// Goes through the types whose names fall into the shards of this node. Runs for ever.
+    /// Migrates the types whose names hash to this node's shards. Never returns.
     pub async fn follow(&self) {
         let mut cleared = HashMap::new();
         loop {
             let began = Instant::now();
             let step = ServerPin::now().scope(self.step(&mut cleared));
             let has_worked = step.await.unwrap_or_else(|error| {
-                tracing::warn!(%error, "documents cannot be reshaped now");
+                tracing::warn!(%error, "cannot migrate documents; will retry");
                 false
             });
             let partitions = self.partitions();
             if !has_worked {
-                sleep(LOOK_EVERY).await;
+                sleep(POLL_INTERVAL).await;
             } else if partitions.queue_depth() > 0 || !partitions.oldest_append().is_zero() {
                 sleep(began.elapsed() / REST_PART).await;
             }
         }
     }
 
-    /// Reshapes a page of each type that has any left, or else clears away the indexes of its
+    /// Migrates one page of each unfinished type. For finished types, removes the indexes of
     /// earlier rules.
     async fn step(&self, cleared: &mut HashMap<EntityType, Rules>) -> Result<bool, CommandError> {
         let (store, log) = (&*self.store, self.partitions().log());
@@ -246,12 +247,12 @@ impl Reshaper {
         match (progress.reshaped_to, misfits) {
             (Some(_), _) => {}
             (None, 0) => {
-                tracing::info!(%entity_type, shape, documents, "all documents are reshaped")
+                tracing::info!(%entity_type, shape, documents, "all documents are migrated")
             }
             (None, _) => {
                 tracing::warn!(
                     %entity_type, shape, misfits,
-                    "documents do not fit the shape: `quokka check --documents` names them"
+                    "some documents failed to migrate; run `quokka check --documents` to list them"
                 )
             }
         }

@@ -1,5 +1,4 @@
-//! Goes through the stored documents of a type, in bounded memory. It only reads, and waits for no
-//! barrier.
+//! Scans the stored documents of a type in bounded memory. It only reads, and waits for no barrier.
 
 use quokka_core::{EntityId, EntityType, Event, Partition, SystemCommand};
 use quokka_handler::Handlers;
@@ -8,10 +7,10 @@ use quokka_storage::log::Log;
 use quokka_storage::store::{Store, StoreError, scan};
 use std::collections::{BTreeSet, HashMap};
 
-/// How many documents are worked on at once, and of how many bytes.
+/// The maximum number and total size of documents per page.
 pub(super) const PAGE: usize = 1000;
 const BYTES_MAX: usize = 4 << 20;
-/// How many events one statement looks at.
+/// The maximum number of events that one statement scans.
 const EVENTS_MAX: u64 = 20_000;
 
 /// The documents of a type.
@@ -23,12 +22,13 @@ pub(super) struct Stored<'s> {
 }
 
 impl Stored<'_> {
-    /// Before all ids.
+    /// The cursor before all ids.
     pub fn beginning() -> Option<EntityId> {
         Some(EntityId::trusted(""))
     }
 
-    /// The next ids, also of entities that do not exist, and where to go on unless there are none.
+    /// Returns the next page of ids, including entities without a state, and the next cursor unless
+    /// the page is empty.
     pub async fn ids_after(
         &self,
         after: &EntityId,
@@ -38,7 +38,7 @@ impl Stored<'_> {
         Ok((ids, next))
     }
 
-    /// Takes ids from the front, and gives the newest events of those that exist.
+    /// Consumes ids from the front, and returns the newest events of the entities that exist.
     pub async fn read(&self, ids: &mut &[EntityId]) -> Result<Vec<Event>, StoreError> {
         let page = &ids[..ids.len().min(PAGE)];
         let found = self.log.entities_seen(self.entity_type, page, BYTES_MAX).await?;
@@ -52,7 +52,7 @@ impl Stored<'_> {
         Ok(heads.partitions.into_iter().collect())
     }
 
-    /// The entities that got events behind these heads, which it moves on.
+    /// Returns the entities with events after these heads, and advances the heads.
     pub async fn changed_since(
         &self,
         heads: &mut HashMap<Partition, u64>,
@@ -70,7 +70,8 @@ impl Stored<'_> {
         Ok(ids)
     }
 
-    /// A page of the entities that were changed last, among as many events of each partition.
+    /// Returns a page of the most recently changed entities, from the last `PAGE` events of each
+    /// partition.
     pub async fn changed_last(&self) -> Result<Vec<EntityId>, StoreError> {
         let mut newest = Vec::new();
         for (partition, head) in self.heads().await? {
@@ -83,7 +84,7 @@ impl Stored<'_> {
     }
 }
 
-/// What code makes of the states of these events.
+/// Runs a system command on the states of these events.
 pub(super) async fn run(
     handlers: &dyn Handlers,
     system_command: SystemCommand,

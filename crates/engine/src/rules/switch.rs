@@ -1,8 +1,8 @@
-//! Puts other rules of a type in force, for all nodes at one moment.
+//! Activates new rules for a type, atomically for all nodes.
 //!
-//! Where they have unique values, the type is held for the last round of their index: its commands
-//! wait. Any node ends a hold that lasts, so one that dies here stops nobody for long, and one that
-//! wakes up again switches nothing.
+//! If the rules have unique constraints, the type is held for the last round of the index build:
+//! its commands wait. Any node releases a hold that lasts too long. A node that dies here therefore
+//! blocks writes only briefly, and one that resumes after a pause cannot complete its switch.
 
 use super::error::RulesError;
 use super::index::Building;
@@ -16,19 +16,19 @@ use tokio::time::{Instant, sleep};
 
 /// How long a type may be held.
 pub(super) const HOLD_MAX: Duration = Duration::from_secs(4);
-/// How often it is looked whether another node's hold has ended.
+/// The polling interval while another node holds the type.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// The way of one type to the rules of other code.
+/// The transition of one type to the rules of new code.
 pub(super) struct Switch<'s> {
     stored: Stored<'s>,
     handlers: &'s dyn Handlers,
-    /// Those in force; held by this switch, or by nobody.
+    /// The active rules, either held by this switch or not held.
     rules: Rules,
     building: Option<Building<'s>>,
 }
 
-/// Ends a hold, unless it has ended.
+/// Releases a hold, unless it has already ended.
 pub(super) async fn release(
     store: &dyn Store,
     entity_type: &EntityType,
@@ -37,7 +37,7 @@ pub(super) async fn release(
     rules::swap(store, entity_type, held, &Rules { held_by: 0, ..held.clone() }).await
 }
 
-/// Does all that may refuse any of them. Afterwards each needs one statement.
+/// Performs every step that can reject a switch. Afterwards, each switch needs one statement.
 pub(super) async fn prepare(switches: &mut [Switch<'_>]) -> Result<(), RulesError> {
     for Switch { stored, handlers, rules, building } in &mut *switches {
         rules::prepare(stored.store, stored.entity_type).await?;
@@ -93,30 +93,30 @@ impl<'s> Switch<'s> {
         Ok(())
     }
 
-    /// Puts the rules in force, and their code where other nodes find it.
+    /// Activates the rules, and stores their code for other nodes.
     pub async fn commit(&mut self) -> Result<(), RulesError> {
         let (Stored { store, entity_type, .. }, code) = (self.stored, self.handlers.description());
         let revision = self.rules.revision + 1;
         sources::keep(store, entity_type, &code.version, revision, self.handlers.files()).await?;
-        // From here on it may be in force, whatever the database answers: `give_up` leaves it
-        // alone.
+        // From here on the index may be active, whatever the database returns, so `give_up` must
+        // not remove it.
         let index = self.building.take().map(|building| building.index);
         let (handler_version, shape, unique) =
             (code.version.clone(), code.shape, code.unique.clone());
         if self.rules.unique.is_some() && unique.is_none() {
-            tracing::warn!(%entity_type, "the new code has no unique values any more");
+            tracing::warn!(%entity_type, "the new code drops all unique constraints");
         }
         self.swap(Rules { revision, handler_version, shape, unique, index, ..Rules::default() })
             .await?;
         tracing::info!(
             %entity_type, version = %code.version, shape,
-            "new rules are in force on all nodes"
+            "new rules are active on all nodes"
         );
         Ok(())
     }
 }
 
-/// Lets commands go on, and removes what was built. What fails here, others do later.
+/// Releases the holds and removes unused indexes. If that fails, it is cleaned up later.
 pub(super) async fn give_up(switches: &[Switch<'_>]) {
     for Switch { stored, rules, .. } in switches.iter().filter(|switch| switch.rules.held_by != 0) {
         let _ = release(stored.store, stored.entity_type, rules).await;

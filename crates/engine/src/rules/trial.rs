@@ -1,4 +1,4 @@
-//! Tries code on stored documents, and writes nothing.
+//! Tests code on stored documents without writing anything (a dry run).
 
 use super::error::{RulesError, refuse_misfits};
 use super::stored::{Stored, run};
@@ -9,25 +9,25 @@ use quokka_storage::log::Log;
 use quokka_storage::store::{Store, StoreError};
 use std::collections::BTreeMap;
 
-/// How many documents of a type are named that do not fit.
+/// The maximum number of incompatible documents listed per type.
 const NAMED_MAX: usize = 100;
 
-/// What was found among the documents of a type.
+/// The result of checking all documents of a type.
 #[derive(Debug, Default)]
 pub struct Report {
-    /// How many there are.
+    /// The number of documents.
     pub documents: u64,
-    /// How many have an older shape.
+    /// How many have an older schema version.
     pub behind: u64,
-    /// How many do not fit.
+    /// How many are incompatible with the code.
     pub misfits: u64,
     /// The first of those, with the reasons.
     pub named: Vec<(EntityId, String)>,
-    /// How many have a value, by the names of `unique`.
+    /// How many documents have a value, by the name of the unique constraint.
     pub values: BTreeMap<String, u64>,
 }
 
-/// Tries `reshape`, the schema and `unique` on all documents. The hashes of unique values are kept
+/// Tests `reshape`, the schema and `unique` on all documents. The hashes of unique values are kept
 /// in memory.
 pub async fn on_all(
     store: &dyn Store,
@@ -54,7 +54,9 @@ pub async fn on_all(
                     *report.values.entry(value.name.to_string()).or_default() += 1;
                 }
                 let id = &event.entity_id;
-                if let Err(reason) = made.and_then(|made| give(&mut holders, id, &made.values)) {
+                if let Err(reason) =
+                    made.and_then(|made| assign_values(&mut holders, id, &made.values))
+                {
                     report.misfits += 1;
                     report.named.push((id.clone(), reason));
                     report.named.truncate(NAMED_MAX);
@@ -65,8 +67,8 @@ pub async fn on_all(
     Ok(report)
 }
 
-/// Gives an entity its values, or says who holds one of them.
-pub(super) fn give(
+/// Assigns unique values to an entity, or reports the entity that already holds one of them.
+pub(super) fn assign_values(
     holders: &mut Holders,
     id: &EntityId,
     values: &[UniqueValue],
@@ -80,8 +82,9 @@ pub(super) fn give(
     Ok(())
 }
 
-/// Refuses code that the documents changed last do not fit. `before` is code of the same shape that
-/// it replaces: what did not fit that either is not its fault. Gives back warnings.
+/// Rejects code that is incompatible with the most recently changed documents. `before` is the code
+/// that it replaces, if that has the same schema version; documents that already failed under
+/// `before` are ignored. Returns warnings.
 pub async fn on_newest(
     store: &dyn Store,
     log: &Log,
@@ -109,10 +112,10 @@ pub async fn on_newest(
             }
             let reason = match (made, earlier.get(at)) {
                 (Err(reason), None) => reason,
-                (Err(reason), Some(Ok(_))) => format!("{reason} (`reshape` can mend it)"),
+                (Err(reason), Some(Ok(_))) => format!("{reason} (`reshape` can fix it)"),
                 (Ok(made), Some(Ok(earlier))) if keeps_index && made.values != earlier.values => {
-                    "a function of unique has the same text and makes another value than before: \
-                     give it a new name, so that all documents are looked at again"
+                    "a function of unique has the same source but returns a different value: \
+                     rename it, so that all documents are indexed again"
                         .into()
                 }
                 _ => continue,
@@ -123,6 +126,6 @@ pub async fn on_newest(
     refuse_misfits(stored.entity_type, &misfits)?;
     let entity_type = stored.entity_type;
     let warning =
-        |name| format!("{entity_type}: no document changed lately has a value of unique.{name}");
+        |name| format!("{entity_type}: no recently changed document has a value for unique.{name}");
     Ok(unseen.into_iter().filter(|_| tried > 0 && !keeps_index).map(warning).collect())
 }

@@ -1,4 +1,4 @@
-//! Keeps a poller for each address of the configuration, and has calls to all others be stuck.
+//! Runs one poller per configured address, and marks calls to unknown addresses as stuck.
 
 use super::calls::{Calls, unknown};
 use super::poller::TaskPoller;
@@ -14,18 +14,18 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-/// How often calls to unknown addresses are looked for where nobody tells of one, and the shortest
-/// time between two looks.
-const LOOK_EVERY: Duration = Duration::from_secs(15);
-const LOOK_PAUSE: Duration = Duration::from_millis(20);
+/// The interval between searches for calls to unknown addresses when no alarm rings, and the
+/// minimum delay between two searches.
+const POLL_INTERVAL: Duration = Duration::from_secs(15);
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(20);
 /// How often the node checks whether its shards have changed. This costs no query.
 const SHARDS_EVERY: Duration = Duration::from_secs(1);
-/// A look also finds those that are due within so many milliseconds, and so many of an address.
+/// A search includes calls due within this many milliseconds, up to `ROWS_MAX` per address.
 const AHEAD: i64 = 1500;
 const ROWS_MAX: usize = 100;
 
 impl Tasks {
-    /// Puts in force where calls go. Tries that are under way end as they began.
+    /// Activates new call destinations. Attempts in flight keep their previous settings.
     pub fn call_to(&self, all: BTreeMap<String, calls::Options>) {
         let mut destinations = BTreeMap::new();
         for (name, options) in all {
@@ -35,19 +35,19 @@ impl Tasks {
         self.0.destinations.send_replace(destinations);
     }
 
-    /// Begins no more calls, and waits for those under way, at most so long.
-    pub async fn finish_calls(&self, patience: Duration) {
+    /// Stops starting calls, and waits up to `max_wait` for those in flight.
+    pub async fn finish_calls(&self, max_wait: Duration) {
         self.0.calling.close();
         if !self.0.calling.is_empty() {
-            tracing::info!(count = self.0.calling.len(), "waiting for calls under way");
+            tracing::info!(count = self.0.calling.len(), "waiting for calls in flight");
         }
-        if timeout(patience, self.0.calling.wait()).await.is_err() {
+        if timeout(max_wait, self.0.calling.wait()).await.is_err() {
             let count = self.0.calling.len();
-            tracing::warn!(count, "calls are cut off, and will be made again");
+            tracing::warn!(count, "calls were interrupted and will be retried");
         }
     }
 
-    /// Runs for ever.
+    /// Never returns.
     pub(super) async fn follow_addresses(&self) {
         let mut destinations = self.0.destinations.subscribe();
         let (mut pollers, mut with_poller) = (JoinSet::new(), BTreeSet::new());
@@ -60,20 +60,20 @@ impl Tasks {
                 pollers.spawn(TaskPoller::new(self.clone(), address).run(work));
             }
             let own = self.own_shards();
-            let looked = async {
+            let polled = async {
                 let began = Instant::now();
                 if revived.as_ref().is_none_or(|(shards, next)| *shards != own || *next <= began) {
                     self.revive(&known, &own).await?;
                     // The search reads all stuck calls, of which there may be very many.
-                    revived = Some((own.clone(), began + LOOK_EVERY.max(began.elapsed() * 50)));
+                    revived = Some((own.clone(), began + POLL_INTERVAL.max(began.elapsed() * 50)));
                 }
-                self.stick_unknown(&with_poller, &own).await
+                self.mark_unknown_stuck(&with_poller, &own).await
             };
-            let wait = looked.await.unwrap_or_else(|error| {
-                tracing::debug!(%error, "the addresses of calls cannot be looked at now");
+            let wait = polled.await.unwrap_or_else(|error| {
+                tracing::debug!(%error, "cannot check the addresses of calls");
                 Duration::from_secs(1)
             });
-            sleep(LOOK_PAUSE).await;
+            sleep(POLL_INTERVAL_MIN).await;
             let shards_move = async {
                 while self.own_shards() == own {
                     sleep(SHARDS_EVERY).await;
@@ -95,27 +95,28 @@ impl Tasks {
             let wanted = Due { address: to, shards: Some(own), from: 0 };
             let count = tasks::retry_stuck_in(self.store(), wanted, &unknown(to)).await?;
             if count > 0 {
-                tracing::info!(to, count, "calls are made whose address was not known before");
+                tracing::info!(to, count, "resuming calls whose address is now configured");
                 self.alarms().ring(to);
             }
         }
         Ok(())
     }
 
-    /// Only in the shards of this node: others may know the address. Returns how long to wait.
-    async fn stick_unknown(
+    /// Marks calls to unknown addresses as stuck, but only in this node's shards, because other
+    /// nodes may know the address. Returns how long to wait.
+    async fn mark_unknown_stuck(
         &self,
         known: &BTreeSet<String>,
         own: &[ShardId],
     ) -> Result<Duration, StoreError> {
-        let mut wait = LOOK_EVERY;
+        let mut wait = POLL_INTERVAL;
         for address in tasks::addresses(self.store()).await? {
             if known.contains(&address) || own.is_empty() {
                 continue;
             }
             let wanted = Due { address: &address, shards: Some(own), from: 0 };
             for row in tasks::due(self.store(), wanted, -AHEAD, ROWS_MAX).await? {
-                self.stick(&row, row.attempts, &unknown(&address)).await?;
+                self.mark_stuck(&row, row.attempts, &unknown(&address)).await?;
                 wait = Duration::ZERO;
             }
         }

@@ -1,12 +1,12 @@
-//! The poller of one address: takes a call, tries it, and notes what came of it.
+//! Outgoing calls to one address: claims a call, attempts it and records the result.
 //!
-//! A call is taken by moving `due_at` behind its time-out, so one whose node dies is due again by
-//! itself. The answer is recorded by the event of `then`, which takes the row away. Until that is
-//! committed the call may be made again, under the same id.
+//! A call is claimed by moving `due_at` past its timeout, so it becomes due again if its node dies.
+//! The response is recorded by the event of `then`, which also deletes the task row. Until that
+//! commits, the call may be repeated with the same id.
 
 use super::hosts::{Barred, Hosts, Turn};
 use super::poller::Work;
-use super::replies::{self, is_answer, is_outcome, is_success, millis};
+use super::replies::{self, is_final, is_outcome, is_success, millis};
 use super::runner::Tasks;
 use async_trait::async_trait;
 use futures_util::FutureExt;
@@ -22,11 +22,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How many milliseconds a call stays taken beyond its time-out, for its answer to be recorded.
-const TAKEN_LONGER: i64 = 5000;
+/// How many milliseconds a claim outlasts the call's timeout, to record the response.
+const CLAIM_MARGIN: i64 = 5000;
 const NOT_TRIED: &str = "not tried, since other calls to its host were failing";
 
-/// Why a call is stuck until a configuration knows its `to`.
+/// The reason stored for a call whose `to` is not configured. Stuck calls are resumed by matching
+/// this text, so it must not change.
 pub(super) fn unknown(to: &str) -> String {
     format!("the configuration has no section [calls.{to}]")
 }
@@ -46,7 +47,7 @@ impl Calls {
 
 #[async_trait]
 impl Work for Calls {
-    async fn places(&self) -> Result<usize, StoreError> {
+    async fn concurrency(&self) -> Result<usize, StoreError> {
         let are_held = tasks::are_calls_held(self.tasks.store()).await?;
         if !self.were_held.swap(are_held, Ordering::Relaxed) && are_held {
             let to = &self.address;
@@ -62,12 +63,14 @@ impl Work for Calls {
         let (tasks, hosts, read_at) = (self.tasks.clone(), self.hosts.clone(), Instant::now());
         let trying = async move {
             match (tasks.destination(&row.address), row.wanted()) {
-                (None, _) => tasks.stick(&row, row.attempts, &unknown(&row.address)).await,
+                (None, _) => tasks.mark_stuck(&row, row.attempts, &unknown(&row.address)).await,
                 (Some(to), Ok(Wanted::Call(wanted))) => {
-                    Try { tasks, row, wanted, to, read_at }.run(&hosts).await
+                    Attempt { tasks, row, wanted, to, read_at }.run(&hosts).await
                 }
-                (_, Ok(Wanted::Timer(_))) => tasks.stick(&row, row.attempts, "it is no call").await,
-                (_, Err(reason)) => tasks.stick(&row, row.attempts, &reason).await,
+                (_, Ok(Wanted::Timer(_))) => {
+                    tasks.mark_stuck(&row, row.attempts, "it is no call").await
+                }
+                (_, Err(reason)) => tasks.mark_stuck(&row, row.attempts, &reason).await,
             }
         };
         self.tasks.0.calling.track_future(trying).boxed()
@@ -75,7 +78,7 @@ impl Work for Calls {
 }
 
 /// A call that is due.
-struct Try {
+struct Attempt {
     tasks: Tasks,
     row: Row,
     wanted: OutsideCall,
@@ -83,9 +86,9 @@ struct Try {
     read_at: Instant,
 }
 
-impl Try {
+impl Attempt {
     async fn run(&self, hosts: &Hosts) -> Result<(), StoreError> {
-        let (Try { row, wanted, .. }, options) = (self, self.to.options());
+        let (Attempt { row, wanted, .. }, options) = (self, self.to.options());
         let call = Call {
             id: row.webhook_id.as_deref().unwrap_or_default(),
             version: row.version,
@@ -98,7 +101,7 @@ impl Try {
         let share = options.running_max.div_ceil(if options.url.is_some() { 1 } else { 4 });
         let turn = match self.to.url_of(&call) {
             Err(reason) => Err(reason),
-            // One that was never tried still is, and so is a stuck one that an operator runs.
+            // A call is attempted at least once, and again if an operator runs a stuck one.
             Ok(_) if is_late && row.attempts > 0 && wanted.then.is_some() => {
                 Err(last_reason.unwrap_or("no answer"))
             }
@@ -112,9 +115,9 @@ impl Try {
                 }
             },
         };
-        let (store, for_time) = (self.tasks.store(), millis(options.timeout) + TAKEN_LONGER);
+        let (store, for_time) = (self.tasks.store(), millis(options.timeout) + CLAIM_MARGIN);
         let is_taken = if turn.is_ok() {
-            let _turn = self.tasks.0.notes.acquire().await;
+            let _turn = self.tasks.0.updates.acquire().await;
             tasks::begin_attempt(store, row, for_time).await?
         } else {
             self.take(for_time).await?
@@ -129,14 +132,14 @@ impl Try {
         }
     }
 
-    /// Milliseconds until it is given up, by the clock of the database.
+    /// Milliseconds until `give_up` expires, by the database's clock.
     fn time_left(&self) -> i64 {
         let age = self.row.now + millis(self.read_at.elapsed()) - self.row.planned_at;
         millis(self.to.options().give_up) - age
     }
 
     async fn take(&self, for_time: i64) -> Result<bool, StoreError> {
-        let _turn = self.tasks.0.notes.acquire().await;
+        let _turn = self.tasks.0.updates.acquire().await;
         tasks::take(self.tasks.store(), &self.row, for_time).await
     }
 
@@ -145,10 +148,10 @@ impl Try {
         let outcome = self.to.send(call).await;
         let status = outcome.as_ref().ok().map(|reply| reply.status);
         count_call(to, status);
-        if status.is_some_and(is_answer) {
+        if status.is_some_and(is_final) {
             turn.answered();
         } else if turn.failed() {
-            tracing::warn!(to, status, "calls to a host keep failing: it gets one at a time");
+            tracing::warn!(to, status, "calls to a host keep failing; sending one at a time");
         }
         let reply = match outcome {
             Ok(reply) => reply,
@@ -157,14 +160,14 @@ impl Try {
         };
         let reason = match &self.wanted.then {
             None if is_success(reply.status) => {
-                let _turn = self.tasks.0.notes.acquire().await;
+                let _turn = self.tasks.0.updates.acquire().await;
                 let was_there = tasks::remove(self.tasks.store(), &self.row).await?;
                 if was_there { TaskOutcome::Done } else { TaskOutcome::Dropped }.count();
                 return Ok(());
             }
             Some(then) if is_outcome(reply.status, attempts) => {
                 match replies::answered(&reply, attempts) {
-                    Some(request) => return self.tell(then, request).await,
+                    Some(request) => return self.run_then(then, request).await,
                     None => format!("status {}, but its body broke off", reply.status),
                 }
             }
@@ -177,15 +180,15 @@ impl Try {
         &self,
         attempts: u32,
         reason: &str,
-        asked_for: Option<Duration>,
+        retry_after: Option<Duration>,
     ) -> Result<(), StoreError> {
         let time_left = self.time_left();
         if time_left <= 0 {
             return self.give_up(attempts, reason).await;
         }
-        let after = Some(replies::pause(attempts, asked_for, time_left));
+        let after = Some(replies::pause(attempts, retry_after, time_left));
         let next = Retry { after, attempts, reason: Some(reason), answer: None };
-        let _turn = self.tasks.0.notes.acquire().await;
+        let _turn = self.tasks.0.updates.acquire().await;
         let is_there = tasks::retry(self.tasks.store(), &self.row, next).await?;
         if is_there { TaskOutcome::Failed } else { TaskOutcome::Dropped }.count();
         Ok(())
@@ -193,13 +196,13 @@ impl Try {
 
     async fn give_up(&self, attempts: u32, reason: &str) -> Result<(), StoreError> {
         let Some(then) = &self.wanted.then else {
-            return self.tasks.stick(&self.row, attempts, reason).await;
+            return self.tasks.mark_stuck(&self.row, attempts, reason).await;
         };
-        tracing::warn!(task = %self.row.task, reason, attempts, "a call is given up");
-        self.tell(then, replies::failed(reason, attempts)).await
+        tracing::warn!(task = %self.row.task, reason, attempts, "giving up on a call");
+        self.run_then(then, replies::failed(reason, attempts)).await
     }
 
-    async fn tell(&self, then: &CommandName, request: Json) -> Result<(), StoreError> {
+    async fn run_then(&self, then: &CommandName, request: Json) -> Result<(), StoreError> {
         let (firing, own) = (self.row.firing(Cause::Due), &self.row.task.entity);
         let sent = self.tasks.send(&firing, own, then.clone(), request.clone()).await;
         self.tasks.settle(&self.row, sent, Some(&request)).await
@@ -207,14 +210,14 @@ impl Try {
 }
 
 impl Tasks {
-    /// Keeps a call, and tries it no more until somebody asks.
-    pub(super) async fn stick(
+    /// Marks a call as stuck: it is kept, but not retried until it is resumed.
+    pub(super) async fn mark_stuck(
         &self,
         row: &Row,
         attempts: u32,
         reason: &str,
     ) -> Result<(), StoreError> {
-        let _turn = self.0.notes.acquire().await;
+        let _turn = self.0.updates.acquire().await;
         let next = Retry { after: None, attempts, reason: Some(reason), answer: None };
         if tasks::retry(self.store(), row, next).await? {
             let (task, to) = (&row.task, &row.address);

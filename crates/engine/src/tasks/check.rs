@@ -5,7 +5,7 @@ use quokka_storage::store::tasks::{self, Row};
 use quokka_storage::store::{Store, StoreError};
 use std::collections::BTreeMap;
 
-/// How many tasks are checked, and how many kinds of problem are named.
+/// The maximum number of tasks checked, and of distinct problems reported.
 const ROWS_MAX: usize = 100_000;
 const WARNINGS_MAX: usize = 20;
 

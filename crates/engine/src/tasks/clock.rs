@@ -1,4 +1,4 @@
-//! Runs what falls due while the clock of a throw-away server is moved.
+//! Advances the clock of a test server, and runs the tasks that fall due.
 
 use super::runner::Tasks;
 use quokka_platform::clock;
@@ -8,13 +8,12 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// At how many times the clock stops on one move. Repeated timers are late for the rest of it.
+/// The maximum number of stops in one advance. Repeating timers run late for the rest of it.
 const STOPS_MAX: usize = 1000;
 const PAUSE: Duration = Duration::from_millis(2);
 
 impl Tasks {
-    /// Moves the clock forward by so many microseconds, and stops it wherever a task is due until
-    /// that has run.
+    /// Advances the clock by `by` microseconds, stopping at each due task until it has run.
     pub async fn advance_clock(&self, mut by: i64) -> Result<(), StoreError> {
         for _ in 0..STOPS_MAX {
             let next = self.run_due().await?.map(|due| (due * 1000 - clock::now_micros()).max(0));
@@ -26,7 +25,7 @@ impl Tasks {
         self.run_due().await.map(drop)
     }
 
-    /// Returns once no task is due or under way; when the next one is due.
+    /// Waits until no task is due or in flight. Returns when the next one is due.
     async fn run_due(&self) -> Result<Option<i64>, StoreError> {
         while self.has_tables() {
             let ended = self.0.ended.load(Ordering::Acquire);

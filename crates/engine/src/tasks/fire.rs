@@ -1,4 +1,4 @@
-//! Sends the command of a task, and notes what came of it.
+//! Sends the command of a task and records the result.
 
 use super::runner::Tasks;
 use crate::cluster::{Asker, Pending};
@@ -10,10 +10,10 @@ use quokka_storage::log::Order;
 use quokka_storage::store::tasks::{self, Retry, Row, TIMERS};
 use quokka_storage::store::{Content, StoreError};
 
-/// After how many milliseconds a command that failed is tried again, doubling up to the second.
+/// The initial and maximum backoff for a failed command, in milliseconds. It doubles each time.
 const RETRY_FIRST: i64 = 1000;
 const RETRY_MAX: i64 = 3_600_000;
-/// So many tries take a day.
+/// This many attempts take a day.
 const ATTEMPTS_MAX: u32 = 36;
 /// How much of a history is searched for a deletion.
 const HISTORY_MAX: usize = 20;
@@ -27,10 +27,10 @@ pub(super) enum Unrecorded {
     NoEntity,
     /// Its entity was erased.
     Erased,
-    /// The task or its handler is at fault.
+    /// The task or its handler is faulty.
     Fault(String),
-    /// Nobody is: it could not be run now.
-    Hindered(String),
+    /// A transient error that does not count as an attempt.
+    Transient(String),
 }
 
 impl From<String> for Unrecorded {
@@ -47,7 +47,7 @@ impl From<CommandError> for Unrecorded {
             CommandError::UnknownEntityType | CommandError::Internal(_) => {
                 return Unrecorded::Fault(error.to_string());
             }
-            error => return Unrecorded::Hindered(error.to_string()),
+            error => return Unrecorded::Transient(error.to_string()),
         };
         Unrecorded::Fault(match failure {
             failure if failure == TASK_IS_GONE => return Unrecorded::Gone,
@@ -74,7 +74,7 @@ pub(super) fn target(row: &Row) -> EntityKey {
 }
 
 impl Tasks {
-    /// Puts the command of a task into the queue of its entity, on whichever node that is.
+    /// Queues the command of a task at the owner of its entity.
     pub(super) async fn send(
         &self,
         firing: &Firing,
@@ -105,8 +105,8 @@ impl Tasks {
         Ok(router.submit(entity_type, command, WhenFull::Refuse, asker).await?)
     }
 
-    /// Waits for the answer to a command that was sent. Where the task stays, notes why, and the
-    /// `answer` of its call that is not in the row yet.
+    /// Waits for the result of a sent command. If the task remains, stores the reason and, for a
+    /// call, the `answer` that is not in the row yet.
     pub(super) async fn settle(
         &self,
         row: &Row,
@@ -133,18 +133,18 @@ impl Tasks {
             Err(Unrecorded::NoEntity) if self.is_target_deleted(row).await? => {
                 if row.webhook_id.is_some() {
                     let task = &row.task;
-                    tracing::warn!(%task, "the outcome of a call is dropped: its entity was deleted");
+                    tracing::warn!(%task, "dropping the outcome of a call: its entity was deleted");
                 }
                 return self.end(row, None).await;
             }
             Err(Unrecorded::NoEntity) => ("entity-not-found: there is no such entity".into(), true),
             Err(Unrecorded::Fault(reason)) => (reason, true),
-            Err(Unrecorded::Hindered(reason)) => (reason, false),
+            Err(Unrecorded::Transient(reason)) => (reason, false),
             // The command may have joined another attempt, whose commit a failover has lost.
             Ok((answer, _)) if !self.is_stored(&answer).await? => {
                 ("the database has lost the event of its command".into(), false)
             }
-            // The row went with that event, unless an earlier program has written it.
+            // That event deleted the row, unless an older version wrote it.
             Ok((answer, _)) => {
                 let next = Firing::of(&answer.command_id).and_then(|firing| firing.next);
                 return self.end(row, next).await;
@@ -157,14 +157,14 @@ impl Tasks {
         if is_fault {
             count_failed_task_command();
         }
-        // The tries of a call do not count for the command that gets its answer.
+        // A call's attempts do not count for the command that receives its response.
         let attempts = if answer.is_some() { 0 } else { row.attempts } + u32::from(is_fault);
         let after = match is_fault {
             true if attempts >= ATTEMPTS_MAX => None,
             true => Some((RETRY_FIRST << (attempts - 1).min(12)).min(RETRY_MAX)),
             false => Some(RETRY_FIRST),
         };
-        let _turn = self.0.notes.acquire().await;
+        let _turn = self.0.updates.acquire().await;
         let next = Retry { after, attempts, reason: Some(&reason), answer };
         if !tasks::retry(self.store(), row, next).await? {
             TaskOutcome::Dropped.count();
@@ -173,7 +173,7 @@ impl Tasks {
             TaskOutcome::Stuck.count();
         } else {
             if is_fault && attempts == 1 {
-                tracing::warn!(task = %row.task, reason, "the command of a task fails, and is tried again");
+                tracing::warn!(task = %row.task, reason, "task command failed; will retry");
             }
             TaskOutcome::Failed.count();
             self.alarms().ring(TIMERS);
@@ -181,7 +181,7 @@ impl Tasks {
         Ok(())
     }
 
-    /// For a target that does not exist: whether it was deleted. Otherwise it may yet be created.
+    /// Returns whether a missing target was deleted. If not, it may still be created.
     async fn is_target_deleted(&self, row: &Row) -> Result<bool, StoreError> {
         let target = target(row);
         if target == row.task.entity {
@@ -201,9 +201,9 @@ impl Tasks {
         Ok(found.iter().any(Option::is_some))
     }
 
-    /// Ends a run without an event: the task goes, or waits for its `next` time.
+    /// Ends a run without an event: deletes the task, or reschedules it for `next`.
     async fn end(&self, row: &Row, next: Option<i64>) -> Result<(), StoreError> {
-        let _turn = self.0.notes.acquire().await;
+        let _turn = self.0.updates.acquire().await;
         TaskOutcome::Dropped.count();
         match next {
             Some(next) => tasks::move_on(self.store(), row, next).await.map(drop),

@@ -1,4 +1,5 @@
-//! How many calls a host gets at once: one after five failures in a row, until one is answered.
+//! Limits concurrent calls per host. After five consecutive failures, a host gets one call at a
+//! time until one gets a final response (a circuit breaker).
 
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -7,10 +8,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const FAILURES_MAX: u32 = 5;
-/// After so long without a try, nothing is known of a host.
-const FORGET_AFTER: Duration = Duration::from_secs(60);
+/// A host's state expires after this long without an attempt.
+const EXPIRE_AFTER: Duration = Duration::from_secs(60);
 
-/// The hosts of one address, as this node has met them.
+/// This node's state for the hosts of one address.
 #[derive(Clone, Default)]
 pub(super) struct Hosts(Arc<Mutex<Known>>);
 
@@ -30,33 +31,33 @@ struct Host {
 /// Why a call has to wait.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Barred {
-    /// Its host has its share of calls.
+    /// The host is at its concurrency limit.
     Busy,
-    /// Its host fails, and another call is finding out whether it still does.
+    /// The host is failing, and another call is probing it.
     Failing,
 }
 
-/// The place of one try.
+/// The permit for one attempt.
 pub(super) struct Turn {
     hosts: Hosts,
     name: String,
 }
 
 impl Host {
-    fn is_forgotten(&self) -> bool {
-        self.running == 0 && self.failed_at.is_none_or(|time| time.elapsed() > FORGET_AFTER)
+    fn is_expired(&self) -> bool {
+        self.running == 0 && self.failed_at.is_none_or(|time| time.elapsed() > EXPIRE_AFTER)
     }
 }
 
 impl Hosts {
     pub fn enter(&self, name: &str, running_max: usize) -> Result<Turn, Barred> {
         let mut known = self.0.lock();
-        if known.swept_at.is_none_or(|time| time.elapsed() > FORGET_AFTER) {
-            known.by_name.retain(|_, host| !host.is_forgotten());
+        if known.swept_at.is_none_or(|time| time.elapsed() > EXPIRE_AFTER) {
+            known.by_name.retain(|_, host| !host.is_expired());
             known.swept_at = Some(Instant::now());
         }
         let host = known.by_name.entry(name.to_owned()).or_default();
-        if host.is_forgotten() {
+        if host.is_expired() {
             *host = Host::default();
         } else if host.failures >= FAILURES_MAX && host.running > 0 {
             return Err(Barred::Failing);
@@ -73,7 +74,7 @@ impl Turn {
         self.change(|host| (host.failures, host.failed_at) = (0, None));
     }
 
-    /// Whether the host counts as failing from this try on.
+    /// Records a failure. Returns whether it is the one that marks the host as failing.
     pub fn failed(self) -> bool {
         self.change(|host| {
             host.failures = host.failures.saturating_add(1);
@@ -107,7 +108,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_host_that_fails_gets_one_call_at_a_time_and_holds_up_no_other() {
+    async fn a_failing_host_gets_one_call_at_a_time_and_blocks_no_other() {
         let hosts = Hosts::default();
         assert_eq!(fail(&hosts, 4), [false; 4]);
         assert_eq!(second_at_once(&hosts, "bad"), None);
@@ -119,11 +120,11 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_host_gets_its_share_and_is_forgotten_when_nobody_calls_it() {
+    async fn a_host_is_limited_and_expires_when_idle() {
         let hosts = Hosts::default();
         fail(&hosts, 5);
         let _slow = hosts.enter("slow", 1).unwrap();
-        tokio::time::advance(FORGET_AFTER * 2).await;
+        tokio::time::advance(EXPIRE_AFTER * 2).await;
         assert_eq!(hosts.enter("slow", 1).err(), Some(Barred::Busy));
         assert_eq!(hosts.0.lock().by_name.len(), 1);
         assert_eq!(second_at_once(&hosts, "bad"), None);

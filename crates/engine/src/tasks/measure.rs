@@ -1,6 +1,7 @@
-//! Keeps the gauges of tasks, so that no scrape waits for the database.
+//! Updates the task gauges in the background, so that a scrape never waits for the database.
 //!
-//! Each node tells of all tasks, not only of its own: those of a shard without an owner count most.
+//! Each node reports all tasks, not only its own, because those of a shard without an owner matter
+//! most.
 
 use super::runner::Tasks;
 use quokka_platform::metrics::TaskFigures;
@@ -12,13 +13,13 @@ use tokio::time::sleep;
 const MEASURE_EVERY: Duration = Duration::from_secs(5);
 
 impl Tasks {
-    /// Runs for ever. While the database is away, the gauges stay as they are.
+    /// Never returns. While the database is unavailable, the gauges keep their values.
     pub async fn keep_gauges(self) {
         loop {
             if self.has_tables() {
                 match measure(self.store()).await {
                     Ok(figures) => figures.show(),
-                    Err(error) => tracing::debug!(%error, "tasks cannot be measured now"),
+                    Err(error) => tracing::debug!(%error, "cannot update the task gauges"),
                 }
             }
             sleep(MEASURE_EVERY).await;

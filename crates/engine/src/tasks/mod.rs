@@ -1,8 +1,8 @@
 //! Tasks: fires timers and makes outgoing calls.
 //!
 //! The owner of a shard runs the tasks that its entities have set, with one `poller` for timers and
-//! one for each address. Their commands take the normal write path, whose append decides whether a
-//! task runs (see [`quokka_core::tasks`]). So two owners, or a frozen one, only cost speed.
+//! one per address. Their commands take the normal write path, whose append decides whether a task
+//! runs (see [`quokka_core::tasks`]). Two owners, or a paused one, therefore only cost performance.
 
 mod addresses;
 mod calls;

@@ -1,4 +1,4 @@
-//! What operators see of tasks, and have done to them.
+//! Operator actions on tasks: list, cancel, run now and release.
 
 use super::runner::Tasks;
 use crate::cluster::Asker;
@@ -9,13 +9,13 @@ use quokka_storage::store::StoreError;
 use quokka_storage::store::tasks::{self, Filter, Page, Place, Row};
 use std::time::Duration;
 
-/// How often a task is read again that has changed before it could be acted on.
-const TRIES_MAX: usize = 20;
-/// What is said of one that changes all the time.
-const RESTLESS: CommandError = CommandError::Overloaded { retry_after: Duration::from_secs(1) };
+/// The maximum number of attempts on a task that keeps changing concurrently.
+const ATTEMPTS_MAX: usize = 20;
+/// The error returned when those attempts are exhausted.
+const CONTENDED: CommandError = CommandError::Overloaded { retry_after: Duration::from_secs(1) };
 
 impl Tasks {
-    /// At most `limit` tasks, behind those of an earlier page.
+    /// Lists at most `limit` tasks, starting after the cursor of an earlier page.
     pub async fn list(
         &self,
         filter: &Filter,
@@ -36,15 +36,15 @@ impl Tasks {
         Ok(found.pop().filter(|row| row.task == *task))
     }
 
-    /// Cancels a task by an event of the entity that set it. Returns the version of that event;
-    /// none where there is no such task, or no longer.
+    /// Cancels a task by appending an event to the entity that set it. Returns the version of that
+    /// event, or `None` if the task does not exist.
     pub async fn cancel(
         &self,
         task: &TaskKey,
         caller: Option<&Json>,
         asker: Asker<'_>,
     ) -> Result<Option<Version>, CommandError> {
-        for _ in 0..TRIES_MAX {
+        for _ in 0..ATTEMPTS_MAX {
             let Some(row) = self.find(task).await? else { return Ok(None) };
             let command = Command {
                 entity_id: task.entity.entity_id.clone(),
@@ -63,39 +63,39 @@ impl Tasks {
                 Err(error) => return Err(error),
             }
         }
-        Err(RESTLESS)
+        Err(CONTENDED)
     }
 
-    /// Has a task be due now, in the place of its next time. Returns it as it was before; none
-    /// where there is no such task.
+    /// Makes a task due now instead of at its next time. Returns its previous row, or `None` if the
+    /// task does not exist.
     pub async fn run_now(&self, task: &TaskKey) -> Result<Option<Row>, CommandError> {
         let Some(first) = self.find(task).await? else { return Ok(None) };
         let mut row = first.clone();
-        for _ in 0..TRIES_MAX {
-            // One that is due keeps its place in the line.
+        for _ in 0..ATTEMPTS_MAX {
+            // A task that is already due keeps its position.
             let is_due = row.due_at.is_some_and(|due_at| due_at <= row.now);
             let taken = if is_due { Ok(true) } else { tasks::take(self.store(), &row, 0).await };
-            // A statement whose connection was lost may still land.
+            // A statement whose connection was lost may still commit.
             if taken.map_err(|_| CommandError::OutcomeUnknown)? {
                 self.alarms().ring(&row.address);
                 return Ok(Some(row));
             }
             let Some(again) = self.find(task).await? else { return Ok(None) };
-            // It has run meanwhile, and its next run was not asked for.
+            // It has run in the meantime, and its next run was not requested.
             if again.version == first.version && again.planned_at != first.planned_at {
                 return Ok(Some(first));
             }
             row = again;
         }
-        Err(RESTLESS)
+        Err(CONTENDED)
     }
 
-    /// Whether calls wait since a backup was restored.
+    /// Returns whether calls are held because a backup was restored.
     pub async fn are_calls_held(&self) -> Result<bool, StoreError> {
         Ok(self.has_tables() && tasks::are_calls_held(self.store()).await?)
     }
 
-    /// Lets them go on; whether they have waited.
+    /// Releases held calls. Returns whether they were held.
     pub async fn release_calls(&self) -> Result<bool, StoreError> {
         let were_held = self.are_calls_held().await?;
         if were_held {

@@ -19,57 +19,58 @@ use std::time::Duration;
 use tokio::task::{Id, JoinError, JoinSet};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-/// The longest and the shortest time between two looks.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-const LOOK_PAUSE: Duration = Duration::from_millis(10);
-/// Looks begin so many milliseconds before the last one, since a commit shows its tasks a little
-/// after their time was taken. The entries of fired tasks before that may stay in the index for long.
+/// The maximum and minimum interval between polls.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(10);
+/// A poll scans from this many milliseconds before the previous one, because a task becomes visible
+/// slightly after its time was set. It skips older index entries, which can linger long after their
+/// tasks have fired.
 const LOOK_BACK: i64 = 3000;
-/// How often a look begins at the beginning, and takes what other nodes have left.
+/// The interval between full scans, which also pick up tasks that other nodes have abandoned.
 const SWEEP_EVERY: Duration = Duration::from_secs(15);
-/// After how many milliseconds any node takes a task.
+/// Any node may run a task that is overdue by this many milliseconds.
 const ABANDONED_AFTER: i64 = 60_000;
 
 /// What a poller does with its tasks.
 #[async_trait]
 pub(super) trait Work: Send + Sync {
-    /// How many may be under way now; none while they have to wait.
-    async fn places(&self) -> Result<usize, StoreError>;
+    /// The current concurrency limit. Zero pauses the poller.
+    async fn concurrency(&self) -> Result<usize, StoreError>;
 
-    /// How many are read at once for so many places. Those beyond wait for a place, a second at most.
-    fn read_at_once(&self, places: usize) -> usize {
-        places
+    /// How many tasks to read for this limit. The excess waits up to a second for a slot.
+    fn read_at_once(&self, concurrency: usize) -> usize {
+        concurrency
     }
 
-    /// Puts tasks that are sorted by time into a faster order, if not all can begin at once.
+    /// Reorders time-sorted tasks for throughput, if they cannot all start at once.
     fn group(&self, _rows: &mut [Row]) {}
 
-    /// Begins a try. Those of one look are begun in their order, and what this returns runs beside
-    /// the others. Unless that fails, the task is gone afterwards or due later.
+    /// Starts an attempt. The attempts of one poll start in order, and the returned futures run
+    /// concurrently. Unless the future fails, the task is then gone or rescheduled.
     async fn begin(&self, row: Row) -> BoxFuture<'static, Result<(), StoreError>>;
 }
 
 pub(super) struct TaskPoller {
     tasks: Tasks,
     address: String,
-    /// The shards of this node at the last look.
+    /// This node's shards at the last poll.
     own: Vec<ShardId>,
     /// None of their tasks is due before this time.
     from: i64,
     swept_at: Instant,
-    /// The start of the last look, and of the tries that it began.
+    /// The database server pin of the last poll and of the attempts that it started.
     pin: ServerPin,
-    /// Whether other nodes may have left tasks.
+    /// Whether other nodes may have abandoned tasks.
     is_helping: bool,
-    /// The news of this node when a look found no task at all, and no other node had shards.
+    /// The value of `Alarms::news` when a poll found no tasks and no other node had shards.
     empty_at: Option<u64>,
     running: JoinSet<Result<(), StoreError>>,
-    under_way: HashMap<TaskKey, Id>,
-    /// Whether a try could not be noted, so that its task is still due.
+    in_flight: HashMap<TaskKey, Id>,
+    /// Whether an attempt could not be recorded, so that its task is still due.
     has_failed: bool,
 }
 
-/// Counts a try from its beginning to its end.
+/// Counts an attempt as ended when dropped.
 struct Counted(Tasks);
 
 impl Drop for Counted {
@@ -90,33 +91,33 @@ impl TaskPoller {
             is_helping: false,
             empty_at: None,
             running: JoinSet::new(),
-            under_way: HashMap::new(),
+            in_flight: HashMap::new(),
             has_failed: false,
         }
     }
 
-    /// Runs for ever.
+    /// Never returns.
     pub async fn run(mut self, work: impl Work) {
         let alarm = self.tasks.alarms().of(&self.address);
         loop {
             let began = Instant::now();
-            let wait = match self.look(&work).await {
-                Ok(wait) => wait.min(LOOK_EVERY),
+            let wait = match self.poll(&work).await {
+                Ok(wait) => wait.min(POLL_INTERVAL),
                 Err(error) => {
-                    tracing::debug!(%error, "tasks cannot be looked for now");
+                    tracing::debug!(%error, "cannot poll for tasks");
                     (self.has_failed, self.from) = (true, 0);
                     Duration::ZERO
                 }
             };
             if std::mem::take(&mut self.has_failed) {
-                sleep(LOOK_EVERY).await;
+                sleep(POLL_INTERVAL).await;
             }
             tokio::select! {
                 () = sleep(wait) => {}
                 () = alarm.notified() => {}
                 Some(ended) = self.running.join_next_with_id() => self.note(ended),
             }
-            sleep_until(began + LOOK_PAUSE).await;
+            sleep_until(began + POLL_INTERVAL_MIN).await;
         }
     }
 
@@ -125,15 +126,15 @@ impl TaskPoller {
             Ok((id, noted)) => (id, noted.is_err()),
             Err(panic) => (panic.id(), true),
         };
-        self.under_way.retain(|_, running| *running != id);
+        self.in_flight.retain(|_, running| *running != id);
         if has_failed {
             (self.has_failed, self.from) = (true, 0);
         }
     }
 
-    /// Begins what is due; how long it is until there may be more, unless a try ends before.
-    async fn look(&mut self, work: &impl Work) -> Result<Duration, StoreError> {
-        // Before anything is read, so that no row is older than the end of its last try.
+    /// Starts the due tasks. Returns how long to wait for more, unless an attempt ends sooner.
+    async fn poll(&mut self, work: &impl Work) -> Result<Duration, StoreError> {
+        // Reap before reading, so that no row predates the end of its last attempt.
         while let Some(ended) = self.running.try_join_next_with_id() {
             self.note(ended);
         }
@@ -148,11 +149,11 @@ impl TaskPoller {
         }
         let news = self.tasks.alarms().news();
         if self.empty_at == Some(news) {
-            return Ok(LOOK_EVERY);
+            return Ok(POLL_INTERVAL);
         }
         let address = self.address.clone();
         let all = Due { address: &address, shards: None, from: 0 };
-        // Only tasks that have been due for so long may begin.
+        // Only tasks that are overdue by at least this much may start.
         let mut since = 0;
         if self.is_helping && address == TIMERS {
             let found = tasks::first_due(&*store, all).await?;
@@ -160,7 +161,7 @@ impl TaskPoller {
             since = oldest.map_or(0, |age| age - ABANDONED_AFTER).max(0);
             self.is_helping = since > 0;
         }
-        let mut wait = LOOK_EVERY;
+        let mut wait = POLL_INTERVAL;
         if !own.is_empty() {
             let wanted =
                 Due { shards: Some(&own[..]).filter(|_| !has_all), from: self.from, ..all };
@@ -186,31 +187,31 @@ impl TaskPoller {
         Ok(wait)
     }
 
-    /// Begins tasks that have been due for so long. Returns how long to wait, and whether there
-    /// may be any.
+    /// Starts the tasks that are overdue by `since`. Returns how long to wait, and whether there
+    /// may be any such tasks.
     async fn begin(
         &mut self,
         work: &impl Work,
         wanted: Due<'_>,
         since: i64,
     ) -> Result<(Duration, bool), StoreError> {
-        let places = work.places().await?;
-        // Those under way are read again, so it takes some free places to be worth it.
-        let free = places.saturating_sub(self.under_way.len());
-        if free == 0 || free < places / 4 {
-            return Ok((LOOK_EVERY, true));
+        let concurrency = work.concurrency().await?;
+        // Tasks in flight are read again, so a query pays off only with enough free slots.
+        let free = concurrency.saturating_sub(self.in_flight.len());
+        if free == 0 || free < concurrency / 4 {
+            return Ok((POLL_INTERVAL, true));
         }
-        let (store, limit) = (self.tasks.store(), work.read_at_once(places));
+        let (store, limit) = (self.tasks.store(), work.read_at_once(concurrency));
         let (mut rows, read_at) = (tasks::due(store, wanted, since, limit).await?, Instant::now());
         let are_any = !rows.is_empty();
-        rows.retain(|row| !self.under_way.contains_key(&row.task));
-        rows.truncate(limit - self.under_way.len());
-        if rows.len() > places {
+        rows.retain(|row| !self.in_flight.contains_key(&row.task));
+        rows.truncate(limit - self.in_flight.len());
+        if rows.len() > concurrency {
             work.group(&mut rows);
         }
         for row in rows {
-            if self.under_way.len() >= places {
-                let ended = timeout_at(read_at + LOOK_EVERY, self.running.join_next_with_id());
+            if self.in_flight.len() >= concurrency {
+                let ended = timeout_at(read_at + POLL_INTERVAL, self.running.join_next_with_id());
                 let Ok(Some(ended)) = ended.await else { break };
                 self.note(ended);
             }
@@ -221,7 +222,7 @@ impl TaskPoller {
                 let _counted = counted;
                 trying.await
             }));
-            self.under_way.insert(task, running.id());
+            self.in_flight.insert(task, running.id());
         }
         Ok((Duration::ZERO, are_any))
     }

@@ -1,4 +1,4 @@
-//! What the answer to a try means: whether it ends the call, what `then` gets, how long to wait.
+//! Interprets the response to a call: whether it is final, what `then` receives, and the backoff.
 
 use quokka_core::Json;
 use quokka_core::json::write_string;
@@ -6,10 +6,10 @@ use quokka_platform::calls::{Body, Reply};
 use serde::de::IgnoredAny;
 use std::time::Duration;
 
-/// Milliseconds between two tries, doubling from the first to the second.
+/// The initial and maximum backoff in milliseconds. It doubles with each attempt.
 const PAUSE_FIRST: i64 = 5000;
 const PAUSE_MAX: i64 = 2 * 3_600_000;
-/// The least that a call waits which was not let through to its host.
+/// The minimum delay for a call that was held back by its host's limit.
 const WAIT_MIN: i64 = 500;
 
 /// Whether the status is 2xx.
@@ -17,18 +17,18 @@ pub fn is_success(status: u16) -> bool {
     (200..300).contains(&status)
 }
 
-/// Whether the receiver has dealt with the call, be it by a no.
-pub(super) fn is_answer(status: u16) -> bool {
+/// Returns whether the receiver has processed the call, even if it rejected it.
+pub(super) fn is_final(status: u16) -> bool {
     is_success(status) || (400..500).contains(&status) && !matches!(status, 408 | 425 | 429)
 }
 
-/// Whether that is the outcome of the call. A receiver that honours `Idempotency-Key` returns 409
+/// Returns whether the status ends the call. A receiver that honours `Idempotency-Key` returns 409
 /// while an earlier attempt is still in progress, and that attempt may yet succeed.
 pub fn is_outcome(status: u16, attempts: u32) -> bool {
-    is_answer(status) && (status != 409 || attempts == 1)
+    is_final(status) && (status != 409 || attempts == 1)
 }
 
-/// The request of `then`; none where the body broke off.
+/// Builds the request for `then`. Returns `None` if the body was interrupted.
 pub fn answered(Reply { status, body, .. }: &Reply, attempts: u32) -> Option<Json> {
     let request = |body: &str, more: &str| {
         format!(r#"{{"attempts":{attempts},"body":{body},"status":{status}{more}}}"#)
@@ -38,7 +38,7 @@ pub fn answered(Reply { status, body, .. }: &Reply, attempts: u32) -> Option<Jso
         Body::Cut(bytes) => (bytes, true),
         Body::Broken => return None,
     };
-    // Read again as a whole, where it stands one level deeper.
+    // Parse the whole request again, because the body is nested one level deeper in it.
     let as_json = |body: Json| Json::canonical(request(body.as_str(), "").as_bytes());
     if !is_cut && let Ok(request) = Json::canonical(bytes).and_then(as_json) {
         return Some(request);
@@ -53,7 +53,7 @@ pub fn answered(Reply { status, body, .. }: &Reply, attempts: u32) -> Option<Jso
     Some(Json::trusted(request(&quoted(&String::from_utf8_lossy(bytes)), &flags)))
 }
 
-/// The request of `then` for a call that is given up.
+/// Builds the request for `then` after a call has failed permanently.
 pub fn failed(reason: &str, attempts: u32) -> Json {
     Json::trusted(format!(r#"{{"attempts":{attempts},"failed":{}}}"#, quoted(reason)))
 }
@@ -68,21 +68,21 @@ pub(super) fn millis(time: Duration) -> i64 {
     i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// The most milliseconds until the next try, after so many have failed.
+/// The backoff in milliseconds after this many failed attempts, without jitter.
 pub fn whole_pause(attempts: u32) -> i64 {
     (PAUSE_FIRST << attempts.saturating_sub(1).min(20)).min(PAUSE_MAX)
 }
 
-/// A little less by chance, or what the receiver has asked for. That is capped, so that the call
-/// gets another attempt within the `time_left` until it is given up.
-pub(super) fn pause(attempts: u32, asked_for: Option<Duration>, time_left: i64) -> i64 {
-    let (whole, asked) = (whole_pause(attempts), asked_for.map_or(0, millis).min(PAUSE_MAX));
+/// The backoff, shortened by up to 20% of jitter, or the receiver's `Retry-After` if that is
+/// longer. `Retry-After` is capped, so that the call gets another attempt within `time_left`.
+pub(super) fn pause(attempts: u32, retry_after: Option<Duration>, time_left: i64) -> i64 {
+    let (whole, asked) = (whole_pause(attempts), retry_after.map_or(0, millis).min(PAUSE_MAX));
     let asked = if asked < time_left - time_left / 10 { asked } else { time_left / 2 };
     rand::random_range(whole - whole / 5..=whole).max(asked).min(time_left)
 }
 
-/// The same for a call of this age that was not let through. It grows with the age, so that many
-/// who wait for long cost the database little.
+/// The delay for a call that was held back by its host's limit. It grows with the call's age, so
+/// that a large backlog puts little load on the database.
 pub(super) fn wait(age: i64) -> i64 {
     rand::random_range(WAIT_MIN..=(age / 2).clamp(2 * WAIT_MIN, PAUSE_MAX))
 }
@@ -92,14 +92,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_may_pass_is_no_answer() {
-        assert!([200, 204, 299, 400, 404, 410, 422].into_iter().all(is_answer));
-        assert!(![101, 301, 307, 408, 425, 429, 500, 503].into_iter().any(is_answer));
+    fn only_transient_statuses_are_retried() {
+        assert!([200, 204, 299, 400, 404, 410, 422].into_iter().all(is_final));
+        assert!(![101, 301, 307, 408, 425, 429, 500, 503].into_iter().any(is_final));
         assert!(is_outcome(409, 1) && !is_outcome(409, 2) && is_outcome(402, 2));
     }
 
     #[test]
-    fn a_body_is_its_json_or_else_its_text() {
+    fn a_body_is_passed_as_json_or_else_as_a_string() {
         let request = |body| answered(&Reply { status: 200, retry_after: None, body }, 2);
         let deep = format!("{}{}", "[".repeat(100), "]".repeat(100));
         for (sent, got) in [

@@ -1,4 +1,4 @@
-//! What the pollers of a node share.
+//! State shared by a node's task pollers.
 
 use crate::cluster::Cluster;
 use crate::partition::{Alarms, Partitions};
@@ -11,13 +11,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use tokio::sync::{Semaphore, watch};
 use tokio_util::task::TaskTracker;
 
-/// How many statements note tries at once, so that they leave connections to commands.
-const NOTES_MAX: usize = 2;
+/// The maximum number of concurrent task updates, which leaves connections for commands.
+const UPDATES_MAX: usize = 2;
 
-/// Settings.
+/// Settings for running tasks.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// How many fired commands a node has under way at most.
+    /// The maximum number of fired commands in flight on a node.
     pub running_max: usize,
 }
 
@@ -27,7 +27,7 @@ impl Default for Options {
     }
 }
 
-/// The tasks of a node; a clone shares them.
+/// A handle to a node's task runner. Clones share it.
 #[derive(Clone)]
 pub struct Tasks(pub(super) Arc<Inner>);
 
@@ -35,13 +35,13 @@ pub(super) struct Inner {
     pub options: Options,
     pub store: Arc<dyn Store>,
     pub cluster: Cluster,
-    pub notes: Semaphore,
-    /// How many tries have begun, and how many ended.
+    pub updates: Semaphore,
+    /// The number of attempts started, and of attempts ended.
     pub begun: AtomicU64,
     pub ended: AtomicU64,
-    /// Where calls go, by their names.
+    /// The call destinations, by name.
     pub destinations: watch::Sender<BTreeMap<String, Arc<Destination>>>,
-    /// The calls under way; closed when the server stops.
+    /// The calls in flight. Closed at shutdown.
     pub calling: TaskTracker,
     pub has_tables: AtomicBool,
 }
@@ -50,12 +50,12 @@ impl Tasks {
     /// Nothing runs before [`Tasks::start`].
     pub fn new(options: Options, store: Arc<dyn Store>, cluster: Cluster) -> Tasks {
         let (begun, ended, destinations, calling, has_tables) = Default::default();
-        let notes = Semaphore::new(NOTES_MAX);
+        let updates = Semaphore::new(UPDATES_MAX);
         Tasks(Arc::new(Inner {
             options,
             store,
             cluster,
-            notes,
+            updates,
             begun,
             ended,
             destinations,
@@ -86,7 +86,7 @@ impl Tasks {
         self.partitions().alarms()
     }
 
-    /// Whether the database has the tables of tasks. Without them, there is none.
+    /// Returns whether the task tables exist. Without them, there are no tasks.
     pub fn has_tables(&self) -> bool {
         self.0.has_tables.load(Ordering::Acquire)
     }

@@ -1,4 +1,4 @@
-//! Makes the tables of tasks, and starts the pollers.
+//! Creates the task tables and starts the pollers.
 
 use super::poller::TaskPoller;
 use super::runner::Tasks;
@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-/// How often it is tried to make the tables, where the user of the database may not.
+/// The retry interval for creating the tables if the database user lacks the permission.
 const TABLES_EVERY: Duration = Duration::from_secs(10);
 /// How often widening is retried. While a dump holds the table, each attempt delays its writers.
 const WIDEN_EVERY: Duration = Duration::from_secs(300);
@@ -24,11 +24,15 @@ impl Tasks {
         Ok(())
     }
 
-    /// Makes the tables, and runs tasks until `stop`. A server whose user may not make tables
-    /// serves all that needs none.
+    /// Creates the tables and runs tasks until `stop`. If the database user may not create tables,
+    /// the server still serves everything that does not need them.
     pub async fn start(&self, stop: CancellationToken) {
         if let Err(error) = self.make_tables().await {
-            tracing::warn!(%error, "the table quokka_tasks cannot be made: commands that set or cancel tasks are refused until it is there");
+            tracing::warn!(
+                %error,
+                "cannot create the table quokka_tasks; commands that set or cancel tasks fail \
+                 until it exists"
+            );
         }
         let tasks = self.clone();
         let is_widened = self.has_tables() && self.widen_names().await;
@@ -38,7 +42,11 @@ impl Tasks {
     /// Whether the table now takes names of full length.
     async fn widen_names(&self) -> bool {
         let Err(error) = tasks::widen_names(self.store()).await else { return true };
-        tracing::warn!(%error, "the column quokka_tasks.name cannot be widened: keep task names within 48 characters until it is");
+        tracing::warn!(
+            %error,
+            "cannot widen the column quokka_tasks.name; keep task names within 48 characters \
+             until it is widened"
+        );
         false
     }
 
@@ -67,7 +75,7 @@ impl Tasks {
         }
     }
 
-    /// For new handlers: has stuck commands tried once more.
+    /// Retries stuck commands once, after new handlers have been activated.
     pub async fn retry_stuck(&self) {
         if !self.has_tables() {
             return;
@@ -75,10 +83,10 @@ impl Tasks {
         match tasks::retry_stuck(self.store(), TIMERS).await {
             Ok(0) => {}
             Ok(count) => {
-                tracing::info!(count, "stuck tasks are tried again");
+                tracing::info!(count, "retrying stuck tasks");
                 self.alarms().ring(TIMERS);
             }
-            Err(error) => tracing::warn!(%error, "stuck tasks cannot be tried again now"),
+            Err(error) => tracing::warn!(%error, "cannot retry stuck tasks"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What operators see of tasks, as JSON and as a table.
+//! The task list for operators, as JSON and as a table.
 
 use quokka_core::Version;
 use quokka_core::event_json::write_time;
@@ -12,9 +12,9 @@ use std::fmt;
 pub struct TaskList {
     /// The tasks.
     pub tasks: Vec<ListedTask>,
-    /// For `cursor`; none at the end.
+    /// The `cursor` for the next page, or `None` on the last page.
     pub next: Option<String>,
-    /// Whether calls wait since a backup was restored; told to operators only.
+    /// Whether calls are held because a backup was restored. Shown only to operators.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub calls_held: Option<bool>,
 }
@@ -22,31 +22,31 @@ pub struct TaskList {
 /// One task in a [`TaskList`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ListedTask {
-    /// Of the entity that set it.
+    /// The type of the entity that set the task.
     pub entity_type: String,
-    /// That entity.
+    /// The id of that entity.
     pub entity_id: String,
-    /// Its name there.
+    /// The task's name within the entity.
     pub name: String,
     /// `timer` or `call`.
     pub kind: String,
-    /// As the handler gave them; for those who may read the entity's history.
+    /// The options from the handler. Shown to callers who may read the entity's history.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub options: Option<Box<RawValue>>,
-    /// The event that set it.
+    /// The version of the event that set the task.
     pub version: Version,
-    /// The time that its next run is for.
+    /// The scheduled time of its next run.
     pub planned_at: String,
-    /// When it is tried next; none where it is stuck.
+    /// The time of the next attempt, or `None` if the task is stuck.
     pub due_at: Option<String>,
-    /// How it stands.
+    /// The task's state.
     pub state: State,
-    /// How often it was tried in vain.
+    /// The number of failed attempts.
     pub attempts: u32,
-    /// Why, the last time; for operators, since it quotes exceptions.
+    /// Why the last attempt failed. Shown only to operators, because it quotes exceptions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// Of a call.
+    /// Set for a call.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub webhook_id: Option<String>,
 }
@@ -75,7 +75,7 @@ impl From<Row> for ListedTask {
     }
 }
 
-/// A table for people.
+/// Formats the list as a table.
 impl fmt::Display for TaskList {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let entity = |task: &ListedTask| format!("{}/{}", task.entity_type, task.entity_id);
@@ -93,19 +93,19 @@ impl fmt::Display for TaskList {
         for task in &self.tasks {
             let second = task.due_at.as_deref().and_then(|time| time.split('.').next());
             let due = second.map_or("-".into(), |second| format!("{second}Z"));
-            // Others have written it, and a terminal obeys what it is sent.
+            // The reason is untrusted, so strip terminal control characters.
             let reason = task.reason.as_deref().unwrap_or_default().replace(char::is_control, " ");
             let (state, attempts) = (task.state.name(), task.attempts.to_string());
             line([&entity(task), &task.name, &task.kind, state, &due, &attempts, &reason])?;
         }
         if self.tasks.is_empty() {
-            writeln!(f, "no such tasks are pending")?;
+            writeln!(f, "no pending tasks match")?;
         }
         if self.next.is_some() {
             writeln!(f, "\nthere may be more: raise --limit")?;
         }
         if self.calls_held == Some(true) {
-            writeln!(f, "\ncalls are held since a restore: `quokka tasks release` lets them go")?;
+            writeln!(f, "\ncalls are held after a restore: run `quokka tasks release` to resume")?;
         }
         Ok(())
     }
@@ -127,7 +127,7 @@ seat/a     free     timer  waiting  2027-01-04T10:00:00Z         0
 
 there may be more: raise --limit
 
-calls are held since a restore: `quokka tasks release` lets them go
+calls are held after a restore: run `quokka tasks release` to resume
 ";
         assert_eq!(serde_json::from_str::<TaskList>(text).unwrap().to_string(), expected);
     }

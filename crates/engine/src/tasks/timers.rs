@@ -1,4 +1,4 @@
-//! The poller of timers, and of answers to calls whose commands have failed before.
+//! Fires timers, and retries the `then` commands of calls that already have a response.
 
 use super::fire::target;
 use super::poller::Work;
@@ -10,22 +10,22 @@ use quokka_core::tasks::{Cause, OutsideCall, Timer, Wanted};
 use quokka_storage::store::StoreError;
 use quokka_storage::store::tasks::Row;
 
-/// Beside the commands of clients, timers have only one in so many of their places.
-const BESIDE_CLIENTS: usize = 4;
-/// How many one look reads at most.
+/// While clients are sending commands, the concurrency limit of timers is divided by this.
+const CLIENT_LOAD_DIVISOR: usize = 4;
+/// The maximum number of tasks that one poll reads.
 const READ_MAX: usize = 1000;
 
 pub(super) struct Timers(pub Tasks);
 
 #[async_trait]
 impl Work for Timers {
-    async fn places(&self) -> Result<usize, StoreError> {
-        let share = if self.0.alarms().has_clients() { BESIDE_CLIENTS } else { 1 };
+    async fn concurrency(&self) -> Result<usize, StoreError> {
+        let share = if self.0.alarms().has_clients() { CLIENT_LOAD_DIVISOR } else { 1 };
         Ok(self.0.0.options.running_max.div_ceil(share).min(self.0.partitions().spare_places()))
     }
 
-    fn read_at_once(&self, places: usize) -> usize {
-        (places * 8).min(READ_MAX).max(places)
+    fn read_at_once(&self, concurrency: usize) -> usize {
+        (concurrency * 8).min(READ_MAX).max(concurrency)
     }
 
     /// The commands of one partition share a read, a run of the handlers and a commit. The sort is
