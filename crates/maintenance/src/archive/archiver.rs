@@ -195,7 +195,7 @@ impl Archiver {
         // Earlier versions archived without this fence.
         let files: Vec<_> = self.archive.known().all().cloned().collect();
         for (entity_type, error) in self.fence_old_writers(&files).await {
-            tracing::warn!(%entity_type, %error, "cannot fence off servers that predate the archive yet");
+            tracing::warn!(%entity_type, %error, "cannot yet block pre-archive versions");
         }
         if let Err(error) = self.find_earlier_files(None).await {
             tracing::error!(%error, "cannot read archived events on this node");

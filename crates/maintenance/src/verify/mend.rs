@@ -44,7 +44,7 @@ async fn write(source: &Source, agreed: &Plan) -> Result<(), VerifyError> {
     Ok(())
 }
 
-/// Invalidates caches and feed tokens, because servers and consumers may have seen the lost events.
+/// Announces a rollback of the log, because servers and consumers may have seen the lost events.
 async fn signal_rollback(store: &dyn Store) -> Result<u64, StoreError> {
     let seen = store.ends(&[]).await?.1.restored;
     store.raise_restored(seen, seen + quokka_storage::store::tasks::RAISED_BY_ITSELF).await

@@ -32,7 +32,7 @@ const call = (body, name) => {
   if (typeof body !== "function") throw new TypeError(`${name} takes a function: () => …`);
   const returned = body();
   if (returned instanceof Promise) {
-    throw new TypeError(`${name} does not take an async function: commands in tests are synchronous`);
+    throw new TypeError(`${name} cannot take an async function: tests are synchronous`);
   }
   return returned;
 };

@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_texts_are_not_the_same_state() {
+    fn equal_json_in_another_buffer_is_a_different_state() {
         let (one, other, alice) = (text(10), text(10), EntityId::trusted("alice"));
         let mut held = Held::default();
         held.keep(0, &alice, one.clone(), 7, 100);
