@@ -75,9 +75,9 @@ stage_clusters() {
 stage_docs() {
   local page
   export TEST_BINARY=$binary
-  tests/readme
-  for page in docs/{http,views,archive,developing,testing,types,send,export,timers}.md \
-    examples/tickets/README.md; do
+  # The tutorial has a stage of its own.
+  for page in README.md examples/tickets/README.md \
+    $(grep -rlx --include='*.md' --exclude=tutorial.md '```sh' docs | sort); do
     tests/readme "$page"
   done
   tests/types
