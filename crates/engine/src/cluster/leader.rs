@@ -212,10 +212,19 @@ impl Leader {
             let is_cut_off = now - known.reached >= self.timeouts.unreached_max;
             match (std::mem::replace(&mut known.is_cut_off, is_cut_off), is_cut_off) {
                 (false, true) => {
-                    tracing::error!(%node, url = known.process.url, "node sends heartbeats but is unreachable at its cluster.advertise; it gets no shards")
+                    tracing::error!(
+                        %node,
+                        url = known.process.url,
+                        "node sends heartbeats but is unreachable at its cluster.advertise; it \
+                         gets no shards"
+                    )
                 }
                 (true, false) => {
-                    tracing::info!(%node, url = known.process.url, "node is reachable again and will get shards")
+                    tracing::info!(
+                        %node,
+                        url = known.process.url,
+                        "node is reachable again and will get shards"
+                    )
                 }
                 (true, true) | (false, false) => {}
             }

@@ -33,6 +33,8 @@ const FAILURES_MAX: u32 = 2;
 /// routes for a new node can take a while.
 pub const HEARTBEATS_TRIED: u32 = 60;
 
+const URL_ADVICE: &str = "set a URL that is unique to this node and reachable from all nodes";
+
 /// A node's progress in joining its cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Joining {
@@ -209,7 +211,7 @@ impl Membership {
                     let message =
                         format!("this node cannot be reached at {}: {found}", self.own.url);
                     if Instant::now() >= deadline {
-                        self.refuse(self.url_key, format!("{message}; set a URL that is unique to this node and reachable from all nodes"));
+                        self.refuse(self.url_key, format!("{message}; {URL_ADVICE}"));
                         return false;
                     }
                     if !std::mem::replace(&mut was_logged, true) {
@@ -239,7 +241,7 @@ impl Membership {
                 self.refuse("cluster.node", format!("{refusal}; cluster.node must be unique"))
             }
             Refusal::Unreachable { .. } if is_lasting => {
-                self.refuse(self.url_key, format!("{refusal}; set a URL that is unique to this node and reachable from all nodes"));
+                self.refuse(self.url_key, format!("{refusal}; {URL_ADVICE}"));
             }
             Refusal::NameHeld { .. }
             | Refusal::Unreachable { .. }
@@ -367,10 +369,16 @@ impl Membership {
             Err(error) => {
                 match &error {
                     HeartbeatError::Refused(refusal) => {
-                        tracing::error!(reason = %refusal, "the leader rejected this node; it owns no shards")
+                        tracing::error!(
+                            reason = %refusal,
+                            "the leader rejected this node; it owns no shards"
+                        )
                     }
                     HeartbeatError::Failed(_) => {
-                        tracing::warn!(reason = %error, "heartbeat failed; routing with the last shard map")
+                        tracing::warn!(
+                            reason = %error,
+                            "heartbeat failed; routing with the last shard map"
+                        )
                     }
                 }
                 history.logged_error = Some(error);

@@ -105,7 +105,7 @@ fn map(there: &Member, epoch: u64, owner: &str) -> ShardMap {
 fn bundle_outcome_text(result: &BundleResult) -> String {
     match result {
         Ok((_, replay)) => format!("{replay:?}"),
-        Err(BundleError::Refused { index, .. }) => format!("{index} is refused"),
+        Err(BundleError::Refused { index, .. }) => format!("{index} failed"),
         Err(error) => format!("{error:?}"),
     }
 }
@@ -290,7 +290,7 @@ async fn bundles_for_a_busy_entity_go_to_its_owner() {
     let refused = net.bundle_later("f", "open");
     let request = session.bundle().await;
     session.answer_bundle(&request, there.run_bundle(request.commands.clone()).await).await;
-    assert_eq!(refused.await.unwrap(), is("0 is refused", Some("there")));
+    assert_eq!(refused.await.unwrap(), is("0 failed", Some("there")));
 
     // Forwarded bundles and bundles without a busy entity run locally.
     let command = |id| Bundled { entity_type: account(), command: note(id, "g"), from: Vec::new() };
@@ -324,7 +324,7 @@ async fn bundles_run_locally_if_the_owner_does_not_respond() {
         net.until_linked().await;
     }
     // An owner that is shutting down has not run it.
-    for (id, name, expected) in [("i", "note", "First"), ("j", "open", "0 is refused")] {
+    for (id, name, expected) in [("i", "note", "First"), ("j", "open", "0 failed")] {
         let forwarded = net.bundle_later(id, name);
         let request = session.bundle().await;
         session.answer_bundle(&request, Err(BundleError::Whole(CommandError::ShuttingDown))).await;

@@ -93,7 +93,8 @@ impl fmt::Display for Status {
         for node in self.nodes.iter().filter(|node| node.is_cut_off) {
             writeln!(
                 f,
-                "\nthe leader gets heartbeats from {} but cannot reach it at {}, so it owns no shards",
+                "\nthe leader gets heartbeats from {} but cannot reach it at {}, \
+                 so it owns no shards",
                 node.id, node.url
             )?;
         }

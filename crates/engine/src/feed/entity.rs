@@ -153,7 +153,13 @@ impl EntityReader {
         let (event, EntityCut { entity_type, entity_id, version, event_id, mark }) =
             (entry.event(), &mut self.cut);
         if event.version != *version + 1 {
-            tracing::error!(%entity_type, %entity_id, version, found = event.version, "entity is missing a version; later events are not delivered");
+            tracing::error!(
+                %entity_type,
+                %entity_id,
+                version,
+                found = event.version,
+                "entity is missing a version; later events are not delivered"
+            );
             return Err(StoreError::Corrupt(format!(
                 "{entity_type}/{entity_id} is missing the version after {version}"
             )));

@@ -91,5 +91,8 @@ fn log_fired(Partition { entity_type, .. }: &Partition, event: &Event) {
         }
     };
     let Event { entity_id, command, .. } = event;
-    tracing::debug!(target: "quokka::fired", "the task {task} ran {entity_type}/{entity_id} {command}: {outcome}");
+    tracing::debug!(
+        target: "quokka::fired",
+        "the task {task} ran {entity_type}/{entity_id} {command}: {outcome}"
+    );
 }

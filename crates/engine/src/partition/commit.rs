@@ -45,9 +45,9 @@ impl Commit {
 }
 
 impl PartitionContext {
-    /// Appends the events, and returns once the outcome is known, however long that takes. An append
-    /// that definitely failed is not retried if the retry would end after `deadline`, so that
-    /// callers get the error before they time out.
+    /// Appends the events, and returns once the outcome is known, however long that takes. An
+    /// append that definitely failed is not retried if the retry would end after `deadline`, so
+    /// that callers get the error before they time out.
     pub(super) async fn commit(&self, events: &[Event], deadline: Instant) -> Commit {
         let outcome = self.append_with_retries(events, deadline).await;
         if matches!(outcome, Commit::Taken { .. } | Commit::GaveUp(CommandError::OutcomeUnknown)) {

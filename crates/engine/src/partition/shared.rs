@@ -101,7 +101,7 @@ impl Shared {
                 handlers.files().is_none() && !keeps(handlers, &self.log.rules(entity_type));
             if is_hopeless || Instant::now() >= deadline {
                 return Err(StoreError::Unavailable(format!(
-                    "the active `reshape` or `unique` of {entity_type} differs from this node's code"
+                    "the active `reshape` or `unique` of {entity_type} differs from the local code"
                 )));
             }
             tokio::time::sleep(RULES_PAUSE).await;

@@ -10,7 +10,10 @@ const NAMED_MAX: usize = 20;
 #[derive(Debug, thiserror::Error)]
 pub enum RulesError {
     /// The code is incompatible with the stored data of this type, for these reasons.
-    #[error("the code of {0} is incompatible with stored data:\n  {lines}", lines = .1.join("\n  "))]
+    #[error(
+        "the code of {0} is incompatible with stored data:\n  {lines}",
+        lines = .1.join("\n  ")
+    )]
     Refused(EntityType, Vec<String>),
     /// Another node changed the rules first, or the database may have lost some of the work.
     #[error("the rules of a type or the database changed during activation; try again")]

@@ -1,13 +1,14 @@
 //! Decides whether a new `reshape` continues the active one.
 //!
 //! A document stores only how many functions it has passed through, so a function that changes
-//! its position would run twice or never. Names identify functions exactly. An unnamed list has only
-//! their source texts, so it may grow only if those leave no doubt.
+//! its position would run twice or never. Names identify functions exactly. An unnamed list has
+//! only their source texts, so it may grow only if those leave no doubt.
 
 use quokka_handler::Handlers;
 
 const NAME_THEM: &str = "first give the existing functions names, as in \
-                         `reshape = { cents: …, grams: … }`, and activate that; then add the new one";
+                         `reshape = { cents: …, grams: … }`, and activate that; \
+                         then add the new one";
 
 /// The functions of one `reshape`.
 #[derive(Clone, Copy)]

@@ -24,6 +24,7 @@ use tokio::time::Instant;
 
 /// How many milliseconds a claim outlasts the call's timeout, to record the response.
 const CLAIM_MARGIN: i64 = 5000;
+/// Passed to handlers and recorded in events, like every failure reason, so it must not change.
 const NOT_TRIED: &str = "not tried, since other calls to its host were failing";
 
 /// The reason stored for a call whose `to` is not configured. Stuck calls are resumed by matching

@@ -141,7 +141,11 @@ impl Election for DatabaseElection {
                 }
                 Err(error) => {
                     if !is_unreachable {
-                        tracing::warn!(%error, "leader election through the database failed; still serving requests");
+                        tracing::warn!(
+                            %error,
+                            "leader election through the database failed; still serving \
+                             requests"
+                        );
                     }
                     is_unreachable = true;
                     if confirmed.elapsed() >= self.ttl {

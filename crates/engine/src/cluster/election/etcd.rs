@@ -174,7 +174,10 @@ impl Election for EtcdElection {
                     // A lease can expire while etcd is healthy. The next step obtains a new one.
                     let is_outage = !matches!(error, StepError::LeaseLost);
                     if is_outage && !is_unreachable {
-                        tracing::warn!(%error, "leader election through etcd failed; still serving requests");
+                        tracing::warn!(
+                            %error,
+                            "leader election through etcd failed; still serving requests"
+                        );
                     }
                     is_unreachable |= is_outage;
                     session = None;

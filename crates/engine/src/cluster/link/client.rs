@@ -119,7 +119,12 @@ impl Reconnector {
             self.state.store(Arc::new(State::Down));
             first.cancel();
             if let (Ended::Broken(reason), false) = (ended, was_logged) {
-                tracing::warn!(node = %self.owner.id, url = self.owner.url, reason, "node is unreachable; handling its commands locally");
+                tracing::warn!(
+                    node = %self.owner.id,
+                    url = self.owner.url,
+                    reason,
+                    "node is unreachable; handling its commands locally"
+                );
                 was_logged = true;
             }
             self.stop.run_until_cancelled(backoff.wait()).await;

@@ -65,7 +65,10 @@ pub async fn serve(
                         Ok(Some(message)) => owner.receive(message),
                         Ok(None) => break,
                         Err(error) => {
-                            tracing::warn!(%error, "closing link; the other node may run a different version");
+                            tracing::warn!(
+                                %error,
+                                "closing link; the other node may run a different version"
+                            );
                             return;
                         }
                     }

@@ -28,7 +28,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 pub const BUNDLE_LATE_MAX: Duration = Duration::from_secs(1);
 /// How long the queue waits for a group before it starts the next one. Concurrent groups may
 /// conflict, which wastes one run.
-const GROUP_WAIT_MAX: Duration = Duration::from_millis(500);
+const NEXT_GROUP_AFTER: Duration = Duration::from_millis(500);
 /// While a group commits, the next one starts when 1/`AHEAD_PART` as many commands are waiting,
 /// checked at the interval below. Fewer are not worth their own commit.
 const AHEAD_PART: usize = 2;
@@ -99,7 +99,8 @@ impl BundleContext {
                     context.try_group(group, next).await;
                     drop(place);
                 });
-                let _ = timeout(GROUP_WAIT_MAX, self.wait_for_next(trying, is_sent, enough)).await;
+                let _ =
+                    timeout(NEXT_GROUP_AFTER, self.wait_for_next(trying, is_sent, enough)).await;
             }
         }
     }
