@@ -93,7 +93,7 @@ routes! {
         |_| admin(Area::Tasks);
     RunTask: [POST] "/v1/entities/{type}/{id}/tasks/{name}/run", "admin", [Json NotEmpty],
         |_| admin(Area::Tasks);
-    // The server generates the id, so the endpoint checks the right on the entity.
+    // The server generates the id, so the endpoint checks the permission on the entity.
     CreateEntity: [POST] "/v1/entities/{type}/{command}", "command", [Json],
         |[entity_type, name, _]| Needs::Right(Right::Command { entity_type, name });
 
@@ -257,7 +257,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_lead_where_the_contract_says() {
+    fn paths_match_the_documented_endpoints() {
         let (read, entity, both) = ("GET, HEAD", "GET, HEAD, POST, DELETE", "GET, HEAD, POST");
         for (request, expected, allowed) in [
             ("GET /", "Index", read),
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn other_paths_lead_nowhere() {
+    fn other_paths_match_no_route() {
         for path in [
             "",
             "*",

@@ -16,13 +16,13 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-/// The most connections of operators, where they have an address of their own.
+/// The connection limit of the admin listener.
 const OPERATORS_MAX: usize = 100;
 
-/// Serves until `shutdown` ends, then stops accepting, finishes the requests that are running, and
-/// returns within the grace.
+/// Serves until `shutdown` completes. It then stops accepting connections, drains the requests in
+/// flight, and returns within the grace period.
 ///
-/// The workers must run until this returns. Fails only where it cannot start.
+/// The workers must run until this returns. It fails only if it cannot start.
 pub async fn serve(
     listener: TcpListener,
     mut app: App,
@@ -68,7 +68,7 @@ pub async fn serve(
     Ok(())
 }
 
-/// Cancels `then` so long after `first`.
+/// Cancels `then` at `time` after `first` is cancelled.
 async fn cancel_after(first: CancellationToken, time: Duration, then: CancellationToken) {
     first.cancelled().await;
     tokio::time::sleep(time).await;

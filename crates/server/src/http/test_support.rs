@@ -7,7 +7,7 @@ use quokka_handler::{Description, HandlerSet, Handlers, HandlersUnavailable, Ran
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// `account`: `open N` creates, `add N` adds and refuses to fall below zero, `break` fails.
+/// `account`: `open N` creates, `add N` adds but rejects a negative sum, and `break` fails.
 struct Account {
     description: Description,
 }

@@ -1,18 +1,18 @@
-//! Who may ask, as the configuration says: at the start, and after it has changed.
+//! Applies the `[auth]` settings, at startup and on reload.
 
 use super::error::ServeError;
-use super::storage::{store_options, try_for};
+use super::storage::{retry_within, store_options};
 use crate::config::{Config, ConfigError};
 use quokka_platform::access::settings::Auth;
 use quokka_platform::access::{self, Callers};
 use quokka_storage::store;
 use std::sync::Arc;
 
-/// Reads the configuration again.
+/// Reloads the configuration.
 pub type Reread = Arc<dyn Fn() -> Result<Config, ConfigError> + Send + Sync>;
 
-/// Refuses to serve a new database to everybody who reaches this machine. One that was used before
-/// is served as ever, with a warning.
+/// Fails if a new database would be exposed to the network without authentication. An existing
+/// database is still served, with a warning.
 pub(super) async fn refuse_open(config: &Config) -> Result<(), ServeError> {
     if !config.auth.is_open() || config.auth.allow_open {
         return Ok(());
@@ -25,31 +25,33 @@ pub(super) async fn refuse_open(config: &Config) -> Result<(), ServeError> {
     }
     let Some(address) = reachable else { return Ok(()) };
     let options = store_options(config)?;
-    let is_passing = |error: &store::OpenError| matches!(error, store::OpenError::Unavailable(_));
+    let is_transient = |error: &store::OpenError| matches!(error, store::OpenError::Unavailable(_));
     let look = async || store::inspect(&options).await;
-    if try_for(config.storage.retry_for, is_passing, look).await?.tables.is_empty() {
+    if retry_within(config.storage.retry_for, is_transient, look).await?.tables.is_empty() {
         return Err(ServeError::Open { address });
     }
     tracing::warn!(
         address,
-        "everybody who reaches this server may read, change and erase everything: give it tokens (`quokka token new`), or set auth.allow_open = true where that is meant"
+        "authentication is off, so any client that reaches this server can read, change and erase \
+         all data; create tokens (`quokka token new`), or set auth.allow_open = true if this is \
+         intended"
     );
     Ok(())
 }
 
-/// Whether only this machine can connect, as far as that is known.
+/// Whether the address is known to be reachable only from this machine.
 async fn is_local(listen: &str) -> bool {
     match tokio::net::lookup_host(listen).await {
         Ok(addresses) => addresses.into_iter().all(|address| address.ip().is_loopback()),
-        // Listening fails as well, and says why.
+        // Binding will fail too, and report the error.
         Err(_) => false,
     }
 }
 
-/// Says what is in force.
+/// Logs the active access settings.
 pub(super) fn announce(auth: &Auth) {
     match auth.is_open() {
-        true => tracing::info!("auth: none, everybody who reaches this server may do everything"),
+        true => tracing::info!("auth: none, every client has full access"),
         false => tracing::info!(
             tokens = auth.tokens.len(),
             certificates = auth.certificates.len(),
@@ -62,17 +64,17 @@ pub(super) fn announce(auth: &Auth) {
     }
 }
 
-/// Keeps the keys up to date that JWTs are signed with.
+/// Keeps the JWT signing keys up to date.
 pub(super) fn follow_keys(callers: &Callers) {
     if let Some(by_jwt) = callers.by_jwt() {
         tokio::spawn(async move { by_jwt.follow_keys().await });
     }
 }
 
-/// Puts in force what the configuration says now. Whatever is wrong with it, those before it stay.
-pub(super) fn read_again(callers: &Callers, reread: Option<&Reread>) -> Option<Config> {
+/// Reloads the configuration and activates `[auth]`. On any error, the previous settings remain.
+pub(super) fn reload_auth(callers: &Callers, reread: Option<&Reread>) -> Option<Config> {
     let Some(reread) = reread else {
-        tracing::info!("[auth] is not read again: this program does not say how");
+        tracing::info!("[auth] not reloaded: this binary has no reload function");
         return None;
     };
     let replaced = reread().map_err(|error| error.to_string()).and_then(|config| {
@@ -85,7 +87,7 @@ pub(super) fn read_again(callers: &Callers, reread: Option<&Reread>) -> Option<C
             announce(&config.auth);
         }
         Err(reason) => {
-            tracing::error!(reason, "[auth] could not be read again; what was in force stays")
+            tracing::error!(reason, "cannot reload [auth]; keeping the previous settings")
         }
     }
     replaced.ok()

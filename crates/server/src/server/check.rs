@@ -1,4 +1,4 @@
-//! `quokka check`: everything that a start would meet, without a change.
+//! `quokka check`: runs the checks of a startup without changing anything.
 
 use super::code::{faultless_views, in_folder, js_options, load, refuse_imports};
 use super::error::ServeError;
@@ -21,13 +21,13 @@ use quokka_storage::store::format::{self, OLDEST_PROGRAM, OLDEST_SCHEMA};
 use quokka_storage::store::scan::Table;
 use quokka_storage::store::{self, Inspection, OpenError, Store, StoreError};
 
-/// Loads and validates everything that [`serve`] would, looks at the database without changing it,
-/// and gives what was found back as text for people.
+/// Loads and validates everything that [`serve`] would, inspects the database without changing it,
+/// and returns a human-readable report.
 pub async fn check(config: Config) -> Result<String, ServeError> {
     install_provider();
     store::check_url(config.storage.url.expose())?;
     Certificates::load(certificate_files(&config))?;
-    // No handler is run, so no secret of a database is needed.
+    // No handler runs, so the database's secret is not needed.
     let options = js_options(&config, RandomKey::of(&quokka_core::LogIdentity::new([0; 32])));
     let handlers = load(&config, &options)
         .await
@@ -61,7 +61,7 @@ pub async fn check(config: Config) -> Result<String, ServeError> {
         found.extend(view.map.warnings().iter().map(|warning| format!("\nwarning: {warning}")));
     }
     for (name, options) in call_options(&config)? {
-        // A path may be a secret.
+        // The path may contain a secret.
         let place = options.url.map(|url| url.origin().ascii_serialization());
         let place = place.unwrap_or_else(|| "any public address".into());
         let signed = if options.keys.is_some() { "signed" } else { "not signed" };
@@ -73,8 +73,8 @@ pub async fn check(config: Config) -> Result<String, ServeError> {
     Ok(format!("{found}\n{}", check_database(&config, &handlers, &inspection).await?))
 }
 
-/// What the modules of a configuration declare. No database is asked which types there are besides,
-/// for views to refer to: those are the ones that a server has.
+/// The declarations of the configured modules. It does not query the database: the other entity
+/// types that views may refer to come from `served`.
 pub async fn declared(config: &Config, served: &Declared) -> Result<Declared, ServeError> {
     let options = js_options(config, RandomKey::of(&quokka_core::LogIdentity::new([0; 32])));
     let handlers = load(config, &options)
@@ -88,8 +88,8 @@ pub async fn declared(config: &Config, served: &Declared) -> Result<Declared, Se
     Ok(Declared::of(&handlers, views.iter().map(|view| (&view.name, &*view.definition))))
 }
 
-/// Tries the code on all stored documents. Gives back what was found, for people, and how many do
-/// not fit.
+/// Checks all stored documents against the code. Returns a human-readable report and the number of
+/// documents that fail.
 pub async fn check_documents(config: &Config) -> Result<(String, u64), ServeError> {
     let options = js_options(config, RandomKey::of(&quokka_core::LogIdentity::new([0; 32])));
     let handlers = load(config, &options).await?;
@@ -110,9 +110,10 @@ pub async fn check_documents(config: &Config) -> Result<(String, u64), ServeErro
         let warnings = in_force::compare(&**handlers, &rules, before.as_deref())?;
         let Report { documents, behind, misfits, named, values } =
             trial::on_all(&*store, &log, &**handlers).await.map_err(RulesError::from)?;
-        let verdict =
-            if misfits == 0 { "all fit".into() } else { format!("{misfits} do not fit:") };
-        lines.push(format!("{name}: {documents} documents, {behind} in an older shape; {verdict}"));
+        let verdict = if misfits == 0 { "all valid".into() } else { format!("{misfits} invalid:") };
+        lines.push(format!(
+            "{name}: {documents} documents, {behind} in an older schema version; {verdict}"
+        ));
         lines.extend(named.iter().map(|(id, reason)| format!("  {name}/{id}: {reason}")));
         lines.extend(
             values.iter().map(|(name, count)| format!("  unique.{name}: {count} with a value")),
@@ -132,7 +133,7 @@ async fn check_database(
 ) -> Result<String, ServeError> {
     let Inspection { engine, exists, tables, findings } = inspection;
     let (mut upgrade, mut misfits) = (None, Vec::new());
-    // An administrator may have made tables that no server has used yet.
+    // An administrator may have created tables that no server has used yet.
     if !tables.is_empty()
         && let Ok(store) = store::open_as_it_is(&store_options(config)?).await
     {
@@ -166,12 +167,14 @@ async fn check_database(
         return Err(OpenError::Unsuitable(lacking_privileges(findings).unwrap_or_default()).into());
     }
     let mut lines = vec![match exists {
-        true => format!("the database can be used: {engine}"),
-        false => "the database does not exist yet; `quokka serve` makes it".into(),
+        true => format!("the database is usable: {engine}"),
+        false => "the database does not exist yet; `quokka serve` creates it".into(),
     }];
     lines.extend(upgrade);
     for retired in tables.iter().filter(|entity_type| !handlers.contains_key(*entity_type)) {
-        lines.push(format!("  {retired} is retired: it has a table and no code, so it can be read and takes no commands"));
+        lines.push(format!(
+            "  {retired} is retired: it has a table but no code, so it is read-only"
+        ));
     }
     lines.extend(check_replica(config, inspection).await?);
     let all = [findings.warnings.clone(), warnings(config, findings), misfits].concat();
@@ -179,7 +182,7 @@ async fn check_database(
     Ok(lines.join("\n"))
 }
 
-/// What a start would change of the tables that there are, in words.
+/// Describes the upgrade that a startup would apply to existing tables.
 async fn coming_upgrade(
     store: &dyn Store,
     tables: &[EntityType],
@@ -193,13 +196,13 @@ async fn coming_upgrade(
     if outdated.is_empty() {
         return Ok(None);
     }
-    let way_back = match format::oldest_allowed(store).await? < OLDEST_SCHEMA {
-        true => "there is no way back to the program that made them but a backup",
-        false => "the way back stays open",
+    let downgrade = match format::oldest_allowed(store).await? < OLDEST_SCHEMA {
+        true => "downgrading to the version that created them requires a backup",
+        false => "downgrading remains possible",
     };
     Ok(Some(format!(
-        "  `quokka serve` brings these tables to schema {SCHEMA}: {}\n  \
-         the oldest program that opens them then is {OLDEST_PROGRAM}: {way_back}",
+        "  `quokka serve` upgrades these tables to schema {SCHEMA}: {}\n  \
+         the oldest version that can then open them is {OLDEST_PROGRAM}: {downgrade}",
         outdated.join(", ")
     )))
 }

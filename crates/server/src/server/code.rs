@@ -1,4 +1,4 @@
-//! The modules of entity types and views that the configuration names.
+//! Loads the configured entity and view modules, and prepares their tables.
 
 use crate::config::{Config, Sandbox, SinkKind};
 use crate::examples;
@@ -44,7 +44,7 @@ pub(super) async fn load_views(
     quokka_views::module::load_beside(folder, entities, &known(config, types), options).await
 }
 
-/// What views may refer to.
+/// The entity types and sinks that views may refer to.
 pub(super) fn known<'t>(
     config: &Config,
     types: impl Iterator<Item = &'t EntityType>,
@@ -62,7 +62,7 @@ pub(super) fn known<'t>(
     }
 }
 
-/// As [`load_views`], and fails also for what would show only once events come.
+/// Like [`load_views`], but also fails on errors that would otherwise appear only with events.
 pub async fn faultless_views(
     config: &Config,
     types: impl Iterator<Item = &EntityType>,
@@ -82,8 +82,8 @@ fn built_in() -> Sources {
     sources
 }
 
-/// Creates the tables of all types, and adds the retired ones: types that have a table and no code.
-/// Their tables are brought up to date as well.
+/// Creates the tables of all types, and adds the retired types, which have a table but no code.
+/// Their tables are upgraded too.
 pub(super) async fn prepare_types(
     store: &dyn Store,
     handlers: &mut HandlerSet,
@@ -97,21 +97,20 @@ pub(super) async fn prepare_types(
         }
         match store.create_type(&entity_type).await {
             Ok(()) => {
-                tracing::info!(%entity_type, "the entity type has no code: it can be read, and takes no commands");
+                tracing::info!(%entity_type, "entity type has no code and is read-only");
                 handlers.insert(entity_type.clone(), Arc::new(Retired::new(entity_type)));
             }
-            // Whatever is wrong with a table that nobody writes any more, the types that have code
-            // are not to wait for it.
+            // A broken table of a retired type must not block the types that have code.
             Err(error) => {
-                tracing::warn!(%entity_type, %error, "the table looks like one of events, has no code, and cannot be read")
+                tracing::warn!(%entity_type, %error, "cannot read an event table that has no code")
             }
         }
     }
     Ok(())
 }
 
-/// Refuses code of a type that is being imported, and leaves such a type out where it has none.
-/// It comes after [`prepare_types`]: an import does not begin where its types have tables.
+/// Fails if a type that is being imported has code, and omits such a type if it has none. Call it
+/// after [`prepare_types`], because an import does not start if its types have tables.
 pub(super) async fn refuse_imports(
     store: &dyn Store,
     handlers: &mut HandlerSet,
@@ -124,15 +123,14 @@ pub(super) async fn refuse_imports(
         if has_code || name == imports::WHOLE_LOG {
             let what = if has_code { name } else { "its events" };
             return Err(store::OpenError::Unsuitable(format!(
-                "the import of {what} has not ended: wait for it, or run `quokka import` again"
+                "the import of {what} has not finished: wait for it, or run `quokka import` again"
             )));
         }
     }
     Ok(())
 }
 
-/// Puts the folder in front of the files that problems name, so that they can be opened from where
-/// they are read.
+/// Prefixes the file names in errors with their directory, so that the reader can open them.
 pub fn in_folder(folder: Option<&Path>, mut error: LoadError) -> LoadError {
     if let (Some(folder), LoadError::Sources(problems)) = (folder, &mut error) {
         for problem in problems.iter_mut().filter(|problem| !problem.file.is_empty()) {

@@ -1,4 +1,4 @@
-//! Why a server does not start.
+//! The errors of starting and running a server.
 
 use metrics_exporter_prometheus::BuildError;
 use quokka_core::EntityType;
@@ -10,29 +10,32 @@ use quokka_storage::store;
 use quokka_views::ViewError;
 use std::io;
 
-/// Why the server does not start, or had to give up.
+/// Why the server cannot start, or had to stop.
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
     /// The database cannot be used.
     #[error(transparent)]
     Storage(#[from] store::OpenError),
-    /// The database can have no replica.
+    /// The database does not support a replica.
     #[error(transparent)]
     Replica(#[from] quokka_storage::log::ReplicaError),
-    /// The URL of the replica cannot be read.
+    /// The replica's URL is invalid.
     #[error("storage.replica_url: {0}")]
     ReplicaUrl(String),
-    /// A table cannot be made.
-    #[error("the tables cannot be made: {0}")]
+    /// A table cannot be created.
+    #[error("cannot create the tables: {0}")]
     Tables(store::StoreError),
     /// The JavaScript handlers cannot be loaded.
     #[error(transparent)]
     Handlers(#[from] LoadError),
-    /// The code does not fit what is stored.
+    /// The code is incompatible with the stored data.
     #[error(transparent)]
     Rules(#[from] quokka_engine::rules::RulesError),
-    /// Documents are to be tried in tables of an earlier format.
-    #[error("no document was tried: first start this version with the modules in force")]
+    /// Documents cannot be checked, because their tables have an earlier format.
+    #[error(
+        "no documents were checked: first upgrade the tables by starting this version with the \
+         active modules"
+    )]
     NotUpgraded,
     /// An entity type written in Rust is not valid.
     #[error(transparent)]
@@ -40,10 +43,10 @@ pub enum ServeError {
     /// A view written in Rust is not valid.
     #[error(transparent)]
     View(#[from] ViewError),
-    /// Two entity types of the program have the same name.
-    #[error("the entity type {0} is given twice")]
+    /// Two entity types written in Rust have the same name.
+    #[error("the entity type {0} is registered twice")]
     EntityTwice(EntityType),
-    /// A place for documents of views cannot be used.
+    /// A sink cannot be used.
     #[error("sinks.{name} cannot be used: {reason}")]
     Sink {
         /// Its name.
@@ -51,10 +54,10 @@ pub enum ServeError {
         /// What is wrong.
         reason: String,
     },
-    /// This setting of where calls go cannot be used.
+    /// This `[calls]` setting is invalid.
     #[error("{0} cannot be used")]
     Call(String),
-    /// Who may ask is not said in a way that can be used.
+    /// The `[auth]` settings are invalid.
     #[error("{key}: {reason}")]
     Callers {
         /// The setting.
@@ -62,7 +65,7 @@ pub enum ServeError {
         /// What is wrong.
         reason: String,
     },
-    /// Archived events cannot be kept there.
+    /// The archive location cannot be used.
     #[error("archive.url cannot be used: {0}")]
     Archive(String),
     /// A certificate or key cannot be used.
@@ -71,30 +74,31 @@ pub enum ServeError {
     /// The address cannot be listened on.
     #[error("listen: {address} cannot be used")]
     Listen {
-        /// What the configuration says.
+        /// The configured address.
         address: String,
-        /// What the system says.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// The database is new, others can reach the server, and it would ask nobody who they are.
+    /// A new database would be exposed to the network without authentication.
     #[error(
-        "others can reach {address}, and nobody is asked who they are. To let in only who has a token:\n\n  \
+        "{address} is reachable from other machines, but authentication is not configured. \
+         To require a token:\n\n  \
          quokka token new admin --role admin >> quokka.toml\n  \
          quokka serve --config quokka.toml --listen {address}\n  \
          curl -H 'Authorization: Bearer TOKEN' http://{address}/\n\n\
-         To serve a new database to everybody all the same, set auth.allow_open = true."
+         To serve a new database without authentication, set auth.allow_open = true."
     )]
     Open {
-        /// Where the server is to listen.
+        /// The configured listen address.
         address: String,
     },
-    /// The system refuses what every server needs.
+    /// An essential system call failed.
     #[error(transparent)]
     System(#[from] io::Error),
-    /// The node cannot be part of its cluster with these settings.
+    /// The node cannot join its cluster with these settings.
     #[error(transparent)]
     Cluster(#[from] cluster::JoinError),
-    /// Something else in this process takes the metrics already.
+    /// Another metrics recorder is already installed in this process.
     #[error(transparent)]
     Metrics(#[from] BuildError),
 }

@@ -1,4 +1,4 @@
-//! A server for somebody who develops or tests, inside the command that wants it.
+//! An in-process server for development and test commands.
 
 use crate::config::Config;
 use crate::http::Reload;
@@ -13,11 +13,11 @@ use std::sync::Arc;
 pub struct Ready {
     /// Where it listens.
     pub url: String,
-    /// Puts changed files in force.
+    /// Reloads and activates changed modules.
     pub reload: Reload,
 }
 
-/// The sinks of a configuration, all of them in the database: the real ones may be in use.
+/// Maps every configured sink to the database, because the real sinks may be in use.
 pub(super) fn sinks(config: &Config, store: &Arc<dyn Store>) -> Sinks {
     let place: Arc<dyn SinkFactory> = Arc::new(InDatabase(store.clone()));
     config.sinks.keys().map(|name| (name.clone(), place.clone())).collect()

@@ -1,9 +1,9 @@
-//! The server: puts the parts together, starts them in order, and stops them in the other.
+//! Builds the components of a node, starts them in order, and stops them in reverse order.
 //!
-//! Start: storage, handlers, tables, workers, listener; nothing is accepted before all of it is
-//! there. Stop (SIGTERM, SIGINT): the listener first, then requests under way, then the queues, all
-//! within `shutdown.grace`. SIGHUP loads handlers and certificates again, who may ask, and the
-//! database's password.
+//! Startup prepares storage, handlers, tables, workers and the listener; no request is accepted
+//! before all are ready. Shutdown (SIGTERM, SIGINT) closes the listener, then drains the requests
+//! in flight and the queues, all within `shutdown.grace`. SIGHUP reloads handlers, certificates,
+//! `[auth]`, `[calls]`, the replica's URL and the database password.
 
 mod callers;
 mod check;

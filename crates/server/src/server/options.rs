@@ -1,4 +1,4 @@
-//! What the parts are told of the configuration.
+//! Translates the configuration into the options of each component.
 
 use super::error::ServeError;
 use crate::config::{self, Config, Reuse, SinkKind};
@@ -20,13 +20,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How many open files the server leaves to itself: listeners, logs, files of the embedded
-/// database, answers that are kept for their clients, links.
+/// File descriptors reserved for listeners, logs, SQLite files, buffered bulk results and links.
 const FILES_RESERVED: u64 = 64;
-/// How many it needs for each handler process, and for the one that takes its place.
+/// File descriptors reserved for each handler process and its replacement.
 const FILES_PER_PROCESS: usize = 8;
 
-/// None where traces are off.
+/// Returns `None` if tracing is off.
 pub(super) fn trace_options(config: &Config) -> Option<traces::Options> {
     let config::Traces { url, headers, service, ratio, ids, queue_max, .. } = config.traces.clone();
     Some(traces::Options {
@@ -40,13 +39,13 @@ pub(super) fn trace_options(config: &Config) -> Option<traces::Options> {
     })
 }
 
-/// Where calls go, by their names.
+/// The destinations of outgoing calls, by name.
 pub(super) fn call_options(
     config: &Config,
 ) -> Result<BTreeMap<String, calls::Options>, ServeError> {
     let mut all = BTreeMap::new();
     for (name, call) in &config.calls {
-        // A program may have made its configuration without `load`.
+        // An application may have built its configuration without `load`.
         let wrong = |key: &str| ServeError::Call(format!("calls.{name}.{key}"));
         let url = match (&call.url, call.any) {
             (Some(url), false) => Some(url.expose().parse().map_err(|_| wrong("url"))?),
@@ -72,11 +71,11 @@ pub(super) fn call_options(
 pub(super) fn partition_options(config: &Config, store: &dyn Store) -> partition::Options {
     let append_bytes_max = store.append_bytes_max();
     let row_bytes_max = config.limits.document_max.as_usize().min(append_bytes_max);
-    // A batch ends with the event that crosses its limit, so limit and largest event together
-    // should fit one statement. Where statements may hold little more than one event of the largest
-    // size, the limit is half of a statement, so that events of usual size still share statements.
-    // A batch that does not fit because its last event was very large is then refused by the store
-    // as too large, and written in smaller parts.
+    // A batch ends with the event that crosses its limit, so the limit plus the largest event
+    // should fit in one statement. If a statement holds little more than the largest event, the
+    // limit is half a statement, so that ordinary events are still batched. If a very large last
+    // event then overflows the statement, the store reports the batch as too large and it is
+    // written in smaller parts.
     let batch_bytes_fit = (append_bytes_max - row_bytes_max).max(append_bytes_max / 2);
     let batch_bytes_max = config.commands.batch_bytes_max.as_usize().min(batch_bytes_fit);
     partition::Options {
@@ -94,7 +93,7 @@ pub(super) fn partition_options(config: &Config, store: &dyn Store) -> partition
 
 pub(super) fn feed_options(config: &Config) -> feed::Options {
     let config::Feed { followers_max, memory_max, poll } = &config.feed;
-    // Both read the log through one watcher.
+    // The feed and the views share one poller of the log.
     let poll = if config.views.path.is_some() { config.views.poll.min(*poll) } else { *poll };
     feed::Options {
         followers_max: *followers_max,
@@ -124,7 +123,7 @@ pub(super) fn http_options(config: &Config, certificates: &Certificates) -> http
         files_reserved: FILES_RESERVED
             + (config.storage.pool + config.handlers.processes * FILES_PER_PROCESS) as u64,
         idle_timeout: limits.idle_timeout,
-        grace: config.shutdown.grace.saturating_sub(farewell(config)),
+        grace: config.shutdown.grace.saturating_sub(leave_timeout(config)),
         tls: certificates.acceptor().cloned(),
     }
 }
@@ -144,15 +143,15 @@ pub(super) fn certificate_files(config: &Config) -> tls::Files {
     }
 }
 
-/// What of the grace the farewell to the cluster may take.
-fn farewell(config: &Config) -> Duration {
+/// The part of the grace period that is reserved for leaving the cluster.
+fn leave_timeout(config: &Config) -> Duration {
     match config.cluster.topology {
         config::Topology::Elected => cluster::FAREWELL.min(config.shutdown.grace / 2),
         config::Topology::Single | config::Topology::Static => Duration::ZERO,
     }
 }
 
-/// The places of the configuration for documents of views. Nothing is connected to yet.
+/// Builds the configured sinks, without connecting to them.
 pub(super) fn sinks(config: &Config) -> Result<Sinks, ServeError> {
     let place = |(name, sink): (&String, &config::Sink)| {
         let prefix = sink.prefix.as_deref().unwrap_or(PREFIX);

@@ -1,4 +1,4 @@
-//! Loads changed modules and certificates while the server runs.
+//! Reloads modules and certificates while the server runs.
 
 use super::code::{load, load_views, prepare_types, refuse_imports};
 use crate::config::Config;
@@ -25,7 +25,7 @@ pub(super) struct Loaded {
     pub(super) tasks: Tasks,
 }
 
-/// Loads the handlers and views again; one at a time, and on any fault those in force stay.
+/// Reloads handlers and views, one reload at a time. On any error, the active ones remain.
 pub(super) fn reload(loaded: Arc<Loaded>) -> Reload {
     let turn = Arc::new(tokio::sync::Mutex::new(()));
     Arc::new(move || {
@@ -64,13 +64,13 @@ pub(super) fn reload(loaded: Arc<Loaded>) -> Reload {
                 warnings.push(warning);
             }
             tasks.retry_stuck().await;
-            tracing::info!(entity_types = loaded.len(), "handlers loaded again");
+            tracing::info!(entity_types = loaded.len(), "handlers reloaded");
             Ok((loaded, warnings))
         })
     })
 }
 
-/// The types that have code, with its versions.
+/// The types that have code, with their handler versions.
 pub(super) fn versions(handlers: &HandlerSet) -> Vec<(EntityType, HandlerVersion)> {
     handlers
         .values()
@@ -95,22 +95,21 @@ fn handler_error(problem: js::Problem) -> HandlerError {
 }
 
 pub(super) async fn reload_on_signal(certificates: Arc<Certificates>, reload: Option<Reload>) {
-    // Fails only where it panics, which is logged.
+    // This fails only on a panic, which is already logged.
     let _ = tokio::task::spawn_blocking(move || certificates.reload()).await;
     let Some(reload) = reload else { return };
     match reload().await {
         Ok(_) => {}
-        Err(ReloadError::Unavailable(reason)) => tracing::error!(
-            reason,
-            "handlers could not be loaded again; those before them keep serving"
-        ),
+        Err(ReloadError::Unavailable(reason)) => {
+            tracing::error!(reason, "cannot reload handlers; keeping the previous ones")
+        }
         Err(ReloadError::Invalid(errors)) => {
             for HandlerError { file, line, message } in errors {
                 tracing::error!(
                     file,
                     line,
                     message,
-                    "handlers were not loaded again; those before them keep serving"
+                    "handlers not reloaded because of an error; keeping the previous ones"
                 );
             }
         }

@@ -1,4 +1,4 @@
-//! Starts the watch of `storage.replica_url`, and tries that replica for `quokka check`.
+//! Monitors the replica at `storage.replica_url`, and checks it for `quokka check`.
 
 use super::error::ServeError;
 use super::storage::store_options;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
-/// A replica that is watched until this is dropped.
+/// A replica that is monitored until this is dropped.
 pub(super) struct Watched {
     pub replica: Arc<Replica>,
     options: watch::Sender<Options>,
@@ -17,7 +17,7 @@ pub(super) struct Watched {
 }
 
 impl Watched {
-    /// None where the configuration names no replica. Does not wait for it.
+    /// Returns `None` if no replica is configured. Does not wait for the replica.
     pub fn start(
         config: &Config,
         primary: &Arc<dyn Store>,
@@ -31,13 +31,13 @@ impl Watched {
         Ok(Some(Watched { replica, options, _task: AbortOnDropHandle::new(task) }))
     }
 
-    /// Has it opened anew, at this URL.
+    /// Reconnects to the replica at this URL.
     pub fn open_again(&self, url: &StorageUrl) {
         self.options.send_modify(|options| url.expose().clone_into(&mut options.url));
     }
 }
 
-/// How the replica beside a primary of this engine is opened. Fails for what can never work.
+/// The replica's options for a primary of this engine. Fails on settings that can never work.
 fn replica_options(config: &Config, engine: &str) -> Result<Option<Options>, ServeError> {
     let Some(url) = &config.storage.replica_url else { return Ok(None) };
     refuse_vitess(engine)?;
@@ -47,15 +47,15 @@ fn replica_options(config: &Config, engine: &str) -> Result<Option<Options>, Ser
     Ok(Some(Options { url: url.expose().to_owned(), ..store_options(config)? }))
 }
 
-/// Whether the replica can be used, in words; none where there is none. What does not keep a server
-/// from starting is a warning.
+/// Describes whether the replica is usable, or returns `None` if there is none. A problem that
+/// would not prevent startup is a warning.
 pub(super) async fn check_replica(
     config: &Config,
     primary: &Inspection,
 ) -> Result<Option<String>, ServeError> {
     let Some(options) = replica_options(config, &primary.engine)? else { return Ok(None) };
     let Ok(primary) = store::open_as_it_is(&store_options(config)?).await else {
-        return Ok(Some("the replica was not tried: no server has used the database yet".into()));
+        return Ok(Some("the replica was not checked: no server has used the database yet".into()));
     };
     Ok(Some(match open_replica(&options, primary.identity()).await {
         Ok(replica) => format!("the replica is a copy of this database: {}", replica.engine()),

@@ -1,4 +1,5 @@
-//! What a node does for others: shards decide who handles, updates and archives.
+//! Joins the cluster. Shard ownership decides which node handles commands, updates a view or
+//! archives a partition.
 
 use crate::config::{self, Config};
 use crate::http;
@@ -19,14 +20,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// How long archiving waits for a node that has just started to hear of the others, and how often
-/// it looks.
+/// How long archiving waits for a newly started node to receive the shard map, and the interval at
+/// which it polls.
 const JOINED_WITHIN: Duration = Duration::from_secs(10);
 const JOINED_PAUSE: Duration = Duration::from_millis(50);
-/// How long another node is given to look for a file.
-const LOOK_MAX: Duration = Duration::from_secs(3);
+/// The timeout for another node to look up an archive file.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Shards and views decide what is archived, and by whom.
+/// Shard ownership decides which node archives, and the views' offsets limit what is archived.
 pub(super) struct ArchivePolicy {
     pub(super) cluster: Cluster,
     pub(super) views: Views,
@@ -56,7 +57,7 @@ impl archive::ArchivePolicy for ArchivePolicy {
     }
 
     async fn sees(&self, node: &Member, probe: archive::Probe) -> Option<bool> {
-        timeout(LOOK_MAX, self.cluster.ask(node, http::ARCHIVE_QUESTION, &probe)).await.ok()?
+        timeout(PROBE_TIMEOUT, self.cluster.ask(node, http::ARCHIVE_QUESTION, &probe)).await.ok()?
     }
 }
 
@@ -82,8 +83,8 @@ impl quokka_views::Owners for ViewOwners {
     }
 }
 
-/// Begins to update the views that this node owns: those whose names fall into its shards, so that
-/// they are spread over the nodes as entities are.
+/// Starts updating the views that this node owns. A view's name is hashed to a shard, so views are
+/// spread over the nodes like entities.
 pub(super) fn start_views(
     feed: &Feed,
     cluster: &Cluster,
@@ -112,7 +113,7 @@ pub(super) fn own_url(config: &Config, address: SocketAddr) -> String {
     format!("{scheme}://{address}")
 }
 
-/// Begins to take part in the cluster that the configuration describes.
+/// Joins the configured cluster.
 pub(super) fn join_cluster(
     config: &Config,
     address: SocketAddr,
@@ -137,9 +138,7 @@ pub(super) fn join_cluster(
     };
     let is_alone = matches!(topology, cluster::Topology::Single);
     if config.tls.certificate.is_some() && settings.ca.is_none() && !is_alone {
-        tracing::warn!(
-            "nodes take every certificate of each other; name their authority in cluster.ca"
-        );
+        tracing::warn!("nodes do not verify each other's certificates; set cluster.ca");
     }
     let options = cluster::Options {
         own,
@@ -150,10 +149,10 @@ pub(super) fn join_cluster(
     Cluster::start(options, topology, partitions.clone(), store.clone())
 }
 
-/// Whoever elects the leader.
+/// The configured leader election.
 fn election(config: &Config, own: &Member, store: &Arc<dyn Store>) -> Box<dyn Election> {
-    // One heartbeat less than a node may miss: a leader who is gone should be replaced by the time
-    // at which its shards are.
+    // One heartbeat less than a node may miss, so that a failed leader is replaced by the time its
+    // shards are reassigned.
     let ttl = config.cluster.heartbeat * (cluster::HEARTBEATS_MISSED_MAX - 1);
     match config.cluster.election {
         config::Election::Database => {
@@ -184,7 +183,7 @@ fn etcd_election(
         log: store.identity().clone(),
     }))
 }
-/// The configuration is refused before this where the program was built without etcd.
+/// Without the `etcd` feature, loading the configuration fails before this is reached.
 #[cfg(not(feature = "etcd"))]
 fn etcd_election(
     _: &Config,

@@ -1,4 +1,4 @@
-//! Starts the parts in order, and stops them in the other.
+//! Starts the components in order, and stops them in reverse order.
 
 use super::callers::{self, Reread, follow_keys, refuse_open};
 use super::code::{in_folder, js_options, known, load, load_views, prepare_types, refuse_imports};
@@ -11,9 +11,9 @@ use super::options::{
 use super::reload::{Loaded, reload, versions};
 use super::replica::Watched;
 use super::roles::{ArchivePolicy, join_cluster, own_url, start_views};
-use super::signals::{Again, leave_when_told};
-use super::storage::{open_store, try_for};
-use super::systemd::{notify, taking_time};
+use super::signals::{Reloader, wait_for_shutdown};
+use super::storage::{open_store, retry_within};
+use super::systemd::{extending_timeout, notify};
 use crate::config::{Config, Topology};
 use crate::http::{self, App, Health, Reload};
 use metrics_exporter_prometheus::PrometheusHandle;
@@ -48,7 +48,7 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-/// How long the start waits for views.
+/// How long startup waits for views.
 const VIEWS_MAX: Duration = Duration::from_secs(10);
 
 /// Builds a server whose entity types are written in Rust.
@@ -99,24 +99,25 @@ impl Builder {
 
 /// Where the handlers come from.
 enum Origin {
-    /// A folder of JavaScript, or the examples; can be loaded again.
+    /// A directory of JavaScript modules, or the built-in examples. These can be reloaded.
     JavaScript,
-    /// This program.
+    /// Compiled into this binary.
     Rust(HandlerSet, Vec<View>),
 }
 
-/// Serves the entity types of the configuration until the process is told to stop.
+/// Serves the configured entity types until the process gets SIGTERM or SIGINT.
 pub async fn serve(config: Config) -> Result<(), ServeError> {
     serve_again(config, None).await
 }
 
-/// As [`serve`]; `reread` reads the configuration again where the process gets SIGHUP.
+/// Like [`serve`], but calls `reread` to reload the configuration on SIGHUP.
 pub async fn serve_again(config: Config, reread: Option<Reread>) -> Result<(), ServeError> {
     let store = prepare(&config).await?;
     run(config, store, Origin::JavaScript, reread, None).await
 }
 
-/// As [`serve`], with all views in the database; tells `ready` in place of the standard output.
+/// Like [`serve`], but stores all views in the database, and notifies `ready` instead of printing
+/// to standard output.
 pub async fn serve_locally(
     config: Config,
     ready: oneshot::Sender<Ready>,
@@ -133,13 +134,13 @@ async fn prepare(config: &Config) -> Result<Arc<dyn Store>, ServeError> {
     open_store(config).await
 }
 
-/// The code that is served, and the tables that it needs are there.
+/// The code to serve, whose tables have been created.
 struct Code {
     handlers: HandlerSet,
     modules: Vec<Module>,
     options: js::Options,
-    /// Whether it can be loaded again.
-    is_loaded: bool,
+    /// Whether it can be reloaded.
+    is_reloadable: bool,
 }
 
 async fn prepare_code(
@@ -148,7 +149,7 @@ async fn prepare_code(
     origin: Origin,
 ) -> Result<Code, ServeError> {
     let options = js_options(config, RandomKey::of(store.identity()));
-    let (mut handlers, own_views, is_loaded) = match origin {
+    let (mut handlers, own_views, is_reloadable) = match origin {
         Origin::Rust(handlers, views) => (handlers, views, false),
         Origin::JavaScript => (
             load(config, &options)
@@ -158,16 +159,17 @@ async fn prepare_code(
             true,
         ),
     };
-    let prepared = try_for(config.storage.retry_for, is_passing, async || {
+    let prepared = retry_within(config.storage.retry_for, is_transient, async || {
         prepare_types(store, &mut handlers).await
     });
-    taking_time(prepared).await.map_err(ServeError::Tables)?;
-    let is_away = |error: &store::OpenError| matches!(error, store::OpenError::Unavailable(_));
+    extending_timeout(prepared).await.map_err(ServeError::Tables)?;
+    let is_unavailable =
+        |error: &store::OpenError| matches!(error, store::OpenError::Unavailable(_));
     let look = async || refuse_imports(store, &mut handlers).await;
-    try_for(config.storage.retry_for, is_away, look).await?;
-    // No program needs it, and the user may not be allowed to make a table.
+    retry_within(config.storage.retry_for, is_unavailable, look).await?;
+    // No version depends on this record, and the user may lack the privilege to create a table.
     if let Err(error) = store::format::record(store).await {
-        tracing::info!(%error, "the schema is not noted in quokka_formats");
+        tracing::info!(%error, "cannot record the schema in quokka_formats");
     }
     let mut modules = load_views(config, handlers.keys(), &options)
         .await
@@ -176,10 +178,10 @@ async fn prepare_code(
     for view in own_views {
         modules.push(view.build(&known)?);
     }
-    Ok(Code { handlers, modules, options, is_loaded })
+    Ok(Code { handlers, modules, options, is_reloadable })
 }
 
-pub(super) fn is_passing(error: &store::StoreError) -> bool {
+pub(super) fn is_transient(error: &store::StoreError) -> bool {
     matches!(error, store::StoreError::Unavailable(_))
 }
 
@@ -187,12 +189,15 @@ async fn open_archive(config: &Config, store: &Arc<dyn Store>) -> Result<Arc<Arc
     let folder =
         config.archive.url.as_deref().map(Folder::new).transpose().map_err(ServeError::Archive)?;
     let archive = Arc::new(Archive::new(store.clone(), folder));
-    try_for(config.storage.retry_for, is_passing, async || archive.refresh_all().await.map(|_| ()))
-        .await
-        .map_err(ServeError::Tables)?;
+    retry_within(config.storage.retry_for, is_transient, async || {
+        archive.refresh_all().await.map(|_| ())
+    })
+    .await
+    .map_err(ServeError::Tables)?;
     if archive.folder.is_none() && archive.known().all().next().is_some() {
         tracing::warn!(
-            "this database has archived events, and archive.url is not set: old versions, old command ids and feeds from the beginning cannot be read"
+            "this database has archived events, but archive.url is not set: old versions, old \
+             command ids and feeds from the beginning cannot be read"
         );
     }
     Ok(archive)
@@ -212,7 +217,7 @@ async fn run(
     let metrics = install_metrics(&config)?;
     trace_options(&config).map(Tracer::install).transpose()?;
     let certificates = Arc::new(Certificates::load(certificate_files(&config))?);
-    let Code { handlers, modules, options: js, is_loaded } =
+    let Code { handlers, modules, options: js, is_reloadable } =
         prepare_code(&config, &*store, origin).await?;
     let archive = open_archive(&config, &store).await?;
     let partitions = Partitions::on(
@@ -268,13 +273,13 @@ async fn run(
         store: store.clone(),
         tasks: tasks.clone(),
     };
-    let reload = is_loaded.then(|| reload(Arc::new(loaded)));
+    let reload = is_reloadable.then(|| reload(Arc::new(loaded)));
     let ready = ready.zip(reload.clone());
     let app = App {
         callers: callers.clone(),
         partitions: partitions.clone(),
         cluster: cluster.clone(),
-        // Views follow the same end of the log, until they are stopped.
+        // Views share the feed's tail of the log until they are stopped.
         feed: feed.clone(),
         views: views.clone(),
         archive,
@@ -291,7 +296,7 @@ async fn run(
     };
     let (stopping, stopped) = oneshot::channel();
     let _renewal = AbortOnDropHandle::new(tokio::spawn(certificates.clone().follow()));
-    let again = Again {
+    let reloader = Reloader {
         config: config.clone(),
         callers: callers.clone(),
         reread,
@@ -302,8 +307,8 @@ async fn run(
         tasks: tasks.clone(),
         views: views.clone(),
     };
-    let shutdown = leave_when_told(cluster.clone(), app.health.clone(), again, stopping)?;
-    // Served at once: the node has to answer under its own URL before it is ready.
+    let shutdown = wait_for_shutdown(cluster.clone(), app.health.clone(), reloader, stopping)?;
+    // Serve immediately: the node must be reachable at its own URL before it is ready.
     let (served, ()) = tokio::join!(
         http::serve(listener, app, shutdown),
         announce(&config, &cluster, &partitions, store.engine(), address, ready)
@@ -318,7 +323,7 @@ async fn run(
     refused.map_or(Ok(()), |error| Err(ServeError::Cluster(error)))
 }
 
-/// Puts the handlers of the partitions in force, before any command comes.
+/// Activates the partitions' handlers, before any command arrives.
 async fn start_keeper(
     config: &Config,
     store: &Arc<dyn Store>,
@@ -329,14 +334,14 @@ async fn start_keeper(
     let is_alone = config.cluster.topology == Topology::Single;
     let occasion = if is_alone { Occasion::StartAlone } else { Occasion::Join };
     let passes =
-        |error: &RulesError| matches!(error, RulesError::Store(error) if is_passing(error));
-    // Boxed, or programs that await the server would exceed the depth that the compiler allows.
+        |error: &RulesError| matches!(error, RulesError::Store(error) if is_transient(error));
+    // Boxed, or applications that await the server would exceed the compiler's recursion limit.
     let serve = async || Box::pin(keeper.serve(&partitions.handlers(), &occasion)).await;
-    taking_time(try_for(config.storage.retry_for, passes, serve)).await?;
+    extending_timeout(retry_within(config.storage.retry_for, passes, serve)).await?;
     Ok(Arc::new(keeper))
 }
 
-/// Commands that are finished during a stop may still need the keeper.
+/// The keeper outlives `stop`, because commands that drain during shutdown may still need it.
 fn follow_rules(
     keeper: Arc<Keeper>,
     reshaper: Reshaper,
@@ -346,7 +351,7 @@ fn follow_rules(
     AbortOnDropHandle::new(tokio::spawn(async move { keeper.follow().await }))
 }
 
-/// Begins to count, with what never changes.
+/// Installs the metrics recorder and sets the constant metrics.
 fn install_metrics(config: &Config) -> Result<PrometheusHandle, ServeError> {
     let handle = metrics::install()?;
     let Program { version, commit, schema } = Program::this();
@@ -356,13 +361,13 @@ fn install_metrics(config: &Config) -> Result<PrometheusHandle, ServeError> {
     Ok(handle)
 }
 
-/// The address for operators, where they have one of their own.
+/// Binds the admin listener, if `admin.listen` is set.
 async fn listen_for_operators(config: &Config) -> Result<Option<TcpListener>, ServeError> {
     let Some(address) = &config.admin.listen else { return Ok(None) };
     let listener = TcpListener::bind(address)
         .await
         .map_err(|source| ServeError::Listen { address: address.clone(), source })?;
-    tracing::info!(address = %listener.local_addr()?, "operators are answered here");
+    tracing::info!(address = %listener.local_addr()?, "admin listener started");
     Ok(Some(listener))
 }
 
@@ -387,7 +392,7 @@ fn start_eraser(
     eraser
 }
 
-/// Says that the server is ready, once its node can be reached.
+/// Announces that the server is ready, once its node is reachable.
 async fn announce(
     config: &Config,
     cluster: &Cluster,
@@ -408,13 +413,12 @@ async fn announce(
             return;
         }
         notify(NotifyState::Ready);
-        // For people, and for programs that start a server on a port of the system's choice. Nobody
-        // may be reading.
+        // For users, and for programs that start a server on port 0. Standard output may be closed.
         let _ = writeln!(std::io::stdout(), "quokka listens on {}", own_url(config, address));
     }
 }
 
-/// Finishes what was accepted.
+/// Drains the accepted commands and stops the views.
 async fn finish(
     cluster: &Cluster,
     partitions: &Partitions,
@@ -426,13 +430,14 @@ async fn finish(
         cluster.leave().await;
         timeout_at(since + grace, partitions.shut_down()).await
     };
-    // What views have not written by then is applied again by whoever updates them next. They may
-    // wait for a sink that hangs, and nobody else is to.
+    // A view's next owner reapplies whatever is not written by the deadline. Views stop
+    // concurrently, so that a hung sink does not delay the commands.
     let (_, emptied) = tokio::join!(timeout_at(since + grace, views.stop()), emptied);
     if emptied.is_err() {
         tracing::warn!(
             grace_seconds = grace.as_secs_f64(),
-            "some commands did not come to an end within the grace; their callers were told that the outcome is unknown"
+            "some commands did not finish within the grace period; their callers got \
+             outcome-unknown"
         );
     }
     if let Some(tracer) = Tracer::installed() {

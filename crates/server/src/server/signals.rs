@@ -1,10 +1,10 @@
-//! What signals do to a server that runs.
+//! Signal handling: reload on SIGHUP, and shutdown on SIGTERM or SIGINT.
 
 use super::callers::{self, Reread};
 use super::options::call_options;
 use super::reload::reload_on_signal;
 use super::replica::Watched;
-use super::systemd::{notify, taking_time};
+use super::systemd::{extending_timeout, notify};
 use crate::config::Config;
 use crate::http::{Health, Reload};
 use quokka_engine::cluster::{Cluster, JoinError};
@@ -21,9 +21,9 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
-/// What SIGHUP has read again.
-pub(super) struct Again {
-    /// With which the server began.
+/// Everything that SIGHUP reloads.
+pub(super) struct Reloader {
+    /// The configuration at startup.
     pub config: Config,
     pub callers: Arc<Callers>,
     pub reread: Option<Reread>,
@@ -35,24 +35,24 @@ pub(super) struct Again {
     pub views: Views,
 }
 
-impl Again {
-    /// Whatever is wrong with a part, the one before it stays.
+impl Reloader {
+    /// Starts a reload. A part that fails to reload keeps its previous state.
     fn begin(&self) {
         let url = self.read_config().map(|config| config.storage.url);
         let url = url.filter(|_| self.has_login());
         let (store, rest) =
             (self.store.clone(), reload_on_signal(self.certificates.clone(), self.reload.clone()));
         let views = self.views.clone();
-        // However long it takes, the server can be stopped.
+        // Spawned, so that a slow reload does not block shutdown.
         tokio::spawn(async move {
             if let Some(url) = url {
                 match store.log_in_again(url.expose()).await {
                     Ok(()) => {
                         views.restart();
-                        tracing::info!("logged in to the database again")
+                        tracing::info!("reconnected to the database")
                     }
                     Err(error) => {
-                        tracing::error!(%error, "storage.url is not taken; the one before stays")
+                        tracing::error!(%error, "new storage.url rejected; keeping the previous one")
                     }
                 }
             }
@@ -64,9 +64,9 @@ impl Again {
         self.config.storage.url.expose().starts_with("mysql:")
     }
 
-    /// Reads the configuration, and puts in force who may ask, where calls go and where the replica is.
+    /// Reloads the configuration, and activates `[auth]`, `[calls]` and the replica's URL.
     fn read_config(&self) -> Option<Config> {
-        let config = callers::read_again(&self.callers, self.reread.as_ref())?;
+        let config = callers::reload_auth(&self.callers, self.reread.as_ref())?;
         let mut rest = Config { auth: self.config.auth.clone(), ..config.clone() };
         if self.has_login() {
             rest.storage.url = self.config.storage.url.clone();
@@ -81,19 +81,19 @@ impl Again {
         }
         if rest != self.config {
             tracing::warn!(
-                "settings outside of [auth] have changed, too: they take effect at the next start"
+                "some changed settings cannot be reloaded; they take effect at the next start"
             );
         }
         Some(config)
     }
 }
 
-/// Waits for a signal to stop, or for the cluster to refuse the node, and leaves the cluster then.
-/// `stopping` gets when that began, and why it was refused.
-pub(super) fn leave_when_told(
+/// Waits for a shutdown signal, or for the cluster to reject the node, and then leaves the cluster.
+/// `stopping` receives the time at which shutdown began, and the cluster's error if there was one.
+pub(super) fn wait_for_shutdown(
     cluster: Cluster,
     health: Health,
-    again: Again,
+    reloader: Reloader,
     stopping: oneshot::Sender<(Instant, Option<JoinError>)>,
 ) -> io::Result<impl Future<Output = ()>> {
     let mut terminate = signal(SignalKind::terminate())?;
@@ -101,18 +101,18 @@ pub(super) fn leave_when_told(
     Ok(async move {
         let (refused, delay) = loop {
             tokio::select! {
-                _ = terminate.recv() => break (None, Some(again.config.shutdown.delay)),
+                _ = terminate.recv() => break (None, Some(reloader.config.shutdown.delay)),
                 _ = ctrl_c() => break (None, None),
                 error = cluster.refused() => break (Some(error), None),
-                _ = hang_up.recv() => again.begin(),
+                _ = hang_up.recv() => reloader.begin(),
             }
         };
         notify(NotifyState::Stopping);
         if let Some(delay) = delay.filter(|delay| !delay.is_zero()) {
             health.drain();
-            tracing::info!(seconds = delay.as_secs_f64(), "draining: not ready, and still serving");
+            tracing::info!(seconds = delay.as_secs_f64(), "draining: not ready, but still serving");
             tokio::select! {
-                () = taking_time(sleep(delay)) => {}
+                () = extending_timeout(sleep(delay)) => {}
                 _ = terminate.recv() => {}
                 _ = ctrl_c() => {}
             }

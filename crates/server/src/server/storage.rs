@@ -1,4 +1,4 @@
-//! Opens the database, which may not be there yet.
+//! Opens the database, and retries while it is unavailable.
 
 use super::error::ServeError;
 use super::warnings::warnings;
@@ -9,10 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long the start waits before it tries again what the database did not do.
+/// The delay between attempts at startup.
 const START_RETRY: Duration = Duration::from_millis(200);
 
-/// How the database of a configuration is opened.
+/// The options for opening the configured database.
 pub fn store_options(config: &Config) -> Result<store::Options, ServeError> {
     Ok(store::Options {
         url: config.storage.url.expose().to_owned(),
@@ -25,27 +25,26 @@ pub fn store_options(config: &Config) -> Result<store::Options, ServeError> {
 
 pub(super) async fn open_store(config: &Config) -> Result<Arc<dyn Store>, ServeError> {
     let options = store_options(config)?;
-    let is_passing = |error: &store::OpenError| matches!(error, store::OpenError::Unavailable(_));
+    let is_transient = |error: &store::OpenError| matches!(error, store::OpenError::Unavailable(_));
     let open = async || store::open(&options).await;
-    let store = try_for(config.storage.retry_for, is_passing, open).await?;
+    let store = retry_within(config.storage.retry_for, is_transient, open).await?;
     for warning in warnings(config, &store.findings().await) {
         tracing::warn!("{warning}");
     }
     Ok(store)
 }
 
-/// Tries something that may be repeated until it succeeds, or fails for a reason that does not
-/// pass, or the time is over.
-pub(super) async fn try_for<T, E: std::fmt::Display>(
-    patience: Duration,
-    is_passing: impl Fn(&E) -> bool,
+/// Retries an idempotent operation until it succeeds, fails permanently, or the budget expires.
+pub(super) async fn retry_within<T, E: std::fmt::Display>(
+    budget: Duration,
+    is_transient: impl Fn(&E) -> bool,
     mut attempt: impl AsyncFnMut() -> Result<T, E>,
 ) -> Result<T, E> {
-    let gives_up = Instant::now() + patience;
+    let gives_up = Instant::now() + budget;
     loop {
         match attempt().await {
-            Err(error) if is_passing(&error) && Instant::now() + START_RETRY <= gives_up => {
-                tracing::warn!(%error, "the database cannot be prepared; trying again");
+            Err(error) if is_transient(&error) && Instant::now() + START_RETRY <= gives_up => {
+                tracing::warn!(%error, "cannot prepare the database; retrying");
                 tokio::time::sleep(START_RETRY).await;
             }
             ended => return ended,
@@ -58,8 +57,8 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn what_passes_while_the_server_starts_is_tried_again() {
-        for (failures, is_passing, expected, tries) in [
+    async fn transient_errors_at_startup_are_retried() {
+        for (failures, is_transient, expected, tries) in [
             (0, true, Ok(1), 1),
             (3, true, Ok(4), 4),
             (3, false, Err(1), 1),
@@ -70,7 +69,10 @@ mod tests {
                 count += 1;
                 if count > failures { Ok(count) } else { Err(count) }
             };
-            assert_eq!(try_for(Duration::from_secs(2), |_| is_passing, attempt).await, expected);
+            assert_eq!(
+                retry_within(Duration::from_secs(2), |_| is_transient, attempt).await,
+                expected
+            );
             assert_eq!(count, tries);
         }
     }

@@ -1,11 +1,11 @@
-//! Tells systemd how far the server is (`Type=notify`). Does nothing where systemd does not ask.
+//! Reports the server's state to systemd (`Type=notify`). Does nothing without systemd.
 
 use sd_notify::NotifyState;
 use std::pin::pin;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// How often more time is asked for, and how much, in microseconds.
+/// How often the timeout is extended, and by how many microseconds.
 const ASK_EVERY: Duration = Duration::from_secs(10);
 const MORE_TIME: u32 = 60_000_000;
 
@@ -15,8 +15,8 @@ pub(super) fn notify(state: NotifyState<'_>) {
     }
 }
 
-/// Keeps systemd from ending the process during something that may take long.
-pub(super) async fn taking_time<T>(work: impl Future<Output = T>) -> T {
+/// Keeps extending systemd's timeout while `work` runs.
+pub(super) async fn extending_timeout<T>(work: impl Future<Output = T>) -> T {
     let mut work = pin!(work);
     loop {
         notify(NotifyState::ExtendTimeoutUsec(MORE_TIME));

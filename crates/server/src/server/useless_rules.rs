@@ -10,7 +10,7 @@ use quokka_views::Module;
 use quokka_views::definition::KEY;
 use quokka_views::value::Kind;
 
-/// One line for each. `tables` are the entity types that need no code to be read.
+/// Returns one line per such rule. `tables` lists the entity types that are readable without code.
 pub(super) fn useless_rules(
     auth: &Auth,
     handlers: &HandlerSet,
@@ -41,7 +41,7 @@ fn missing(
     let (kind, Some(name), part) = rule.names() else { return None };
     match kind {
         "command" => match (handlers.get(name), part) {
-            (None, _) => Some(format!("no entity type {name} takes commands")),
+            (None, _) => Some(format!("there is no entity type {name} that accepts commands")),
             (Some(handlers), Some(command)) if !handlers.commands().contains_key(command) => {
                 Some(format!("{name} has no command {command}"))
             }
@@ -59,7 +59,7 @@ fn missing(
             let column = part.filter(|column| *column != KEY)?;
             match view.definition.column(column) {
                 Some((_, Kind::String)) => None,
-                Some(_) => Some(format!("the column {column} holds no texts")),
+                Some(_) => Some(format!("the column {column} is not a string column")),
                 None => Some(format!("the view has no column {column}")),
             }
         }

@@ -1,26 +1,26 @@
-//! What the start and `quokka check` tell of a database that does not quite fit the configuration.
+//! Warnings of startup and `quokka check` about mismatches between database and configuration.
 
 use crate::config::{self, Config, Topology};
 use quokka_storage::store::Findings;
 
-/// From how many seconds on a difference between the clocks is told.
+/// The clock offset, in seconds, above which a warning is logged.
 const CLOCK_OFFSET_MAX: f64 = 1.0;
 
 pub(super) fn warnings(config: &Config, findings: &Findings) -> Vec<String> {
     let mut warnings = Vec::from_iter(lacking_privileges(findings));
-    // Escaping may double an event.
+    // Escaping can double the size of an event.
     let needed = 2 * config.limits.document_max.as_usize();
     if let Some(packet) = findings.max_allowed_packet.filter(|packet| *packet < needed) {
         warnings.push(format!(
-            "max_allowed_packet of the database is {packet}: request, response and state of a \
-             command may take {} bytes together, less than limits.document_max; set it to {needed}",
+            "max_allowed_packet of the database is {packet}, which limits a command's request, \
+             response and state to {} bytes, less than limits.document_max; set it to {needed}",
             packet / 2
         ));
     }
     if let Some(allowed) = findings.connections_max.filter(|max| *max < config.storage.pool) {
         warnings.push(format!(
-            "the database allows its user {allowed} connections, and this node may take them all: \
-             storage.pool of all nodes together should be no more"
+            "the database allows its user {allowed} connections, and this node alone may use them \
+             all: keep the sum of storage.pool over all nodes within that limit"
         ));
     }
     if let Some(offset) = findings.clock_offset.filter(|offset| offset.abs() > CLOCK_OFFSET_MAX) {
@@ -31,13 +31,17 @@ pub(super) fn warnings(config: &Config, findings: &Findings) -> Vec<String> {
     }
     let archive = config.archive.url.as_deref().and_then(|url| url::Url::parse(url).ok());
     if archive.is_some_and(|url| url.query().is_some() || !url.username().is_empty()) {
-        warnings.push("user and parameters in archive.url have no effect: keys, region and endpoint come from \
-             AWS_ACCESS_KEY_ID and other variables".into());
+        warnings.push(
+            "the user and parameters in archive.url are ignored: credentials, region and endpoint \
+             come from AWS_ACCESS_KEY_ID and other environment variables"
+                .into(),
+        );
     }
     let url = config.storage.url.expose();
     if let Some(reason) = config::in_sqlite_url(url) {
-        warnings
-            .push(format!("storage.url {reason}; a file of just that name exists, and is used"));
+        warnings.push(format!(
+            "storage.url {reason}; a file with exactly that name exists and is used"
+        ));
     }
     if url.starts_with("sqlite:") && config.cluster.topology != Topology::Single {
         warnings.push("nodes can share a SQLite file only on one machine".into());
@@ -45,7 +49,7 @@ pub(super) fn warnings(config: &Config, findings: &Findings) -> Vec<String> {
     warnings
 }
 
-/// All privileges that are missing, each with what it is for.
+/// Lists the missing privileges and what each is needed for.
 pub(super) fn lacking_privileges(findings: &Findings) -> Option<String> {
     let with_use = |privilege: &&str| {
         let used_for = match *privilege {
@@ -60,6 +64,5 @@ pub(super) fn lacking_privileges(findings: &Findings) -> Option<String> {
         format!("{privilege} (for {used_for})")
     };
     let all: Vec<String> = findings.lacking.iter().map(with_use).collect();
-    (!all.is_empty())
-        .then(|| format!("the database's user lacks the privileges {}", all.join(", ")))
+    (!all.is_empty()).then(|| format!("the database user lacks the privileges {}", all.join(", ")))
 }

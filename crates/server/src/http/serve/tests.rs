@@ -55,7 +55,7 @@ async fn start() -> Server {
     start_for(&Auth::default()).await
 }
 
-/// A server that these callers may ask.
+/// Starts a server with these access settings.
 pub async fn start_for(auth: &Auth) -> Server {
     let second = Duration::from_secs(1);
     let options = partition::Options {
@@ -154,7 +154,7 @@ pub async fn start_for(auth: &Auth) -> Server {
     Server { base, client: Client::new(), shutdown, ended, partitions }
 }
 
-/// Works the first time, finds a fault the second time.
+/// Succeeds the first time, and reports a handler error afterwards.
 fn reload() -> Reload {
     let is_first = AtomicBool::new(true);
     Arc::new(move || {
@@ -184,7 +184,7 @@ impl Server {
     }
 }
 
-/// Status, the headers that say something about a command, and the body.
+/// Returns the status, the command-related headers and the body.
 async fn shown(request: RequestBuilder) -> (u16, Vec<String>, String) {
     let answer = request.send().await.unwrap();
     assert_eq!(answer.headers()["quokka-handled-by"], "n1");
@@ -219,7 +219,7 @@ async fn problem(request: RequestBuilder) -> String {
 }
 
 #[tokio::test]
-async fn a_command_is_answered_once_and_replayed_byte_for_byte() {
+async fn a_command_runs_once_and_is_replayed_byte_for_byte() {
     let server = start().await;
     let path = "/v1/entities/account/a1/open";
     let (status, headers, body) = shown(server.post(path, "k1", "5")).await;
@@ -270,7 +270,7 @@ async fn a_rejection_is_recorded_and_replayed_byte_for_byte() {
 }
 
 #[tokio::test]
-async fn an_entity_without_an_id_gets_one_that_a_retry_meets_again() {
+async fn a_retry_gets_the_same_generated_entity_id() {
     let server = start().await;
     let (status, headers, body) = shown(server.post("/v1/entities/account/open", "k", "5")).await;
     let id = "0vn4gv9pq00n3rvagu60";
@@ -292,7 +292,7 @@ async fn an_entity_without_an_id_gets_one_that_a_retry_meets_again() {
 }
 
 #[tokio::test]
-async fn what_was_answered_is_read_and_not_sent_twice() {
+async fn committed_state_is_readable_and_supports_conditional_requests() {
     let server = start().await;
     for (key, body) in [("k1", "5"), ("k2", "6")] {
         assert_eq!(shown(server.post("/v1/entities/account/a1/add", key, body)).await.0, 200);
@@ -318,7 +318,7 @@ async fn what_was_answered_is_read_and_not_sent_twice() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_served_says_why() {
+async fn invalid_requests_get_the_right_problem() {
     let server = start().await;
     assert_eq!(shown(server.post("/v1/entities/account/a1/open", "k0", "5")).await.0, 200);
     let post = |path: &str| server.post(path, "k", "5");
@@ -388,14 +388,14 @@ async fn what_cannot_be_served_says_why() {
 }
 
 #[tokio::test]
-async fn a_command_may_be_named_like_a_page() {
+async fn a_command_may_be_named_events() {
     let server = start().await;
     assert_eq!(shown(server.post("/v1/entities/account/a1/events", "k", "5")).await.0, 200);
     assert_eq!(shown(server.request(Method::GET, "/v1/entities/account/a1/events")).await.0, 200);
 }
 
 #[tokio::test]
-async fn many_commands_are_answered_line_by_line_and_bad_ones_fail_alone() {
+async fn bulk_commands_get_one_result_per_line_and_fail_independently() {
     let server = start().await;
     let long = "x".repeat(1001);
     let lines = [
@@ -454,7 +454,7 @@ async fn many_commands_are_answered_line_by_line_and_bad_ones_fail_alone() {
 }
 
 #[tokio::test]
-async fn a_client_may_wait_for_each_answer_before_its_next_line() {
+async fn a_client_may_wait_for_each_result_before_its_next_line() {
     let server = start().await;
     let (lines, body) = tokio::sync::mpsc::channel::<Result<String, std::io::Error>>(1);
     let body = futures_util::stream::unfold(body, async |mut body| {
@@ -556,7 +556,7 @@ async fn a_request_id_is_echoed_and_in_the_problem() {
 }
 
 #[tokio::test]
-async fn a_node_that_stops_answers_what_it_took_and_refuses_the_rest() {
+async fn shutdown_completes_accepted_commands_and_fails_later_ones() {
     let server = start().await;
     let mut bulk = TcpStream::connect(server.base.trim_start_matches("http://")).await.unwrap();
     let line = |number| {
@@ -574,7 +574,7 @@ async fn a_node_that_stops_answers_what_it_took_and_refuses_the_rest() {
         read.push_str(std::str::from_utf8(&chunk[..length]).unwrap());
     }
     server.shutdown.send(()).unwrap();
-    // The listener is gone only after the stop has begun.
+    // The listener closes only after shutdown has begun.
     while TcpStream::connect(server.base.trim_start_matches("http://")).await.is_ok() {}
     bulk.write_all(format!("{}0\r\n\r\n", line(2)).as_bytes()).await.unwrap();
     let mut rest = String::new();

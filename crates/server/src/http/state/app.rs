@@ -32,47 +32,47 @@ use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-/// How many entities are erased at once; others wait, as long as their callers do.
+/// The maximum number of concurrent erasures. Others wait for as long as their callers do.
 const ERASURES_MAX: usize = 64;
 
-/// What requests are answered from.
+/// The components that handle requests.
 pub struct App {
-    /// Who may ask, and what.
+    /// Authentication and permissions.
     pub callers: Arc<Callers>,
     /// The queues and workers.
     pub partitions: Partitions,
-    /// The way to them, and to those of other nodes.
+    /// Routes commands to the partitions of this node and of other nodes.
     pub cluster: Cluster,
     /// Settings.
     pub options: Options,
-    /// The feed.
+    /// The change feed.
     pub feed: Feed,
-    /// Documents derived from events.
+    /// Projections of events.
     pub views: Views,
-    /// Old events.
+    /// Reads archived events.
     pub archive: Arc<Archive>,
-    /// Moves events there; none where the configuration names no place.
+    /// Moves events to the archive. `None` if `archive.url` is not set.
     pub archiver: Option<Arc<Archiver>>,
     /// Erases entities.
     pub eraser: Arc<Eraser>,
-    /// Reads documents in the newest shape.
+    /// Reads documents in the newest schema version.
     pub reshaper: Reshaper,
     /// Timers and calls.
     pub tasks: Tasks,
     /// Whether the node should get requests.
     pub health: Health,
-    /// Loads handlers again; none where they are part of the program.
+    /// Reloads handlers. `None` if they are compiled into the binary.
     pub reload: Option<Reload>,
-    /// Shows all metrics.
+    /// Renders the metrics.
     pub metrics: PrometheusHandle,
-    /// Makes tokens and entity ids.
+    /// The log's identity, from which tokens and entity ids are derived.
     pub identity: LogIdentity,
-    /// Where operators are answered, where that is not where clients are.
+    /// The admin listener, if `admin.listen` is set.
     pub operators: Option<TcpListener>,
 }
 
 impl App {
-    /// The entity types, as far as the caller may know of them.
+    /// The entity types that are visible to the caller.
     pub fn types<'a>(&self, access: &'a Access) -> Types<'a> {
         Types::new(self.partitions.handlers(), access)
     }
@@ -90,30 +90,30 @@ impl App {
     }
 }
 
-/// What all requests share: the app, and what only answering them needs.
+/// The state that all requests share: the app, and the state that only HTTP needs.
 pub struct Shared {
     pub app: App,
     /// The name of this node, for `Quokka-Handled-By`.
     pub node: HeaderValue,
     pub requests: RequestMetrics,
     pub disk_budget: Arc<DiskBudget>,
-    /// Whether others than streams send commands.
+    /// Whether clients are sending single commands.
     pub singles: SingleCommands,
     pub rates: Arc<Rates>,
     pub subscriptions: Subscriptions,
-    /// By task.
+    /// The archive jobs, indexed by task.
     pub archive_tasks: [Arc<Coalesced<Result<Job, Stopped>>>; 3],
-    /// Places for erasures that are under way.
+    /// Limits concurrent erasures.
     pub erasures: Arc<Semaphore>,
     pub reloads: Arc<Coalesced<Reloaded>>,
-    /// Cancelled when the node begins to stop.
+    /// Cancelled when shutdown begins.
     pub stop: CancellationToken,
-    /// Cancelled a little later: bodies that are not complete by then are waited for no longer.
+    /// Cancelled shortly afterwards, to abandon request bodies that are still incomplete.
     pub stop_reading: CancellationToken,
 }
 
 impl Shared {
-    /// Fails where the node's name is no header.
+    /// Fails if the node's name is not a valid header value.
     pub fn new(
         app: App,
         requests: RequestMetrics,
@@ -122,7 +122,7 @@ impl Shared {
     ) -> io::Result<Shared> {
         let options = &app.options;
         let node = HeaderValue::try_from(&options.node).map_err(|error| {
-            io::Error::new(io::ErrorKind::InvalidInput, format!("the node's name: {error}"))
+            io::Error::new(io::ErrorKind::InvalidInput, format!("invalid node name: {error}"))
         })?;
         Ok(Shared {
             node,

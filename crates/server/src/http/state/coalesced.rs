@@ -6,7 +6,7 @@ use futures_util::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
 use std::sync::Arc;
 
-/// One kind of such work. At any time, one run is under way at most, and one waits.
+/// One kind of job. At most one run is in progress, and at most one is waiting.
 pub struct Coalesced<T: Clone> {
     turn: tokio::sync::Mutex<()>,
     /// The run that has not begun yet.
@@ -20,8 +20,8 @@ impl<T: Clone> Default for Coalesced<T> {
 }
 
 impl<T: Clone + Send + Sync + 'static> Coalesced<T> {
-    /// Has the work done, after what is under way. Whoever asks before it begins shares it: all
-    /// that they have done until then is seen by it. None where it broke down.
+    /// Runs `work` after the current run. Callers that arrive before it starts share it, so it sees
+    /// everything that they did before calling. Returns `None` if it panicked or was cancelled.
     pub async fn run(
         self: &Arc<Self>,
         work: impl Future<Output = T> + Send + 'static,
@@ -49,7 +49,7 @@ mod tests {
     use tokio::time::{sleep, timeout};
 
     #[tokio::test(start_paused = true)]
-    async fn many_who_ask_at_once_get_it_done_once() {
+    async fn concurrent_callers_share_one_run() {
         let (coalesced, runs) = (Arc::new(Coalesced::default()), Arc::new(AtomicUsize::new(0)));
         let run = || {
             let runs = runs.clone();
@@ -58,7 +58,7 @@ mod tests {
                 runs.fetch_add(1, Ordering::Relaxed) + 1
             })
         };
-        // Nobody waits for the first one, which goes on, and the others come while it is under way.
+        // The first run continues without a waiter, and the other callers arrive during it.
         assert!(timeout(Duration::from_millis(500), run()).await.is_err());
         assert_eq!(join_all((0..60).map(|_| run())).await, [Some(2); 60]);
         assert_eq!(run().await, Some(3));

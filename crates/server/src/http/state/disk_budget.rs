@@ -3,7 +3,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// How many bytes the files of a node may still grow by.
+/// The remaining bytes that the node's temporary files may use.
 pub struct DiskBudget(pub(in crate::http) AtomicU64);
 
 impl DiskBudget {

@@ -8,11 +8,11 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-/// How long the database is given to show that it is there.
+/// The timeout of a database check.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
-/// For how long it is believed that it takes writes.
+/// How long a successful check is cached.
 const CHECK_AGE_MAX: Duration = Duration::from_secs(1);
-/// For how long it is believed that it takes none: requests are to come back soon after it does.
+/// How long a failed check is cached. It is short, so that traffic returns soon after recovery.
 const FAILED_CHECK_AGE_MAX: Duration = Duration::from_millis(200);
 
 /// Whether the node should get requests. A clone shares the last check.
@@ -29,22 +29,22 @@ struct Check {
 }
 
 impl Health {
-    /// Asks the store.
+    /// Creates a readiness check for a store.
     pub fn new(store: Arc<dyn Store>) -> Health {
         Health { store, is_draining: Arc::default(), last: Arc::default() }
     }
 
-    /// From now on the node asks for no more requests, and still answers them.
+    /// Makes the node report that it is not ready, while it keeps serving.
     pub fn drain(&self) {
         self.is_draining.store(true, Ordering::Relaxed);
     }
 
-    /// Whether it does.
+    /// Whether [`Health::drain`] was called.
     pub fn is_draining(&self) -> bool {
         self.is_draining.load(Ordering::Relaxed)
     }
 
-    /// Sets the metrics of the database. Ends within about a second.
+    /// Updates the database metrics. Returns within about a second.
     pub async fn measure(&self) {
         let (in_use, allowed) = self.store.connections();
         node::STORAGE_CONNECTIONS.set(in_use as f64);
@@ -57,8 +57,8 @@ impl Health {
         }
     }
 
-    /// Whether the database answered and took writes, at most a second ago. Ends within a second;
-    /// only one check runs at a time.
+    /// Whether the database was reachable and accepted writes at most a second ago. Returns within
+    /// a second; only one check runs at a time.
     pub async fn is_storage_ready(&self) -> bool {
         let mut last = self.last.lock().await;
         let age_max =
@@ -68,7 +68,7 @@ impl Health {
         }
         let found = match tokio::time::timeout(CHECK_TIMEOUT, self.store.ready()).await {
             Ok(answered) => answered.map_err(|error| error.to_string()),
-            Err(_) => Err("no answer in time".to_owned()),
+            Err(_) => Err("the check timed out".to_owned()),
         };
         let was_ready = last.as_ref().is_none_or(|check| check.is_ready);
         match &found {

@@ -8,25 +8,25 @@ use std::sync::Arc;
 /// One reason why handlers cannot be loaded.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct HandlerError {
-    /// The file, relative to the folder of handlers; none where no single file is at fault.
+    /// The file, relative to the handler directory. `None` if the error is not in a single file.
     pub file: Option<String>,
-    /// The line in it, from 1.
+    /// The line number, starting at 1.
     pub line: Option<u32>,
-    /// What is wrong, for people.
+    /// A human-readable description.
     pub message: String,
 }
 
-/// Why a reload did not happen; the handlers before it keep serving.
+/// Why a reload failed. The previous handlers remain active.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ReloadError {
-    /// The handlers have faults.
+    /// The handlers contain errors.
     Invalid(Vec<HandlerError>),
-    /// They may be fine, but could not be put in force now: the database is away.
+    /// The handlers may be valid, but cannot be activated because the database is unavailable.
     Unavailable(String),
 }
 
-/// What is in force after a reload, and warnings of what may not have been meant.
+/// The active handler versions after a reload, and warnings about likely mistakes.
 pub type Reloaded = Result<(Vec<(EntityType, HandlerVersion)>, Vec<String>), ReloadError>;
 
-/// Loads all handlers again and puts them in force.
+/// Reloads and activates all handlers.
 pub type Reload = Arc<dyn Fn() -> BoxFuture<'static, Reloaded> + Send + Sync>;

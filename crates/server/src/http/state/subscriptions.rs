@@ -9,26 +9,26 @@ use std::sync::{Arc, Weak};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::Instant;
 
-/// Smaller answers are not counted: followers are counted already.
+/// Smaller results are not counted, because the number of subscribers is already limited.
 const COUNTED_MIN: usize = 64 * 1024;
 
 /// The view subscriptions of a node.
 pub struct Subscriptions {
-    /// That a view may have changed, by its name.
+    /// Notifications that a view may have changed, by view name.
     pub views: Tasks<()>,
-    /// The newest answer to each question.
+    /// The latest result of each query.
     pub questions: Tasks<Option<Answer>>,
     turns: Mutex<HashMap<(String, Reads), Turn>>,
-    /// A permit for each byte of large answers.
+    /// One permit per byte of large results.
     memory: Arc<Semaphore>,
     bytes_max: usize,
 }
 
-/// Lets questions through one at a time, in the order in which they came. Holds when one of them
-/// was last given up after a long wait for the sink.
+/// Lets queries run one at a time, in order of arrival. It holds the time at which a query last
+/// failed after a long wait for the sink.
 pub type Turn = Arc<tokio::sync::Mutex<Option<Instant>>>;
 
-/// An answer as a server-sent event.
+/// A query result as a server-sent event.
 #[derive(Clone)]
 pub struct Answer {
     pub asked_at: Instant,
@@ -47,7 +47,7 @@ impl AsRef<[u8]> for CountedEvent {
 }
 
 impl Subscriptions {
-    /// Large answers take at most so many bytes together.
+    /// Limits the total size of large results to `bytes_max`.
     pub fn new(bytes_max: usize) -> Subscriptions {
         Subscriptions {
             views: Tasks::default(),
@@ -58,19 +58,19 @@ impl Subscriptions {
         }
     }
 
-    /// A sink is asked one small and one large question again at a time: so neither large ones nor
-    /// a sink that hangs hold up the others.
+    /// Each sink reruns one small and one large query at a time, so neither large queries nor a
+    /// hung sink block the others.
     pub fn turn(&self, sink: &str, reads: Reads) -> Turn {
         self.turns.lock().entry((sink.to_owned(), reads)).or_default().clone()
     }
 
-    /// Whether a new follower may begin with this event. Half of the memory is left for the next
-    /// answers to those who are there.
+    /// Whether a new subscriber may start with this event. Half of the memory is reserved for
+    /// updates to existing subscribers.
     pub fn admits(&self, first: &Bytes) -> bool {
         first.len() < COUNTED_MIN || self.memory.available_permits() >= self.bytes_max / 2
     }
 
-    /// The event for an answer of one line; none where there is no room for it.
+    /// Wraps a single-line result in an event. Returns `None` if it exceeds the memory limit.
     pub fn event(&self, answer: &str) -> Option<Bytes> {
         let text = ["data: ", answer, "\n\n"].concat();
         let counted = if text.len() < COUNTED_MIN { 0 } else { u32::try_from(text.len()).ok()? };
@@ -79,18 +79,18 @@ impl Subscriptions {
     }
 }
 
-/// Tasks by their names, each of which tells values to all who hold it.
+/// Named tasks, each of which broadcasts values to its holders.
 #[derive(Default)]
 pub struct Tasks<V>(Arc<Mutex<HashMap<String, Weak<Task<V>>>>>);
 
-/// One of them. Its channel closes once nobody holds it, and where it ends by itself.
+/// A handle to a task. Its channel closes when the last handle is dropped or the task ends.
 pub struct Task<V> {
     pub values: watch::Receiver<V>,
     joined: Arc<Notify>,
 }
 
 impl<V: Default + Send + Sync + 'static> Tasks<V> {
-    /// The task of a name; `run` becomes it where there is none, and is notified when others join.
+    /// Joins the task with this name, or starts it with `run`. The task is notified of later joins.
     pub fn join<F: Future<Output = ()> + Send + 'static>(
         &self,
         name: String,
@@ -137,13 +137,13 @@ mod tests {
         assert_eq!(running().await, 1);
         drop(second);
         let just_after = join("a");
-        assert_eq!(running().await, 1, "the one that ends leaves the new one its name");
+        assert_eq!(running().await, 1, "the ending task does not remove its successor");
         drop(just_after);
         assert_eq!(running().await, 0);
     }
 
     #[test]
-    fn large_answers_are_bounded_and_keep_no_small_one_out() {
+    fn large_results_are_bounded_and_do_not_block_small_ones() {
         let (subscriptions, large) = (Subscriptions::new(2 * COUNTED_MIN), "x".repeat(COUNTED_MIN));
         let kept = subscriptions.event(&large).unwrap();
         assert_eq!(subscriptions.event(&large), None);

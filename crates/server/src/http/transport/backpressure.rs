@@ -16,22 +16,22 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-/// Smaller answers are not counted: a socket holds them, and connections are counted already.
+/// Smaller responses are not counted: they fit in a socket buffer, and connections are limited.
 const COUNTED_MIN: usize = 64 * 1024;
-/// Where so many bytes wait on one connection, no further pages are made for it.
+/// No more pages are built for a connection that has this many unread bytes.
 const CONNECTION_MAX: usize = 16 * 1024 * 1024;
 
-/// What an answer is to.
+/// The kind of request that a response belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AnswerTo {
-    /// A read, which may be refused and asked again.
+    /// A read, which can safely fail and be retried.
     Read,
-    /// A command, which may have happened: its answer is always given.
+    /// A command, which may have been committed, so its response is always sent.
     Command,
 }
 
 impl AnswerTo {
-    /// What a request with this method is.
+    /// Classifies a request by its method.
     pub fn of(method: &Method) -> AnswerTo {
         if matches!(*method, Method::GET | Method::HEAD) {
             AnswerTo::Read
@@ -41,20 +41,20 @@ impl AnswerTo {
     }
 }
 
-/// How many bytes wait, of all connections together.
+/// The unread bytes of all connections.
 pub struct Unread {
     bytes: AtomicUsize,
     max: usize,
 }
 
 impl Unread {
-    /// Nothing waits yet; reads whose answers would be more than `max` together are refused.
+    /// Reads fail if their response would raise the total above `max`.
     pub fn new(max: usize) -> Arc<Unread> {
         Arc::new(Unread { bytes: AtomicUsize::new(0), max })
     }
 }
 
-/// The large answers of one connection. A clone shares them.
+/// The large responses of one connection. Clones share the state.
 #[derive(Clone)]
 pub struct Outgoing(Arc<OfConnection>);
 
@@ -62,35 +62,35 @@ struct OfConnection {
     all: Arc<Unread>,
     bytes: AtomicUsize,
     is_freed: Notify,
-    /// One permit: pages are made one after another, so that each knows how much waits already.
+    /// One permit. Pages are built one at a time, so that each sees the bytes already queued.
     pages: Arc<Semaphore>,
     /// How long a page waits for its turn.
-    patience: Duration,
-    /// Called whenever the client has taken a part of an answer.
+    turn_timeout: Duration,
+    /// Called whenever the client has consumed part of a response.
     on_taken: Box<dyn Fn() + Send + Sync>,
 }
 
-/// The turn of a page, which goes with its answer until that is counted.
+/// The permit to build a page. It travels with the response until that is counted.
 #[derive(Debug, Clone)]
 pub struct PageTurn {
     _permit: Option<Arc<OwnedSemaphorePermit>>,
 }
 
 impl PageTurn {
-    /// Keeps the turn until the answer is counted.
+    /// Holds the turn until the response is counted.
     pub fn with(self, mut response: Response<Body>) -> Response<Body> {
         response.extensions_mut().insert(self);
         response
     }
 }
 
-/// What is left of an answer that is being sent.
+/// The unsent remainder of a response.
 struct Left {
     bytes: usize,
     outgoing: Outgoing,
 }
 
-/// A part of an answer, until it has been sent.
+/// A part of a response, counted until it has been sent.
 struct Part {
     content: Bytes,
     outgoing: Outgoing,
@@ -116,11 +116,11 @@ impl Drop for Left {
 }
 
 impl Outgoing {
-    /// Of a new connection, on which pages wait for their turn no longer than `patience`;
-    /// `on_taken` is called whenever its client has taken a part of an answer.
+    /// Creates the accounting of a new connection. Pages wait at most `turn_timeout` for their
+    /// turn. `on_taken` is called whenever the client has consumed part of a response.
     pub fn new(
         all: Arc<Unread>,
-        patience: Duration,
+        turn_timeout: Duration,
         on_taken: impl Fn() + Send + Sync + 'static,
     ) -> Outgoing {
         let (bytes, is_freed) = Default::default();
@@ -129,7 +129,7 @@ impl Outgoing {
             bytes,
             is_freed,
             pages: Arc::new(Semaphore::new(1)),
-            patience,
+            turn_timeout,
             on_taken: Box::new(on_taken),
         }))
     }
@@ -140,9 +140,9 @@ impl Outgoing {
         self.0.is_freed.notify_waiters();
     }
 
-    /// Counts an answer until it is sent, or puts a refusal in its place.
+    /// Counts a response until it is sent, or replaces it with 503 if the limit is exceeded.
     pub fn count(&self, mut response: Response<Body>, to: AnswerTo) -> Response<Body> {
-        // Until here, no other page is made for the connection: it would not know of this one.
+        // Hold the turn until this page is counted, or the next page would not see its size.
         let _turn = response.extensions_mut().remove::<PageTurn>();
         let Some(bytes) = response.body().len().filter(|length| *length >= COUNTED_MIN) else {
             return response;
@@ -160,8 +160,8 @@ impl Outgoing {
         response.map(|body| body.in_parts(COUNTED_MIN, part))
     }
 
-    /// Waits until a page may be made for the connection of a request; until the turn is dropped,
-    /// no other is. It belongs to the answer ([`PageTurn::with`]).
+    /// Waits until a page may be built for the request's connection. No other page is built until
+    /// the turn is dropped. Attach it to the response with [`PageTurn::with`].
     pub async fn page_turn(parts: &Parts, stop: &CancellationToken) -> Result<PageTurn, Problem> {
         let Some(Outgoing(own)) = parts.extensions.get::<Outgoing>() else {
             return Ok(PageTurn { _permit: None });
@@ -180,8 +180,9 @@ impl Outgoing {
             biased;
             permit = wait => Ok(PageTurn { _permit: permit.map(Arc::new) }),
             () = stop.cancelled() => Err(Problem::shutting_down()),
-            () = sleep(own.patience) => {
-                let detail = "earlier answers on this connection wait to be read; read them first, or use another connection";
+            () = sleep(own.turn_timeout) => {
+                let detail = "earlier responses on this connection have not been read; read them \
+                              first, or use another connection";
                 Err(Problem::overloaded(detail))
             }
         }
@@ -190,7 +191,8 @@ impl Outgoing {
 
 fn refusal(refused: &Response<Body>) -> Response<Body> {
     let problem = Problem::overloaded(
-        "too many large answers wait to be read by others (limits.unread_max); ask again later, or for less",
+        "too many large responses are waiting to be read (limits.unread_max); retry later, or \
+         request less data",
     );
     let mut response = problem.respond(&RequestId::of(refused.headers()));
     for name in [HANDLED_BY, REQUEST_ID] {
@@ -213,7 +215,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn answers_count_until_their_last_byte_is_sent() {
+    async fn responses_count_until_their_last_byte_is_sent() {
         let all = Unread::new(5 * COUNTED_MIN);
         let taken = Arc::new(AtomicUsize::new(0));
         let outgoing = Outgoing::new(all.clone(), Duration::ZERO, {
@@ -246,7 +248,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_page_waits_until_the_client_has_taken_what_came_before() {
+    async fn a_page_waits_until_the_client_has_read_earlier_responses() {
         let outgoing = Outgoing::new(Unread::new(usize::MAX), Duration::from_secs(20), || {});
         let (mut parts, ()) = hyper::Request::new(()).into_parts();
         parts.extensions.insert(outgoing.clone());
@@ -254,7 +256,7 @@ mod tests {
         let turn = Outgoing::page_turn(&parts, &stop).await.unwrap();
         let made = turn.clone().with(answer(COUNTED_MIN));
         drop(turn);
-        // Nobody knows yet how much it adds.
+        // The size of that page has not been counted yet.
         assert!(
             tokio::time::timeout(Duration::from_secs(10), Outgoing::page_turn(&parts, &stop))
                 .await

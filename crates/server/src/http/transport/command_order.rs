@@ -6,16 +6,14 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
-/// Turns of finished requests are thrown away when there are more than this many.
+/// Finished turns are evicted when the map has more entries than this.
 const TURNS_KEPT: usize = 256;
 
-/// The order of the commands of one HTTP/2 connection, whose requests otherwise run beside each
-/// other.
+/// Orders the commands of one HTTP/2 connection, whose requests otherwise run concurrently.
 #[derive(Default)]
 pub struct CommandTurns(Mutex<HashMap<String, CancellationToken>>);
 
-/// A command's turn among those for the same entity on the same connection. Held as an extension of
-/// its request.
+/// A request extension: a command's turn among those for the same entity on its connection.
 #[derive(Clone)]
 pub struct CommandTurn(Arc<Place>);
 
@@ -25,7 +23,7 @@ struct Place {
 }
 
 impl CommandTurns {
-    /// Gives a command its turn; requests must be shown here in the order in which they came.
+    /// Assigns a command its turn. Must be called in the order in which requests arrive.
     pub fn take<B>(&self, request: &mut Request<B>) {
         if request.version() != Version::HTTP_2 || request.method() != Method::POST {
             return;
@@ -42,7 +40,7 @@ impl CommandTurns {
     }
 }
 
-/// `type/id` as they stand in the path of a command.
+/// The `type/id` part of a command's path.
 fn entity_of(path: &str) -> Option<&str> {
     let rest = path.strip_prefix("/v1/entities/")?;
     let end = rest.match_indices('/').nth(1).map_or(rest.len(), |(at, _)| at);
@@ -50,14 +48,14 @@ fn entity_of(path: &str) -> Option<&str> {
 }
 
 impl CommandTurn {
-    /// Waits until the command before is queued, or will never be.
+    /// Waits until the previous command is queued or has failed.
     pub async fn wait(&self) {
         if let Some(before) = &self.0.before {
             before.cancelled().await;
         }
     }
 
-    /// The command is queued: the next may follow.
+    /// Marks the command as queued, which releases the next one.
     pub fn finish(&self) {
         self.0.over.cancel();
     }
@@ -97,13 +95,13 @@ mod tests {
         drop(second);
         assert!(
             third.wait().now_or_never().is_some(),
-            "a request that fails before it is queued holds nobody up"
+            "a request that fails before it is queued does not block the next"
         );
         assert!(turn(&turns, "/v1/commands").is_none());
     }
 
     #[test]
-    fn finished_turns_are_thrown_away() {
+    fn finished_turns_are_evicted() {
         let turns = CommandTurns::default();
         for number in 0..10 * TURNS_KEPT {
             drop(turn(&turns, &format!("/v1/entities/account/{number}/open")));

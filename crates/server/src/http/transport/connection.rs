@@ -43,28 +43,27 @@ use timeouts::{Act, Timeouts};
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 
-/// The most fields of a request's head.
+/// The maximum number of request headers.
 const HEADER_FIELDS_MAX: usize = 64;
-/// The most requests that run at once on one HTTP/2 connection.
+/// The maximum number of concurrent requests on an HTTP/2 connection.
 const H2_STREAMS_MAX: u32 = 256;
-/// How many bytes of one HTTP/2 request, and of all requests of a connection, may be on their way
-/// unread.
+/// The HTTP/2 flow control windows of a request and of a connection, in bytes.
 const H2_STREAM_WINDOW: u32 = 256 * 1024;
 const H2_CONNECTION_WINDOW: u32 = 1024 * 1024;
-/// The most HTTP/2 requests that a client may open and cancel before it is cut off.
+/// How many HTTP/2 requests a client may open and reset before it is disconnected.
 const H2_RESETS_MAX: usize = 20;
 /// How long a peer has to close its end after this one was closed.
 pub const LINGER: Duration = Duration::from_secs(1);
-/// After the stop began, how long an idle connection may still begin a request, and how long the
-/// rest of a body may still come.
+/// How long after shutdown begins an idle connection may still start a request, and the rest of a
+/// body may still arrive.
 const STOP_LINGER: Duration = Duration::from_millis(500);
 
-/// [`STOP_LINGER`], or less where the whole stop may take little.
+/// [`STOP_LINGER`], or less if the grace period is short.
 pub fn stop_linger(grace: Duration) -> Duration {
     STOP_LINGER.min(grace / 4)
 }
 
-/// What every connection may take.
+/// The limits of each connection.
 #[derive(Debug, Clone, Copy)]
 struct Limits {
     header_timeout: Duration,
@@ -80,9 +79,9 @@ pub struct Connections<S> {
     unread: Arc<Unread>,
     service: S,
     stop: CancellationToken,
-    /// Whether it matters where requests come from.
+    /// Whether requests need the client's IP address.
     needs_addresses: bool,
-    /// None where the server speaks without TLS.
+    /// `None` for plain HTTP.
     tls: Option<Acceptor>,
 }
 
@@ -91,8 +90,7 @@ where
     S: Fn(Request<IncomingBody>) -> F,
     F: Future<Output = Response<Body>> + Send + 'static,
 {
-    /// Connections whose requests `service` answers; `stop` is cancelled when the node begins to
-    /// stop.
+    /// Passes requests to `service`. `stop` is cancelled when shutdown begins.
     pub fn new(options: &Options, service: S, stop: CancellationToken) -> Connections<S> {
         let limits = Limits {
             header_timeout: options.header_timeout,
@@ -112,17 +110,17 @@ where
         }
     }
 
-    /// Whether clients have to speak TLS.
+    /// Whether clients must use TLS.
     pub fn are_tls(&self) -> bool {
         self.tls.is_some()
     }
 
-    /// Serves one connection to its end.
+    /// Serves one connection until it closes.
     pub async fn serve(&self, stream: TcpStream) {
         let address = stream.peer_addr().ok().filter(|_| self.needs_addresses);
         let (stream, shown) = match &self.tls {
             None => (Stream::Plain(stream), Shown::default()),
-            // Boxed, so that connections without TLS stay as small as they are.
+            // Boxed, so that the handshake does not enlarge the futures of plain connections.
             Some(tls) => {
                 match Box::pin(handshake::begin(tls, stream, self.limits, &self.stop)).await {
                     Some(begun) => begun,
@@ -176,7 +174,7 @@ fn builder(options: &Options) -> Builder<TokioExecutor> {
         .header_read_timeout(None)
         .max_buf_size(options.header_bytes_max.max(8192))
         .max_headers(HEADER_FIELDS_MAX)
-        // A client that closes its end after its request still gets its answer.
+        // A client that half-closes after its request still gets its response.
         .half_close(true);
     builder
         .http2()

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio_util::sync::CancellationToken;
 
-/// Whether the client of an HTTP/1 connection is still there. Held as an extension of its requests.
+/// A request extension: whether the client of an HTTP/1 connection is still connected.
 ///
-/// While a request is answered nothing is read from its connection, so nothing would notice that
-/// the client is gone; the connection looks out for that while a [`Watch`] asks it to. With HTTP/2
-/// the requests of a client that is gone are dropped, and there is nothing to watch.
+/// The connection does not read while it handles a request, so it would miss a disconnect. It
+/// checks for one while a [`Watch`] exists. With HTTP/2, a disconnect drops the client's requests,
+/// so no watch is needed.
 #[derive(Clone, Default)]
 pub struct Client(Arc<Presence>);
 
@@ -20,30 +20,30 @@ struct Presence {
 }
 
 impl Client {
-    /// The client of a request; one that never leaves where nothing is known.
+    /// The client of a request. Without the extension, it never reports a disconnect.
     pub fn of(parts: &Parts) -> Client {
         parts.extensions.get::<Client>().cloned().unwrap_or_default()
     }
 
-    /// Has the connection look out for the client's leaving. To be called while the request's
-    /// future runs: the connection looks after each turn of it.
+    /// Makes the connection check for a disconnect. Call it from the request's future, because the
+    /// connection checks after each poll of that future.
     pub fn watch(self) -> Watch {
         self.0.watches.fetch_add(1, Ordering::Relaxed);
         Watch(self)
     }
 
-    /// Whether a request waits for the client's leaving.
+    /// Whether a request is watching for a disconnect.
     pub fn is_watched(&self) -> bool {
         self.0.watches.load(Ordering::Relaxed) > 0
     }
 
-    /// The client has closed its end.
+    /// Records that the client has closed its end.
     pub fn leaves(&self) {
         self.0.left.cancel();
     }
 }
 
-/// Looks out for the client's leaving until it is dropped.
+/// Watches for a disconnect until it is dropped.
 pub struct Watch(Client);
 
 impl Watch {
@@ -52,7 +52,7 @@ impl Watch {
         self.0.0.left.cancelled().await;
     }
 
-    /// Whether it has.
+    /// Whether the client has closed its end.
     pub fn has_left(&self) -> bool {
         self.0.0.left.is_cancelled()
     }

@@ -10,13 +10,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-/// How much of an unwanted HTTP/2 body is read, and for how long, so that the client reads its
-/// answer and not a reset.
+/// How much of an unwanted HTTP/2 body is drained, and for how long, so that the client gets its
+/// response rather than a reset.
 const DRAIN_BYTES_MAX: usize = 64 * 1024 * 1024;
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// A request's body. Where it is dropped before its end, HTTP/1 has to close the connection after
-/// the answer, and HTTP/2 reads on for a while.
+/// A request body. If it is dropped before its end, HTTP/1 must close the connection after the
+/// response, and HTTP/2 drains it for a while.
 pub struct IncomingBody {
     body: Option<Incoming>,
     is_h2: bool,
@@ -24,7 +24,7 @@ pub struct IncomingBody {
 }
 
 impl IncomingBody {
-    /// Wraps a body; the flag says later whether its end was not read.
+    /// Wraps a body. The returned flag is set if the body is dropped before its end.
     pub fn new(body: Incoming, version: Version) -> (IncomingBody, Arc<AtomicBool>) {
         let was_left = Arc::new(AtomicBool::new(false));
         (

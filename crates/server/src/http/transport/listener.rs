@@ -26,14 +26,14 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::field::Empty;
 
-/// The most connections beyond the limit that get an answer (503) at the same time; further ones
-/// are closed without an answer.
+/// How many connections over the limit can be sent a 503 concurrently. Further ones are closed
+/// without a response.
 const REFUSED_MAX: usize = 64;
-/// How long to wait when no connection can be accepted.
+/// The pause after `accept` fails.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Serves all connections until `shutdown` ends and all that was begun is finished, or the grace is
-/// over. `stop` is cancelled when the stop begins.
+/// Serves connections until `shutdown` completes, then drains them for at most the grace period.
+/// Cancels `stop` when shutdown begins.
 pub async fn serve<S, F>(
     listener: TcpListener,
     options: &Options,
@@ -58,8 +58,8 @@ pub async fn serve<S, F>(
         () = server.accept_all(&listener) => {}
     }
     stop.cancel();
-    // Those that the system has taken already may have sent a request, and closing the listener
-    // would reset them.
+    // Connections in the backlog may already have sent a request, and closing the listener would
+    // reset them.
     while let Some(Ok((stream, _))) = listener.accept().now_or_never() {
         server.take(stream);
     }
@@ -70,7 +70,7 @@ pub async fn serve<S, F>(
 struct Server<S> {
     connections: Arc<Connections<S>>,
     connections_max: usize,
-    /// Cancelled at the end of the grace.
+    /// Cancelled at the end of the grace period.
     cut: CancellationToken,
     tasks: TaskTracker,
     open: Arc<AtomicUsize>,
@@ -100,7 +100,7 @@ where
     S: Fn(Request<IncomingBody>) -> F + Send + Sync + 'static,
     F: Future<Output = Response<Body>> + Send + 'static,
 {
-    /// Accepts connections until it is dropped.
+    /// Accepts connections until the future is dropped.
     async fn accept_all(&self, listener: &TcpListener) {
         loop {
             match listener.accept().await {
@@ -115,12 +115,12 @@ where
         }
     }
 
-    /// Serves a connection, or refuses it where there are too many.
+    /// Serves a connection, or turns it away if the limit is reached.
     fn take(&self, stream: TcpStream) {
         if self.open.load(Ordering::Relaxed) >= self.connections_max {
             return self.refuse(stream);
         }
-        // Answers are written whole; waiting to fill a packet would only delay them.
+        // Responses are written whole, so Nagle's algorithm would only delay them.
         let _ = stream.set_nodelay(true);
         let open = Open::new(&self.open);
         let (connections, cut) = (self.connections.clone(), self.cut.clone());
@@ -133,7 +133,7 @@ where
     fn refuse(&self, stream: TcpStream) {
         let connections_max = self.connections_max;
         tracing::warn!(connections_max, throttled = Empty, "too many connections, refusing more");
-        // The answer would cost a handshake each, and clients try again where there is none.
+        // A response would cost a handshake, and clients retry when they get none.
         if self.connections.are_tls() {
             return;
         }
@@ -148,13 +148,13 @@ where
         }
     }
 
-    /// Waits until all connections have ended; cuts what is left at the end of the grace.
+    /// Waits until all connections have closed, and drops the rest after the grace period.
     async fn finish(self, grace: Duration) {
         self.tasks.close();
         if timeout(grace, self.tasks.wait()).await.is_err() {
             tracing::warn!(
                 connections = self.open.load(Ordering::Relaxed),
-                "the grace is over, cutting connections"
+                "grace period expired; dropping connections"
             );
             self.cut.cancel();
             self.tasks.wait().await;
@@ -162,7 +162,7 @@ where
     }
 }
 
-/// Whether the peer gave up before it was accepted, so that nothing is wrong here.
+/// Whether the peer aborted before it was accepted, which is not a server error.
 fn has_given_up(error: &io::Error) -> bool {
     matches!(
         error.kind(),

@@ -2,8 +2,7 @@
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Lets this process open as many files and sockets as its hard limit allows; gives back how many
-/// that is.
+/// Raises the process's limit of open files to its hard limit, and returns the resulting limit.
 pub fn raise_open_files() -> Option<u64> {
     let limit = getrlimit(Resource::Nofile);
     if limit.current == limit.maximum {
@@ -18,8 +17,8 @@ pub fn raise_open_files() -> Option<u64> {
     }
 }
 
-/// How many connections are taken where this process may open `files`: what the database, the
-/// handler processes and answers kept in files need is left to them, but never more than half.
+/// The connection limit of a process that may open `files` files. `files_reserved`, but at most
+/// half, are left for the database, the handler processes and temporary files.
 pub fn connections_within(
     connections_max: usize,
     files: Option<u64>,
@@ -27,7 +26,7 @@ pub fn connections_within(
 ) -> usize {
     let Some(files) = files else { return connections_max };
     let fitting = usize::try_from(files - files_reserved.min(files / 2)).unwrap_or(usize::MAX);
-    // A little less than was asked for is nothing that anybody has to act on.
+    // A small shortfall needs no action from the operator.
     if fitting < connections_max / 2 {
         tracing::warn!(
             open_files = files,
@@ -44,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn some_files_are_left_to_others() {
+    fn some_file_descriptors_are_reserved() {
         for (connections_max, files, expected) in [
             (1000, None, 1000),
             (1000, Some(5000), 1000),

@@ -5,12 +5,12 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Why a head is refused that is not complete.
+/// Why an incomplete request head is abandoned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Refusal {
-    /// It takes too long.
+    /// The header timeout has passed.
     Late,
-    /// The node is stopping.
+    /// The node is shutting down.
     Stopping,
 }
 
@@ -18,22 +18,22 @@ pub enum Refusal {
 #[derive(Debug)]
 pub struct Activity {
     opened: Instant,
-    /// Requests that are being answered.
+    /// The number of requests in flight.
     in_flight: AtomicUsize,
-    /// Those of them whose answers a stop has to wait for: their answers are still being made, or
-    /// they may have had commands accepted.
+    /// How many of them shutdown must wait for: their responses are still being built, or they may
+    /// have submitted commands.
     owed: AtomicUsize,
-    /// When something was last finished or sent.
+    /// When the last request finished or data was last sent.
     idle_since: AtomicU64,
-    /// When the first byte of a request's head came, plus one; 0 where none has come.
+    /// When the first byte of a request head arrived, plus one; 0 if none has.
     pub(super) head_since: AtomicU64,
     pub(super) is_h2: AtomicBool,
-    /// Set when a head is refused that is not complete.
+    /// Set when an incomplete head is abandoned.
     pub(super) refusal: OnceLock<Refusal>,
 }
 
 impl Activity {
-    /// Of a connection that was just opened.
+    /// The state of a newly opened connection.
     pub fn new() -> Activity {
         Activity {
             opened: Instant::now(),
@@ -46,27 +46,27 @@ impl Activity {
         }
     }
 
-    /// The time as it is noted here.
+    /// The milliseconds since the connection was opened.
     pub fn now(&self) -> u64 {
         self.opened.elapsed().as_millis() as u64
     }
 
-    /// The client has done its part, or has taken a part of an answer.
+    /// Records that a request finished or that the client consumed part of a response.
     pub fn note_progress(&self) {
         self.idle_since.store(self.now(), Ordering::Relaxed);
     }
 
-    /// Whether requests are being answered.
+    /// Whether requests are in flight.
     pub fn is_busy(&self) -> bool {
         self.in_flight.load(Ordering::Relaxed) > 0
     }
 
-    /// Whether there are answers that a stop has to wait for.
+    /// Whether shutdown must wait for a response.
     pub fn is_owing(&self) -> bool {
         self.owed.load(Ordering::Relaxed) > 0
     }
 
-    /// Whether the client speaks HTTP/2.
+    /// Whether the connection uses HTTP/2.
     pub fn is_h2(&self) -> bool {
         self.is_h2.load(Ordering::Relaxed)
     }
@@ -76,32 +76,32 @@ impl Activity {
         !self.is_busy() && self.head_begun().is_some()
     }
 
-    /// When the head of an HTTP/1 request began that is not complete; asked for only while no
-    /// request is being answered. (The frames of an HTTP/2 connection are more than heads.)
+    /// When an incomplete HTTP/1 request head began. Call it only while no request is in flight. It
+    /// is `None` for HTTP/2, whose frames are not only heads.
     pub fn head_begun(&self) -> Option<Instant> {
         let since = self.head_since.load(Ordering::Relaxed).checked_sub(1)?;
         (!self.is_h2()).then(|| self.opened + Duration::from_millis(since))
     }
 
-    /// Has the socket refuse the head that is not complete, as soon as hyper reads on.
+    /// Makes the socket fail the incomplete head on hyper's next read.
     pub fn refuse_head(&self, refusal: Refusal) {
         let _ = self.refusal.set(refusal);
     }
 
-    /// When something was last finished or sent, else when the connection was opened.
+    /// The time of the last progress, or else the time at which the connection was opened.
     pub fn last_progress(&self) -> Instant {
         self.opened + Duration::from_millis(self.idle_since.load(Ordering::Relaxed))
     }
 }
 
-/// Counts a request as being answered until it is dropped.
+/// Counts a request as in flight until it is dropped.
 pub struct InFlight {
     activity: Arc<Activity>,
     is_owed: bool,
 }
 
 impl InFlight {
-    /// The head of a request is complete.
+    /// Starts counting a request whose head is complete.
     pub fn new(activity: &Arc<Activity>) -> InFlight {
         activity.in_flight.fetch_add(1, Ordering::Relaxed);
         activity.owed.fetch_add(1, Ordering::Relaxed);
@@ -109,8 +109,8 @@ impl InFlight {
         InFlight { activity: activity.clone(), is_owed: true }
     }
 
-    /// The request asked for nothing but an answer, and that has begun: a stop need not wait until
-    /// the client has read it.
+    /// Records that the response to a read has begun. Shutdown need not wait until the client has
+    /// received it.
     pub fn owes_no_more(&mut self) {
         if std::mem::take(&mut self.is_owed) {
             self.activity.owed.fetch_sub(1, Ordering::Relaxed);

@@ -13,10 +13,10 @@ use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// What the first record of every client begins with.
+/// The first byte of a TLS handshake record.
 const HANDSHAKE: u8 = 22;
 
-/// Agrees with the client on how to talk, and on who it is; none where that did not succeed in time.
+/// Performs the handshake and identifies the client. Returns `None` on failure or timeout.
 pub async fn begin(
     tls: &Acceptor,
     stream: TcpStream,
@@ -34,7 +34,7 @@ pub async fn begin(
     match begun.unwrap_or_else(|late| Err(late.into())) {
         Ok(begun) => begun,
         Err(error) => {
-            tracing::debug!(%error, "a client did not finish its TLS handshake");
+            tracing::debug!(%error, "TLS handshake failed");
             None
         }
     }
@@ -45,7 +45,7 @@ async fn greet(tls: &Acceptor, stream: TcpStream) -> io::Result<Option<(Stream, 
     match (stream.peek(&mut first).await?, first) {
         (0, _) => Ok(None),
         (_, [HANDSHAKE]) => tls.accept(stream).await.map(Some),
-        // As every method of HTTP does.
+        // Every HTTP method starts with an uppercase letter.
         (_, [b'A'..=b'Z']) => {
             let _ = timeout(LINGER, answer_last(stream, &problem::tls_expected())).await;
             Ok(None)
@@ -54,7 +54,7 @@ async fn greet(tls: &Acceptor, stream: TcpStream) -> io::Result<Option<(Stream, 
     }
 }
 
-/// Gives the only answer of a connection, and waits until the peer has read it.
+/// Sends the only response of a connection, and waits until the peer closes.
 pub async fn answer_last(mut stream: TcpStream, answer: &str) -> io::Result<()> {
     stream.write_all(answer.as_bytes()).await?;
     stream.shutdown().await?;

@@ -22,13 +22,13 @@ use tokio_util::sync::CancellationToken;
 pub struct Requests<'a, S> {
     pub service: &'a S,
     pub header_bytes_max: usize,
-    /// Cancelled when the node begins to stop.
+    /// Cancelled when shutdown begins.
     pub stop: &'a CancellationToken,
     pub activity: &'a Arc<Activity>,
     pub client: &'a Client,
-    /// What the client has shown of itself.
+    /// The identity from the client's certificate.
     pub shown: Shown,
-    /// Where it is; none where that does not matter.
+    /// The client's IP address, if it is needed.
     pub client_address: Option<ClientAddress>,
     pub outgoing: Outgoing,
     pub turns: CommandTurns,
@@ -39,7 +39,7 @@ where
     S: Fn(Request<IncomingBody>) -> F,
     F: Future<Output = Response<Body>> + Send + 'static,
 {
-    /// Answers a request; requests must be shown here in the order in which they came.
+    /// Handles a request. Must be called in the order in which requests arrive.
     pub fn answer(
         &self,
         request: Request<Incoming>,
@@ -49,7 +49,7 @@ where
         let is_http1 = request.version() <= Version::HTTP_11;
         let (request, was_left) = self.equip(request, answer_to);
         let answering = match self.check(&request) {
-            // It takes kilobytes, and would be copied at each step on the way to its task.
+            // Boxed, because the future is kilobytes large and would be copied at each move.
             Ok(()) => Ok(Box::pin((self.service)(request))),
             Err(problem) => Err(problem.respond(&RequestId::of(request.headers()))),
         };
@@ -59,7 +59,7 @@ where
                 Ok(answering) => outgoing.count(answering.await, answer_to),
                 Err(refused) => refused,
             };
-            // What is left of a body stands in the way of the next request.
+            // An unread remainder of the body would block the next request.
             if is_http1 && (stop.is_cancelled() || was_left.load(Ordering::Relaxed)) {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
@@ -71,8 +71,8 @@ where
         }
     }
 
-    /// Adds what the request needs to know of its connection. The flag says later whether the end
-    /// of its body was not read.
+    /// Adds the connection's state to the request. The returned flag is set later if the body is
+    /// dropped before its end.
     fn equip(
         &self,
         request: Request<Incoming>,

@@ -21,16 +21,16 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
-/// What a client that speaks HTTP/2 sends first.
+/// The first bytes that an HTTP/2 client sends.
 const H2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// Ends every head, and is allowed nowhere in one.
+/// Terminates a request head, and is illegal anywhere in one.
 const POISON: &[u8] = b"\0\r\n\r\n";
-/// hyper's own answers are shorter than this.
+/// hyper's own error responses are shorter than this.
 const REFUSAL_MAX: usize = 200;
-/// How much is read behind a request whose client is watched; where a client has sent more, its
-/// leaving is noticed later.
+/// How far to read past a request to detect a disconnect. If the client has sent more, the
+/// disconnect is detected later.
 const AHEAD_MAX: usize = 16 * 1024;
-/// Writes of up to so many bytes may be control frames of HTTP/2 alone.
+/// An HTTP/2 write of up to this size may consist of control frames only.
 const CONTROL_BYTES_MAX: usize = 256;
 /// How much a peer may send after this end was closed.
 const LINGER_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -57,21 +57,20 @@ impl Preface {
     }
 }
 
-/// A socket that notes what happens on it and, when it is closed, waits for the peer.
+/// A socket that records its activity, and waits for the peer when it is closed.
 pub struct Socket {
     stream: Stream,
     activity: Arc<Activity>,
     client: Client,
     preface: Preface,
-    /// What hyper is given before anything else: bytes that were read to find out whether the
-    /// client is still there, and [`POISON`].
+    /// Bytes that hyper reads first: those read ahead to detect a disconnect, and [`POISON`].
     ahead: BytesMut,
-    /// Whether the client has closed its end, behind what was read.
+    /// Whether the client has closed its end after those bytes.
     is_at_end: bool,
     is_poisoned: bool,
-    /// Whether the first line of the head that is being read has come to its end.
+    /// Whether the request line of the current head is complete.
     has_line: bool,
-    /// What is left of the problem that takes the place of hyper's own answer.
+    /// The unsent remainder of the problem that replaces hyper's own response.
     problem: Option<Bytes>,
     linger: Option<Linger>,
 }
@@ -82,7 +81,7 @@ struct Linger {
 }
 
 impl Socket {
-    /// A socket that tells both what it sees.
+    /// Wraps a stream, and reports its events to `activity` and `client`.
     pub fn new(stream: Stream, activity: &Arc<Activity>, client: &Client) -> Socket {
         Socket {
             stream,
@@ -98,15 +97,15 @@ impl Socket {
         }
     }
 
-    /// Makes hyper refuse the head that it is reading.
+    /// Makes hyper fail the head that it is reading.
     fn poison(&mut self) {
         if !std::mem::replace(&mut self.is_poisoned, true) {
             self.ahead.extend_from_slice(POISON);
         }
     }
 
-    /// Writes bytes of hyper's; a problem where they are hyper's own answer.
-    fn poll_write_or_tell(
+    /// Writes hyper's bytes, replacing hyper's own error response with a problem.
+    fn poll_write_or_replace(
         &mut self,
         cx: &mut Context<'_>,
         bytes: &[u8],
@@ -114,7 +113,7 @@ impl Socket {
         let found = if self.activity.is_h2() { None } else { refusal_in(bytes) };
         let Some(found) = found else { return Pin::new(&mut self.stream).poll_write(cx, bytes) };
         if found.at > 0 {
-            // What stands before it goes first; hyper then comes back with the rest.
+            // Write the preceding bytes first. hyper then calls again with the rest.
             return Pin::new(&mut self.stream).poll_write(cx, &bytes[..found.at]);
         }
         let (activity, has_line) = (&self.activity, self.has_line);
@@ -130,8 +129,7 @@ impl Socket {
         Poll::Ready(Ok(bytes.len()))
     }
 
-    /// Reads what the client has sent behind the request that is being answered, to find the end of
-    /// it.
+    /// Reads past the current request, to detect that the client has closed its end.
     fn look_ahead(&mut self, cx: &mut Context<'_>) {
         while !self.is_at_end && self.ahead.len() < AHEAD_MAX {
             let mut scratch = [0; 1024];
@@ -166,18 +164,18 @@ impl Socket {
     }
 
     fn note_write(&self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
-        // Over HTTP/2, pings and the like are written to a client that reads nothing; parts of
-        // answers only to one that made room for them.
-        let says_nothing = if self.activity.is_h2() { CONTROL_BYTES_MAX } else { 0 };
+        // HTTP/2 control frames such as pings are written even if the client reads nothing.
+        // Response data is written only if the client has opened its window.
+        let ignored_bytes_max = if self.activity.is_h2() { CONTROL_BYTES_MAX } else { 0 };
         if let Poll::Ready(Ok(count)) = &written
-            && *count > says_nothing
+            && *count > ignored_bytes_max
         {
             self.activity.note_progress();
         }
         written
     }
 
-    /// Ready when the peer has closed its end, or was given enough time.
+    /// Ready when the peer has closed its end, or the linger time has passed.
     fn poll_linger(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let linger = self.linger.get_or_insert_with(|| Linger {
             end: Box::pin(sleep(LINGER)),
@@ -189,7 +187,7 @@ impl Socket {
         let mut scratch = [0; 8192];
         loop {
             let mut buffer = ReadBuf::new(&mut scratch);
-            // Past TLS: nobody wants to know what still comes.
+            // Bypass TLS, because the data is discarded.
             match ready!(Pin::new(self.stream.socket()).poll_read(cx, &mut buffer)) {
                 Ok(()) if !buffer.filled().is_empty() && linger.bytes_left > 0 => {
                     linger.bytes_left = linger.bytes_left.saturating_sub(buffer.filled().len())
@@ -236,7 +234,7 @@ impl AsyncWrite for Socket {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let written = self.poll_write_or_tell(cx, bytes);
+        let written = self.poll_write_or_replace(cx, bytes);
         self.note_write(written)
     }
 
@@ -246,8 +244,8 @@ impl AsyncWrite for Socket {
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = match slices {
-            // A head alone, and with it every answer of hyper's own.
-            [slice] => self.poll_write_or_tell(cx, slice),
+            // A head without a body is a single slice, as are all of hyper's own responses.
+            [slice] => self.poll_write_or_replace(cx, slice),
             _ => Pin::new(&mut self.stream).poll_write_vectored(cx, slices),
         };
         self.note_write(written)
@@ -257,8 +255,7 @@ impl AsyncWrite for Socket {
         self.stream.is_write_vectored()
     }
 
-    /// hyper flushes whenever its task runs, also while a request is being answered and nothing is
-    /// read.
+    /// hyper flushes whenever its task runs, even while it handles a request and reads nothing.
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.client.is_watched() {
             self.look_ahead(cx);
@@ -275,18 +272,18 @@ impl AsyncWrite for Socket {
     }
 }
 
-/// An answer of hyper's own.
+/// An error response that hyper generated.
 #[derive(Debug, PartialEq)]
 struct Found {
-    /// Where in the bytes it begins.
+    /// Its offset in the bytes.
     at: usize,
     status: StatusCode,
     date: String,
 }
 
-/// Finds the answer that hyper gives to what is no request. It ends the bytes, since hyper closes
-/// the connection after it, and has a status, no content, and these headers only. The answers of
-/// this server have more.
+/// Finds hyper's response to a malformed request. It is at the end of the bytes, because hyper then
+/// closes the connection. It has no body and only three headers, whereas this server's own
+/// responses have more.
 fn refusal_in(bytes: &[u8]) -> Option<Found> {
     if !bytes.ends_with(b"\r\n\r\n") {
         return None;
@@ -310,13 +307,13 @@ fn refusal_in(bytes: &[u8]) -> Option<Found> {
     Some(Found { at, status, date })
 }
 
-/// Why there was no request.
+/// The problem that explains why the request head was not accepted.
 fn reason(activity: &Activity, status: StatusCode, has_line: bool) -> Problem {
     match activity.refusal.get() {
         Some(Refusal::Late) => {
             return Problem::new(
                 Code::RequestTimeout,
-                "the head of the request was not complete in time; nothing happened",
+                "the request headers did not arrive in time; nothing was changed",
             );
         }
         Some(Refusal::Stopping) => return Problem::shutting_down(),
@@ -325,15 +322,14 @@ fn reason(activity: &Activity, status: StatusCode, has_line: bool) -> Problem {
     match status {
         StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE if has_line => Problem::new(
             Code::HeadersTooLarge,
-            "the head of the request is larger, or has more headers, than this server takes",
+            "the request headers exceed the server's limit on size or number",
         ),
-        StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE | StatusCode::URI_TOO_LONG => Problem::new(
-            Code::UriTooLong,
-            "the path and query of the request are longer than this server takes",
-        ),
+        StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE | StatusCode::URI_TOO_LONG => {
+            Problem::new(Code::UriTooLong, "the path and query exceed the server's size limit")
+        }
         _ => Problem::new(
             Code::MalformedHttp,
-            "these bytes are no request of HTTP/1.1, or its head breaks a rule of HTTP; the connection is closed",
+            "the request is not valid HTTP/1.1; the connection is closed",
         ),
     }
 }
@@ -343,7 +339,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_answers_of_hypers_own_are_taken_for_such() {
+    fn only_hypers_own_responses_are_recognized() {
         let own = "HTTP/1.1 431 Request Header Fields Too Large\r\nconnection: close\r\ncontent-length: 0\r\ndate: Wed, 09 Dec 2026 06:10:57 GMT\r\n\r\n";
         let date = "Wed, 09 Dec 2026 06:10:57 GMT".to_owned();
         assert_eq!(

@@ -44,15 +44,15 @@ pub struct Running {
     pub address: SocketAddr,
     pub shutdown: oneshot::Sender<()>,
     pub ended: JoinHandle<()>,
-    /// Each answer of `/wait` takes a permit.
+    /// Each response to `/wait` takes a permit.
     pub permits: Arc<Semaphore>,
-    /// Notified when a request for `/wait` has come.
+    /// Notified when a request for `/wait` arrives.
     pub waiting: Arc<Notify>,
     stop: CancellationToken,
 }
 
-/// `/wait` waits for a permit, `/names` answers with those in the client's certificate; every other
-/// path answers with the length of the body.
+/// `/wait` waits for a permit, `/names` returns the names in the client's certificate, and every
+/// other path returns the length of the body.
 pub async fn start(options: Options) -> Running {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -106,13 +106,13 @@ pub async fn send(stream: &mut (impl AsyncWriteExt + Unpin), text: &str) {
     stream.flush().await.unwrap();
 }
 
-/// Reads until the text has come.
+/// Reads until `text` has arrived.
 pub async fn read_until(stream: &mut (impl AsyncReadExt + Unpin), text: &str) -> String {
     let mut read = Vec::new();
     while !String::from_utf8_lossy(&read).contains(text) {
         let mut chunk = [0; 4096];
         let length = stream.read(&mut chunk).await.unwrap();
-        assert!(length > 0, "{text} did not come, but {}", String::from_utf8_lossy(&read));
+        assert!(length > 0, "expected {text}, got {}", String::from_utf8_lossy(&read));
         read.extend_from_slice(&chunk[..length]);
     }
     String::from_utf8(read).unwrap()
@@ -205,7 +205,7 @@ async fn bodies_beyond_the_limit_are_refused_before_they_are_sent() {
 }
 
 #[tokio::test]
-async fn a_client_that_sends_too_much_before_it_reads_still_gets_its_answer() {
+async fn a_client_that_sends_too_much_before_it_reads_still_gets_its_response() {
     let server = start(options()).await;
     let mut stream = server.connect().await;
     let body = "x".repeat(4_000_000);
@@ -219,7 +219,7 @@ async fn a_client_that_sends_too_much_before_it_reads_still_gets_its_answer() {
 }
 
 #[tokio::test]
-async fn a_body_that_stays_away_is_a_408_and_one_that_breaks_off_a_400() {
+async fn a_stalled_body_gets_408_and_a_truncated_body_400() {
     let server = start(Options { body_timeout: Duration::from_millis(50), ..options() }).await;
     let request = "POST / HTTP/1.1\r\nhost: x\r\ncontent-length: 10\r\n\r\n123";
     let mut stream = server.connect().await;
@@ -235,7 +235,7 @@ async fn a_body_that_stays_away_is_a_408_and_one_that_breaks_off_a_400() {
 #[tokio::test]
 async fn heads_beyond_the_limits_are_refused() {
     let server = start(options()).await;
-    // Read in one go, they may be longer than what is read at once.
+    // A head that arrives all at once can exceed the read buffer's limit.
     for (target, headers, status) in [
         ("x".repeat(9000), String::new(), 414),
         ("x".repeat(4100), format!("long: {}\r\n", "x".repeat(4100)), 431),
@@ -270,10 +270,10 @@ async fn heads_beyond_the_limits_are_refused() {
     }
 }
 
-/// The answer is one whole problem and nothing more.
+/// Checks that the response is exactly one complete problem.
 pub fn check_problem(answer: &str, status: u16, code: &str) {
     let (head, content) =
-        answer.split_once("\r\n\r\n").unwrap_or_else(|| panic!("no answer: {answer:?}"));
+        answer.split_once("\r\n\r\n").unwrap_or_else(|| panic!("no response: {answer:?}"));
     assert!(head.starts_with(&format!("HTTP/1.1 {status} ")), "{answer}");
     for line in [
         "content-type: application/problem+json",
@@ -288,7 +288,7 @@ pub fn check_problem(answer: &str, status: u16, code: &str) {
 }
 
 #[tokio::test]
-async fn what_is_no_request_is_told_so() {
+async fn malformed_requests_get_a_problem() {
     let server = start(options()).await;
     let long = "x".repeat(40_000);
     for (request, status, code) in [
@@ -309,7 +309,7 @@ async fn what_is_no_request_is_told_so() {
         let mut stream = server.connect().await;
         send(&mut stream, &request).await;
         check_problem(&read_to_end(&mut stream).await, status, code);
-        // Behind a request that is fine, both are answered.
+        // After a valid request, both get a response.
         let mut stream = server.connect().await;
         send(&mut stream, &format!("{GET}{request}")).await;
         let answers = read_to_end(&mut stream).await;
@@ -326,7 +326,7 @@ async fn what_is_no_request_is_told_so() {
 }
 
 #[tokio::test]
-async fn a_head_that_breaks_off_or_does_not_come_is_told_so() {
+async fn a_truncated_or_stalled_head_gets_a_problem() {
     let server = start(Options { header_timeout: Duration::from_millis(100), ..options() }).await;
     let beginnings = [
         "G",
@@ -350,7 +350,7 @@ async fn a_head_that_breaks_off_or_does_not_come_is_told_so() {
         send(&mut later, beginning).await;
         check_problem(&read_to_end(&mut later).await, 408, "request-timeout");
     }
-    // Nothing at all is no head, and an end between requests is no error.
+    // Closing before the first request or between requests is not an error.
     for request in ["", GET] {
         let mut stream = server.connect().await;
         send(&mut stream, request).await;
@@ -371,7 +371,7 @@ async fn a_head_that_breaks_off_or_does_not_come_is_told_so() {
 }
 
 #[tokio::test]
-async fn pipelined_requests_are_answered_in_order() {
+async fn pipelined_responses_are_in_order() {
     let server = start(options()).await;
     let mut stream = server.connect().await;
     let requests: String = (1..=3)
@@ -389,7 +389,7 @@ async fn pipelined_requests_are_answered_in_order() {
 }
 
 #[tokio::test]
-async fn a_client_that_closes_its_end_after_the_request_gets_its_answer() {
+async fn a_client_that_half_closes_gets_its_response() {
     let server = start(options()).await;
     let mut stream = server.connect().await;
     send(&mut stream, "GET /wait HTTP/1.1\r\nhost: x\r\n\r\n").await;
@@ -400,7 +400,7 @@ async fn a_client_that_closes_its_end_after_the_request_gets_its_answer() {
 }
 
 #[tokio::test]
-async fn http2_is_spoken_with_prior_knowledge_and_idles_out() {
+async fn http2_works_with_prior_knowledge_and_times_out_when_idle() {
     let server = start(Options {
         idle_timeout: Duration::from_millis(200),
         header_timeout: Duration::from_millis(50),
@@ -419,12 +419,12 @@ async fn http2_is_spoken_with_prior_knowledge_and_idles_out() {
     send(&mut silent, "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").await;
     let mut frames = Vec::new();
     silent.read_to_end(&mut frames).await.unwrap();
-    // The server says goodbye (a GOAWAY frame) before it closes.
+    // The server sends a GOAWAY frame before it closes.
     assert!(frames.windows(4).any(|window| window[3] == 7), "{frames:?}");
 }
 
 #[tokio::test]
-async fn one_connection_too_many_is_told_so() {
+async fn a_connection_over_the_limit_gets_503() {
     let server = start(Options { connections_max: 2, ..options() }).await;
     let mut served = [server.connect().await, server.connect().await];
     for stream in &mut served {
@@ -443,7 +443,7 @@ async fn one_connection_too_many_is_told_so() {
     assert_eq!(value["code"], "overloaded");
     assert!(head.contains(&format!("content-length: {}", content.len())), "{answer}");
     drop(served);
-    // A place is free as soon as the server has noticed that the others are gone.
+    // A slot is free as soon as the server notices that the other connections are closed.
     loop {
         let mut stream = server.connect().await;
         let _ = stream.write_all(GET.as_bytes()).await;
@@ -455,7 +455,7 @@ async fn one_connection_too_many_is_told_so() {
 }
 
 #[tokio::test]
-async fn a_stop_finishes_what_runs_and_says_goodbye_to_kept_connections() {
+async fn shutdown_drains_requests_and_closes_keep_alive_connections() {
     let server = start(options()).await;
     let (mut busy, mut kept, mut idle) =
         (server.connect().await, server.connect().await, server.connect().await);
@@ -480,7 +480,7 @@ async fn a_stop_finishes_what_runs_and_says_goodbye_to_kept_connections() {
 }
 
 #[tokio::test]
-async fn connections_that_the_system_took_before_the_stop_are_served() {
+async fn connections_in_the_backlog_at_shutdown_are_served() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     send(&mut stream, GET).await;
@@ -497,7 +497,7 @@ async fn connections_that_the_system_took_before_the_stop_are_served() {
 }
 
 #[tokio::test]
-async fn what_does_not_end_within_the_grace_is_cut() {
+async fn connections_are_dropped_after_the_grace_period() {
     let server = start(Options { grace: Duration::from_millis(100), ..options() }).await;
     let mut stuck = server.connect().await;
     send(&mut stuck, "GET /wait HTTP/1.1\r\nhost: x\r\n\r\n").await;
@@ -508,7 +508,7 @@ async fn what_does_not_end_within_the_grace_is_cut() {
 }
 
 #[test]
-fn the_refusal_is_one_whole_answer() {
+fn the_connection_limit_response_is_complete() {
     let answer = problem::too_many_connections();
     assert!(answer.starts_with("HTTP/1.1 503 ") && answer.ends_with('}'), "{answer}");
 }

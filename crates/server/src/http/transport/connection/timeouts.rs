@@ -11,19 +11,18 @@ use std::time::Duration;
 use tokio::time::{Instant, Sleep, sleep_until};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFuture};
 
-/// What is done with a connection whose time is up.
+/// What to do with a connection whose deadline has passed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Act {
-    /// It is ended by the rules of its protocol: an idle one at once, a busy one after what it is
-    /// busy with.
+    /// Close it gracefully: immediately if it is idle, otherwise after its current requests.
     Close,
-    /// The head that is not complete is refused, and the connection ended.
+    /// Fail the incomplete head, and close the connection.
     Refuse(Refusal),
-    /// It is dropped.
+    /// Drop it.
     Cut,
 }
 
-/// How far the end of a connection has come.
+/// The stage of closing a connection.
 enum Ending {
     No,
     /// To be closed at this time.
@@ -32,7 +31,7 @@ enum Ending {
     Closing(Instant),
 }
 
-/// Watches one connection.
+/// The deadlines of one connection.
 pub struct Timeouts<'a> {
     activity: &'a Activity,
     limits: Limits,
@@ -40,12 +39,12 @@ pub struct Timeouts<'a> {
     stopped: Pin<Box<WaitForCancellationFuture<'a>>>,
     alarm: Pin<Box<Sleep>>,
     ending: Ending,
-    /// Whether requests were being answered when the connection was last to be dropped.
+    /// Whether requests were in flight at the last deadline for dropping the connection.
     was_needed: bool,
 }
 
 impl<'a> Timeouts<'a> {
-    /// Of a connection that was just opened; `stop` is cancelled when the node begins to stop.
+    /// Starts the timers of a new connection. `stop` is cancelled when shutdown begins.
     pub fn new(
         activity: &'a Activity,
         limits: Limits,
@@ -62,8 +61,8 @@ impl<'a> Timeouts<'a> {
         }
     }
 
-    /// Ready when something is to be done with the connection. To be asked after every turn of the
-    /// connection, which may have changed how long it may go on.
+    /// Ready when a deadline has passed. Poll it after every poll of the connection, which may have
+    /// moved the deadline.
     pub fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Act> {
         if matches!(self.ending, Ending::No) && self.stopped.as_mut().poll(cx).is_ready() {
             let time = if self.activity.is_h2() { Duration::ZERO } else { self.limits.stop_linger };
@@ -80,7 +79,7 @@ impl<'a> Timeouts<'a> {
                 self.alarm.as_mut().reset(deadline);
                 continue;
             }
-            if act == Act::Cut && self.puts_off_cut(now) {
+            if act == Act::Cut && self.postpone_cut(now) {
                 continue;
             }
             self.ending = Ending::Closing(now + LINGER * 2);
@@ -91,12 +90,12 @@ impl<'a> Timeouts<'a> {
         }
     }
 
-    /// Until when the connection may go on as it is, and what is to be done then.
+    /// The next deadline, and the action to take at it.
     fn deadline(&self) -> (Instant, Act) {
         match self.ending {
             Ending::Soon(time) => (time, Act::Close),
             Ending::Closing(time) => (time, Act::Cut),
-            // Requests have their own limits; this only says when to look again.
+            // Requests have their own limits, so this only schedules the next check.
             Ending::No if self.activity.is_busy() => {
                 (Instant::now() + self.limits.idle_timeout, Act::Close)
             }
@@ -107,9 +106,9 @@ impl<'a> Timeouts<'a> {
         }
     }
 
-    /// Gives a closed connection more time where answers are on their way to its client; false
-    /// where none are.
-    fn puts_off_cut(&mut self, now: Instant) -> bool {
+    /// Extends the deadline of a closing connection if responses are still being sent, and returns
+    /// whether it did.
+    fn postpone_cut(&mut self, now: Instant) -> bool {
         let is_needed = if self.stop.is_cancelled() {
             self.activity.is_owing()
         } else {
@@ -117,8 +116,7 @@ impl<'a> Timeouts<'a> {
         };
         let time = match (is_needed, self.was_needed) {
             (true, _) => LINGER,
-            // The last answer may have been sent a moment ago, and the peer has its time to read
-            // it.
+            // The last response may have just been sent, so give the peer time to read it.
             (false, true) => LINGER * 2,
             (false, false) => return false,
         };

@@ -9,7 +9,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use url::Url;
 
-/// An authority, in a folder that goes with it.
+/// A certificate authority in a temporary directory.
 struct Authority(tempfile::TempDir);
 
 impl Authority {
@@ -34,7 +34,7 @@ impl Authority {
         start(Options { tls: certificates.unwrap().acceptor().cloned(), ..options }).await
     }
 
-    /// Connects, and shows this certificate.
+    /// Connects, and presents this certificate.
     async fn connect(&self, server: &Running, own: Option<Pair>) -> Stream {
         let nodes = Some(self.0.path().join("ca.pem"));
         let certificates =
@@ -65,7 +65,7 @@ async fn requests_carry_the_names_in_the_certificate_of_their_client() {
 }
 
 #[tokio::test]
-async fn the_rules_of_connections_hold_above_tls() {
+async fn connection_limits_also_apply_over_tls() {
     let authority = Authority::new();
     let server =
         authority.serve(Options { header_timeout: Duration::from_secs(2), ..options() }).await;
@@ -75,7 +75,7 @@ async fn the_rules_of_connections_hold_above_tls() {
     let mut stream = authority.connect(&server, None).await;
     send(&mut stream, "GET / HTTP/1.1\r\nhos").await;
     check_problem(&read_to_end(&mut stream).await, 408, "request-timeout");
-    // A body that nobody wants does not keep the client from reading why.
+    // An unwanted body does not keep the client from reading the error.
     let mut stream = authority.connect(&server, None).await;
     let body = "x".repeat(4_000_000);
     let request =
@@ -83,30 +83,30 @@ async fn the_rules_of_connections_hold_above_tls() {
     let (mut reader, mut writer) = tokio::io::split(&mut stream);
     let (answer, _) = tokio::join!(read_to_end(&mut reader), writer.write_all(request.as_bytes()));
     assert!(answer.starts_with("HTTP/1.1 413 "), "{answer}");
-    // A client that ends after its request gets its answer, also where it says so in TCP alone.
-    for says_so in [true, false] {
+    // A client that half-closes gets its response, with or without a TLS `close_notify`.
+    for sends_close_notify in [true, false] {
         let mut stream = authority.connect(&server, None).await;
         send(&mut stream, "GET /wait HTTP/1.1\r\nhost: x\r\n\r\n").await;
-        if says_so {
+        if sends_close_notify {
             stream.shutdown().await.unwrap();
         } else {
             stream.socket().shutdown().await.unwrap();
         }
         server.waiting.notified().await;
         server.permits.add_permits(1);
-        assert!(read_to_end(&mut stream).await.ends_with("\r\n\r\n0"), "{says_so}");
+        assert!(read_to_end(&mut stream).await.ends_with("\r\n\r\n0"), "{sends_close_notify}");
     }
 }
 
 #[tokio::test]
-async fn who_does_not_speak_tls_is_not_served() {
+async fn clients_without_tls_are_not_served() {
     let authority = Authority::new();
     let short = Options { header_timeout: Duration::from_millis(100), ..options() };
     let server = authority.serve(short).await;
     let mut plain = TcpStream::connect(server.address).await.unwrap();
     send(&mut plain, GET).await;
     let answer = read_to_end(&mut plain).await;
-    assert!(answer.starts_with("HTTP/1.1 400 ") && answer.contains("speaks TLS"), "{answer}");
+    assert!(answer.starts_with("HTTP/1.1 400 ") && answer.contains("requires TLS"), "{answer}");
     for beginning in ["", "\u{16}\u{3}\u{1}", "\u{16}\u{3}\u{1}\0\u{5}hello", "\0\0"] {
         let mut stream = TcpStream::connect(server.address).await.unwrap();
         send(&mut stream, beginning).await;
@@ -117,7 +117,7 @@ async fn who_does_not_speak_tls_is_not_served() {
 }
 
 #[tokio::test]
-async fn a_connection_too_many_is_closed_and_a_stop_waits_for_no_handshake() {
+async fn excess_connections_are_closed_and_shutdown_does_not_wait_for_handshakes() {
     let authority = Authority::new();
     let server = authority.serve(Options { connections_max: 1, ..options() }).await;
     let mut half = TcpStream::connect(server.address).await.unwrap();
