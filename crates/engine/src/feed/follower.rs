@@ -225,8 +225,8 @@ fn read_token(log: &Log, since: &Since) -> Result<Option<Cut>, FeedError> {
             match Cut::read(token, &log.identity(), usize::from(log.shards().get())) {
                 Ok(cut) => Ok(Some(cut)),
                 Err(_) => Err(FeedError::Token(
-                    "the token was modified, was issued by another database, or predates a restore \
-                     from backup or a failover that lost commits",
+                    "the token was modified, or was issued by another database, or before this \
+                     one was restored from a backup or lost commits in a failover",
                 )),
             }
         }
