@@ -1,5 +1,4 @@
-//! Answers: what a recorded event tells whoever sent its command, the first time and every later
-//! time.
+//! The response to a command, built from its event. The first attempt and every retry get the same.
 
 use super::event::{Event, EventOutcome};
 use super::ids::{CommandId, CommandName, EntityId, Version};
@@ -7,21 +6,21 @@ use super::json::Json;
 use super::shard::Partition;
 use super::token::Position;
 
-/// Whether an answer is the first one to its command id.
+/// Whether a response is the original one or a replay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Replay {
-    /// This try made the event.
+    /// This attempt created the event.
     First,
-    /// An earlier try, the same in command and request, made it.
+    /// An earlier attempt with the same command and request created the event.
     Again,
-    /// An earlier try made it, with another command or another request.
+    /// An earlier attempt with a different command or request created the event.
     Mismatch,
 }
 
-/// A recorded outcome, with all that its answer shows.
+/// The outcome of a command, with everything that its response contains.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Answer {
-    /// Where the event stands; at 0 where the command only read.
+    /// The position of the event. The event id is 0 for a read-only command.
     pub position: Position,
     /// The entity.
     pub entity_id: EntityId,
@@ -40,7 +39,7 @@ pub struct Answer {
 }
 
 impl Answer {
-    /// The answer that an event gives.
+    /// Builds the response from an event.
     pub fn of(partition: &Partition, event: &Event) -> Answer {
         Answer {
             position: Position { partition: partition.clone(), event_id: event.event_id },
@@ -54,12 +53,12 @@ impl Answer {
         }
     }
 
-    /// Whether an event has it; not so where the command only read.
+    /// Whether the command has an event. A read-only command has none.
     pub fn is_recorded(&self) -> bool {
         self.position.event_id > 0
     }
 
-    /// How this answer relates to a later try with the given command and request.
+    /// Compares a retry with the command and request that were recorded.
     pub fn replay_for(&self, command: &CommandName, request: &Json) -> Replay {
         if self.command == *command && self.request == *request {
             Replay::Again
@@ -68,7 +67,7 @@ impl Answer {
         }
     }
 
-    /// About how many bytes the answer takes in memory.
+    /// The approximate size in memory, in bytes.
     pub fn weight(&self) -> usize {
         size_of::<Answer>()
             + self.request.len()

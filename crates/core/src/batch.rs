@@ -1,9 +1,10 @@
-//! Batches: commands of one partition run one after another on the states their predecessors leave.
+//! Batches: commands of one partition run in order, each on the state that the previous one left.
 //!
-//! [`Work::run_next`] is the one rule of what a command does to an entity: existence, expected
-//! version, then the handler, with the schemas of request, new state and response around it. The
-//! server runs it for handlers written in Rust, a handler process runs it for those in JavaScript.
-//! A command that fails changes nothing, so its neighbours never notice it.
+//! [`Work::run_next`] alone defines what a command does to an entity. It checks existence and the
+//! expected version, then runs the handler, with schema validation of the request, the new state
+//! and the response. The server calls it for Rust handlers, and a handler process calls it for
+//! JavaScript handlers. A failed command changes nothing, so it does not affect the rest of the
+//! batch.
 
 use super::event::{EventOutcome, LoadedEntity, ROW_OVERHEAD, State};
 use super::ids::{CommandId, CommandName, EntityId, Version};
@@ -14,7 +15,7 @@ use super::tasks::{CANCELLED, cancellation};
 use super::unique::{UniqueChange, UniqueValue, ValueHash};
 use serde::{Deserialize, Serialize};
 
-/// Which entities a command is for.
+/// Whether a command applies to new entities, existing ones, or both.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Creates {
     /// Only entities that exist.
@@ -25,7 +26,7 @@ pub enum Creates {
     IfMissing,
 }
 
-/// What the caller demands of the entity before the command runs (`If-Match`).
+/// A condition that the entity must meet before the command runs (`If-Match`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Precondition {
     /// Any version, but it must exist (`*`).
@@ -41,25 +42,25 @@ pub struct Invocation {
     pub entity: usize,
     /// The command's id.
     pub command_id: CommandId,
-    /// The command's name, known or not.
+    /// The command's name, which may be unknown to the handlers.
     pub command: CommandName,
-    /// The request; `null` where there is none.
+    /// The request, or `null` if there is none.
     pub request: Json,
-    /// Who sent it: a small object whose `subject` names them; none where nobody was asked.
+    /// The caller: a small object with a `subject`. `None` without authentication.
     pub caller: Option<Json>,
-    /// What the caller demands.
+    /// The caller's precondition.
     pub precondition: Option<Precondition>,
     /// The command's time: milliseconds since 1970.
     pub now: i64,
-    /// Which of the batch's bundles it belongs to, where that matters
-    /// ([`AfterRefusal::EndBundle`]). Those of one bundle are neighbours.
+    /// The index of its bundle within the batch, used with [`AfterRefusal::EndBundle`]. The
+    /// commands of a bundle are adjacent.
     pub bundle: usize,
-    /// Unique values that other entities are known to hold: it is rejected where it wants one.
+    /// Unique values known to belong to other entities. The command is rejected if it claims one.
     pub taken: Vec<ValueHash>,
 }
 
 impl Invocation {
-    /// For the first entity of its batch, by nobody, at the time 0.
+    /// A command for the first entity of the batch, with no caller, at time 0.
     pub fn new(command_id: CommandId, command: CommandName, request: Json) -> Invocation {
         Invocation {
             entity: 0,
@@ -75,43 +76,43 @@ impl Invocation {
     }
 }
 
-/// What happens to the tasks after one that is rejected or fails.
+/// What happens to the commands that follow a rejected or failed one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AfterRefusal {
-    /// They run: each command of a batch stands for itself.
+    /// They run, because the commands of a batch are independent.
     GoOn,
-    /// Those of the same bundle do not run, and are told [`Outcome::NoRoom`]: all commands of a
-    /// bundle happen, or none does. For the others it is as if the refused one had not been there.
+    /// A bundle is atomic, so its remaining commands are skipped with [`Outcome::NoRoom`]. Other
+    /// bundles run as if the rejected or failed command had not been sent.
     EndBundle,
 }
 
 /// A batch to run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Work {
-    /// The entities it touches, each once, as they are before the next task runs.
+    /// The distinct entities of the batch, in their states before the next command.
     pub entities: Vec<LoadedEntity>,
     /// The commands, in order.
     pub tasks: Vec<Invocation>,
-    /// How many tasks have run.
+    /// How many commands have run.
     pub done: usize,
-    /// How many bytes of rows the batch may still make.
+    /// How many more bytes of rows the batch may produce.
     pub bytes_left: usize,
-    /// The most bytes that one row may take.
+    /// The size limit of one row.
     pub row_bytes_max: usize,
-    /// Whether the tasks after a refused one run.
+    /// Whether commands run after a rejected or failed one.
     pub after_refusal: AfterRefusal,
-    /// The bundle that was refused last.
+    /// The most recent bundle that was rejected or failed.
     pub ended: Option<usize>,
-    /// The shape of the states that the handlers get and make.
+    /// The schema version of the states that the handlers receive and produce.
     pub shape: u32,
 }
 
-/// One part of a document that breaks a JSON Schema.
+/// One violation of a JSON Schema.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SchemaError {
-    /// JSON pointer to it.
+    /// The JSON pointer to the invalid value.
     pub pointer: String,
-    /// What is wrong, for people.
+    /// A human-readable description.
     pub message: String,
 }
 
@@ -122,53 +123,53 @@ impl std::fmt::Display for SchemaError {
     }
 }
 
-/// In which way a handler failed.
+/// How a handler failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HandlerFaultKind {
-    /// It threw something that is no rejection, or a Rust handler panicked.
+    /// It threw something other than a rejection, or a Rust handler panicked.
     Exception,
     /// It used more CPU time than allowed.
     TimeLimit,
     /// It used more memory than allowed.
     MemoryLimit,
-    /// It called itself too deeply.
+    /// It exceeded the stack limit.
     StackLimit,
     /// Its process died.
     Crash,
 }
 
-/// A failed handler: for the log, not for callers.
+/// A handler failure. It is meant for the log, not for callers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HandlerFault {
-    /// In which way.
+    /// The kind of failure.
     pub kind: HandlerFaultKind,
-    /// The message, with file and line where they are known.
+    /// The message, with file and line if they are known.
     pub message: String,
-    /// Where it happened; none where that is not known.
+    /// The source location, if it is known.
     pub trace: Option<Box<Trace>>,
 }
 
-/// Where in a handler's sources something went wrong.
+/// The location of an error in a handler's source code.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trace {
-    /// The path of the file below the folder of modules.
+    /// The path of the file, relative to the directory of modules.
     pub file: String,
     /// The line, from 1.
     pub line: u32,
     /// The column, from 1.
     pub column: u32,
-    /// The calls that led there, innermost first, one a line.
+    /// The stack trace: one call per line, innermost first.
     pub stack: String,
 }
 
 impl HandlerFault {
-    /// A fault whose place is not known.
+    /// A failure without a source location.
     pub fn new(kind: HandlerFaultKind, message: impl Into<String>) -> HandlerFault {
         HandlerFault { kind, message: message.into(), trace: None }
     }
 }
 
-/// Why a command did not happen. Nothing of it is recorded.
+/// Why a command failed. A failure is not recorded.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Failure {
     /// The entity was erased.
@@ -180,25 +181,25 @@ pub enum Failure {
         /// The entity's version.
         version: Version,
     },
-    /// The command needs an entity.
+    /// The entity does not exist, and the command cannot create it.
     EntityNotFound,
-    /// The entity is at another version than the caller demands.
+    /// The entity does not meet the caller's precondition.
     VersionMismatch {
         /// The entity's version.
         version: Version,
     },
-    /// The request breaks its schema.
+    /// The request does not match its schema.
     InvalidRequest(Vec<SchemaError>),
-    /// The handler failed: an exception, or a limit.
+    /// The handler threw an exception or exceeded a limit.
     HandlerFailed(HandlerFault),
-    /// The new state breaks its schema, or is no JSON.
+    /// The new state does not match its schema, or is not valid JSON.
     StateInvalid(Vec<SchemaError>),
-    /// The response breaks its schema, or is no JSON.
+    /// The response does not match its schema, or is not valid JSON.
     ResponseInvalid(Vec<SchemaError>),
 }
 
 impl Failure {
-    /// Whether it may come from code that newer rules of the type have replaced.
+    /// Whether outdated code may be the cause, if the rules of the type have changed since.
     pub fn is_of_code(&self) -> bool {
         matches!(
             self,
@@ -207,19 +208,19 @@ impl Failure {
     }
 }
 
-/// How a new state is told.
+/// How a handler reports the new state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
-    /// All of it.
+    /// The whole state.
     Whole(Json),
-    /// What changed, where that is much less than the whole.
+    /// A patch, used if it is much smaller than the whole state.
     Patch {
-        /// A JSON Patch (RFC 6902) from the state before.
+        /// A JSON Patch (RFC 6902) against the previous state.
         patch: Json,
-        /// How many bytes the whole text takes afterwards.
+        /// The size of the patched state, in bytes.
         len: usize,
     },
-    /// There is none: the entity does not exist any more.
+    /// The entity was deleted.
     Deleted,
 }
 
@@ -229,7 +230,7 @@ impl From<Json> for Change {
     }
 }
 
-/// What became of a task.
+/// The result of one command of a batch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
     /// The handler accepted.
@@ -238,29 +239,29 @@ pub enum Outcome {
         response: Json,
         /// The new state.
         state: Change,
-        /// None where its unique values stay as they are.
+        /// `None` if the entity's unique values are unchanged.
         unique: Option<Box<UniqueChange>>,
-        /// What it set and cancelled: see [`super::tasks`].
+        /// The tasks that it set and cancelled: see [`super::tasks`].
         tasks: Option<Json>,
     },
-    /// The handler refused: `{code, message, details}`. The state stays.
+    /// The handler rejected the command. The state is unchanged.
     Rejected {
-        /// What it said.
+        /// `{code, message, details}`
         rejection: Json,
     },
-    /// It only read, and leaves no event.
+    /// The command is read-only and creates no event.
     Read {
-        /// Whether the handler refused.
+        /// Whether the handler accepted or rejected it.
         outcome: EventOutcome,
         /// Its response, or the rejection.
         response: Json,
         /// The version that it saw.
         version: Version,
     },
-    /// Nothing happened.
+    /// The command failed and changed nothing.
     Failed(Failure),
-    /// It was not run: the batch had no room for it, so that it belongs in the next one, or a
-    /// command of its bundle before it was refused ([`AfterRefusal::EndBundle`]).
+    /// The command did not run. Either the batch is full and the command belongs in the next one,
+    /// or an earlier command of its bundle was rejected or failed ([`AfterRefusal::EndBundle`]).
     NoRoom,
 }
 
@@ -274,7 +275,7 @@ impl Outcome {
         }
     }
 
-    /// The response of a handler that accepted, whether it wrote or only read.
+    /// The response of an accepted command, including a read-only one.
     pub fn response(&self) -> Option<&Json> {
         match self {
             Outcome::Accepted { response, .. }
@@ -283,18 +284,18 @@ impl Outcome {
         }
     }
 
-    /// What it set and cancelled.
+    /// The tasks that the command set and cancelled.
     pub fn tasks(&self) -> Option<&Json> {
         if let Outcome::Accepted { tasks, .. } = self { tasks.as_ref() } else { None }
     }
 
-    /// What it changes of the unique values of its entity.
+    /// How the command changes the unique values of its entity.
     pub fn unique(&self) -> Option<&UniqueChange> {
         if let Outcome::Accepted { unique, .. } = self { unique.as_deref() } else { None }
     }
 }
 
-/// One handler call: all that a handler may see.
+/// One invocation of a handler, with everything that the handler may see.
 #[derive(Debug, Clone, Copy)]
 pub struct Call<'a> {
     /// The entity.
@@ -307,13 +308,13 @@ pub struct Call<'a> {
     pub command: &'a CommandName,
     /// The request.
     pub request: &'a Json,
-    /// Who sent the command; none where nobody was asked.
+    /// The caller. `None` without authentication.
     pub caller: Option<&'a Json>,
     /// The state; `{}` for a new entity.
     pub state: &'a State,
     /// Whether the entity exists.
     pub exists: bool,
-    /// Whether the new state has to be told whole, and nothing that is held may change.
+    /// Whether the new state must be returned whole, leaving any held state unchanged.
     pub needs_whole: bool,
     /// The command's time: milliseconds since 1970.
     pub now: i64,
@@ -328,14 +329,14 @@ pub enum Decision {
         response: Json,
         /// The new state.
         state: Change,
-        /// None where its unique values stay as they are.
+        /// `None` if the entity's unique values are unchanged.
         unique: Option<Box<UniqueChange>>,
-        /// What it set and cancelled: see [`super::tasks`].
+        /// The tasks that it set and cancelled: see [`super::tasks`].
         tasks: Option<Json>,
     },
-    /// The handler of a command that only reads gave this response.
+    /// The response of a read-only command.
     Read(Json),
-    /// The handler refused the command by a business rule: `{code, message, details}`.
+    /// The handler rejected the command with `{code, message, details}`.
     Reject {
         /// The rejection.
         rejection: Json,
@@ -344,19 +345,19 @@ pub enum Decision {
 
 /// The handlers of one entity type.
 pub trait Execute {
-    /// Which entities a command is for; none where there is no such command.
+    /// Whether a command creates its entity. `None` if the command is unknown.
     fn creates(&self, command: &CommandName) -> Option<Creates>;
 
-    /// Checks the request, runs the handler, checks what it made. Must leave no trace of the call
-    /// behind, whatever the outcome.
+    /// Validates the request, runs the handler and validates its results. The call must have no
+    /// side effects, whatever its outcome.
     fn execute(&mut self, call: Call<'_>) -> Result<Decision, Failure>;
 
-    /// Whether a command only reads.
+    /// Whether a command is read-only.
     fn reads(&self, _command: &CommandName) -> bool {
         false
     }
 
-    /// Brings a state of this shape into the next one.
+    /// Migrates a state from this schema version to the next.
     fn reshape(&mut self, _id: &EntityId, state: &Json, _shape: u32) -> Result<Json, Failure> {
         Ok(state.clone())
     }
@@ -373,7 +374,7 @@ pub trait Execute {
 }
 
 impl Work {
-    /// Runs the next task; none where all have run.
+    /// Runs the next command. Returns `None` once all have run.
     pub fn run_next(&mut self, handlers: &mut (impl Execute + ?Sized)) -> Option<Outcome> {
         let task = self.tasks.get(self.done)?;
         if self.bytes_left == 0 || self.ended == Some(task.bundle) {
@@ -383,7 +384,7 @@ impl Work {
         let entity = &self.entities[task.entity];
         let origin = task.command_id.origin();
         let outcome = match origin.system_command(&task.command) {
-            // Older code must not say that there is nothing to do.
+            // Outdated code must not report that there is nothing to migrate.
             Some((_, shape)) if shape > self.shape => Err(Failure::UnknownCommand),
             Some((system_command, _)) => {
                 run_system_command(entity, system_command, self.shape, handlers)
@@ -393,11 +394,11 @@ impl Work {
         Some(self.record(outcome.unwrap_or_else(Outcome::Failed)))
     }
 
-    /// Notes the outcome of the next task as [`Work::run_next`] does. Used by the server to follow
-    /// a batch that a handler process runs.
+    /// Records the outcome of the next command, as [`Work::run_next`] does. The server uses this to
+    /// track a batch that runs in a handler process.
     ///
-    /// Answers with the outcome that counts, which is another one where the row would be too large
-    /// or has no room.
+    /// Returns the effective outcome, which differs from the given one if the row would be too
+    /// large or does not fit.
     pub fn record(&mut self, outcome: Outcome) -> Outcome {
         let bundle = self.tasks[self.done].bundle;
         let outcome = self.count(outcome);
@@ -438,7 +439,7 @@ impl Work {
             + after.as_ref().map_or(0, State::len);
         if row_bytes > self.row_bytes_max {
             let message = format!(
-                "the event would take {row_bytes} bytes; at most {} are allowed",
+                "the event would be {row_bytes} bytes; the limit is {}",
                 self.row_bytes_max
             );
             return Outcome::Failed(Failure::StateInvalid(vec![SchemaError {
@@ -446,9 +447,8 @@ impl Work {
                 message,
             }]));
         }
-        // The row that exceeds `bytes_left` still belongs to this batch: the limit leaves room for
-        // it in the statement. Of a state that changes by patches, the batch writes the whole only
-        // once.
+        // The row that exceeds `bytes_left` still belongs to this batch, because the limit leaves
+        // room for it in the statement. A batch writes a patched state in full at most once.
         let spared = match (&outcome, &entity.state) {
             (
                 Outcome::Accepted { state: Change::Patch { patch, len }, .. },
@@ -477,7 +477,7 @@ fn decide(
     if entity.is_erased {
         return Err(Failure::Erased);
     }
-    // Callers can send that name, but no such id.
+    // A caller can send this name, but not the command id of a task.
     if origin.is_task() && task.command.as_str() == CANCELLED {
         return Ok(Outcome::Rejected { rejection: cancellation() });
     }
@@ -529,9 +529,9 @@ fn decide(
     })
 }
 
-/// The state of an entity in this shape; none where it has that already, or does not exist. Each
-/// function gets what would have been stored before it, so that it does not matter how many run at
-/// once.
+/// Migrates the state of an entity to this schema version. Returns `None` if it is up to date or
+/// does not exist. Each migration receives the state as it would have been stored, so the result
+/// does not depend on how many run at once.
 fn reshape(
     entity: &LoadedEntity,
     shape: u32,
@@ -542,7 +542,7 @@ fn reshape(
     };
     let Some(mut text) = state.text().filter(|_| entity.shape < shape).cloned() else {
         let message =
-            format!("it has seen {} functions of reshape, the code has {shape}", entity.shape);
+            format!("the state has schema version {}, but the code has {shape}", entity.shape);
         return Err(Failure::HandlerFailed(HandlerFault::new(
             HandlerFaultKind::Exception,
             message,
@@ -571,14 +571,14 @@ fn run_system_command(
             if entity.state.is_some() { EventOutcome::Accepted } else { EventOutcome::Rejected };
         return Ok(Outcome::Read { outcome, response, version: entity.version });
     };
-    // A function that is mended for a misfit later could give it other values than the index has.
+    // Validate first: fixing a faulty migration later could yield other values than the index has.
     if system_command == SystemCommand::Check
         || (system_command != SystemCommand::Show && entity.shape < shape)
     {
         handlers.check(&state)?;
     }
     let unique = match system_command {
-        // The index has the values of the newest shape from the moment that is in force.
+        // The index has the values of the newest schema version from the moment it is activated.
         SystemCommand::Reshape | SystemCommand::Show => None,
         SystemCommand::Index | SystemCommand::Check => {
             Some(Box::new(UniqueChange { before: None, after: handlers.unique(&state)? }))

@@ -1,7 +1,7 @@
-//! What turns one document into another, as a JSON Patch.
+//! Computes the JSON Patch that turns one document into another.
 //!
-//! Both texts are canonical, so equal parts are equal bytes: the two are walked side by side, and
-//! what is the same is passed over by comparing memory.
+//! Both documents are canonical, so equal values have equal bytes. They are walked in parallel, and
+//! common parts are skipped by comparing memory.
 
 use super::json::{Json, write_string};
 use super::json_text::{compare_key, elements, member};
@@ -10,9 +10,9 @@ use std::cmp::Ordering;
 use std::fmt::Write;
 use std::ops::Range;
 
-/// The patch that makes the new document of the old one, where it takes at most `bytes_max` bytes.
-/// It was tried: where a text is not canonical after all, such as one that somebody wrote into the
-/// database by hand, there is none.
+/// Returns the patch from `old` to `new`, if it has at most `bytes_max` bytes. The patch is
+/// verified by applying it, so the result is `None` if a document is not canonical, for example
+/// after a manual edit in the database.
 pub fn difference(old: &Json, new: &Json, bytes_max: usize) -> Option<Json> {
     let (before, after) = (old.as_str(), new.as_str());
     let mut difference =
@@ -31,13 +31,13 @@ pub fn difference(old: &Json, new: &Json, bytes_max: usize) -> Option<Json> {
 struct Difference<'a> {
     before: &'a str,
     after: &'a str,
-    /// The pointer to where it is.
+    /// The JSON pointer to the current value.
     path: String,
     patch: String,
     bytes_max: usize,
 }
 
-/// How many bytes two texts have in common at their start.
+/// The length of the common prefix.
 fn common_start(one: &[u8], other: &[u8]) -> usize {
     const STEP: usize = 64;
     let steps = one
@@ -50,7 +50,7 @@ fn common_start(one: &[u8], other: &[u8]) -> usize {
 }
 
 impl Difference<'_> {
-    /// None where the patch gets too long, or a text is not canonical.
+    /// Returns `None` if the patch gets too long or a document is not canonical.
     fn value(&mut self, before: Range<usize>, after: Range<usize>) -> Option<()> {
         let (one, other) = (&self.before[before.clone()], &self.after[after.clone()]);
         if one == other {
@@ -81,7 +81,7 @@ impl Difference<'_> {
         (self.patch.len() < self.bytes_max).then_some(())
     }
 
-    /// Does something at a part of the value that the path leads to.
+    /// Calls `run` with `name` appended to the path.
     fn at<T>(&mut self, name: &str, run: impl FnOnce(&mut Self) -> T) -> T {
         let length = self.path.len();
         self.path.push('/');
@@ -105,10 +105,10 @@ impl Difference<'_> {
         Some(self.at(literal.get(1..literal.len() - 1)?, run))
     }
 
-    /// Goes through the members of both, which are in the order of their keys.
+    /// Merges the fields of both objects, which are sorted by key.
     fn object(&mut self, before: Range<usize>, after: Range<usize>) -> Option<()> {
         let (one, other) = (self.before, self.after);
-        // Both stand at the start of a member, or at the end of the object.
+        // Each offset is at the start of a field or at the end of the object.
         let (mut from, mut to) = (before.start + 1, after.start + 1);
         let mut same =
             common_start(&one.as_bytes()[from..before.end], &other.as_bytes()[to..after.end]);
@@ -117,7 +117,7 @@ impl Difference<'_> {
                 if one.as_bytes().get(from)? == &b'"' { Some(member(one, from)?) } else { None };
             let length = old.as_ref().map_or(0, |(_, value)| value.end - from);
             if old.is_some() && length < same {
-                // It is the same in both, with what follows it.
+                // The field and the delimiter after it are identical in both.
                 (from, to, same) =
                     (next_part(one, from + length)?, next_part(other, to + length)?, same - length);
                 same = same.saturating_sub(1);
@@ -157,7 +157,7 @@ impl Difference<'_> {
         }
     }
 
-    /// Leaves the elements that both have in common at their starts and at their ends.
+    /// Skips the common prefix and suffix of the two arrays.
     fn array(&mut self, before: Range<usize>, after: Range<usize>) -> Option<()> {
         let (old, new) = (elements(self.before, before.start)?, elements(self.after, after.start)?);
         let is_same = |old: &Range<usize>, new: &Range<usize>| {
@@ -189,7 +189,7 @@ impl Difference<'_> {
     }
 }
 
-/// Where the next member starts behind one that ends here, or where the object ends.
+/// The offset of the next field, or of the end of the object, after a field that ends at `end`.
 fn next_part(text: &str, end: usize) -> Option<usize> {
     match text.as_bytes().get(end)? {
         b',' => Some(end + 1),
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_changed_is_told() {
+    fn a_patch_contains_only_the_changes() {
         for (before, after, expected) in [
             ("1", "1", Some("[]")),
             ("1", "2", Some(r#"[{"op":"replace","path":"","value":2}]"#)),
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_built_on_a_text_that_is_not_canonical() {
+    fn a_non_canonical_document_gets_no_patch() {
         let after = json(r#"{"a":1,"m":2,"z":"zzzzz"}"#);
         for before in [r#"{"z":"zzzzz","a":1,"m":2}"#, r#"{"a":1, "m":2}"#, r#"{"a":1"#, "{"] {
             assert_eq!(difference(&Json::trusted(before), &after, 1000), None, "{before}");
@@ -264,7 +264,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn applied_it_makes_the_one_of_the_other(before in documents(), after in documents(), changes in proptest::collection::vec((any::<prop::sample::Index>(), documents()), 0..4)) {
+        fn applying_the_patch_yields_the_new_document(before in documents(), after in documents(), changes in proptest::collection::vec((any::<prop::sample::Index>(), documents()), 0..4)) {
             let mut near = before.clone();
             for (at, value) in changes {
                 match &mut near {

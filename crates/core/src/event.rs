@@ -6,17 +6,17 @@ use super::unique::Claims;
 use std::fmt;
 use std::sync::Arc;
 
-/// Whether the handler accepted or rejected the command. Both are events and take the next version.
+/// Whether the handler accepted or rejected the command. Both create an event and a new version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum EventOutcome {
     /// The response is the handler's; the state may have changed.
     Accepted,
-    /// The response is the rejection `{code, message, details}`; the state is the one before.
+    /// The response is the rejection `{code, message, details}`; the state is unchanged.
     Rejected,
 }
 
-/// Names the handler code that made an event: the first 16 hexadecimal digits of a hash over its
-/// source.
+/// Identifies the handler code that created an event: the first 16 hexadecimal digits of a hash of
+/// its source.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 pub struct HandlerVersion(pub compact_str::CompactString);
 
@@ -26,7 +26,7 @@ impl fmt::Display for HandlerVersion {
     }
 }
 
-/// Names a bundle: an xid that the server made when the bundle came.
+/// Identifies a bundle: an xid that the server generated when the bundle arrived.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 pub struct BundleId(pub compact_str::CompactString);
 
@@ -35,14 +35,14 @@ pub struct BundleId(pub compact_str::CompactString);
 pub struct BundlePart {
     /// The bundle.
     pub id: BundleId,
-    /// How many events the bundle made: one for each command that does not only read.
+    /// The number of events in the bundle: one for each command that is not read-only.
     pub size: u32,
-    /// The event's place among them, from 0.
+    /// The index of this event among them, from 0.
     pub index: u32,
 }
 
 impl BundlePart {
-    /// From the columns of a row: all three hold something, or none does.
+    /// Reads the columns of a row. Either all three are set, or none is.
     pub fn from_columns(
         id: Option<&str>,
         size: Option<u64>,
@@ -58,58 +58,58 @@ impl BundlePart {
     }
 }
 
-/// What a row says of its bundle contradicts itself.
+/// The bundle columns of a row are inconsistent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("what the row says of its bundle contradicts itself")]
+#[error("the bundle columns of the row are inconsistent")]
 pub struct BundlePartError;
 
-/// One event of a partition, to be written. Its partition goes beside it.
+/// An event to be appended. Its partition is passed separately.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {
-    /// Place in the partition: 1, 2, 3 …
+    /// The position in the partition: 1, 2, 3 …
     pub event_id: u64,
     /// The entity it belongs to.
     pub entity_id: EntityId,
     /// The entity's version after it: 1, 2, 3 …
     pub version: Version,
-    /// The command that made it.
+    /// The command that created it.
     pub command_id: CommandId,
     /// The command's name.
     pub command: CommandName,
     /// Accepted or rejected.
     pub outcome: EventOutcome,
-    /// The code that decided.
+    /// The version of the handler code that ran.
     pub handler_version: HandlerVersion,
-    /// The command's request; `null` where there was none.
+    /// The command's request, or `null` if there was none.
     pub request: Json,
     /// The handler's response, or the rejection.
     pub response: Json,
-    /// The whole state after the event; none where the entity does not exist (deleted, or a
-    /// rejected creation), or where `patch` stands for it.
+    /// The whole state after the event. `None` if the entity does not exist (after a deletion or a
+    /// rejected creation), or if `patch` replaces it.
     pub state: Option<Json>,
-    /// Where given, the row holds this instead of the whole state; what the log gives out has its
-    /// whole state.
+    /// If set, the row stores this instead of the whole state. Events returned by the log have
+    /// their whole state.
     pub patch: Option<StatePatch>,
-    /// The time that the handler saw: milliseconds since 1970 by the clock of the node that took
-    /// the command.
+    /// The time that the handler saw: milliseconds since 1970, by the clock of the node that
+    /// received the command.
     pub handled_at: i64,
-    /// The bundle that it is a part of; none where its command came alone, and in events older than
-    /// the column.
+    /// The bundle that it belongs to. `None` for a single command, and for events that predate the
+    /// column.
     pub bundle: Option<BundlePart>,
-    /// Who sent the command: a small object whose `subject` names them; none where nobody was asked.
+    /// The caller: a small object with a `subject`. `None` without authentication.
     pub caller: Option<Json>,
-    /// How many functions of the reshape list of its type the state has seen.
+    /// The schema version of the state: how many of the type's `reshape` functions were applied.
     pub shape: u32,
-    /// What the event set and cancelled: see [`super::tasks`].
+    /// The tasks that the event set and cancelled: see [`super::tasks`].
     pub tasks: Option<Json>,
-    /// What has to be there for it to be written; nothing in events that are read.
+    /// The preconditions for appending it. Empty in events that were read.
     pub needs: Needs,
 }
 
-/// The newest event of a partition, so that whoever remembers it knows it again.
+/// Identifies the newest event of a partition, so that a node can check that it still exists.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Head {
-    /// Its place in the partition.
+    /// Its position in the partition.
     pub event_id: u64,
     /// Its entity.
     pub entity_id: EntityId,
@@ -117,13 +117,13 @@ pub struct Head {
     pub version: Version,
     /// The time that its handler saw.
     pub handled_at: i64,
-    /// Its command: what came at the same moment and was to be handled next may have taken the
-    /// place of an event that was lost.
+    /// Its command id. If the event is lost, another command that arrived at the same moment may
+    /// take its position and match all other fields.
     pub command_id: CommandId,
 }
 
 impl Head {
-    /// Whether what is in its place now is this event. It may have been erased since.
+    /// Whether `there`, the event now at this position, is the same event, possibly erased.
     pub fn is_still(&self, there: &Head) -> bool {
         let Head { event_id, entity_id, version, handled_at, command_id } = there;
         let place = (*event_id, entity_id, *version, *handled_at);
@@ -131,7 +131,7 @@ impl Head {
             && (*command_id == self.command_id || *command_id == erased_id(*version))
     }
 
-    /// The place of the newest event; 0 where there is none.
+    /// The id of the newest event, or 0 if there is none.
     pub fn id_of(head: Option<&Head>) -> u64 {
         head.map_or(0, |head| head.event_id)
     }
@@ -149,76 +149,75 @@ impl From<&Event> for Head {
     }
 }
 
-/// Rows that an event is built on. A database that crashed, or failed over to a copy, may lack what
-/// it has shown or even confirmed, and then the event must not be written.
+/// The rows that an event depends on. After a crash or failover, the database may have lost rows
+/// that it returned or even acknowledged. The event must not be appended in that case.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Needs {
-    /// The event before it in its partition, as its writer remembers it. Given for the first event
-    /// of an append, unless that is the first of the partition.
+    /// The previous event of the partition, as the writer knows it. Set for the first event of an
+    /// append, unless that is the first of the partition.
     pub event_before: Option<Head>,
-    /// Where given, the version before it of its entity has to be there, as it was committed at
-    /// this time ([`StoredEvent::committed_at`]): it was only read.
+    /// If set, the entity's previous version must exist with this commit time
+    /// ([`StoredEvent::committed_at`]). Used if the writer read that version and did not commit it.
     pub version_before: Option<i64>,
     /// The fence of the catalog that the writer knows, which must be the current one. The value in
     /// the first event applies to the whole append.
     pub archive: u64,
-    /// What else the append rests on. Only those of its first event are looked at.
+    /// Further preconditions. Only those of the first event of an append are checked.
     pub guards: Option<Arc<Guards>>,
 }
 
-/// What has to hold beyond the keys of the log. Where it does not, a key is taken all the same.
+/// Preconditions in addition to the log's unique keys. A violation is also a key conflict.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Guards {
-    /// The unique values that the events take and give up, by type.
+    /// The unique values that the events claim and release, by type.
     pub claims: Vec<Claims>,
-    /// Entities that were only read, and get no event until the commit.
+    /// Entities that were only read, and must not change before the commit.
     pub unchanged: Vec<Unchanged>,
 }
 
 impl Guards {
-    /// As an event carries them; none where there is nothing to guard.
+    /// Converts to the value of [`Needs::guards`]: `None` if there is nothing to guard.
     pub fn into_needed(self) -> Option<Arc<Guards>> {
         (!self.claims.is_empty() || !self.unchanged.is_empty()).then(|| Arc::new(self))
     }
 
-    /// Those of an append.
+    /// The guards of an append.
     pub fn of(events: &[Event]) -> Option<&Arc<Guards>> {
         events.first()?.needs.guards.as_ref()
     }
 }
 
-/// An entity whose newest version has to stay its newest.
+/// An entity that must still be at this version when the append commits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unchanged {
     /// The entity.
     pub entity: EntityKey,
-    /// 0 where it has no event.
+    /// Its version, or 0 if it has no event.
     pub version: Version,
     /// When that version was committed.
     pub committed_at: Option<i64>,
 }
 
-/// Stands in the place of the command's name in events of an entity that was erased. No command can
-/// have it.
+/// Replaces the command name in the events of an erased entity. It is not a valid command name.
 pub const ERASED: &str = "ERASED";
 
-/// The command id of an event that was erased. Ids that callers choose hold no spaces.
+/// The command id of an erased event. Ids chosen by callers contain no spaces.
 pub fn erased_id(version: Version) -> CommandId {
     CommandId::trusted(&format!(" {version}"))
 }
 
 impl Event {
-    /// Whether it belongs to an entity that was erased: nothing is left of it but its place.
+    /// Whether it belongs to an erased entity. Only the position of such an event remains.
     pub fn is_erased(&self) -> bool {
         self.command.as_str() == ERASED
     }
 
-    /// Whether it deleted its entity. Only one that was read with its state tells.
+    /// Whether it deleted its entity. Valid only for an event that was read with its state.
     pub fn is_deletion(&self) -> bool {
         self.outcome == EventOutcome::Accepted && self.state_column().is_none()
     }
 
-    /// The same place with nothing in it.
+    /// A copy with the same position and no content.
     #[must_use]
     pub fn erased(&self) -> Event {
         Event {
@@ -242,12 +241,12 @@ impl Event {
         }
     }
 
-    /// What its row holds of the state: all of it, or the patch.
+    /// The value of the row's state column: the whole state or the patch.
     pub fn state_column(&self) -> Option<&Json> {
         self.patch.as_ref().map(|patch| &patch.patch).or(self.state.as_ref())
     }
 
-    /// About how many bytes the event takes in a statement, before escaping.
+    /// The approximate size of the event in a statement, in bytes, before escaping.
     pub fn weight(&self) -> usize {
         let state = self.state.as_ref().map_or(0, Json::len)
             + self.patch.as_ref().map_or(0, |patch| patch.patch.len());
@@ -261,38 +260,36 @@ impl Event {
     }
 }
 
-/// A state told as the change from the version before.
+/// A state stored as a patch against the previous version.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StatePatch {
-    /// The closest version below whose row holds the whole state; all rows between hold patches.
+    /// The latest earlier version whose row has the whole state. All rows in between have patches.
     pub base: Version,
     /// A JSON Patch (RFC 6902).
     pub patch: Json,
 }
 
-/// What a row takes besides its documents and command id, generously.
+/// A generous estimate of the size of a row without its documents and command id.
 pub const ROW_OVERHEAD: usize = 256;
 
-/// Smaller states are written whole each time.
+/// States with fewer bytes are always stored whole.
 const CHANGES_MIN: usize = 256;
-/// What a change costs besides its bytes whenever a state is put together from it.
+/// The cost of one patch when a state is rebuilt, in addition to its bytes.
 const CHANGE_OVERHEAD: usize = 64;
-/// The most changes that a state is put together from: each is a row to look up, however small it
-/// is.
+/// The most patches that a state is rebuilt from. Each is a row to read, however small it is.
 const CHANGES_MAX: Version = 500;
 
-/// The rows that an entity's newest state is put together from: one that holds it whole, and the
-/// changes after it.
+/// The rows from which an entity's newest state is rebuilt: a whole state and the patches after it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct StateRows {
-    /// The version whose row is whole.
+    /// The version whose row has the whole state.
     pub whole: Version,
-    /// What the changes after it cost, in bytes.
+    /// The total cost of the patches after it, in bytes.
     pub changes: usize,
 }
 
 impl StateRows {
-    /// Goes on to the next version, whose row is whole or holds a change.
+    /// Advances to the next version, whose row has either a whole state or a patch.
     pub fn follow(&mut self, version: Version, patch: Option<&StatePatch>) {
         match patch {
             None => *self = StateRows { whole: version, changes: 0 },
@@ -300,27 +297,27 @@ impl StateRows {
         }
     }
 
-    /// How many bytes the change to the next version may take, where its state takes `bytes`: all
-    /// changes since the whole one cost no more than the state itself. 0 where the row is to be
-    /// whole.
+    /// The size limit for the patch to `version`, whose state has `bytes` bytes. The patches since
+    /// the last whole state may not cost more than the state itself. Returns 0 if the row must have
+    /// the whole state.
     pub fn room(&self, version: Version, bytes: usize) -> usize {
         let is_worth_it = bytes >= CHANGES_MIN && version - self.whole <= CHANGES_MAX;
         if is_worth_it { bytes.saturating_sub(self.changes + CHANGE_OVERHEAD) } else { 0 }
     }
 }
 
-/// An event that was read back.
+/// An event read from the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredEvent {
     /// The event.
     pub event: Event,
-    /// When the database stored it: microseconds since 1970, UTC, by the database's clock. For
-    /// people, never for order.
+    /// When the database stored it: microseconds since 1970, UTC, by the database's clock. It is
+    /// informational and must not be used for ordering.
     pub committed_at: i64,
 }
 
 impl StoredEvent {
-    /// Where it stands.
+    /// Its position in the log.
     pub fn place(&self) -> Place {
         Place {
             version: self.event.version,
@@ -330,7 +327,7 @@ impl StoredEvent {
     }
 }
 
-/// Where a version of an entity stands in the log.
+/// The position of one version of an entity in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Place {
     /// The version.
@@ -341,29 +338,29 @@ pub struct Place {
     pub committed_at: i64,
 }
 
-/// An entity as commands find it.
+/// An entity, loaded for running commands.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct LoadedEntity {
     /// Its id.
     pub id: EntityId,
-    /// Its newest version; 0 where it has no event.
+    /// Its newest version, or 0 if it has no event.
     pub version: Version,
-    /// Its state; none where it does not exist.
+    /// Its state, or `None` if it does not exist.
     pub state: Option<State>,
     /// As [`Event::shape`].
     pub shape: u32,
-    /// When its newest event was committed, where that was only read: a crash of the database may
-    /// still take it back. None where this node has committed it.
+    /// The commit time of its newest event, if that was read from the database and could still be
+    /// lost in a crash. `None` if this node committed it.
     pub seen: Option<i64>,
-    /// Whether it was erased, and so takes no commands any more.
+    /// Whether it was erased. An erased entity accepts no commands.
     pub is_erased: bool,
-    /// How its state is kept. Those who run handlers need not know.
+    /// How its state is stored. Not sent to handler processes.
     #[serde(skip)]
     pub rows: StateRows,
 }
 
 impl LoadedEntity {
-    /// One without any event.
+    /// An entity without events.
     pub fn new(id: EntityId) -> LoadedEntity {
         LoadedEntity {
             id,
@@ -376,7 +373,7 @@ impl LoadedEntity {
         }
     }
 
-    /// As its newest event leaves it, and how its state is kept; none where it has no event.
+    /// Builds the entity from its newest event and the rows of its state, if it has an event.
     pub fn read(id: EntityId, newest: Option<(StoredEvent, StateRows)>) -> LoadedEntity {
         let Some((StoredEvent { event, committed_at }, rows)) = newest else {
             return LoadedEntity::new(id);
@@ -393,7 +390,7 @@ impl LoadedEntity {
         }
     }
 
-    /// Whether it is still so where its newest event stands here now.
+    /// Whether the entity is up to date, given the current position of its newest event.
     pub fn is_still(&self, newest: Option<Place>) -> bool {
         let is_same = |seen| newest.is_some_and(|place| place.committed_at == seen);
         newest.map_or(0, |place| place.version) == self.version && self.seen.is_none_or(is_same)
@@ -403,17 +400,17 @@ impl LoadedEntity {
 /// A state while a batch runs on it.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum State {
-    /// Its text.
+    /// The JSON text.
     Whole(Json),
-    /// Whoever runs the handlers holds it in a form of its own.
+    /// The runtime of the handlers holds the state in its own representation.
     Held {
-        /// How many bytes its text takes.
+        /// The size of its JSON text, in bytes.
         len: usize,
     },
 }
 
 impl State {
-    /// How many bytes its text takes.
+    /// The size of its JSON text, in bytes.
     pub fn len(&self) -> usize {
         match self {
             State::Whole(text) => text.len(),
@@ -421,12 +418,12 @@ impl State {
         }
     }
 
-    /// Never true: the shortest document has one character. Here because `len` is.
+    /// Always false, because a document has at least one character.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Its text, where it is here.
+    /// The JSON text, unless the state is held elsewhere.
     pub fn text(&self) -> Option<&Json> {
         match self {
             State::Whole(text) => Some(text),

@@ -1,13 +1,12 @@
-//! Events as JSON: the one form in which histories, feeds and views' maps meet them.
+//! The JSON form of events, shared by histories, feeds and the `map` functions of views.
 
 use super::event::{BundlePart, EventOutcome, StoredEvent};
 use super::json::write_string;
 use jiff::Timestamp;
 use std::fmt::Write;
 
-/// Appends the members of an event that do not depend on where it is shown: `version` to
-/// `committed_at`, `bundle` where it is a part of one, `caller`, `shape` and `tasks` where it has
-/// them, without braces and without the state.
+/// Appends the fields that all uses of an event share: `version` to `committed_at`, then `bundle`,
+/// `caller`, `shape` and `tasks` if present. Writes neither braces nor the state.
 pub fn write_members(out: &mut String, stored: &StoredEvent) {
     let event = &stored.event;
     let _ = write!(
@@ -45,8 +44,8 @@ pub fn write_members(out: &mut String, stored: &StoredEvent) {
     }
 }
 
-/// Appends a time given in microseconds since 1970: RFC 3339, UTC, with microseconds. One that no
-/// calendar holds, which no clock gives, is shown as the first or last one.
+/// Appends a time, given in microseconds since 1970, as RFC 3339 in UTC with microseconds. A time
+/// outside the supported range is clamped.
 pub fn write_time(out: &mut String, microseconds: i64) {
     let limit = if microseconds < 0 { Timestamp::MIN } else { Timestamp::MAX };
     let _ = write!(out, "{:.6}", Timestamp::from_microsecond(microseconds).unwrap_or(limit));

@@ -1,14 +1,13 @@
-//! Tokens of the feed: cuts through the log, given to readers and taken back.
+//! Feed tokens: resumable positions in the change feed.
 //!
-//! A [`Cut`] says for some partitions how far they were read. What is above it comes next when the
-//! feed is read forwards, what is not above it when it is read backwards. Like the tokens in
-//! [`super::token`], it carries a keyed check, so that a forged one and one of another database are
-//! told apart from a good one; readers keep tokens, so a format that was once given out must never
-//! change.
+//! A [`Cut`] records how far each of some partitions has been read. Reading forwards returns the
+//! events after it; reading backwards returns the events up to and including it. Like the tokens in
+//! [`super::token`], a feed token has a keyed checksum, which detects forged tokens and those of
+//! another database. Clients store tokens, so a released format must never change.
 //!
-//! Size: a varint a partition, runs of untouched partitions in two bytes. At 64 shards and millions
-//! of events in each that is under 400 characters for one entity type; it grows with the number of
-//! types and shards.
+//! A token has one varint per partition, and two bytes for a run of unread partitions. With 64
+//! shards and millions of events in each, that is under 400 characters for one entity type. The
+//! size grows with the number of types and shards.
 
 use super::event::StoredEvent;
 use super::ids::{EntityId, EntityType, Version};
@@ -22,24 +21,24 @@ use std::sync::LazyLock;
 const FORMAT_TYPES: u8 = 2;
 const FORMAT_ENTITY: u8 = 3;
 
-/// The longest token that is looked at.
+/// The length limit of a token.
 pub const TOKEN_LEN_MAX: usize = 128 * 1024;
 
-/// How far the partitions of some entity types were read: for each type the event id last passed in
-/// each shard, in the order of shards.
+/// A position in the feed of entity types: for each type, the last event id read in each shard, in
+/// shard order.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct TypesCut {
     /// The positions of each type, all of the same length.
     pub positions: BTreeMap<EntityType, Vec<u64>>,
-    /// With which of the partitions, counted through all types, the next page begins; so that none
-    /// waits for ever behind a busy one.
+    /// The partition that the next page starts with, counted across all types. It rotates, so that
+    /// a busy partition cannot starve the others.
     pub turn: u32,
-    /// The newest event that was passed, where one was. A log that has lost events lacks the newest
-    /// ones, so it tells whether this one is still the log that was read.
+    /// The newest event that was read, if any. A rollback of the log loses the newest events, so
+    /// this detects one.
     pub newest: Option<Passed>,
 }
 
-/// An event that was passed, so that it is known again.
+/// A fingerprint of an event that was read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Passed {
     of_type: [u8; 4],
@@ -49,12 +48,12 @@ pub struct Passed {
     of_event: [u8; 3],
 }
 
-/// Before a [`Passed`] in a token, where it stands as the name of an entity type without events:
-/// programs that do not know it keep it, as they keep every type that is not asked for.
+/// The prefix of a [`Passed`] in a token, which encodes it as the name of an entity type without
+/// events. Older versions preserve it, as they do every type that is not requested.
 const PASSED: &str = "newest__";
 
 impl Passed {
-    /// An event of the partition.
+    /// The fingerprint of an event of this partition.
     pub fn new(partition: &Partition, StoredEvent { event, committed_at }: &StoredEvent) -> Passed {
         let of_event = hash(&[event.entity_id.as_str().as_bytes(), &event.version.to_be_bytes()]);
         Passed {
@@ -66,8 +65,8 @@ impl Passed {
         }
     }
 
-    /// The same for somebody who may not know whose event it was: tokens can be read. Its time still
-    /// tells it from others that stand in its place.
+    /// Removes the hash of the entity, for a caller who may not learn it: tokens are not encrypted.
+    /// The commit time still distinguishes the event from another one at its position.
     pub fn unnamed(self) -> Passed {
         Passed { of_event: [0; 3], ..self }
     }
@@ -80,7 +79,7 @@ impl Passed {
         }
     }
 
-    /// Where it was, if that is in one of these types.
+    /// Its partition and event id, if it belongs to one of these types.
     pub fn place(&self, entity_types: &[EntityType]) -> Option<(Partition, u64)> {
         let entity_type =
             entity_types.iter().find(|entity_type| of_type(entity_type) == self.of_type)?;
@@ -116,7 +115,7 @@ impl Passed {
     }
 }
 
-/// Letters that names may have.
+/// Base32 with the characters that are valid in type names.
 fn letters() -> &'static Encoding {
     static LETTERS: LazyLock<Encoding> = LazyLock::new(|| {
         let mut letters = BASE32_NOPAD.specification();
@@ -138,30 +137,30 @@ fn hash<const LENGTH: usize>(parts: &[&[u8]]) -> [u8; LENGTH] {
     start
 }
 
-/// How far one entity was read.
+/// A position in the feed of one entity.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EntityCut {
     /// Its type.
     pub entity_type: EntityType,
     /// Its id.
     pub entity_id: EntityId,
-    /// The version last passed.
+    /// The last version that was read.
     pub version: Version,
-    /// The event id of its partition that was last passed; at or after that version's.
+    /// The last event id read in its partition, at or after the event of that version.
     pub event_id: u64,
-    /// Tells that event from another one in its place, after a restore.
+    /// Distinguishes that event from another one at the same position after a restore.
     pub mark: Option<Mark>,
 }
 
-/// The lowest 24 bits of the time that the handler of an event saw, six a byte.
+/// The lowest 24 bits of an event's handler time, six per byte.
 ///
-/// In a token they stand above the 64th bit of its four numbers. Programs that do not know them
-/// drop them there, and so take the token.
+/// A token stores them above the 64th bit of its four numbers. Older versions discard those bits,
+/// and so still accept the token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Mark([u8; 4]);
 
 impl Mark {
-    /// Of an event that was handled at this time.
+    /// The mark of an event that was handled at this time.
     pub fn of(handled_at: i64) -> Option<Mark> {
         Mark::known([0, 6, 12, 18].map(|shift| (handled_at >> shift) as u8 & 0x3f))
     }
@@ -171,20 +170,19 @@ impl Mark {
     }
 }
 
-/// Any token that is a `since`.
+/// Any token that is valid as `since`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Cut {
-    /// Right after the event of a command's answer.
+    /// Just after the event of a command: the token of its response.
     Answer(Position),
-    /// Of a feed of entity types.
+    /// A position in the feed of entity types.
     Types(TypesCut),
-    /// Of a feed of one entity.
+    /// A position in the feed of one entity.
     Entity(EntityCut),
 }
 
 impl TypesCut {
-    /// The least cut that has passed all these positions: what the token of a bundle's answer
-    /// stands for.
+    /// The earliest cut that includes all these positions. It is the token in a bundle's response.
     pub fn through<'a>(
         positions: impl IntoIterator<Item = &'a Position>,
         shards: usize,
@@ -298,7 +296,7 @@ impl EntityCut {
 }
 
 impl Cut {
-    /// Reads a token that this log gave out; `shards` is the number of shards of the database.
+    /// Parses a token issued by this log. `shards` is the database's number of shards.
     pub fn read(token: &str, log: &LogIdentity, shards: usize) -> Result<Cut, TokenError> {
         if token.len() > TOKEN_LEN_MAX {
             return Err(TokenError);
@@ -377,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn formats_are_those_that_readers_hold() {
+    fn token_formats_are_stable() {
         let types = cut(&[("account", vec![0, 0, 0, 300, 7])], 2);
         assert!(
             types.token(&log()).starts_with("s_AgIHYWNjb3VudAUAAqwCB"),
@@ -396,7 +394,7 @@ mod tests {
             "{}",
             entity.token(&log())
         );
-        // Ten bytes a number, which is the most that programs without marks read.
+        // Ten bytes per number, the most that versions without marks can read.
         let marked = EntityCut { mark: Mark::of(0o77_03_02_01), ..entity }.token(&log());
         let expected = "s_A4eAgICAgICAgAJhY2NvdW50goCAgICAgICABGExg4CAgICAgICABqyCgICAgICAgH";
         assert!(marked.starts_with(expected), "{marked}");
@@ -408,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn places_in_the_feed_end_with_a_restore_and_answers_do_not() {
+    fn a_restore_invalidates_feed_tokens_but_not_response_tokens() {
         let (types, restored) = (cut(&[("account", vec![5])], 0), log().restored(1));
         assert_eq!(Cut::read(&types.token(&log()), &restored, 1), Err(TokenError));
         assert_eq!(Cut::read(&types.token(&restored), &restored, 1), Ok(Cut::Types(types.clone())));
@@ -439,7 +437,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_token_of_this_log_is_refused() {
+    fn invalid_tokens_are_rejected() {
         let token = cut(&[("account", vec![5; 64])], 0).token(&log());
         for (text, shards) in [
             ("", 64),
@@ -454,10 +452,9 @@ mod tests {
         }
     }
 
-    /// Tokens go from node to node, also while some of these are of an earlier version, which knows
-    /// only types.
+    /// Tokens are used across nodes, including nodes of an older version that knows only types.
     #[test]
-    fn the_newest_event_stands_in_a_token_as_a_type_that_nobody_asks_for() {
+    fn the_newest_event_is_encoded_as_an_unused_entity_type() {
         let partition =
             Partition { entity_type: EntityType::trusted("account"), shard: ShardId(3) };
         let event = Event {
@@ -509,14 +506,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn cuts_read_back(types in proptest::collection::btree_map("[a-p][a-z0-9_]{0,47}", positions(), 0..5), turn in any::<u32>()) {
+        fn cuts_round_trip(types in proptest::collection::btree_map("[a-p][a-z0-9_]{0,47}", positions(), 0..5), turn in any::<u32>()) {
             let positions = types.into_iter().map(|(name, positions)| (EntityType::trusted(&name), positions)).collect();
             let cut = TypesCut { positions, turn, newest: None };
             prop_assert_eq!(Cut::read(&cut.token(&log()), &log(), 64), Ok(Cut::Types(cut)));
         }
 
         #[test]
-        fn entity_cuts_read_back(name in "[a-p][a-z0-9_]{0,47}", id in "[0-9A-Za-z_-]{1,64}", version in any::<u64>(), event_id in any::<u64>()) {
+        fn entity_cuts_round_trip(name in "[a-p][a-z0-9_]{0,47}", id in "[0-9A-Za-z_-]{1,64}", version in any::<u64>(), event_id in any::<u64>()) {
             let cut = EntityCut { entity_type: EntityType::trusted(&name), entity_id: EntityId::trusted(&id), version, event_id, mark: Mark::of((version ^ event_id) as i64) };
             prop_assert_eq!(Cut::read(&cut.token(&log()), &log(), 64), Ok(Cut::Entity(cut)));
         }

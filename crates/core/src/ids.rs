@@ -1,10 +1,9 @@
-//! Identifiers as newtypes: whoever holds one knows that it keeps the rules. Nothing is ever cut,
-//! trimmed or folded.
+//! Validated identifiers, as newtypes. An identifier is never truncated, trimmed or case-folded.
 
 use compact_str::CompactString;
 use std::fmt;
 
-/// An entity's version: 1 for its first event. 0 stands for "no event yet".
+/// An entity's version: 1 after its first event, 0 before it.
 pub type Version = u64;
 
 /// The longest entity id unless its type declares more.
@@ -16,10 +15,10 @@ pub const COMMAND_ID_MAX: usize = 256;
 /// The longest name of an entity type, command or view.
 pub const NAME_MAX: usize = 48;
 
-/// Which rule an identifier breaks; the text is written for the caller.
+/// Why an identifier is invalid. The message is meant for the caller.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum IdError {
-    /// Nothing given.
+    /// The identifier is empty.
     #[error("{0} is empty")]
     Empty(&'static str),
     /// Longer than allowed.
@@ -33,22 +32,22 @@ pub enum IdError {
         max: usize,
     },
     /// A character outside the allowed set.
-    #[error("{what} may hold only {allowed}; character {position} is something else")]
+    #[error("{what} may contain only {allowed}; character {position} is invalid")]
     Character {
         /// Which identifier.
         what: &'static str,
-        /// The allowed characters, in words.
+        /// A description of the allowed characters.
         allowed: &'static str,
         /// Which character, counted from 1.
         position: usize,
     },
-    /// A name that quokka keeps for itself.
+    /// A name that is reserved for quokka.
     #[error("{0} starts with \"quokka\", which is reserved")]
     Reserved(&'static str),
 }
 
-/// Checks length and characters; the position counts characters, so that it fits what the caller
-/// sees.
+/// Checks length and characters. The reported position counts characters, not bytes, to match what
+/// the caller sees.
 fn check(
     what: &'static str,
     text: &str,
@@ -91,12 +90,13 @@ fn check_name(what: &'static str, text: &str) -> Result<(), IdError> {
 macro_rules! text_newtype {
     ($name:ident) => {
         impl $name {
-            /// The identifier's text.
+            /// The identifier as a string.
             pub fn as_str(&self) -> &str {
                 &self.0
             }
 
-            /// Takes a text that was checked before, such as a stored column; nothing is checked.
+            /// Wraps a string that was validated before, such as a stored column, without checking
+            /// it.
             pub fn trusted(text: &str) -> Self {
                 Self(CompactString::new(text))
             }
@@ -129,19 +129,19 @@ pub struct EntityType(CompactString);
 text_newtype!(EntityType);
 
 impl EntityType {
-    /// Checks a name.
+    /// Validates a name.
     pub fn new(text: &str) -> Result<EntityType, IdError> {
         check_name("the entity type", text).map(|()| EntityType(CompactString::new(text)))
     }
 }
 
-/// Name of a command, by the same rule as an entity type.
+/// Name of a command, with the same syntax as an entity type.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 pub struct CommandName(CompactString);
 text_newtype!(CommandName);
 
 impl CommandName {
-    /// Checks a name.
+    /// Validates a name.
     pub fn new(text: &str) -> Result<CommandName, IdError> {
         check_name("the command name", text).map(|()| CommandName(CompactString::new(text)))
     }
@@ -153,9 +153,9 @@ pub struct EntityId(CompactString);
 text_newtype!(EntityId);
 
 impl EntityId {
-    /// Checks an id against the longest one its type allows.
+    /// Validates an id. `max` is the length limit of its type.
     pub fn new(text: &str, max: usize) -> Result<EntityId, IdError> {
-        let allowed = "digits, letters without accents, _ and -";
+        let allowed = "ASCII letters, digits, _ and -";
         check("the entity id", text, max, allowed, |_, character| {
             character.is_ascii_alphanumeric() || character == '_' || character == '-'
         })?;
@@ -170,7 +170,7 @@ pub struct CommandId(CompactString);
 text_newtype!(CommandId);
 
 impl CommandId {
-    /// Checks an id.
+    /// Validates an id.
     pub fn new(text: &str) -> Result<CommandId, IdError> {
         check(
             "the command id",
@@ -192,7 +192,7 @@ pub struct NodeId(CompactString);
 text_newtype!(NodeId);
 
 impl NodeId {
-    /// Checks a name.
+    /// Validates a name.
     pub fn new(text: &str) -> Result<NodeId, IdError> {
         check(
             "the node's name",
@@ -204,13 +204,13 @@ impl NodeId {
         Ok(NodeId(CompactString::new(text)))
     }
 
-    /// Whether a name may hold the character.
+    /// Whether a name may contain the character.
     pub fn allows(character: char) -> bool {
         character.is_ascii_alphanumeric() || matches!(character, '.' | '_' | '-')
     }
 }
 
-/// Names an entity.
+/// Identifies an entity.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct EntityKey {
     /// Its type.
@@ -230,7 +230,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_keep_their_rule() {
+    fn names_are_validated() {
         for (text, fine) in [
             ("account", true),
             ("a", true),
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn entity_ids_keep_their_rule_and_their_case() {
+    fn entity_ids_are_validated_and_case_sensitive() {
         for (text, max, error) in [
             ("c9v3", 20, None),
             (&*"a".repeat(20), 20, None),
@@ -269,21 +269,21 @@ mod tests {
                 " a",
                 20,
                 Some(
-                    "the entity id may hold only digits, letters without accents, _ and -; character 1 is something else",
+                    "the entity id may contain only ASCII letters, digits, _ and -; character 1 is invalid",
                 ),
             ),
             (
                 "a\0",
                 20,
                 Some(
-                    "the entity id may hold only digits, letters without accents, _ and -; character 2 is something else",
+                    "the entity id may contain only ASCII letters, digits, _ and -; character 2 is invalid",
                 ),
             ),
             (
                 "é🍣",
                 20,
                 Some(
-                    "the entity id may hold only digits, letters without accents, _ and -; character 1 is something else",
+                    "the entity id may contain only ASCII letters, digits, _ and -; character 1 is invalid",
                 ),
             ),
         ] {

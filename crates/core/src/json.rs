@@ -1,14 +1,14 @@
-//! Canonical JSON: the one text form in which quokka stores and answers documents.
+//! Canonical JSON: the single form in which quokka stores and returns documents.
 //!
-//! [`Json`] can only be made by [`Json::canonical`] (or from another `Json`), so whoever holds one
-//! knows: valid UTF-8, no duplicate keys, nesting within [`DEPTH_MAX`], every number representable,
-//! keys sorted by their UTF-8 bytes, no spaces. Two documents are the same document exactly when
-//! their texts are equal. Canonicalising is one pass over the input that writes the output
-//! directly; no tree is built.
+//! A [`Json`] comes from [`Json::canonical`] or from another `Json`. It is valid UTF-8, has no
+//! duplicate keys or whitespace, nests at most [`DEPTH_MAX`] levels, has only representable
+//! numbers, and has its keys sorted by their UTF-8 bytes. Two documents are equal exactly when
+//! their bytes are. Canonicalization is a single pass that writes the output directly, without
+//! building a tree.
 //!
-//! Numbers: a number whose value is an integer of at most 2^53-1, and every integer literal of i64
-//! or u64, is written as an integer; every other number as the shortest text that reads back as the
-//! same f64, always with a point or an exponent so that it stays a float when it is read again.
+//! A number is written as an integer if its value is an integer of at most 2^53-1, or if it is an
+//! integer literal that fits i64 or u64. Any other number is written in the shortest form that
+//! parses to the same f64, always with a point or an exponent so that it remains a float.
 
 mod reader;
 
@@ -16,41 +16,40 @@ use bytestring::ByteString;
 use reader::Reader;
 use std::fmt;
 
-/// The deepest nesting of arrays and objects that is accepted (MySQL's JSON functions read no
-/// deeper).
+/// The nesting limit for arrays and objects. MySQL's JSON functions have the same limit.
 pub const DEPTH_MAX: usize = 100;
 
-/// The largest integer that an f64 holds without a doubt: 2^53 - 1.
+/// The largest integer that an f64 represents unambiguously: 2^53 - 1.
 pub const SAFE_INTEGER_MAX: f64 = 9_007_199_254_740_991.0;
 
 /// One JSON document in canonical form; a clone shares the text.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Json(ByteString);
 
-/// Why a text is not accepted as JSON, and where.
+/// Why the input is not valid JSON, and where.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{reason} at byte {offset}")]
 pub struct JsonError {
     /// What is wrong.
     pub reason: JsonErrorReason,
-    /// Bytes from the start of the text.
+    /// The byte offset in the input.
     pub offset: usize,
 }
 
-/// The kinds of text that are refused.
+/// The kinds of invalid input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum JsonErrorReason {
-    /// The text ended inside a value.
-    #[error("the text ends inside a value")]
+    /// The input ends inside a value.
+    #[error("unexpected end of input")]
     UnexpectedEnd,
-    /// A byte that cannot stand here.
+    /// A byte that is not valid here.
     #[error("unexpected character")]
     UnexpectedCharacter,
-    /// More text after the value.
-    #[error("more text follows the value")]
+    /// More data after the value.
+    #[error("unexpected data after the value")]
     TrailingData,
     /// A UTF-8 byte-order mark at the start.
-    #[error("the text starts with a byte-order mark")]
+    #[error("unexpected byte-order mark")]
     ByteOrderMark,
     /// Bytes that are not UTF-8.
     #[error("invalid UTF-8")]
@@ -58,7 +57,7 @@ pub enum JsonErrorReason {
     /// A control character inside a string, unescaped.
     #[error("unescaped control character in a string")]
     ControlCharacter,
-    /// A backslash followed by something that is no escape.
+    /// A backslash that does not start a valid escape.
     #[error("invalid escape in a string")]
     InvalidEscape,
     /// Half of a surrogate pair.
@@ -67,7 +66,7 @@ pub enum JsonErrorReason {
     /// The same key twice in one object.
     #[error("duplicate key in an object")]
     DuplicateKey,
-    /// A number that breaks the grammar, such as `01` or `1.`.
+    /// A malformed number, such as `01` or `1.`.
     #[error("invalid number")]
     InvalidNumber,
     /// An integer outside i64 and u64.
@@ -82,13 +81,13 @@ pub enum JsonErrorReason {
 }
 
 impl Json {
-    /// Reads one JSON text and keeps its canonical form; refuses what [`JsonErrorReason`] lists.
+    /// Parses JSON into its canonical form. [`JsonErrorReason`] lists the possible errors.
     pub fn canonical(text: &[u8]) -> Result<Json, JsonError> {
         Json::canonical_around(text, 0)
     }
 
-    /// As [`Json::canonical`], for a text that holds documents `levels` deep inside it: those may
-    /// nest as deep as a document that comes alone.
+    /// Like [`Json::canonical`], for an envelope that contains documents `levels` deep. Those may
+    /// nest as deeply as a standalone document.
     pub fn canonical_around(text: &[u8], levels: usize) -> Result<Json, JsonError> {
         let fail = |reason, offset| Err(JsonError { reason, offset });
         if text.starts_with(b"\xef\xbb\xbf") {
@@ -115,9 +114,9 @@ impl Json {
         Ok(Json(reader.out.into()))
     }
 
-    /// Takes a text that quokka wrote itself in canonical form, such as a stored column.
+    /// Wraps JSON that quokka itself wrote in canonical form, such as a stored column.
     ///
-    /// The caller vouches for the form; nothing is checked.
+    /// Nothing is checked: the caller guarantees the form.
     pub fn trusted(text: impl Into<ByteString>) -> Json {
         Json(text.into())
     }
@@ -144,8 +143,8 @@ impl Json {
         Json::trusted(text + "}")
     }
 
-    /// A serde value as canonical text. Fails where the value nests too deep or holds a map with
-    /// keys that are no strings.
+    /// Serializes a value as canonical JSON. Fails if the value nests too deeply or contains a map
+    /// whose keys are not strings.
     pub fn from_serialize<T: serde::Serialize + ?Sized>(value: &T) -> Result<Json, String> {
         let text = serde_json::to_vec(value).map_err(|error| error.to_string())?;
         Json::canonical(&text).map_err(|error| error.to_string())
@@ -156,13 +155,13 @@ impl Json {
         &self.0
     }
 
-    /// The text without a copy.
+    /// The bytes, without copying.
     pub fn into_bytes(self) -> bytes::Bytes {
         self.0.into_bytes()
     }
 
-    /// Whether both share one text, so that they are known to be the same without reading them.
-    /// False says nothing of equal texts.
+    /// Whether both share one buffer, which proves equality without reading it. Documents in
+    /// different buffers may still be equal.
     pub fn is_same_buffer(&self, other: &Json) -> bool {
         std::ptr::eq(self.as_str(), other.as_str())
     }
@@ -172,7 +171,7 @@ impl Json {
         self.0.len()
     }
 
-    /// Never true: the shortest document has one character. Here because `len` is.
+    /// Always false, because a document has at least one character.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -200,8 +199,8 @@ impl fmt::Display for Json {
     }
 }
 
-/// Serialises as a string holding the text: the form in which processes of quokka hand documents to
-/// each other.
+/// Serializes as a string that contains the JSON. quokka's processes exchange documents in this
+/// form.
 impl serde::Serialize for Json {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_str(self.as_str())
@@ -245,8 +244,8 @@ pub fn write_string(out: &mut String, text: &str) {
     out.push('"');
 }
 
-/// Appends a finite number in canonical form. Returns false, and appends nothing, for NaN and the
-/// infinities.
+/// Appends a finite number in canonical form. For NaN and the infinities, appends nothing and
+/// returns false.
 pub fn write_f64(out: &mut String, number: f64) -> bool {
     if !number.is_finite() {
         return false;
@@ -272,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_take_their_one_canonical_form() {
+    fn input_is_canonicalized() {
         for (text, expected) in [
             (" null ", "null"),
             ("true", "true"),
@@ -309,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_outside_the_rules_are_refused_with_their_place() {
+    fn invalid_input_fails_with_its_offset() {
         for (text, reason, offset) in [
             ("", UnexpectedEnd, 0),
             ("\u{feff}1", ByteOrderMark, 0),

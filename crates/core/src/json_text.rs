@@ -1,13 +1,13 @@
-//! Finds values inside canonical JSON texts without reading them: a value is passed by looking for
-//! its end.
+//! Locates values in canonical JSON without parsing them: a value is skipped by scanning for its
+//! end.
 //!
-//! Texts come from [`super::Json`], whose form is known. Where one is broken all the same, such as
-//! a row that somebody changed by hand, the functions find nothing; they never panic.
+//! The input comes from [`super::Json`] and should be canonical. If it is malformed, for example
+//! after a manual edit of a row, the functions find nothing. They never panic.
 
 use std::cmp::Ordering;
 use std::ops::Range;
 
-/// Where the value ends that begins at `at`.
+/// The end of the value that starts at `at`.
 pub fn value_end(text: &str, at: usize) -> Option<usize> {
     let bytes = text.as_bytes();
     match bytes.get(at)? {
@@ -23,7 +23,7 @@ pub fn value_end(text: &str, at: usize) -> Option<usize> {
     }
 }
 
-/// How deep the one value of a text nests: 0 for numbers and strings, 1 for `[]`.
+/// The nesting depth of a value: 0 for numbers and strings, 1 for `[]`.
 pub fn depth(text: &str) -> usize {
     let bytes = text.as_bytes();
     if bytes.first().is_some_and(|byte| matches!(byte, b'{' | b'[')) {
@@ -44,7 +44,7 @@ fn string_end(bytes: &[u8], at: usize) -> Option<usize> {
     }
 }
 
-/// Where an array or object ends, and how deep it nests.
+/// The end and the nesting depth of an array or object.
 fn nested_end(bytes: &[u8], mut at: usize) -> Option<(usize, usize)> {
     let (mut depth, mut deepest) = (0, 0);
     loop {
@@ -69,8 +69,8 @@ fn nested_end(bytes: &[u8], mut at: usize) -> Option<(usize, usize)> {
     }
 }
 
-/// Goes through the parts of an array or object that begins at `at`: `part` finds the end of each
-/// from its start. Ends behind the closing bracket.
+/// Iterates over the array or object that starts at `at`. `part` maps the start of each element or
+/// field to its end. Returns the offset after the closing bracket.
 fn parts(text: &str, at: usize, mut part: impl FnMut(usize) -> Option<usize>) -> Option<usize> {
     let bytes = text.as_bytes();
     let close = if *bytes.get(at)? == b'{' { b'}' } else { b']' };
@@ -88,7 +88,7 @@ fn parts(text: &str, at: usize, mut part: impl FnMut(usize) -> Option<usize>) ->
     }
 }
 
-/// Where the elements of an array stand, which begins at `at`.
+/// The ranges of the elements of the array that starts at `at`.
 pub fn elements(text: &str, at: usize) -> Option<Vec<Range<usize>>> {
     let mut found = Vec::new();
     let end = parts(text, at, |start| {
@@ -99,8 +99,7 @@ pub fn elements(text: &str, at: usize) -> Option<Vec<Range<usize>>> {
     end.map(|_| found)
 }
 
-/// Where the members of an object stand, which begins at `at`: each one's key, with its quotes, and
-/// its value.
+/// The ranges of each key (with quotes) and value of the object that starts at `at`.
 pub fn members(text: &str, at: usize) -> Option<Vec<(Range<usize>, Range<usize>)>> {
     let mut found = Vec::new();
     let end = parts(text, at, |start| {
@@ -112,7 +111,7 @@ pub fn members(text: &str, at: usize) -> Option<Vec<(Range<usize>, Range<usize>)
     end.map(|_| found)
 }
 
-/// The offsets of the elements or members of the array or object that begins at `at`.
+/// The offsets of the elements or fields of the array or object that starts at `at`.
 pub(super) fn starts(text: &str, at: usize) -> Option<Vec<u32>> {
     let is_object = *text.as_bytes().get(at)? == b'{';
     let mut found = Vec::new();
@@ -123,7 +122,7 @@ pub(super) fn starts(text: &str, at: usize) -> Option<Vec<u32>> {
     end.map(|_| found)
 }
 
-/// The member that begins at `at`: its key, with its quotes, and its value.
+/// The ranges of the key (with quotes) and value of the field that starts at `at`.
 pub fn member(text: &str, at: usize) -> Option<(Range<usize>, Range<usize>)> {
     let bytes = text.as_bytes();
     if *bytes.get(at)? != b'"' {
@@ -137,8 +136,7 @@ pub fn member(text: &str, at: usize) -> Option<(Range<usize>, Range<usize>)> {
     Some((key, value))
 }
 
-/// Compares a key, given as its literal, with a name, in the order in which canonical texts have
-/// their members.
+/// Compares a key, given as a string literal, with a name, in canonical field order.
 pub fn compare_key(literal: &str, name: &str) -> Ordering {
     let inner = literal.get(1..literal.len().saturating_sub(1)).unwrap_or_default();
     if memchr::memchr(b'\\', inner.as_bytes()).is_none() {
@@ -167,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_are_found_where_they_stand() {
+    fn elements_and_fields_are_located() {
         for (text, expected) in [
             ("[]", &[][..]),
             ("{}", &[]),
@@ -176,7 +174,7 @@ mod tests {
                 r#"{"":{"}":"\"}"},"\"\\":"\\","a":[{"b":1}]}"#,
                 &["\"\"", r#"{"}":"\"}"}"#, r#""\"\\""#, r#""\\""#, "\"a\"", "[{\"b\":1}]"],
             ),
-            // Broken ones.
+            // Malformed input.
             ("[1", &[]),
             ("[1,]", &[]),
             ("{\"a\"}", &[]),
@@ -198,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_compared_by_what_they_say() {
+    fn keys_are_compared_after_unescaping() {
         for (literal, name, expected) in [
             ("\"a\"", "a", Ordering::Equal),
             (r#""\"""#, "#", Ordering::Less),

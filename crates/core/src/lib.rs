@@ -1,6 +1,6 @@
-//! The rules of quokka, pure and synchronous: no clock, random numbers, driver or runtime.
+//! The core of quokka, pure and synchronous: no clock, random numbers, driver or runtime.
 //!
-//! This crate owns ids, canonical JSON, events, shards, tokens and the rule that turns a command
+//! This crate owns ids, canonical JSON, events, shards, tokens and the logic that turns a command
 //! into an event. The server and its handler processes both use it, so they cannot disagree.
 
 pub mod answer;

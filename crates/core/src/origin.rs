@@ -21,8 +21,8 @@ pub enum Origin {
     Task(Firing),
     /// quokka itself.
     System {
-        /// The shape that a system command migrates to. Other ids, such as those of erased events,
-        /// have none.
+        /// The schema version that a system command migrates to. Other ids, such as those of erased
+        /// events, have none.
         shape: Option<u32>,
     },
 }
@@ -33,7 +33,7 @@ impl Origin {
         matches!(self, Origin::Task(_))
     }
 
-    /// For a system command of this name: which one it is, and the shape that it migrates to.
+    /// The system command of this name, and the schema version that it migrates to.
     pub(crate) fn system_command(&self, name: &CommandName) -> Option<(SystemCommand, u32)> {
         let Origin::System { shape: Some(shape) } = self else { return None };
         Some((SystemCommand::named(name)?, *shape))
@@ -41,7 +41,7 @@ impl Origin {
 }
 
 impl CommandId {
-    /// Parses the id. For that of a caller, this only searches for a space.
+    /// Parses the id. For a caller's id, this only searches for a space.
     pub fn origin(&self) -> Origin {
         let id = self.as_str();
         match memchr::memchr(b' ', id.as_bytes()) {
@@ -103,7 +103,7 @@ impl Firing {
 }
 
 impl SystemCommand {
-    /// The id of a system command that migrates to this shape.
+    /// The id of a system command that migrates to this schema version.
     pub fn command_id(shape: u32) -> CommandId {
         CommandId::trusted(&format!(" shape {shape}"))
     }
@@ -113,7 +113,7 @@ impl SystemCommand {
         command_id.origin().system_command(name).map(|(system_command, _)| system_command)
     }
 
-    /// The shape that the system command with this id migrates to.
+    /// The schema version that the system command with this id migrates to.
     pub fn shape(command_id: &CommandId) -> Option<u32> {
         match command_id.origin() {
             Origin::System { shape } => shape,

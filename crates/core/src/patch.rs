@@ -1,9 +1,8 @@
-//! Changes of documents, as JSON Patches (RFC 6902), applied to their texts.
+//! Applies JSON Patches (RFC 6902) directly to the text of a document.
 //!
-//! What a patch does not touch is never read: a [`Draft`] looks into a document only along the
-//! paths of its changes, and writes the rest as it was. Texts and the values of patches are
-//! canonical, so the text that comes out is the one that the document would have had if it had been
-//! written as a whole.
+//! A [`Draft`] parses a document only along the paths that a patch touches, and copies the rest
+//! unchanged. Documents and patch values are canonical, so the result is byte for byte what writing
+//! the whole document would have produced.
 
 use super::json::{DEPTH_MAX, Json, write_string};
 use super::json_text::{compare_key, depth, elements, members};
@@ -13,8 +12,8 @@ use serde_json::value::RawValue;
 use std::borrow::Cow;
 use std::ops::Range;
 
-/// From how many bytes of patches on, beyond those of the document, a draft is written and begun
-/// anew, so that it does not hold all patches ever applied.
+/// How many bytes of patches a draft keeps, beyond the size of its document, before it is
+/// compacted. This bounds its memory.
 const PATCHES_BYTES_MIN: usize = 64 * 1024;
 
 /// A document that patches are applied to, one after another.
@@ -24,15 +23,14 @@ pub struct Draft {
     root: Node,
 }
 
-/// The texts whose parts the document consists of: the first one, then patches and names of new
-/// members.
+/// The buffers that the document is made of: the original, then patches and names of new fields.
 #[derive(Debug, Clone)]
 struct Texts {
     all: Vec<Json>,
     bytes: usize,
 }
 
-/// A part of one of the texts.
+/// A range within one of the buffers.
 #[derive(Debug, Clone, Copy)]
 struct Span {
     text: u32,
@@ -42,7 +40,7 @@ struct Span {
 
 #[derive(Debug, Clone)]
 enum Node {
-    /// A value that nobody has looked into.
+    /// A value that has not been parsed.
     Text(Span),
     Nested(Box<Nested>),
 }
@@ -54,9 +52,9 @@ enum Nested {
     Object(Vec<(Span, Node)>),
 }
 
-/// A patch that does not fit its document, or is none.
+/// A patch that is malformed or does not apply to its document.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("a change does not fit its document: {0}")]
+#[error("cannot apply a patch to the document: {0}")]
 pub struct PatchError(String);
 
 /// One operation of a patch.
@@ -78,7 +76,7 @@ enum Kind {
     Replace,
 }
 
-/// A member that is there, be it `null`.
+/// Deserializes a field that is present, even if it is `null`.
 fn present<'de, D: serde::Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<&'de RawValue>, D::Error> {
@@ -107,8 +105,8 @@ impl Texts {
 }
 
 impl Span {
-    /// A part of it, by its place in the whole text that it is of. Places are below its end, which
-    /// fits.
+    /// A subrange, given by offsets in the whole buffer. They are at most `end`, so they fit in a
+    /// `u32`.
     fn part(self, range: &Range<usize>) -> Span {
         Span { start: range.start as u32, end: range.end as u32, ..self }
     }
@@ -122,13 +120,13 @@ impl Draft {
         Ok(Draft { texts, root })
     }
 
-    /// Applies a patch. Where it does not fit, the draft is of no more use.
+    /// Applies a patch. After an error, the draft must not be used.
     pub fn apply(&mut self, patch: &Json) -> Result<(), PatchError> {
         self.apply_within(patch, &mut { usize::MAX })
     }
 
-    /// As [`Draft::apply`], for a patch from a caller. An insertion shifts all later elements or
-    /// members, so many insertions take quadratic time; fails once `shifts_left` is used up.
+    /// Like [`Draft::apply`], for a patch from a caller. An insertion shifts all later elements or
+    /// fields, so many insertions take quadratic time. Fails once `shifts_left` is used up.
     pub fn apply_within(
         &mut self,
         patch: &Json,
@@ -156,7 +154,7 @@ impl Draft {
         Ok(())
     }
 
-    /// Returns how many elements or members an insertion has shifted.
+    /// Returns how many elements or fields an insertion has shifted.
     fn change(&mut self, op: Kind, path: &str, value: Option<Span>) -> Result<usize, PatchError> {
         let Draft { texts, root } = self;
         let missing = || PatchError(format!("there is nothing at {path:?}"));
@@ -167,7 +165,8 @@ impl Draft {
                 return Err(PatchError("an operation has no value".into()));
             }
         };
-        let names = names(path).ok_or_else(|| PatchError(format!("{path:?} is no path")))?;
+        let names =
+            names(path).ok_or_else(|| PatchError(format!("{path:?} is not a JSON pointer")))?;
         if value.is_some_and(|value| names.len() + depth(texts.get(value)) > DEPTH_MAX) {
             return Err(PatchError(format!("nested deeper than {DEPTH_MAX} levels")));
         }
@@ -229,7 +228,7 @@ impl Draft {
 }
 
 impl Node {
-    /// What stands in an array or object; none where it is neither.
+    /// Parses one level of an array or object. Returns `None` for any other value.
     fn open(&mut self, texts: &Texts) -> Option<&mut Nested> {
         if let Node::Text(span) = *self {
             let text = texts.all[span.text as usize].as_str();
@@ -298,16 +297,16 @@ impl Nested {
     }
 }
 
-/// Where a member is, or where it would be.
+/// The index of a field, or the index at which it would be inserted.
 fn find(texts: &Texts, members: &[(Span, Node)], name: &str) -> Result<usize, usize> {
     members.binary_search_by(|(key, _)| compare_key(texts.get(*key), name))
 }
 
 impl PatchError {
-    /// Whoever made the patches told another length of the whole text than it has: their documents
-    /// are not the same.
+    /// The patched document does not have the length that the producer of the patches reported, so
+    /// the two copies have diverged.
     pub fn length(told: usize, is: usize) -> PatchError {
-        PatchError(format!("the text should take {told} bytes and takes {is}"))
+        PatchError(format!("expected a result of {told} bytes, got {is}"))
     }
 }
 
@@ -322,7 +321,7 @@ pub(super) mod tests {
     use serde_json::{Value, json};
 
     #[test]
-    fn a_patched_document_has_the_text_of_one_written_whole() {
+    fn a_patched_document_is_canonical() {
         let mut draft =
             Draft::new(&Json::trusted(r#"{"a":1.5,"b":[1,2,{"c":9007199254740993}],"~/":null}"#))
                 .unwrap();
@@ -380,7 +379,7 @@ pub(super) mod tests {
         })
     }
 
-    /// All paths into a document, and some that lead beside it.
+    /// All paths in a document, and some that do not exist.
     fn paths(value: &Value, path: &str, found: &mut Vec<String>) {
         found.push(path.to_owned());
         match value {
@@ -410,8 +409,7 @@ pub(super) mod tests {
     }
 
     proptest! {
-        /// The same documents and the same refusals as with another implementation, which reads
-        /// documents whole.
+        /// Compares results and errors with an implementation that parses whole documents.
         #[test]
         fn any_change_is_applied_as_the_standard_says(document in documents(), changes in proptest::collection::vec((0..3_usize, any::<prop::sample::Index>(), documents()), 1..8)) {
             let mut expected = document.clone();
@@ -424,7 +422,7 @@ pub(super) mod tests {
                     1 => json!({"op": "replace", "path": at.get(&found), "value": value}),
                     _ => json!({"op": "remove", "path": at.get(&found)}),
                 };
-                // The other one lets the whole document be removed, and puts null in its place.
+                // The other implementation allows removing the root, and replaces it with null.
                 prop_assume!(kind != 2 || !at.get(&found).is_empty());
                 let patch = json!([operation]);
                 let applied = json_patch::patch(&mut expected, &serde_json::from_value::<json_patch::Patch>(patch.clone()).unwrap());
@@ -439,7 +437,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_document_nests_as_deep_as_any_other_and_no_deeper() {
+    fn a_patch_cannot_exceed_the_nesting_limit() {
         for (depth, fits) in [(DEPTH_MAX - 1, true), (DEPTH_MAX, false)] {
             let mut draft = Draft::new(&Json::trusted(r#"{"a":0}"#)).unwrap();
             let value = format!("{}{}", "[".repeat(depth), "]".repeat(depth));
@@ -451,7 +449,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn bounded_a_draft_does_not_hold_all_that_was_ever_applied() {
+    fn bounded_a_draft_does_not_keep_every_applied_patch() {
         let mut draft = Draft::new(&Json::trusted(r#"{"a":0}"#)).unwrap();
         for number in 0..10_000 {
             draft

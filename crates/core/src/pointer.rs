@@ -1,11 +1,11 @@
-//! Places in documents, as JSON pointers (RFC 6901).
+//! JSON pointers (RFC 6901).
 
 use super::json_text::{compare_key, starts, value_end};
 use std::borrow::Cow;
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 
-/// The names along the way; none where this is no pointer.
+/// The unescaped segments of a pointer, or `None` if it is invalid.
 pub fn names(pointer: &str) -> Option<Vec<Cow<'_, str>>> {
     match pointer.strip_prefix('/') {
         Some(rest) => Some(rest.split('/').map(unescape).collect()),
@@ -13,7 +13,7 @@ pub fn names(pointer: &str) -> Option<Vec<Cow<'_, str>>> {
     }
 }
 
-/// What stands there in a canonical text; none where there is nothing.
+/// The value at a pointer in canonical JSON, if there is one.
 pub fn find<'t>(text: &'t str, pointer: &str) -> Option<&'t str> {
     Finder::default().find(text, pointer)
 }
@@ -48,7 +48,7 @@ impl Finder {
     }
 }
 
-/// An index of an array: without zeros in front.
+/// Parses an array index. Leading zeros are not allowed.
 pub fn index(name: &str) -> Option<usize> {
     let is_plain =
         name == "0" || (!name.starts_with('0') && name.bytes().all(|byte| byte.is_ascii_digit()));
@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pointer_leads_to_a_part_of_a_text() {
+    fn pointers_resolve_to_values() {
         let text = r#"{"":0,"a":[1,{"b":null}],"m~n":"x","p/q":{"r":2.5}}"#;
         let mut finder = Finder::default();
         for (pointer, expected) in [

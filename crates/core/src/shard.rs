@@ -1,4 +1,4 @@
-//! Shards: which hash slot an entity id falls into, and partitions: one shard of one entity type.
+//! Shards (hash slots of entity ids) and partitions (one shard of one entity type).
 
 use super::ids::{EntityId, EntityType};
 use sha2::{Digest, Sha256};
@@ -31,7 +31,7 @@ impl ShardCount {
     /// The shard of an entity id: the first eight bytes of its SHA-256, big-endian, modulo the
     /// count.
     ///
-    /// Written into databases: this must never change.
+    /// Stored data depends on this function, so it must never change.
     pub fn shard_of(self, id: &EntityId) -> ShardId {
         let digest = Sha256::digest(id.as_str().as_bytes());
         let hash = digest.iter().take(8).fold(0_u64, |hash, byte| hash << 8 | u64::from(*byte));
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_hash_is_the_one_that_databases_hold() {
+    fn the_shard_hash_is_stable() {
         for (id, shard) in [("a", 10), ("A", 57), ("c9v3", 36), ("account-1", 30)] {
             assert_eq!(
                 ShardCount::new(64).map(|count| count.shard_of(&EntityId::trusted(id)).0),

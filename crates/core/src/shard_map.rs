@@ -1,7 +1,7 @@
-//! Shard maps: which node owns which shard, and how shards are dealt out.
+//! Shard maps: which node owns which shard, and how shards are assigned.
 //!
-//! A map makes requests fast and decides nothing: whoever follows an old one, or none, is right all
-//! the same, since the database's keys decide.
+//! A map affects only performance. A node with an outdated map, or none, is still correct, because
+//! the database's unique keys resolve conflicts.
 
 use super::ids::NodeId;
 use super::shard::{ShardCount, ShardId};
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// Orders the maps of a cluster: each new one has a larger number, whoever leads.
+/// Orders the maps of a cluster. Each new map has a larger epoch, even across leaders.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
@@ -29,8 +29,8 @@ impl fmt::Display for Epoch {
     }
 }
 
-/// By how many maps one may be ahead of the newest that is known. A leader would need decades to
-/// make as many; a larger step would only use up the numbers of all maps to come.
+/// How far an epoch may be ahead of the newest known one. A leader would need decades to create
+/// that many maps, and a larger jump would only exhaust the range of epochs.
 const EPOCHS_AHEAD_MAX: u64 = 1 << 32;
 
 /// Orders leaders: each new one has a larger number.
@@ -39,7 +39,7 @@ const EPOCHS_AHEAD_MAX: u64 = 1 << 32;
 )]
 pub struct Term(pub u64);
 
-/// A node, and where it takes requests.
+/// A node and its URL.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Member {
     /// Its name.
@@ -48,23 +48,23 @@ pub struct Member {
     pub url: String,
 }
 
-/// Who owns what.
+/// The assignment of shards to nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShardMap {
-    /// Its place among all maps.
+    /// The sequence number of the map.
     pub epoch: Epoch,
-    /// The term of the leader who made it: tells two maps of one epoch apart, which a leader who
-    /// woke up late may have made.
+    /// The term of the leader that created it. It orders two maps of the same epoch, which can
+    /// occur when a paused leader resumes.
     pub term: Term,
     /// The nodes that own shards, by id.
     pub members: Vec<Member>,
-    /// By shard, the index of its owner in `members`; none where nobody owns it, so that every node
-    /// handles it itself.
+    /// For each shard, the index of its owner in `members`. Every node handles an unowned shard
+    /// itself.
     pub owners: Vec<Option<u16>>,
 }
 
 impl ShardMap {
-    /// Nobody owns anything; older than every other map.
+    /// A map without owners, older than every other map.
     pub fn unowned(shards: ShardCount) -> ShardMap {
         ShardMap {
             epoch: Epoch::default(),
@@ -74,7 +74,7 @@ impl ShardMap {
         }
     }
 
-    /// Deals the shards out to these nodes as far as that takes the fewest moves from `before`.
+    /// Assigns the shards to these nodes, with the fewest moves from `before`.
     pub fn dealt(
         before: &ShardMap,
         members: &BTreeMap<NodeId, String>,
@@ -84,7 +84,7 @@ impl ShardMap {
         let owners: Vec<Option<NodeId>> = (0..before.owners.len())
             .map(|shard| before.owner(ShardId(shard as u16)).map(|owner| owner.id.clone()))
             .collect();
-        let dealt = deal(&owners, &members.keys().cloned().collect());
+        let dealt = assign(&owners, &members.keys().cloned().collect());
         let ids: Vec<&NodeId> = members.keys().collect();
         let index =
             |id: &NodeId| ids.binary_search(&id).ok().and_then(|index| u16::try_from(index).ok());
@@ -107,21 +107,20 @@ impl ShardMap {
             .count()
     }
 
-    /// Whether it takes the place of the other one.
+    /// Whether this map supersedes the other one.
     pub fn is_newer_than(&self, other: &ShardMap) -> bool {
         (self.epoch, self.term) > (other.epoch, other.term)
     }
 
-    /// Whether a leader can have made it since another one, however long ago that was.
+    /// Whether the epoch is plausible for a successor of `known`, however old that is.
     pub fn can_follow(&self, known: &ShardMap) -> bool {
         self.epoch.0 <= known.epoch.0.saturating_add(EPOCHS_AHEAD_MAX)
     }
 }
 
-/// Deals shards out to nodes: no two nodes differ by more than one shard, as many shards as
-/// possible stay where they are, and the same question always gets the same answer. Without nodes,
-/// nobody owns anything.
-fn deal(before: &[Option<NodeId>], nodes: &BTreeSet<NodeId>) -> Vec<Option<NodeId>> {
+/// Assigns shards to nodes deterministically. No two nodes differ by more than one shard, and as
+/// few shards as possible move. Without nodes, all shards are unowned.
+fn assign(before: &[Option<NodeId>], nodes: &BTreeSet<NodeId>) -> Vec<Option<NodeId>> {
     if nodes.is_empty() {
         return vec![None; before.len()];
     }
@@ -131,7 +130,7 @@ fn deal(before: &[Option<NodeId>], nodes: &BTreeSet<NodeId>) -> Vec<Option<NodeI
             *count += 1;
         }
     }
-    // Whoever has most already may keep one more.
+    // The nodes that already have the most shards may keep an extra one.
     let (share, extra) = (before.len() / nodes.len(), before.len() % nodes.len());
     let mut by_held: Vec<(&NodeId, usize)> = held.into_iter().collect();
     by_held.sort_by(|one, other| other.1.cmp(&one.1).then(one.0.cmp(other.0)));
@@ -149,7 +148,7 @@ fn deal(before: &[Option<NodeId>], nodes: &BTreeSet<NodeId>) -> Vec<Option<NodeI
             *dealt = Some(owner.clone());
         }
     }
-    // In turns, so that neighbouring shards go to different nodes.
+    // Round-robin, so that adjacent shards go to different nodes.
     let rounds = left.values().copied().max().unwrap_or(0);
     let mut takers = (0..rounds).flat_map(|round| {
         left.iter().filter(move |(_, left)| **left > round).map(|(node, _)| *node)
@@ -169,12 +168,12 @@ mod tests {
         NodeId::new(name).unwrap()
     }
 
-    /// Owners and nodes as letters; `-` is nobody.
+    /// Owners and nodes are letters; `-` is an unowned shard.
     fn check(before: &str, nodes: &str, after: &str) {
         let owners: Vec<Option<NodeId>> =
             before.chars().map(|owner| (owner != '-').then(|| node(&owner.to_string()))).collect();
         let nodes = nodes.chars().map(|name| node(&name.to_string())).collect();
-        let dealt: String = deal(&owners, &nodes)
+        let dealt: String = assign(&owners, &nodes)
             .iter()
             .map(|owner| owner.as_ref().map_or("-", |owner| owner.as_str()))
             .collect();
@@ -182,18 +181,18 @@ mod tests {
     }
 
     #[test]
-    fn shards_are_dealt_out_evenly_with_the_fewest_moves() {
+    fn shards_are_assigned_evenly_with_the_fewest_moves() {
         check("------", "", "------");
         check("------", "a", "aaaaaa");
         check("------", "abc", "abcabc");
         check("-------", "abc", "abcabca");
-        // One joins: it gets its share, and nothing else moves.
+        // A node joins: it gets its share, and nothing else moves.
         check("aaaaaa", "ab", "aaabbb");
         check("abcabc", "abcd", "abcabd");
-        // One leaves: only its shards move.
+        // A node leaves: only its shards move.
         check("abcabc", "ac", "aacacc");
         check("abcabc", "b", "bbbbbb");
-        // Whoever has the larger share keeps it.
+        // The node with the larger share keeps it.
         check("bbbaa", "ab", "bbbaa");
         check("aabbb", "ab", "aabbb");
         // Already even: nothing moves.
@@ -212,16 +211,15 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_deal_is_even_and_moves_as_little_as_can_be(before in prop::collection::vec(prop::option::of("[a-g]"), 1..70), nodes in prop::collection::btree_set("[a-g]", 1..7)) {
+        fn every_assignment_is_even_and_minimal(before in prop::collection::vec(prop::option::of("[a-g]"), 1..70), nodes in prop::collection::btree_set("[a-g]", 1..7)) {
             let before: Vec<Option<NodeId>> = before.iter().map(|owner| owner.as_deref().map(node)).collect();
             let nodes: BTreeSet<NodeId> = nodes.iter().map(|name| node(name)).collect();
-            let after = deal(&before, &nodes);
+            let after = assign(&before, &nodes);
             let counts_after = counts(&after, &nodes);
             prop_assert_eq!(counts_after.iter().sum::<usize>(), before.len(), "every shard has an owner");
             prop_assert!(counts_after.iter().max().unwrap() - counts_after.iter().min().unwrap() <= 1);
-            prop_assert_eq!(&deal(&before, &nodes), &after);
-            // Nobody can keep more than the larger share, and only so many nodes may have the
-            // larger one.
+            prop_assert_eq!(&assign(&before, &nodes), &after);
+            // No node can keep more than the larger share, and only `extra` nodes may have that.
             let (share, extra) = (before.len() / nodes.len(), before.len() % nodes.len());
             let held = counts(&before, &nodes);
             let larger = held.iter().filter(|held| **held > share).count().min(extra);
@@ -232,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn a_map_names_owners_and_knows_its_place() {
+    fn maps_name_owners_and_are_ordered_by_epoch_then_term() {
         let shards = ShardCount::new(5).unwrap();
         let nodes = [("a", "http://a"), ("b", "http://b")]
             .map(|(id, url)| (node(id), url.to_owned()))

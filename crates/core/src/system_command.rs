@@ -1,19 +1,19 @@
-//! System commands: what quokka itself asks of the code of a type. They run like other commands,
-//! under the same limits. No caller can send one: see [`crate::origin`].
+//! System commands: commands that quokka itself sends to the code of a type. They run like other
+//! commands, under the same limits. No caller can send one: see [`crate::origin`].
 
 use super::ids::CommandName;
 
-/// Each of them brings a state into the newest shape first. Where there is none, it is rejected
-/// without an event.
+/// Each system command first migrates the state to the newest schema version. If the entity does
+/// not exist, the command is rejected without an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SystemCommand {
-    /// Checks it against the schema, unless it had that shape. The only one that is recorded.
+    /// Validates the state if it was migrated. This is the only system command that is recorded.
     Reshape,
-    /// Nothing more.
+    /// Only returns the state.
     Show,
-    /// Checks it as [`SystemCommand::Reshape`] does, and tells its unique values.
+    /// Validates like [`SystemCommand::Reshape`], and returns the unique values.
     Index,
-    /// Checks it against the schema, and tells its unique values.
+    /// Always validates the state, and returns the unique values.
     Check,
 }
 

@@ -1,9 +1,8 @@
-//! Tokens: opaque positions in the log, given to callers and taken back.
+//! Tokens: opaque positions in the log, which callers receive and send back.
 //!
-//! A token names the log it belongs to by a keyed check over its content, so that a forged one, and
-//! one from another database, are told apart from a good one. Answers carry tokens and are kept for
-//! ever, byte for byte: a format that was once given out must never change; a new one takes a new
-//! first byte.
+//! A token has a keyed checksum that ties it to its log, so forged tokens and those of another
+//! database are detected. Responses contain tokens and are replayed byte for byte indefinitely, so
+//! a released format must never change. A new format gets a new first byte.
 
 use super::ids::EntityType;
 use super::shard::{Partition, ShardId};
@@ -12,12 +11,12 @@ use sha2::{Digest, Sha256};
 
 const PREFIX: &str = "s_";
 const FORMAT_POSITION: u8 = 1;
-/// After those of the feed.
+/// Formats 2 and 3 are feed tokens.
 const FORMAT_PLACE: u8 = 4;
 const CHECK_LENGTH: usize = 6;
 
-/// The identity of a database's log: random bytes that are made when the database is first used,
-/// and kept secret.
+/// The identity of a database's log: secret random bytes, generated when the database is first
+/// used.
 #[derive(Clone, PartialEq, Eq)]
 pub struct LogIdentity {
     secret: [u8; 32],
@@ -25,19 +24,19 @@ pub struct LogIdentity {
 }
 
 impl LogIdentity {
-    /// From the bytes that the database holds.
+    /// Wraps the bytes stored in the database.
     pub fn new(secret: [u8; 32]) -> LogIdentity {
         LogIdentity { secret, restored: 0 }
     }
 
-    /// The bytes that the database holds.
+    /// The bytes stored in the database.
     pub fn secret(&self) -> &[u8; 32] {
         &self.secret
     }
 
-    /// The same after it has lost events: the number changes whenever a backup was restored, or the
-    /// log went back in another way. Answers stay what they were; places in the feed do not, since
-    /// other events may follow them now.
+    /// Sets the restore counter, which changes with every restore from a backup or other rollback
+    /// of the log. Tokens in responses stay valid. Feed tokens do not, because different events may
+    /// now follow them.
     #[must_use]
     pub fn restored(self, times: u64) -> LogIdentity {
         LogIdentity { restored: times, ..self }
@@ -48,7 +47,7 @@ impl LogIdentity {
         self.restored
     }
 
-    /// What makes the log, as it was restored last, itself.
+    /// The identity for feed tokens, which changes with every restore.
     pub(super) fn of_feed(&self) -> LogIdentity {
         match self.restored {
             0 => self.clone(),
@@ -56,8 +55,7 @@ impl LogIdentity {
         }
     }
 
-    /// A value derived from the secret and these parts. `purpose` makes the values of different
-    /// uses different.
+    /// Derives a value from the secret and these parts. `purpose` separates the different uses.
     pub fn derive(&self, purpose: &str, parts: &[&[u8]]) -> [u8; 32] {
         let mut hash = Sha256::new();
         hash.update(self.secret);
@@ -69,15 +67,15 @@ impl LogIdentity {
     }
 }
 
-/// Shows nothing of the secret.
+/// Omits the secret.
 impl std::fmt::Debug for LogIdentity {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("LogIdentity(..)")
     }
 }
 
-/// The position right after one event of one partition, which the token in a command's answer
-/// encodes.
+/// The position just after one event of one partition. The token in a command's response encodes
+/// it.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Position {
     /// The event's partition.
@@ -86,9 +84,9 @@ pub struct Position {
     pub event_id: u64,
 }
 
-/// Why a token is not accepted.
+/// A token is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the token was not made by this database")]
+#[error("the token was not issued by this database")]
 pub struct TokenError;
 
 impl Position {
@@ -99,12 +97,12 @@ impl Position {
         let event_id = self.event_id.to_be_bytes();
         content.extend(event_id.iter().skip_while(|byte| **byte == 0));
         content.push(0);
-        // The separator above is found from the right: names hold no zero byte.
+        // The parser searches for this separator from the right: names contain no zero byte.
         content.extend_from_slice(self.partition.entity_type.as_str().as_bytes());
         seal(log, content)
     }
 
-    /// Reads a token that this log gave out.
+    /// Parses a token issued by this log.
     pub fn read(token: &str, log: &LogIdentity) -> Result<Position, TokenError> {
         Position::parse(token, log).ok_or(TokenError)
     }
@@ -126,7 +124,7 @@ impl Position {
     }
 }
 
-/// The content as a token of this log. Its first byte is the format.
+/// Encodes content as a token of this log. The first byte of the content is the format.
 pub(super) fn seal(log: &LogIdentity, mut content: Vec<u8>) -> String {
     let check = check(log, &content);
     content.extend_from_slice(&check);
@@ -136,19 +134,19 @@ pub(super) fn seal(log: &LogIdentity, mut content: Vec<u8>) -> String {
     token
 }
 
-/// The content of a token that this log sealed.
+/// Verifies a token of this log and returns its content.
 pub(super) fn unseal(token: &str, log: &LogIdentity) -> Option<Vec<u8>> {
     let mut content = BASE64URL_NOPAD.decode(token.strip_prefix(PREFIX)?.as_bytes()).ok()?;
     let given = content.split_off(content.len().checked_sub(CHECK_LENGTH)?);
     (check(log, &content) == *given).then_some(content)
 }
 
-/// A place in a list that is no part of the log, such as the answer to a query, as a token.
+/// Encodes a cursor that is not a log position, such as one into a query result, as a token.
 pub fn seal_place(log: &LogIdentity, place: &[u8]) -> String {
     seal(log, [&[FORMAT_PLACE], place].concat())
 }
 
-/// The place that [`seal_place`] was given.
+/// Decodes a token from [`seal_place`].
 pub fn open_place(token: &str, log: &LogIdentity) -> Option<Vec<u8>> {
     let mut content = unseal(token, log)?;
     (content.first() == Some(&FORMAT_PLACE)).then(|| content.split_off(1))
@@ -176,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn the_format_is_the_one_that_answers_hold() {
+    fn the_token_format_is_stable() {
         let log = LogIdentity::new([7; 32]);
         let token = position("account", 12, 7).token(&log);
         assert_eq!(Position::read(&token, &log), Ok(position("account", 12, 7)));
@@ -185,7 +183,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn tokens_read_back(name in "[a-p][a-z0-9_]{0,47}", shard in 0..4096_u16, event_id in any::<u64>()) {
+        fn tokens_round_trip(name in "[a-p][a-z0-9_]{0,47}", shard in 0..4096_u16, event_id in any::<u64>()) {
             let log = LogIdentity::new([1; 32]);
             let position = position(&name, shard, event_id);
             prop_assert_eq!(Position::read(&position.token(&log), &log), Ok(position));

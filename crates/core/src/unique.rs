@@ -1,8 +1,9 @@
-//! Values that only one entity of a type may hold.
+//! Unique values: values that only one entity of a type may hold.
 //!
-//! A key of the database decides who gets one. [`Ledger`] follows the commands of an append in
-//! their order, and makes the [`Claims`] that go through that key. What it knows of holders may be
-//! little, or old: then the append fails, and they are looked up.
+//! A unique key in the database decides which entity gets a value. [`Ledger`] tracks the commands
+//! of an append in order, and produces the [`Claims`] that are checked against that key. Its
+//! knowledge of the holders may be incomplete or stale. The append then fails, and the holders are
+//! looked up.
 
 use super::ids::{EntityId, EntityType};
 use super::json::{Json, write_string};
@@ -14,20 +15,20 @@ use std::collections::{BTreeMap, HashMap};
 /// The first half of the SHA-256 of a value and its name.
 pub type ValueHash = u128;
 
-/// Who held values when they were looked up.
+/// The holder of each value, at the time of the lookup.
 pub type Holders = HashMap<ValueHash, EntityId>;
 
-/// What a function of `unique` made of a state.
+/// The result of one `unique` function for a state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UniqueValue {
     /// The function's name.
     pub name: CompactString,
-    /// What stands for the value.
+    /// The hash of the value.
     pub hash: ValueHash,
 }
 
 impl UniqueValue {
-    /// From canonical JSON; none for `null`. Written into databases: the rule must never change.
+    /// Hashes canonical JSON; `None` for `null`. The hash is stored, so it must never change.
     pub fn new(name: &str, value: &str) -> Option<UniqueValue> {
         let hash =
             Sha256::new().chain_update(name).chain_update([0]).chain_update(value).finalize();
@@ -35,7 +36,7 @@ impl UniqueValue {
         (value != "null").then(|| UniqueValue { name: name.into(), hash })
     }
 
-    /// What is answered to the second who wants it. It tells nothing of the first.
+    /// The rejection for a command that claims a taken value. It does not reveal the holder.
     pub fn rejection(&self) -> Json {
         let mut text = String::from(r#"{"code":"not-unique","details":{"name":"#);
         write_string(&mut text, &self.name);
@@ -48,9 +49,9 @@ impl UniqueValue {
 /// How a command changes the unique values of its entity.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UniqueChange {
-    /// None where the entity did not exist.
+    /// The previous values, or `None` if the entity did not exist.
     pub before: Option<Vec<UniqueValue>>,
-    /// All that it holds afterwards.
+    /// All values that the entity holds afterwards.
     pub after: Vec<UniqueValue>,
 }
 
@@ -65,37 +66,37 @@ impl UniqueChange {
     }
 }
 
-/// The unique values of a type, as one version of its functions makes them.
+/// The index of a type's unique values, for one version of its `unique` functions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UniqueIndex {
     /// The type.
     pub entity_type: EntityType,
-    /// Tells it from earlier ones, and from those that are being built.
+    /// Distinguishes it from earlier indexes, and from those that are being built.
     pub generation: u64,
 }
 
-/// What an append changes in an index, in this order.
+/// The changes that an append makes to an index, applied in the order of the fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Claims {
-    /// Where.
+    /// The index.
     pub index: UniqueIndex,
-    /// Values that these entities give up, and that are taken again.
+    /// Values that these entities release, and that are claimed again.
     pub handed_on: Vec<(ValueHash, EntityId)>,
-    /// Values that have to be free, also those that are held only for a moment.
+    /// Values that must be free, including those that are held only briefly within the append.
     pub taken: Vec<(ValueHash, EntityId)>,
-    /// Entities that give up all values but these.
+    /// Entities that release all values except these.
     pub kept: Vec<(EntityId, Vec<ValueHash>)>,
 }
 
 impl Claims {
-    /// Those of entities that give up all that they hold.
+    /// Claims that release all values of these entities.
     pub fn release(index: &UniqueIndex, ids: &[EntityId]) -> Claims {
         let kept = ids.iter().map(|id| (id.clone(), Vec::new())).collect();
         Claims { index: index.clone(), handed_on: Vec::new(), taken: Vec::new(), kept }
     }
 }
 
-/// Who holds what after the commands of one type that were entered.
+/// The holders of unique values after the commands of one type that were entered so far.
 #[derive(Debug, Default)]
 pub struct Ledger {
     values: BTreeMap<ValueHash, Entry>,
@@ -104,7 +105,7 @@ pub struct Ledger {
 
 #[derive(Debug, Default)]
 struct Entry {
-    /// Who holds it in the database, as far as that is known.
+    /// The holder in the database, if known.
     first: Option<EntityId>,
     holder: Option<EntityId>,
     last_taker: Option<EntityId>,
@@ -117,7 +118,7 @@ impl Entry {
 }
 
 impl Ledger {
-    /// Before the first command.
+    /// Starts from the known holders.
     pub fn new(holders: &Holders) -> Ledger {
         let values = holders.iter().map(|(hash, holder)| (*hash, Entry::held_by(holder)));
         Ledger { values: values.collect(), kept: BTreeMap::new() }
@@ -127,13 +128,12 @@ impl Ledger {
         self.values.get(&hash)?.holder.as_ref()
     }
 
-    /// Whether another entity than this one holds the value.
+    /// Whether a different entity holds the value.
     pub fn is_taken(&self, hash: ValueHash, entity: &EntityId) -> bool {
         self.holder(hash).is_some_and(|holder| holder != entity)
     }
 
-    /// Which of these changes, made one after another, is the first to want what another entity
-    /// holds.
+    /// Finds the first of these changes, applied in order, that claims another entity's value.
     pub fn first_conflict<'c>(
         &self,
         changes: impl Iterator<Item = (&'c EntityId, &'c UniqueChange)>,
@@ -156,7 +156,7 @@ impl Ledger {
         None
     }
 
-    /// Enters a change that wants nothing which is taken.
+    /// Records a change, which must not claim a taken value.
     pub fn enter(&mut self, entity: &EntityId, change: &UniqueChange) {
         for value in change.released() {
             let entry = self.values.entry(value.hash).or_insert_with(|| Entry::held_by(entity));
@@ -171,7 +171,7 @@ impl Ledger {
         }
     }
 
-    /// What all changes come to; none where there was none.
+    /// The net effect of all changes, or `None` if there were none.
     pub fn claims(self, index: UniqueIndex) -> Option<Claims> {
         let (mut handed_on, mut taken) = (Vec::new(), Vec::new());
         for (hash, Entry { first, last_taker, .. }) in self.values {
@@ -190,7 +190,7 @@ mod tests {
     use rand::{RngExt, SeedableRng};
 
     #[test]
-    fn stored_hashes_stay_what_they_are() {
+    fn stored_hashes_are_stable() {
         assert_eq!(
             UniqueValue::new("email", "\"a@b\"").unwrap().hash,
             0x2a5c25883a44e2e9511aba88e1458dd0
@@ -198,7 +198,7 @@ mod tests {
         assert_eq!(UniqueValue::new("email", "null"), None);
     }
 
-    /// What a database makes of claims; none where a key is taken.
+    /// Applies claims as a database would. Returns `None` on a key conflict.
     fn committed(mut table: Holders, claims: Option<Claims>) -> Option<Holders> {
         let Some(claims) = claims else { return Some(table) };
         table.retain(|hash, holder| !claims.handed_on.contains(&(*hash, holder.clone())));
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn claims_pass_the_key_only_where_no_two_held_a_value_at_any_moment() {
+    fn claims_commit_only_if_no_value_ever_had_two_holders() {
         let id = |number: usize| EntityId::trusted(&number.to_string());
         let values = |hash| vec![UniqueValue { name: "n".into(), hash }];
         let table = |held: &[Option<u128>]| -> Holders {

@@ -1,8 +1,8 @@
-//! What commands do to entities, in tables.
+//! Table-driven tests of what commands do to entities.
 
 use super::*;
 
-/// Adds the request to the state, refuses to fall below zero, breaks on `null`.
+/// Adds the request to the state. Rejects a negative result, and fails on `null`.
 struct Counter;
 
 impl Execute for Counter {
@@ -108,7 +108,7 @@ fn run(mut work: Work) -> (Vec<String>, Work) {
 }
 
 #[test]
-fn each_command_sees_its_predecessors_and_nothing_of_failed_ones() {
+fn each_command_sees_earlier_changes_except_those_of_failed_commands() {
     let cases = [
         ("old add 5", "ok 15"),
         ("old add null", "HandlerFailed"),
@@ -147,7 +147,7 @@ fn a_full_batch_leaves_the_rest_for_the_next_one() {
 }
 
 #[test]
-fn nothing_runs_after_the_first_refusal_where_all_is_to_happen_or_nothing() {
+fn a_bundle_stops_at_its_first_rejection_or_failure() {
     for (refused, told) in [
         ("old add -99", "rejected \"too low\""),
         ("old add null", "HandlerFailed"),
@@ -175,7 +175,7 @@ fn nothing_runs_after_the_first_refusal_where_all_is_to_happen_or_nothing() {
 }
 
 #[test]
-fn bundles_run_as_if_a_refused_one_had_not_been_there() {
+fn a_rejected_bundle_does_not_affect_other_bundles() {
     let mut work = work(
         &["old add 1", "new open 3", "old add -99", "new add 9", "old add 2 5", "new add 1"],
         1 << 20,
@@ -188,7 +188,7 @@ fn bundles_run_as_if_a_refused_one_had_not_been_there() {
 }
 
 #[test]
-fn an_event_over_the_limit_of_a_row_fails_alone() {
+fn an_oversized_event_fails_only_its_own_command() {
     let mut work = work(&["old add 1", "old add 1"], 1 << 20);
     let state = Json::trusted("1".repeat(2000));
     let outcome = work.record(Outcome::Accepted {

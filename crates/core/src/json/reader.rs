@@ -1,11 +1,10 @@
-//! Reads JSON of any form into the canonical one.
+//! Parses JSON and writes its canonical form.
 
 use super::{JsonError, JsonErrorReason, write_f64, write_string};
 use std::ops::Range;
 
-/// One member of an object that is being written: its key as text and where `"key":value` stands in
-/// the output.
-pub(super) struct Member {
+/// A field of the object being written: its key, and the range of `"key":value` in the output.
+pub(super) struct Field {
     pub(super) key: String,
     pub(super) written: Range<usize>,
 }
@@ -74,7 +73,7 @@ impl Reader<'_> {
         })
     }
 
-    /// Takes `byte` after white space, or says that it is missing.
+    /// Skips whitespace and consumes `byte`, or fails.
     pub(super) fn expect(&mut self, byte: u8) -> Result<(), JsonError> {
         self.space();
         match self.bytes.get(self.at) {
@@ -87,8 +86,7 @@ impl Reader<'_> {
         }
     }
 
-    /// After an element: true where a comma announces another one, false where `close` ends the
-    /// list.
+    /// Consumes the delimiter after an element. Returns true for a comma and false for `close`.
     pub(super) fn another(&mut self, close: u8) -> Result<bool, JsonError> {
         self.space();
         match self.bytes.get(self.at) {
@@ -106,7 +104,7 @@ impl Reader<'_> {
         }
     }
 
-    /// True, and past it, where the list closes at once.
+    /// Consumes `close` and returns true if the array or object is empty.
     pub(super) fn closes(&mut self, close: u8) -> bool {
         self.space();
         let closes = self.bytes.get(self.at) == Some(&close);
@@ -133,7 +131,7 @@ impl Reader<'_> {
         self.out.push('{');
         if !self.closes(b'}') {
             let start = self.out.len();
-            let mut members: Vec<Member> = Vec::new();
+            let mut members: Vec<Field> = Vec::new();
             let mut sorted = true;
             loop {
                 let key_at = self.at;
@@ -163,7 +161,7 @@ impl Reader<'_> {
                 self.out.push(':');
                 self.space();
                 self.value()?;
-                members.push(Member { key, written: from..self.out.len() });
+                members.push(Field { key, written: from..self.out.len() });
                 if !self.another(b'}')? {
                     break;
                 }
@@ -177,8 +175,8 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Puts the members written since `start` into the order of their keys.
-    pub(super) fn sort(&mut self, start: usize, mut members: Vec<Member>) -> Result<(), JsonError> {
+    /// Sorts the fields written since `start` by key.
+    pub(super) fn sort(&mut self, start: usize, mut members: Vec<Field>) -> Result<(), JsonError> {
         members.sort_by(|a, b| a.key.cmp(&b.key));
         if members.windows(2).any(|pair| pair[0].key == pair[1].key) {
             return self.fail(JsonErrorReason::DuplicateKey);
@@ -195,7 +193,7 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Reads a string literal, at its opening quote, into its text.
+    /// Decodes a string literal, starting at its opening quote.
     pub(super) fn string(&mut self) -> Result<String, JsonError> {
         self.at += 1;
         let mut text = String::new();
@@ -221,7 +219,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Reads one escape, at its backslash.
+    /// Decodes one escape, starting at its backslash.
     pub(super) fn escape(&mut self) -> Result<char, JsonError> {
         let start = self.at;
         self.at += 1;
@@ -276,7 +274,7 @@ impl Reader<'_> {
         Ok(unit)
     }
 
-    /// Takes digits; fails where there is none.
+    /// Consumes one or more digits.
     pub(super) fn digits(&mut self) -> Result<(), JsonError> {
         let from = self.at;
         while self.bytes.get(self.at).is_some_and(u8::is_ascii_digit) {
@@ -334,8 +332,7 @@ impl Reader<'_> {
             Ok(number) => number,
             Err(_) => return fail(JsonErrorReason::InvalidNumber),
         };
-        // A literal that is not zero but reads as zero has lost its value as surely as one that
-        // reads as infinity.
+        // Underflow to zero loses the value, just as overflow to infinity does.
         let underflow = number == 0.0 && mantissa.iter().any(|byte| (b'1'..=b'9').contains(byte));
         if underflow || !write_f64(&mut self.out, number) {
             return fail(JsonErrorReason::FloatRange);

@@ -1,4 +1,4 @@
-//! What events that are committed together do to the tasks that are pending.
+//! How the events of one commit change the pending tasks.
 
 use super::firing::{Firing, TaskKey};
 use super::names::ALL;
@@ -8,30 +8,30 @@ use crate::{CommandName, EntityKey, Event, Json, LogIdentity, Partition, ShardId
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, HashSet};
 
-/// How many milliseconds after its commit a task is due at the earliest that a fired command has
-/// set: a loop costs ten commands a second, not a core.
+/// The minimum delay after the commit, in milliseconds, of a task set by a fired command. It limits
+/// a loop of tasks to ten commands a second, so that it cannot saturate a core.
 pub const CHAIN_PAUSE: i64 = 100;
 
 /// A task as an event sets it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewTask {
-    /// That of its entity.
+    /// The shard of its entity.
     pub shard: ShardId,
-    /// The event.
+    /// The entity version of the event that set it.
     pub version: Version,
     /// The `to` of a call; empty for a timer.
     pub address: String,
-    /// When it is planned.
+    /// Its first scheduled time.
     pub first: First,
-    /// How many milliseconds after the commit it is due at the earliest.
+    /// The minimum delay after the commit, in milliseconds.
     pub pause: i64,
-    /// Comes from its name and from the id of the command that set it; where that was fired, from
-    /// [`Firing::origin`].
+    /// A hash of its name and of the id of the command that set it. For a fired command,
+    /// [`Firing::origin`] replaces the id.
     pub origin: u64,
-    /// The `webhook-id` of a call. It comes from the same, and in a store also from the identity
-    /// of its database.
+    /// The `webhook-id` of a call. It is derived from the same inputs, and in a store also from the
+    /// identity of the database.
     pub webhook_id: Option<String>,
-    /// As the event has them.
+    /// The options, as recorded in the event.
     pub options: Json,
 }
 
@@ -47,10 +47,10 @@ pub enum IfIdentical {
 }
 
 impl NewTask {
-    /// When it is planned and when due, for a commit at `now`.
+    /// Its scheduled time and its due time, for a commit at `now`.
     pub fn times(&self, now: i64) -> (i64, i64) {
         let planned = match (self.first, self.interval()) {
-            // Times before the commit were never missed: the last of them is the first run.
+            // Times before the commit do not count as missed: the last one is the first run.
             (First::At(at), Some(interval)) => at + (now - at).max(0) / interval * interval,
             (first, _) => first.planned(now),
         };
@@ -71,8 +71,8 @@ impl NewTask {
         }
     }
 
-    /// Whether a commit at `now` leaves a pending task of its name as it is, version included. A
-    /// run that is under way then still commits, however often the timer is set.
+    /// Whether a commit at `now` leaves a pending task of the same name unchanged, including its
+    /// version. A run in flight then still commits, however often the timer is set.
     pub fn keeps(&self, options: &Json, planned: i64, now: i64) -> bool {
         *options == self.options
             && match self.if_identical() {
@@ -90,7 +90,7 @@ impl TaskKey {
         Some(self.name.as_str().trim_start_matches(ALL)).filter(|name| !name.is_empty())
     }
 
-    /// Whether that includes this task.
+    /// Whether `removal` applies to this task.
     pub(crate) fn is_removed_by(&self, removal: &TaskKey) -> bool {
         self.entity == removal.entity && removal.removes().is_none_or(|it| it == self.name.as_str())
     }
@@ -113,41 +113,42 @@ pub fn remove_from<T>(tasks: &mut BTreeMap<TaskKey, T>, removal: &TaskKey) -> Ve
     removed
 }
 
-/// First the fired tasks are taken, all of which have to be there; then the changes are made.
+/// The changes of one commit. Fired tasks, which must all exist, are consumed first. The other
+/// changes are applied after that.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Effects {
-    /// Each is removed, or moved on to its next time.
+    /// Each is removed, or rescheduled for its next run.
     pub fired: Vec<Firing>,
     /// The last change of each task, set or cancelled, to be applied in order. The name `*` removes
     /// all tasks of its entity first, and `*NAME` removes one before it is set again.
     pub changes: BTreeMap<TaskKey, Option<NewTask>>,
 }
 
-/// A task that is pending, for those who keep them in memory.
+/// A pending task, for stores that keep tasks in memory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pending {
-    /// As it was set.
+    /// The task as it was set.
     pub set: NewTask,
-    /// The time that its first run was for.
+    /// The scheduled time of its first run.
     pub first_at: i64,
-    /// The time that its next run is for.
+    /// The scheduled time of its next run.
     pub planned: i64,
     /// When that run is due.
     pub due: i64,
 }
 
-/// All of them.
+/// All pending tasks.
 pub type PendingTasks = BTreeMap<TaskKey, Pending>;
 
 impl Effects {
-    /// Those of the events of one partition.
+    /// The effects of the events of one partition.
     pub fn of(partition: &Partition, events: &[Event]) -> Effects {
         let mut effects = Effects::default();
         events.iter().for_each(|event| effects.add(partition, event));
         effects
     }
 
-    /// Those of several.
+    /// The effects of the events of several partitions.
     pub fn of_all(appends: &[(Partition, Vec<Event>)]) -> Effects {
         let mut effects = Effects::default();
         for (partition, events) in appends {
@@ -156,7 +157,7 @@ impl Effects {
         effects
     }
 
-    /// Adds those of the next event.
+    /// Adds the effects of the next event.
     pub fn add(&mut self, partition: &Partition, event: &Event) {
         let firing = Firing::of(&event.command_id);
         let pause = if firing.is_some() { CHAIN_PAUSE } else { 0 };
@@ -191,7 +192,7 @@ impl Effects {
             && new.if_identical() != IfIdentical::Replace
             && before.as_ref().is_none_or(|before| before.options != new.options)
         {
-            // An earlier event has ended the stored task, which must not pass for identical.
+            // An earlier event has ended the stored task, so it must not count as identical.
             let name = CommandName::trusted(&format!("{ALL}{}", task.name));
             self.changes.insert(TaskKey { name, ..task.clone() }, None);
         }
@@ -207,13 +208,13 @@ impl Effects {
         self
     }
 
-    /// Whether the events have nothing to do with tasks.
+    /// Whether the events affect no tasks.
     pub fn is_empty(&self) -> bool {
         self.fired.is_empty() && self.changes.is_empty()
     }
 
-    /// Does to tasks in memory what a store does to its table, for a commit at `now`. False where a
-    /// fired one is not there: then nothing has happened.
+    /// Applies the effects to tasks in memory, as a store does to its table, for a commit at `now`.
+    /// If a fired task does not exist, changes nothing and returns false.
     pub fn apply(&self, tasks: &mut PendingTasks, now: i64) -> bool {
         let is_there = |firing: &Firing| {
             let found = tasks.get(&firing.task).map(|found| (found.set.version, found.planned));
@@ -256,8 +257,8 @@ fn changed_by<'e>(
     })
 }
 
-/// The first of these events that is fired by a task which an event before it has cancelled,
-/// replaced or fired already. A store does not see that, since it takes fired tasks first.
+/// The first event fired by a task that an earlier one of these events has already cancelled,
+/// replaced or fired. A store cannot detect this, because it consumes fired tasks first.
 pub fn first_overtaken(partition: &Partition, events: &[Event]) -> Option<usize> {
     let last = events.iter().rposition(|event| event.command_id.origin().is_task())?;
     let mut gone = HashSet::new();

@@ -1,24 +1,24 @@
-//! One run of a task. The id of the command that it fires holds all of this: see [`crate::origin`].
+//! One run of a task. The id of the fired command encodes all its fields: see [`crate::origin`].
 
 use super::times::Times;
 use crate::{CommandName, EntityKey, Json, Version};
 use std::fmt;
 
-/// The command by which an operator cancels a task. No other can have that name. Its event is a
-/// rejection, so that it leaves the state alone.
+/// The command that records an operator's cancellation of a task. No handler can have this name.
+/// Its event is a rejection, so the state is unchanged.
 pub const CANCELLED: &str = "CANCELLED";
 
-/// What that command is answered.
+/// The recorded response to that command.
 pub fn cancellation() -> Json {
     Json::trusted(r#"{"code":"task_cancelled","message":"an operator has cancelled the task"}"#)
 }
 
-/// Names a task.
+/// Identifies a task.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct TaskKey {
     /// The entity that set it.
     pub entity: EntityKey,
-    /// Its name there.
+    /// Its name within the entity.
     pub name: CommandName,
 }
 
@@ -31,11 +31,11 @@ impl fmt::Display for TaskKey {
 /// Why a task is fired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cause {
-    /// Its time has come.
+    /// It is due.
     Due,
-    /// An operator wants it to run before that.
+    /// An operator runs it ahead of schedule.
     Early,
-    /// An operator wants it gone: see [`CANCELLED`].
+    /// An operator cancels it: see [`CANCELLED`].
     Cancelled,
 }
 
@@ -44,23 +44,23 @@ pub enum Cause {
 pub struct Firing {
     /// The task.
     pub task: TaskKey,
-    /// The event that set it.
+    /// The entity version of the event that set it.
     pub version: Version,
-    /// The time that this run is for.
+    /// The scheduled time of this run.
     pub planned: i64,
-    /// That of the next run; none where this is the last one.
+    /// The scheduled time of the next run, or `None` if this is the last.
     pub next: Option<i64>,
-    /// How many later times it stands for as well.
+    /// How many later, missed runs this one also covers.
     pub missed: u64,
-    /// Why now.
+    /// Why it fires.
     pub cause: Cause,
-    /// Stands for this run and all that has led to it, back to the command of a caller. Unlike
-    /// version and time, it is the same where a database that went back comes to the run again.
+    /// Identifies this run and the chain that led to it, back to a caller's command. Unlike the
+    /// version and time, it stays the same if the run is repeated after a rollback of the log.
     pub origin: u64,
 }
 
 impl Firing {
-    /// The run at `now` of a timer with these times, the first of which was `first_at`.
+    /// The run at `now` of a timer with this schedule, whose first run was at `first_at`.
     #[must_use]
     pub fn by(self, times: &Times, first_at: i64, now: i64) -> Firing {
         let (next, missed) = times.next(&self.task.entity, self.planned, now).unzip();
@@ -73,7 +73,7 @@ impl Firing {
         if self.cause == Cause::Due { now.max(self.planned) } else { now }
     }
 
-    /// What its event keeps as `tasks` where it cancels.
+    /// The `tasks` field of its event, if this is a cancellation.
     pub fn cancelled(&self) -> Option<Json> {
         let name = &self.task.name;
         (self.cause == Cause::Cancelled).then(|| Json::trusted(format!("{{\"{name}\":null}}")))

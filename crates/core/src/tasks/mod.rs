@@ -1,10 +1,11 @@
-//! Tasks: what an event sets to happen later, a timer or a call to the outside.
+//! Tasks: timers (scheduled commands) and outgoing HTTP calls, both set by events.
 //!
-//! The event is the truth: [`crate::Event::tasks`] is an object with the options of each task
-//! that it set, and `null` for each that it cancelled. The table `quokka_tasks` is what is still to
-//! be done, and is written in the event's transaction ([`Effects`]). A task runs as a command whose
-//! id names its row ([`Firing`]). That command's event takes the row away, and is not written where
-//! the row is gone. So a task runs once and never after it was cancelled, whoever fires it.
+//! The event is the source of truth: [`crate::Event::tasks`] is an object with the options of each
+//! task that it set, and `null` for each that it cancelled. The table `quokka_tasks` holds the
+//! pending tasks, and is written in the event's transaction ([`Effects`]). A task runs as a command
+//! whose id identifies its row ([`Firing`]). That command's event removes the row, and cannot be
+//! appended if the row is gone. So a task runs exactly once and never after its cancellation,
+//! whichever node fires it.
 
 mod effects;
 mod firing;

@@ -20,7 +20,7 @@ pub fn task_name(text: &str) -> Result<CommandName, String> {
     if (1..=TASK_NAME_MAX).contains(&text.len()) && text.bytes().all(is_allowed) {
         return Ok(CommandName::trusted(text));
     }
-    Err(format!("a task name has 1 to {TASK_NAME_MAX} digits, letters without accents, _ and -"))
+    Err(format!("a task name must have 1 to {TASK_NAME_MAX} ASCII letters, digits, _ or -"))
 }
 
 pub(super) fn check_length(
@@ -30,7 +30,8 @@ pub(super) fn check_length(
 ) -> Result<(), String> {
     if entity_type.as_str().len() + entity_id.as_str().len() + name.as_str().len() > KEY_MAX {
         return Err(format!(
-            "task {name:?}: entity type, id and task name have at most {KEY_MAX} characters together"
+            "task {name:?}: entity type, id and task name must not exceed {KEY_MAX} characters \
+             in total"
         ));
     }
     Ok(())

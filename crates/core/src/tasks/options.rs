@@ -1,4 +1,4 @@
-//! The options of tasks, as handlers give them and events keep them.
+//! Parses and validates the options of tasks, as handlers pass them and events record them.
 
 use super::names::task_name;
 use super::times::{First, Rule, Times};
@@ -11,63 +11,65 @@ use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
-/// How many tasks one command may set or cancel, and the most bytes of the options of each.
+/// How many tasks one command may set or cancel, and the size limit for the options of each.
 const CHANGES_MAX: usize = 100;
 const BYTES_MAX: usize = 64 << 10;
 /// Ten years.
 const AHEAD_MAX: i64 = 3653 * 86_400_000;
 /// The shortest interval.
 const EVERY_MIN: i64 = 100;
-/// Times below this one are seconds, or nothing.
+/// A smaller `at` is probably in seconds, and is invalid.
 const AT_MIN: f64 = 1e10;
 
-const OF_TIMERS: [&str; 9] =
+const TIMER_OPTIONS: [&str; 9] =
     ["in", "at", "every", "daily", "zone", "spread", "run", "request", "on"];
-const OF_CALLS: [&str; 5] = ["to", "path", "url", "body", "then"];
+const CALL_OPTIONS: [&str; 5] = ["to", "path", "url", "body", "then"];
 
-/// What a handler has asked for.
+/// The task that a handler has requested.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Wanted {
-    /// A command at a time.
+    /// A scheduled command.
     Timer(Timer),
-    /// A request to the outside.
+    /// An outgoing HTTP call.
     Call(OutsideCall),
 }
 
 /// The options of `context.schedule`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Timer {
-    /// When.
+    /// The schedule.
     pub times: Times,
-    /// Which command.
+    /// The command to run.
     pub run: CommandName,
     /// Its request.
     pub request: Json,
-    /// Its entity; none for the one that set the timer.
+    /// The target entity, or `None` for the entity that set the timer.
     pub on: Option<EntityKey>,
 }
 
 /// The options of `context.call`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OutsideCall {
-    /// The name of an address of the configuration.
+    /// The name of a destination in the configuration.
     pub to: String,
-    /// Below that address.
+    /// A path to append to the destination's URL.
     pub path: Option<String>,
-    /// For an address that takes any.
+    /// The URL, for a destination with `any = true`.
     pub url: Option<String>,
-    /// What is sent.
+    /// The request body.
     pub body: Json,
-    /// The command of the same entity that gets the answer.
+    /// The command of the same entity that receives the response.
     pub then: Option<CommandName>,
 }
 
-struct Members<'o>(BTreeMap<String, &'o RawValue>);
+struct Fields<'o>(BTreeMap<String, &'o RawValue>);
 
-impl Members<'_> {
+impl Fields<'_> {
     fn only(&self, known: &[&str]) -> Result<(), String> {
         match self.0.keys().find(|name| !known.contains(&name.as_str())) {
-            Some(name) => Err(format!("there is no option {name}, only {}", known.join(", "))),
+            Some(name) => {
+                Err(format!("unknown option {name}; expected one of {}", known.join(", ")))
+            }
             None => Ok(()),
         }
     }
@@ -87,7 +89,7 @@ impl Members<'_> {
         command.map_err(|error| format!("{name}: {error}"))
     }
 
-    /// Milliseconds, as a number or by `read` from a text.
+    /// Reads milliseconds from a number, or from a string with `read`.
     fn milliseconds(
         &self,
         name: &str,
@@ -106,21 +108,21 @@ impl Members<'_> {
         let text = self.0.get(name).map_or("", |raw| raw.get());
         let mut units = text.split(|character: char| !character.is_ascii_alphabetic());
         if units.any(|unit| unit == "M" || unit.starts_with("month") || unit.starts_with('y')) {
-            return Err(format!("{name} takes no months or years, which differ in length: use at"));
+            return Err(format!("{name} cannot use months or years, which vary in length: use at"));
         }
         let read = |text: &str| Some(parse_duration(text).ok()?.as_millis() as f64);
-        match self.milliseconds(name, "milliseconds, or a text such as \"10m\"", read)? {
+        match self.milliseconds(name, "milliseconds, or a string such as \"10m\"", read)? {
             Some(time) if time > AHEAD_MAX as f64 => Err(format!("{name} is over ten years")),
             time => Ok(time.map(|time| time.max(0.0).ceil() as i64)),
         }
     }
 
     fn first(&self) -> Result<Option<First>, String> {
-        let form = "milliseconds since 1970, a Date, or a text such as \"2027-01-01T00:00:00Z\"";
+        let form = "milliseconds since 1970, a Date, or a string such as \"2027-01-01T00:00:00Z\"";
         let read = |text: &str| Some(text.parse::<Timestamp>().ok()?.as_millisecond() as f64);
         let latest = Timestamp::MAX.as_millisecond() as f64;
         match (self.duration("in")?, self.milliseconds("at", form, read)?) {
-            (Some(_), Some(_)) => Err("give in or at, not both".into()),
+            (Some(_), Some(_)) => Err("specify in or at, not both".into()),
             (_, Some(time)) if !(AT_MIN..latest).contains(&time) => {
                 Err(format!("at must be {form}"))
             }
@@ -131,7 +133,7 @@ impl Members<'_> {
     fn rule(&self) -> Result<Rule, String> {
         let form = "a time of day such as \"03:00\"";
         let daily: Option<String> = self.get("daily", form)?;
-        let zone: Option<String> = self.get("zone", "a text such as \"Europe/Berlin\"")?;
+        let zone: Option<String> = self.get("zone", "a string such as \"Europe/Berlin\"")?;
         match (self.first()?, self.duration("every")?, daily, zone) {
             (Some(first), None, None, None) => Ok(Rule::Once(first)),
             (_, Some(interval), None, None) if interval < EVERY_MIN => {
@@ -149,21 +151,21 @@ impl Members<'_> {
                     time.ok_or_else(|| format!("daily must be {form}"))?,
                     found
                         .filter(|found| !found.is_unknown())
-                        .ok_or_else(|| format!("there is no time zone {zone}"))?,
+                        .ok_or_else(|| format!("unknown time zone {zone}"))?,
                 ))
             }
             (None, None, Some(_), None) => {
                 Err("daily needs a zone, such as \"Europe/Berlin\" or \"UTC\"".into())
             }
-            (_, _, None, Some(_)) => Err("zone goes only with daily".into()),
-            (_, _, Some(_), _) => Err("daily goes with neither in, at nor every".into()),
-            (None, None, None, None) => Err("say when: in, at, every or daily".into()),
+            (_, _, None, Some(_)) => Err("zone can be used only with daily".into()),
+            (_, _, Some(_), _) => Err("daily cannot be combined with in, at or every".into()),
+            (None, None, None, None) => Err("specify a time with in, at, every or daily".into()),
         }
     }
 
     fn on(&self) -> Result<Option<EntityKey>, String> {
         let Some((entity_type, id)) =
-            self.get::<(String, String)>("on", "two texts: [entity type, id]")?
+            self.get::<(String, String)>("on", "two strings: [entity type, id]")?
         else {
             return Ok(None);
         };
@@ -176,51 +178,51 @@ impl Members<'_> {
 }
 
 impl Wanted {
-    /// Reads the options of the task of this name; what is wrong is said in words.
+    /// Parses the options of the task with this name. The error is a message for the developer.
     pub fn parse(name: &CommandName, options: &str) -> Result<Wanted, String> {
-        let members = serde_json::from_str(options).map_err(|_| "options are an object")?;
-        let members = Members(members);
-        if let Some(to) = members.get::<String>("to", "the name of an address")? {
-            members.only(&OF_CALLS)?;
+        let fields = serde_json::from_str(options).map_err(|_| "options must be an object")?;
+        let fields = Fields(fields);
+        if let Some(to) = fields.get::<String>("to", "the name of a destination")? {
+            fields.only(&CALL_OPTIONS)?;
             CommandName::new(&to).map_err(|_| "to must be the name of a section [calls.NAME]")?;
-            let (path, url) = (members.get("path", "a text")?, members.get("url", "a text")?);
+            let (path, url) = (fields.get("path", "a string")?, fields.get("url", "a string")?);
             if path.is_some() && url.is_some() {
-                return Err("give path or url, not both".into());
+                return Err("specify path or url, not both".into());
             }
-            let (body, then) = (members.document("body"), members.command("then")?);
+            let (body, then) = (fields.document("body"), fields.command("then")?);
             return Ok(Wanted::Call(OutsideCall { to, path, url, body, then }));
         }
-        members.only(&OF_TIMERS)?;
-        let spread = members.duration("spread")?.unwrap_or(0);
+        fields.only(&TIMER_OPTIONS)?;
+        let spread = fields.duration("spread")?.unwrap_or(0);
         Ok(Wanted::Timer(Timer {
-            times: Times { rule: members.rule()?, spread },
-            run: match members.command("run")? {
+            times: Times { rule: fields.rule()?, spread },
+            run: match fields.command("run")? {
                 Some(run) => run,
                 None => CommandName::new(name.as_str())
                     .map_err(|_| "its name is not a command name, so it needs the option run")?,
             },
-            request: members.document("request"),
-            on: members.on()?,
+            request: fields.document("request"),
+            on: fields.on()?,
         }))
     }
 }
 
 /// The `every` of a timer's options, in milliseconds.
 pub(super) fn interval(options: &Json) -> Option<i64> {
-    // Most timers run once, and this is on the path of each.
+    // Fast path: this runs for every timer, and most do not repeat.
     options.as_str().contains("\"every\"").then_some(())?;
-    Members(serde_json::from_str(options.as_str()).ok()?).duration("every").ok()?
+    Fields(serde_json::from_str(options.as_str()).ok()?).duration("every").ok()?
 }
 
-/// What an event set and cancelled: names, with options or none.
+/// The tasks that an event set (with options) and cancelled (without).
 pub fn changes(tasks: &Json) -> Vec<(CommandName, Option<&str>)> {
     let all: BTreeMap<CommandName, Option<&RawValue>> =
         serde_json::from_str(tasks.as_str()).unwrap_or_default();
     all.into_iter().map(|(name, options)| (name, options.map(RawValue::get))).collect()
 }
 
-/// Checks what a handler of this type has set and cancelled at `now`. `writes` knows whether the
-/// type has a command of a name that does not only read.
+/// Validates the tasks that a handler of this type has set and cancelled at `now`. `writes` returns
+/// whether the type has a command of that name that is not read-only.
 pub fn check(
     tasks: &Json,
     entity_type: &EntityType,
@@ -229,16 +231,16 @@ pub fn check(
 ) -> Result<(), String> {
     let changes = changes(tasks);
     if changes.is_empty() {
-        return Err("the names of its tasks cannot be read".into());
+        return Err("cannot read the names of its tasks".into());
     }
     if changes.len() > CHANGES_MAX {
-        return Err(format!("a command sets and cancels at most {CHANGES_MAX} tasks"));
+        return Err(format!("a command can set and cancel at most {CHANGES_MAX} tasks"));
     }
     let check_one = |name: &CommandName, options: Option<&str>| {
         task_name(name.as_str())?;
         let Some(options) = options else { return Ok(()) };
         if options.len() > BYTES_MAX {
-            return Err(format!("its options take more than {BYTES_MAX} bytes"));
+            return Err(format!("its options are larger than {BYTES_MAX} bytes"));
         }
         let command = match Wanted::parse(name, options)? {
             Wanted::Call(call) => call.then,

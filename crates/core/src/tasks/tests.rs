@@ -29,13 +29,13 @@ fn runs(options: &str, from: &str, count: usize) -> Vec<i64> {
 }
 
 #[test]
-fn a_daily_timer_runs_once_in_both_nights_of_summer_time() {
+fn a_daily_timer_runs_once_across_daylight_saving_changes() {
     let berlin = r#"{"daily":"02:30","zone":"Europe/Berlin"}"#;
     let spring = ["2027-03-27T02:30+01", "2027-03-28T03:30+02", "2027-03-29T02:30+02"];
     assert_eq!(runs(berlin, "2027-03-26T12:00Z", 3), spring.map(time));
     let autumn = ["2027-10-30T02:30+02", "2027-10-31T02:30+02", "2027-11-01T02:30+01"];
     assert_eq!(runs(berlin, "2027-10-29T12:00Z", 3), autumn.map(time));
-    // Set between the two times that are 02:30.
+    // Set between the two occurrences of 02:30.
     assert_eq!(runs(berlin, "2027-10-31T02:10+01", 1), [time(autumn[2])]);
 }
 
@@ -67,7 +67,7 @@ fn the_first_daily_run_does_not_depend_on_the_clock_of_the_node() {
 }
 
 #[test]
-fn a_late_run_stands_for_those_that_were_missed_and_keeps_the_beat() {
+fn a_late_run_covers_missed_runs_and_keeps_the_schedule() {
     let (order, planned) = (entity("o1"), time("2027-05-05T03:00Z"));
     for (options, interval) in
         [(r#"{"every":"1h"}"#, HOUR), (r#"{"daily":"03:00","zone":"UTC"}"#, 24 * HOUR)]
@@ -83,7 +83,7 @@ fn a_late_run_stands_for_those_that_were_missed_and_keeps_the_beat() {
 }
 
 #[test]
-fn spread_moves_each_entity_by_a_part_of_its_own() {
+fn spread_gives_each_entity_a_fixed_offset() {
     let times = times(r#"{"daily":"03:00","spread":"10m","zone":"UTC"}"#);
     let (now, three) = (time("2027-05-05T00:00Z"), time("2027-05-05T03:00Z"));
     let mut minutes = BTreeSet::new();
@@ -113,21 +113,21 @@ fn times_are_read_in_all_their_forms() {
 }
 
 #[test]
-fn what_cannot_be_meant_is_refused() {
+fn invalid_options_are_rejected() {
     let checked = |tasks: String| {
         let (order, now) = (EntityType::trusted("order"), time("2027-01-01T00:00Z"));
         check(&Json::trusted(tasks), &order, now, |command| command.as_str() == "tick")
     };
     let large = format!(r#"{{"in":1,"request":"{}"}}"#, "x".repeat(64 << 10));
     for (options, said) in [
-        ("{}", "say when"),
-        ("5", "options are an object"),
-        (r#"{"delay":5}"#, "there is no option delay"),
+        ("{}", "specify a time"),
+        ("5", "options must be an object"),
+        (r#"{"delay":5}"#, "unknown option delay"),
         (r#"{"in":null}"#, "in must be milliseconds"),
         (r#"{"in":"soon"}"#, "in must be milliseconds"),
-        (r#"{"every":"1month"}"#, "no months or years"),
-        (r#"{"in":"1h 1M"}"#, "no months or years"),
-        (r#"{"in":"2years"}"#, "no months or years"),
+        (r#"{"every":"1month"}"#, "cannot use months or years"),
+        (r#"{"in":"1h 1M"}"#, "cannot use months or years"),
+        (r#"{"in":"2years"}"#, "cannot use months or years"),
         (r#"{"in":1e300}"#, "over ten years"),
         (r#"{"at":1798761600}"#, "at must be milliseconds since 1970"),
         (r#"{"at":"2027-01-01T00:00:00"}"#, "at must be"),
@@ -137,23 +137,23 @@ fn what_cannot_be_meant_is_refused() {
         (r#"{"daily":"03:00"}"#, "needs a zone"),
         (r#"{"daily":"03:00+02","zone":"UTC"}"#, "daily must be"),
         (r#"{"daily":"25:00","zone":"UTC"}"#, "daily must be"),
-        (r#"{"daily":"03:00","zone":"Europe/Atlantis"}"#, "no time zone"),
-        (r#"{"daily":"03:00","in":1,"zone":"UTC"}"#, "neither"),
+        (r#"{"daily":"03:00","zone":"Europe/Atlantis"}"#, "unknown time zone"),
+        (r#"{"daily":"03:00","in":1,"zone":"UTC"}"#, "cannot be combined"),
         (r#"{"in":1,"zone":"UTC"}"#, "only with daily"),
         (r#"{"in":1,"run":"tock"}"#, "order has no command tock"),
         (r#"{"in":1,"on":["order","o2"],"run":"tock"}"#, "order has no command tock"),
         (r#"{"in":1,"run":"CANCELLED"}"#, "run: "),
-        (r#"{"in":1,"on":["seat",7]}"#, "two texts"),
+        (r#"{"in":1,"on":["seat",7]}"#, "two strings"),
         (r#"{"in":1,"on":["seat","a b"]}"#, "on: "),
-        (r#"{"in":1,"to":"mail"}"#, "there is no option in"),
+        (r#"{"in":1,"to":"mail"}"#, "unknown option in"),
         (r#"{"to":"https://example.org"}"#, "[calls.NAME]"),
         (r#"{"then":"tock","to":"mail"}"#, "order has no command tock"),
-        (&large, "more than 65536 bytes"),
+        (&large, "larger than 65536 bytes"),
     ] {
         let reason = checked(format!(r#"{{"tick":{options}}}"#)).unwrap_err();
         assert!(reason.contains(said), "{reason}");
     }
-    assert!(checked(r#"{"a b":null}"#.into()).unwrap_err().contains("a task name has"));
+    assert!(checked(r#"{"a b":null}"#.into()).unwrap_err().contains("a task name must have"));
     let many = |count| (0..count).map(|at| format!("\"t{at}\":null")).collect::<Vec<_>>().join(",");
     assert_eq!(checked(format!("{{{}}}", many(100))), Ok(()));
     assert!(checked(format!("{{{}}}", many(101))).is_err());
@@ -161,7 +161,7 @@ fn what_cannot_be_meant_is_refused() {
 }
 
 #[test]
-fn the_id_of_a_fired_command_says_all_and_fits_its_column() {
+fn the_id_of_a_fired_command_round_trips_and_fits_its_column() {
     let longest = EntityKey {
         entity_type: EntityType::trusted(&"t".repeat(48)),
         entity_id: EntityId::trusted(&"i".repeat(64)),

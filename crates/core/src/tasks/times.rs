@@ -8,11 +8,11 @@ use sha2::{Digest, Sha256};
 
 const DAY: i64 = 86_400_000;
 
-/// The times that a handler has asked for.
+/// The schedule of a timer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Times {
     pub(super) rule: Rule,
-    /// Up to how much later they are, by the entity.
+    /// The upper bound of a delay that is derived from the entity.
     pub(super) spread: i64,
 }
 
@@ -23,10 +23,10 @@ pub(super) enum Rule {
     Daily(Time, TimeZone),
 }
 
-/// The first time of a task. Only the database knows when its event is committed.
+/// The first run of a task. It may depend on the commit time, which only the database knows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum First {
-    /// So long after the commit.
+    /// This long after the commit.
     In(i64),
     /// At this time.
     At(i64),
@@ -68,8 +68,8 @@ impl Times {
         first.later_by(offset)
     }
 
-    /// For a run at `now` that was planned for `planned`: the time of the next one, and how many
-    /// times have passed between the two. None where it is not repeated.
+    /// For a run at `now` that was scheduled for `planned`: the time of the next run, and how many
+    /// runs were missed in between. `None` if the timer does not repeat.
     pub fn next(&self, entity: &EntityKey, planned: i64, now: i64) -> Option<(i64, u64)> {
         match &self.rule {
             Rule::Once(_) => None,
@@ -88,7 +88,7 @@ impl Times {
         }
     }
 
-    /// Tells the run for `planned` from the others: by its day, or by how far it is from the first.
+    /// Identifies the run for `planned`: by its day, or by its distance from the first run.
     pub(super) fn name_of_run(&self, first_at: i64, planned: i64) -> i64 {
         match self.rule {
             Rule::Once(_) => 0,
@@ -106,8 +106,8 @@ impl Times {
     }
 }
 
-/// The first moment after `after` at which clocks of the zone show this time. One that does not
-/// exist moves forward, and of one that comes twice the first counts.
+/// The first instant after `after` with this local time in the zone. A time that does not exist
+/// moves forward, and an ambiguous time resolves to its first occurrence.
 fn daily_after(after: i64, time: Time, zone: &TimeZone) -> i64 {
     let on_day = |days: i64| {
         let today = zone.to_datetime(Timestamp::from_millisecond(after).ok()?).date();
