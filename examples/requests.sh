@@ -1,6 +1,7 @@
-# What every example's try.sh needs; read by them with `.`, not run by itself.
-# It finds the server (BASE, by default http://127.0.0.1:9865), and sends requests whose answers it shows and checks. A server that asks who calls gets TOKEN, and one
-# with a certificate of your own is trusted by CA, a file. With --secure, the script starts such a server itself (QUOKKA, by default quokka).
+# Shell functions that every example's try.sh sources. They send requests to a server (BASE, by
+# default http://127.0.0.1:9865), and print and check the responses. Set TOKEN if the server
+# requires authentication, and CA to the PEM file of a private certificate authority. With --secure,
+# the script starts such a server itself (QUOKKA names the binary, by default quokka).
 BASE=${BASE:-http://127.0.0.1:9865}
 export BASE
 
@@ -9,12 +10,12 @@ fail() {
   exit 1
 }
 
-# ask [curl arguments]: as whoever the token belongs to
+# ask [curl arguments]: runs curl with the token and the CA
 ask() {
   curl ${CA:+--cacert "$CA"} ${TOKEN:+-H "Authorization: Bearer $TOKEN"} "$@"
 }
 
-# A server over TLS that asks for a token, for as long as the script runs
+# Starts a server with TLS and a token, which runs until the script exits.
 secure() {
   quokka=${QUOKKA:-quokka} place=$(mktemp -d)
   trap 'kill "${server:-}" 2>/dev/null || true; rm -rf "$place"' EXIT
@@ -29,16 +30,17 @@ secure() {
     kill -0 "$server" 2>/dev/null || { cat "$place/log" >&2; fail "the server did not start"; }
     sleep 0.1
   done
-  echo "# A server at $BASE, with a certificate and a token of its own"
+  echo "# Started a server at $BASE, with its own certificate and token"
 }
 
-# need_type ENTITY_TYPE: ends the script unless a server is there that has the type
+# need_type ENTITY_TYPE: exits unless the server is running and has the type
 need_type() {
   ask -sf -o /dev/null "$BASE/v1/entities/$1" ||
-    fail "no server at $BASE that serves $1: start one with the built-in types (quokka serve), or name it: BASE=http://HOST:PORT $0"
+    fail "no server at $BASE serves $1: run quokka serve, or set BASE=http://HOST:PORT"
 }
 
-# request STATUS METHOD PATH [curl arguments]: shows the request and its answer; ends the script where the answer has another status
+# request STATUS METHOD PATH [curl arguments]: prints the request and its response, and exits if the
+# status is not STATUS
 request() {
   expected=$1 method=$2 path=$3
   shift 3

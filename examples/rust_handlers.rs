@@ -2,7 +2,8 @@
 //!
 //! ```sh
 //! cargo run --example rust_handlers
-//! curl -sS -X POST http://127.0.0.1:9865/v1/entities/counter/clicks/add -H 'Content-Type: application/json' -d '{"by":2}'
+//! curl -sS -X POST http://127.0.0.1:9865/v1/entities/counter/clicks/add \
+//!   -H 'Content-Type: application/json' -d '{"by":2}'
 //! ```
 //!
 //! Settings come from the environment, as for `quokka serve`: `QUOKKA_LISTEN`,
@@ -12,7 +13,7 @@ use quokka::config::{self, Overrides};
 use quokka::{Entity, Quokka, Rejection, logging};
 use serde::{Deserialize, Serialize};
 
-/// The state: what is stored of every counter.
+/// The stored state of a counter.
 #[derive(Default, Serialize, Deserialize)]
 struct Counter {
     total: u64,
@@ -29,10 +30,11 @@ struct Total {
     total: u64,
 }
 
-/// The most that a counter counts to; far inside what every JSON reader keeps exactly.
+/// The maximum count, well within the integers that every JSON parser represents exactly.
 const TOTAL_MAX: u64 = 1_000_000;
 
-/// Counts up; a counter that would run over refuses, and the refusal is recorded like any answer.
+/// Adds to the counter, or rejects the command on overflow. The rejection is recorded like any
+/// other response.
 fn add(request: Add, counter: &mut Counter) -> Result<Total, Rejection> {
     match counter.total.checked_add(request.by).filter(|total| *total <= TOTAL_MAX) {
         Some(total) => counter.total = total,

@@ -1,6 +1,7 @@
 #!/bin/sh
-# Runs the bank example on a server (BASE, by default http://127.0.0.1:9865) and shows every request with its answer.
-# With --secure it starts a server of its own, over TLS and with a token. Each run works on new accounts. Ends with 1 where an answer has another status than it should.
+# Runs the bank example against a server (BASE, by default http://127.0.0.1:9865), and prints every
+# request and response. With --secure, it starts its own server with TLS and a token. Each run uses
+# new accounts. Exits with 1 if a response has an unexpected status.
 set -eu
 . "$(dirname "$0")/../requests.sh"
 need_type account
@@ -12,25 +13,25 @@ run() {
   post "$1" "/v1/entities/account/$2/$3" "$5" -H "Idempotency-Key: $4"
 }
 
-echo "# An account with 100 cents, and 50 more"
+echo "# Open an account with 100 cents, and deposit 50 more"
 run 200 "$alice" open open-1 '{"amount":100,"owner":"alice"}'
 run 200 "$alice" deposit pay-1 '{"amount":50}'
 
 echo
-echo "# The same command again is not run again: the same answer, the same version"
+echo "# A retry does not run again: it gets the original response and version"
 run 200 "$alice" deposit pay-1 '{"amount":50}'
 
 echo
-echo "# A charge that the balance does not allow is refused, and the refusal is recorded as a version"
+echo "# A charge that exceeds the balance is rejected, and the rejection is recorded as a version"
 run 422 "$alice" charge pay-2 '{"amount":500}'
 run 200 "$alice" charge pay-3 '{"amount":150}'
 
 echo
-echo "# A request that breaks its schema never becomes a version"
+echo "# A request that violates its schema does not create a version"
 run 400 "$alice" charge pay-4 '{"amount":-1}'
 
 echo
-echo "# What there is now, what led to it, and what one command was answered"
+echo "# The current state, the history, and the response to one command"
 request 200 GET "/v1/entities/account/$alice"
 request 200 GET "/v1/entities/account/$alice/events"
 request 200 GET "/v1/entities/account/$alice/commands/pay-1"
@@ -42,4 +43,4 @@ run 200 "$bob" charge pay-1 '{"amount":100000}'
 run 422 "$bob" charge pay-2 '{"amount":1}'
 
 echo
-echo "All answers are as they should be."
+echo "All responses are as expected."

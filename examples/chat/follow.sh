@@ -3,8 +3,9 @@
 #
 #   examples/chat/follow.sh ROOM [SINCE]
 #
-# SINCE is a token of the feed, or `now`; left out, it begins with the oldest message. Where the connection breaks, it goes on where it was.
-# BASE is the server, by default http://127.0.0.1:9865.
+# SINCE is a feed token or `now`. Without it, the script starts at the oldest message. If the
+# connection breaks, it resumes where it stopped. BASE is the server, by default
+# http://127.0.0.1:9865.
 set -eu
 BASE=${BASE:-http://127.0.0.1:9865}
 room=$1
@@ -13,7 +14,7 @@ printf '%s' "${2:-}" >"$place"
 trap 'rm -f "$place"' EXIT
 trap 'exit 130' INT TERM
 
-# Shows what an event tells, and only then notes its token: so none is lost where the connection breaks in between.
+# Prints each event before saving its token, so that no event is lost if the connection breaks.
 show() {
   token= event=
   while IFS= read -r line; do
@@ -23,7 +24,7 @@ show() {
     "")
       case $event in
       *'"command":"post"'*"\"room\":\"$room\""*)
-        # The members of a request are sorted, so each has its place.
+        # The fields of a request are sorted, so their order is fixed.
         printf '%s\n' "$event" | sed -n 's/.*"request":{"author":"\([^"]*\)","room":"[^"]*","text":"\(\([^"\\]\|\\.\)*\)".*/\1: \2/p'
         ;;
       esac

@@ -1,7 +1,7 @@
 #!/bin/sh
-# Runs the chat example on a server (BASE, by default http://127.0.0.1:9865): a room that is made with its first members in one bundle, a follower who
-# sees messages as they come, and a writer who was cut off and comes back late. Each run works in a new room. Ends with 1 where anything is not as
-# it should be.
+# Runs the chat example against a server (BASE, by default http://127.0.0.1:9865). It creates a room
+# and its first members in one bundle, follows the messages live, and sends the messages of a user
+# who was offline. Each run uses a new room. Exits with 1 on any unexpected result.
 set -eu
 here=$(dirname "$0")
 . "$here/../requests.sh"
@@ -10,7 +10,7 @@ room="$(date +%s)-$$"
 place=$(mktemp -d)
 follower=
 cleanup() {
-  # The shell that follows, and its curl.
+  # The follower's shell and its curl process.
   [ -z "$follower" ] || { pkill -P "$follower" 2>/dev/null || true; kill "$follower" 2>/dev/null || true; }
   rm -rf "$place"
 }
@@ -21,7 +21,7 @@ command() {
   printf '{"entity_type":"room","entity_id":"%s","command":"%s","command_id":"%s","request":%s}' "$room" "$1" "$2" "$3"
 }
 
-echo "# A room, its first members and a welcome are made together or not at all"
+echo "# A room, its first members and a welcome message are created atomically"
 welcome="{\"entity_type\":\"message\",\"command\":\"post\",\"command_id\":\"welcome-$room\",\"request\":{\"room\":\"$room\",\"author\":\"quokka\",\"text\":\"Welcome!\"}}"
 created=$(command create c '{"title":"Animals"}')
 ann=$(command join ann '{"name":"ann"}')
@@ -29,7 +29,7 @@ bob=$(command join bob '{"name":"bob"}')
 post 200 /v1/bundles "{\"commands\":[$created,$ann,$bob,$welcome]}"
 
 echo
-echo "# A bundle that breaks a rule leaves nothing: ann is a member already, so eve is none"
+echo "# A rejected bundle changes nothing: ann is already a member, so eve does not join either"
 eve=$(command join eve '{"name":"eve"}')
 again=$(command join ann-again '{"name":"ann"}')
 post 422 /v1/bundles "{\"commands\":[$eve,$again]}"
@@ -42,13 +42,13 @@ follower=$!
 "$here/write.sh" "$place/ann" "$room" ann 'Who eats "leaves"?'
 
 echo
-echo "# bob is cut off: nobody answers, so his messages wait with their command ids"
-BASE=http://127.0.0.1:9 "$here/write.sh" "$place/bob" "$room" bob 'I do.' 2>/dev/null && fail "nobody should answer there"
-BASE=http://127.0.0.1:9 "$here/write.sh" "$place/bob" "$room" bob 'And grass.' 2>/dev/null && fail "nobody should answer there"
+echo "# bob is offline, so his messages wait in the spool with their command ids"
+BASE=http://127.0.0.1:9 "$here/write.sh" "$place/bob" "$room" bob 'I do.' 2>/dev/null && fail "sending should have failed"
+BASE=http://127.0.0.1:9 "$here/write.sh" "$place/bob" "$room" bob 'And grass.' 2>/dev/null && fail "sending should have failed"
 "$here/write.sh" "$place/ann" "$room" ann 'Anybody?'
 
 echo
-echo "# He comes back, and sends them twice, since he does not know what has arrived"
+echo "# He reconnects and sends them twice, because he does not know which have arrived"
 cp -r "$place/bob" "$place/bob-again"
 "$here/write.sh" "$place/bob"
 "$here/write.sh" "$place/bob-again"
@@ -66,12 +66,12 @@ while [ "$(wc -l <"$place/seen")" -lt 5 ] && [ $tries -lt 100 ]; do
   sleep 0.1
 done
 cat "$place/seen"
-# bob's two may have been handled by different partitions, which have no order between them.
+# bob's two messages may be in different partitions, which are not ordered relative to each other.
 [ "$(sort "$place/seen")" = "$(sort "$place/expected")" ] || fail "the follower should have seen each message once"
 
 echo
-echo "# The last two messages, and what comes before them"
+echo "# The last two messages, and the position of the earlier ones"
 curl -sS "$BASE/v1/feed?types=message&order=desc&limit=2"
 echo
 echo
-echo "All answers are as they should be."
+echo "All responses are as expected."

@@ -1,11 +1,12 @@
 #!/bin/sh
-# Writes a message, or sends what could not be sent before:
+# Posts a message, or retries the messages that could not be sent:
 #
-#   examples/chat/write.sh SPOOL ROOM AUTHOR TEXT   notes the message in the folder SPOOL, then sends all that lies there
-#   examples/chat/write.sh SPOOL                    sends all that lies there
+#   examples/chat/write.sh SPOOL ROOM AUTHOR TEXT   add a message to the directory SPOOL, send all
+#   examples/chat/write.sh SPOOL                    send all messages in SPOOL
 #
-# A message lies in the spool, with its command id, until the server has answered it: so it can be sent again whenever it is not known whether it
-# arrived, and is there once. BASE is the server, by default http://127.0.0.1:9865. Ends with 1 where messages are still unsent.
+# A message stays in the spool with its command id until the server has responded, so it can be
+# retried without creating a duplicate. BASE is the server, by default http://127.0.0.1:9865. Exits
+# with 1 if any message remains unsent.
 set -eu
 BASE=${BASE:-http://127.0.0.1:9865}
 spool=$1
@@ -17,13 +18,14 @@ if [ $# -gt 1 ]; then
   id="$3-$now-$$-$number"
   printf '{"entity_type":"message","command":"post","command_id":"%s","request":{"room":"%s","author":"%s","text":"%s","written_at":%s000}}\n' \
     "$id" "$(quote "$2")" "$(quote "$3")" "$(quote "$4")" "$now" >"$spool/$now-$$-$number.new"
-  # Whole or not there at all.
+  # The rename makes the write atomic.
   mv "$spool/$now-$$-$number.new" "$spool/$now-$$-$number.json"
 fi
 set -- "$spool"/*.json
 [ -e "$1" ] || exit 0
 answers=$(cat "$@" | curl -sS "$BASE/v1/commands" -H 'Content-Type: application/x-ndjson' --data-binary @-) || exit 1
-# One answer a line, in the order of the messages. What was answered, now or before, needs to be sent no more.
+# There is one response per line, in the order of the messages. A message that is recorded, now or
+# earlier, is removed from the spool.
 left=0
 for message in "$@"; do
   answer=$(printf '%s\n' "$answers" | head -n 1)

@@ -1,6 +1,7 @@
 #!/bin/sh
-# Runs the red packet example on a server (BASE, by default http://127.0.0.1:9865) and shows every request with its answer.
-# Each run works on new packets. Ends with 1 where an answer has another status than it should.
+# Runs the red packet example against a server (BASE, by default http://127.0.0.1:9865), and prints
+# every request and response. Each run uses new packets. Exits with 1 if a response has an
+# unexpected status.
 set -eu
 . "$(dirname "$0")/../requests.sh"
 need_type red_packet
@@ -15,13 +16,13 @@ echo "# 1,000 cents in three shares"
 run 200 "$packet" create create '{"amount":1000,"count":3}'
 
 echo
-echo "# Three users take a share each; a name is only a name"
+echo "# Three users take a share each; any user name works"
 run 200 "$packet" take take-1 '{"user":"alice"}'
 run 200 "$packet" take take-2 '{"user":"constructor"}'
 run 200 "$packet" take take-3 '{"user":"__proto__"}'
 
 echo
-echo "# Nobody takes twice, and the fourth finds it empty"
+echo "# A user cannot take a second share, and a fourth user finds the packet empty"
 run 422 "$packet" take take-4 '{"user":"alice"}'
 run 422 "$packet" take take-5 '{"user":"__proto__"}'
 run 422 "$packet" take take-6 '{"user":"dave"}'
@@ -31,8 +32,8 @@ echo "# Who got what"
 request 200 GET "/v1/entities/red_packet/$packet"
 
 echo
-echo "# Less than 1 cent a share is no packet"
+echo "# A packet needs at least 1 cent per share"
 run 422 "x$packet" create create '{"amount":2,"count":3}'
 
 echo
-echo "All answers are as they should be."
+echo "All responses are as expected."

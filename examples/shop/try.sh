@@ -1,6 +1,7 @@
 #!/bin/sh
-# Runs the shop example on a server (BASE, by default http://127.0.0.1:9865) and shows every request with its answer.
-# Each run works on a new customer. Ends with 1 where an answer has another status than it should.
+# Runs the shop example against a server (BASE, by default http://127.0.0.1:9865), and prints every
+# request and response. Each run uses a new customer. Exits with 1 if a response has an unexpected
+# status.
 set -eu
 . "$(dirname "$0")/../requests.sh"
 need_type customer
@@ -10,10 +11,10 @@ post 200 "/v1/entities/customer/$bob/register" '{"name":"Bob"}' -H 'Idempotency-
 post 200 "/v1/entities/event/e$bob/announce" '{"title":"Jazz at the harbour"}' -H 'Idempotency-Key: announce'
 
 echo
-echo "# An order is paid once, and is not cancelled after that"
+echo "# An order is paid once, and cannot be cancelled after that"
 post 200 "/v1/entities/order/o$bob/place" "{\"customer\":\"$bob\",\"event\":\"e$bob\",\"total\":1250}" -H 'Idempotency-Key: place'
 post 200 "/v1/entities/order/o$bob/pay" 'null' -H 'Idempotency-Key: pay'
 post 422 "/v1/entities/order/o$bob/cancel" 'null' -H 'Idempotency-Key: cancel'
 
 echo
-echo "All answers are as they should be."
+echo "All responses are as expected."

@@ -1,7 +1,8 @@
 #!/bin/sh
-# Plays an on-sale on a server (BASE, by default http://127.0.0.1:9865) that was started with
-# --entities examples/tickets/entities --views examples/tickets/views, and shows requests with their answers.
-# Each run works on a new event. Ends with 1 where an answer has another status than it should.
+# Simulates a ticket sale, and prints the requests and responses. It needs a server (BASE, by
+# default http://127.0.0.1:9865) that was started with
+#   --entities examples/tickets/entities --views examples/tickets/views
+# Each run uses a new event. Exits with 1 if a response has an unexpected status.
 set -eu
 . "$(dirname "$0")/../requests.sh"
 curl -sf -o /dev/null "$BASE/v1/entities/payment" || fail "no server at $BASE with these types: quokka serve --entities examples/tickets/entities --views examples/tickets/views"
@@ -11,7 +12,8 @@ event=$(printf '%.14s' "$event")
 folder=$(mktemp -d)
 trap 'kill "${follower:-}" 2>/dev/null || true; rm -rf "$folder"' EXIT
 
-# order NUMBER CUSTOMER: the bundle that reserves a seat and places the order. The order learns its seats and its price from what the event answers.
+# order NUMBER CUSTOMER: prints the bundle that reserves a seat and places the order. The order
+# takes its seats and its price from the event's response.
 order() {
   printf '{"commands":[
   {"entity_type":"event","entity_id":"%s","command":"reserve","command_id":"o%s","request":{"category":"stalls","count":1}},
@@ -24,12 +26,12 @@ sold() {
   curl -sSf "$BASE/v1/entities/event/$event" | sed 's/.*"stalls":{"free":\([0-9]*\).*/\1/' | awk '{ print 100 - $1 }'
 }
 
-# shown FREE: waits until the live list has shown so many free seats
+# shown FREE: waits until the live query has reported FREE free seats
 shown() {
   tries=0
   until grep -qs "\"free\":$1," "$folder/live"; do
     tries=$((tries + 1))
-    [ "$tries" -lt 600 ] || fail "the live list never showed $1 free seats"
+    [ "$tries" -lt 600 ] || fail "the live query never showed $1 free seats"
     sleep 0.1
   done
 }
@@ -41,18 +43,18 @@ follower=$!
 shown 100
 
 echo
-echo "# Bob takes one; sent again, it is the same order"
+echo "# Bob orders one seat; a retry returns the same order"
 post 200 /v1/bundles "$(order bob bob)"
 post 200 /v1/bundles "$(order bob bob)"
 
 echo
-echo "# He pays, and what he pays is what the order says"
+echo "# He pays the amount that the order specifies"
 post 200 /v1/bundles "{\"commands\":[
   {\"entity_type\":\"order\",\"entity_id\":\"$event-bob\",\"command\":\"pay\",\"command_id\":\"pay\"},
   {\"entity_type\":\"payment\",\"entity_id\":\"$event-bob\",\"command\":\"receive\",\"command_id\":\"pay\",\"request\":{\"order\":\"$event-bob\"},\"from\":{\"/amount\":[0,\"/total\"]}}]}"
 
 echo
-echo "# The sale: $buyers buyers at once for the other 99"
+echo "# The sale: $buyers concurrent buyers for the other 99"
 number=0
 while [ "$number" -lt "$buyers" ]; do
   number=$((number + 1))
@@ -64,7 +66,7 @@ curl -sS --no-progress-meter --parallel --parallel-max 300 --config "$folder/req
 [ "$(sold)" = 100 ] || fail "$(sold) of 100 seats are sold"
 
 echo
-echo "# What a page saw meanwhile that follows /v1/views/category?event=$event"
+echo "# Meanwhile, a live query of /v1/views/category?event=$event received"
 shown 0
 grep '^data:' "$folder/live"
 
@@ -80,19 +82,20 @@ post 200 /v1/bundles "$(order late late)"
 token=$(printf '%s' "$answer" | sed -n 's/.*"token":"\([^"]*\)".*/\1/p')
 
 echo
-echo "# What is left, what was sold, the top events by revenue, and Bob's orders"
+echo "# The free seats, the sales, the top events by revenue, and Bob's orders"
 request 200 GET "/v1/views/category?event=$event&min=$token"
 request 200 GET "/v1/views/order?by=status&event=$event&sum=total&count&min=$token"
 request 200 GET "/v1/views/order?status=paid&by=event&order=-sum.total&limit=3"
 request 200 GET "/v1/views/order?customer=bob&order=-placed_at&limit=1"
 
 echo
-echo "# Expiry and the payment provider, on servers of their own whose clock can be moved"
+echo "# Expiry and the payment provider, on separate servers with a movable clock"
 if command -v "${QUOKKA:-quokka}" >/dev/null; then
   "$(dirname "$0")/provider/try.sh"
 else
-  echo "left out, since quokka is not on the path: QUOKKA=target/release/quokka $(dirname "$0")/provider/try.sh"
+  echo "skipped, because quokka is not on the PATH:" \
+    "QUOKKA=target/release/quokka $(dirname "$0")/provider/try.sh"
 fi
 
 echo
-echo "All answers are as they should be."
+echo "All responses are as expected."

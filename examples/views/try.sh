@@ -1,18 +1,20 @@
 #!/bin/sh
-# Asks the example views on a server (BASE, by default http://127.0.0.1:9865) that was started with --views examples/views.
-# Each run works on new entities. Ends with 1 where an answer has another status than it should.
+# Queries the example views on a server (BASE, by default http://127.0.0.1:9865) that was started
+# with --views examples/views. Each run uses new entities. Exits with 1 if a response has an
+# unexpected status.
 set -eu
 . "$(dirname "$0")/../requests.sh"
 need_type account
 curl -sf -o /dev/null "$BASE/v1/views/account_by_owner?limit=1" || fail "the server at $BASE has no views: start it with --views examples/views"
 own="$(date +%s)-$$"
 
-# token: the place of the last answer in the log; a view that is asked with min=TOKEN holds at least that
+# token: prints the log position of the last response. A view query with min=TOKEN reflects at least
+# that position.
 token() {
   printf '%s' "$answer" | sed -n 's/.*"token":"\([^"]*\)".*/\1/p'
 }
 
-echo "# Three accounts of one owner, richest first, and what they hold together"
+echo "# Three accounts of one owner, highest balance first, and their total"
 post 200 "/v1/entities/account/a$own/open" "{\"owner\":\"bob-$own\",\"amount\":100}" -H 'Idempotency-Key: open'
 post 200 "/v1/entities/account/b$own/open" "{\"owner\":\"bob-$own\",\"amount\":300}" -H 'Idempotency-Key: open'
 post 200 "/v1/entities/account/c$own/open" "{\"owner\":\"bob-$own\",\"amount\":200}" -H 'Idempotency-Key: open'
@@ -28,12 +30,12 @@ request 200 GET "/v1/views/share?packet=p$own&order=-amount&min=$(token)"
 request 200 GET "/v1/views/share/p$own/alice"
 
 echo
-echo "# Messages by their words, in any script"
+echo "# Full-text search of messages, in any script"
 post 200 "/v1/entities/message/m$own/post" "{\"room\":\"r$own\",\"author\":\"mei\",\"text\":\"这是一个测试 of the search\"}" -H 'Idempotency-Key: post'
 request 200 GET "/v1/views/message?q=%E6%B5%8B%E8%AF%95%20search&room=r$own&min=$(token)"
 
 echo
-echo "# The ticket shop: my orders, right after ordering; sales by event; a search box; a customer with the last order"
+echo "# The shop: my orders right after ordering, sales by event, search, a customer's last order"
 post 200 "/v1/entities/event/e$own/announce" '{"title":"Jazz at the harbour 港のジャズ"}' -H 'Idempotency-Key: announce'
 post 200 "/v1/entities/customer/c$own/register" '{"name":"Bob"}' -H 'Idempotency-Key: register'
 post 200 "/v1/entities/order/o1$own/place" "{\"customer\":\"c$own\",\"event\":\"e$own\",\"total\":500}" -H 'Idempotency-Key: place'
@@ -45,8 +47,8 @@ request 200 GET "/v1/views/event?q=harbour%20%E3%82%B8%E3%83%A3%E3%82%BA&limit=5
 request 200 GET "/v1/views/customer_page/c$own?min=$own_token"
 
 echo
-echo "# How far the views are"
+echo "# The progress of the views"
 request 200 GET /v1/views
 
 echo
-echo "All answers are as they should be."
+echo "All responses are as expected."

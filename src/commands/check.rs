@@ -70,9 +70,9 @@ pub(super) async fn run(args: &CheckArgs) -> anyhow::Result<ExitCode> {
 /// Compares the local modules with those that a server runs, from the point of view of callers.
 async fn compare(config: &Config, client: &Client) -> anyhow::Result<ExitCode> {
     let response = timeout(QUICK_RESPONSE_WITHIN, client.get::<Declared>("/v1/schemas")).await;
-    let served = response.context("the request to the server timed out")?.map_err(|error| match error.cause {
+    let served = response.context("the request timed out")?.map_err(|error| match error.cause {
         PeerError::Refused { status, .. } if status == 404 => anyhow!(
-            "{client} has no /v1/schemas: it runs quokka 0.3 or older, or is the admin.listen address"
+            "{client} has no /v1/schemas: it is quokka 0.3 or older, or the admin.listen address"
         ),
         _ => error.into(),
     })?;

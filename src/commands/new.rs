@@ -36,7 +36,7 @@ pub struct NewArgs {
 /// Creates the project. Writes nothing if any of its files exists.
 pub async fn run(NewArgs { name: folder, template }: &NewArgs) -> anyhow::Result<()> {
     let found = TEMPLATES.iter().find(|(name, _)| name == template);
-    let mut files = found.context("there is no such template")?.1.to_vec();
+    let mut files = found.context("unknown template")?.1.to_vec();
     let has_views = files.iter().any(|(path, _)| path.starts_with("views/"));
     let comment = if has_views { "" } else { "# " };
     let settings = format!("{SETTINGS}{comment}[views]\n{comment}path = \"views\"\n");

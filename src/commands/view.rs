@@ -113,8 +113,8 @@ async fn rebuild(client: &Client, name: &str) -> anyhow::Result<(Value, String)>
             None => stuck_since = None,
             Some(reason) => ensure!(
                 stuck_since.get_or_insert_with(Instant::now).elapsed() <= STUCK_MAX,
-                "the rebuild has stopped, and will replace the current generation once this is fixed: \
-                 {reason}"
+                "the rebuild has stopped, and will replace the current generation once this is \
+                 fixed: {reason}"
             ),
         }
         if let Some(left) = view.building_lag_events {

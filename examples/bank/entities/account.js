@@ -1,18 +1,18 @@
-// A bank account. Amounts are whole cents, so that no sum is ever rounded. Their format makes them `BigInt` here, so that every sum is exact,
-// however large: a Number is exact only up to 2^53. In requests, answers and states they are plain JSON integers.
+// A bank account. Amounts are integer cents, and the format int64 makes them `BigInt` here, so sums
+// are exact beyond 2^53. In requests, responses and stored states they are plain JSON integers.
 
 /** @import { Account } from "./quokka" */
 
-// The most cents that an account may hold.
+// The maximum balance, in cents.
 const BALANCE_MAX = 1_000_000_000_000_000_000n;
 
-// How far below zero a vip account may go: 1,000.00.
+// The overdraft limit of a vip account: 1,000.00.
 const VIP_OVERDRAFT = 100_000n;
 
-const cents = { type: "integer", format: "int64", minimum: 1, maximum: 1_000_000_000_000, description: "whole cents" };
-const balance = { type: "integer", format: "int64", minimum: -VIP_OVERDRAFT, maximum: BALANCE_MAX, description: "whole cents; below zero only for vip accounts" };
-const owner = { type: "string", minLength: 1, maxLength: 200, description: "who the account belongs to" };
-const vip = { type: "boolean", description: "may go below zero" };
+const cents = { type: "integer", format: "int64", minimum: 1, maximum: 1_000_000_000_000, description: "integer cents" };
+const balance = { type: "integer", format: "int64", minimum: -VIP_OVERDRAFT, maximum: BALANCE_MAX, description: "integer cents; below zero only for vip accounts" };
+const owner = { type: "string", minLength: 1, maxLength: 200, description: "the account holder" };
+const vip = { type: "boolean", description: "whether the balance may go below zero" };
 
 export const state = {
   type: "object",
@@ -37,7 +37,7 @@ function add(state, amount) {
 
 /** @type {Account.Commands} */
 export const commands = {
-  // Opens an account; everything may be left out, the request too.
+  // Opens an account. All fields are optional, and so is the request itself.
   open: {
     creates: true,
     request: {
@@ -55,7 +55,7 @@ export const commands = {
     },
   },
 
-  // Pays in. An account that does not exist is opened by its first deposit.
+  // Adds money. The first deposit opens the account if it does not exist.
   deposit: {
     creates: "if-missing",
     request: amountRequest,
@@ -66,7 +66,7 @@ export const commands = {
     },
   },
 
-  // Takes out, where the balance allows it. A refusal is recorded like any other answer.
+  // Withdraws money if the balance allows it. A rejection is recorded like any other response.
   charge: {
     request: amountRequest,
     response: balanceResponse,

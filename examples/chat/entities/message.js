@@ -1,4 +1,5 @@
-// A message in a room. Its author writes it down with a command id before sending it, so that it can be sent again, however late, and is there once.
+// A message in a room. The client stores it with a command id before sending it, so it can retry at
+// any later time without creating a duplicate.
 
 /** @import { Message } from "./quokka" */
 
@@ -10,7 +11,7 @@ export const state = {
     room: { type: "string" },
     author: { type: "string" },
     text,
-    // When the author wrote it: milliseconds since 1970. It may have arrived much later.
+    // When the author wrote it, in milliseconds since 1970. It may arrive much later.
     written_at: { type: "integer" },
     edited: { type: "boolean" },
   },

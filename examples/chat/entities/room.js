@@ -1,4 +1,4 @@
-// A room: who is in it. Messages are entities of their own, so that a busy room does not hold up its members.
+// A room and its members. Messages are separate entities, so that a busy room is not a bottleneck.
 
 /** @import { Room } from "./quokka" */
 

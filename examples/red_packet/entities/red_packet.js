@@ -1,9 +1,9 @@
-// A red packet: an amount that is split at random among those who take a share, first come, first served.
+// A red packet: an amount that is split at random among users, first come, first served.
 
 /** @import { RedPacket } from "./quokka" */
 
-const user = { type: "string", minLength: 1, maxLength: 64, description: "who takes a share" };
-const amount = { type: "integer", minimum: 1, maximum: 1_000_000_000_000, description: "whole cents" };
+const user = { type: "string", minLength: 1, maxLength: 64, description: "the user who takes a share" };
+const amount = { type: "integer", minimum: 1, maximum: 1_000_000_000_000, description: "integer cents" };
 const count = { type: "integer", minimum: 1, maximum: 100_000, description: "number of shares" };
 const whole = { type: "integer", minimum: 0 };
 
@@ -12,16 +12,16 @@ export const state = {
   properties: {
     amount,
     count,
-    amount_left: { ...whole, description: "cents that nobody has taken" },
-    shares_left: { ...whole, description: "shares that nobody has taken" },
+    amount_left: { ...whole, description: "remaining cents" },
+    shares_left: { ...whole, description: "remaining shares" },
     taken: { type: "object", additionalProperties: amount, description: "cents by user" },
   },
   required: ["amount", "count", "amount_left", "shares_left", "taken"],
   additionalProperties: false,
 };
 
-// The share of the next user. At least 1, at most twice the average of what is left, and never so much that the others
-// could not get 1 each. The last user gets the rest.
+// The next user's share: at least 1, at most twice the average of the remainder, and small enough
+// that every later user can get 1. The last user gets the rest.
 /** @type {(amountLeft: number, sharesLeft: number, context: { random(): number }) => number} */
 function draw(amountLeft, sharesLeft, context) {
   if (sharesLeft === 1) return amountLeft;
@@ -56,7 +56,7 @@ export const commands = {
       empty: { type: "object", properties: { count }, required: ["count"] },
     },
     handle(state, { user }, context) {
-      // Users choose their names: "constructor" is nobody's inherited property here, and "__proto__" is a name like any other.
+      // Users choose their names, so "constructor" and "__proto__" must work as ordinary keys.
       if (Object.hasOwn(state.taken, user)) {
         throw reject("already_taken", "this user has a share already", { amount: state.taken[user] });
       }

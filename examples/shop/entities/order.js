@@ -1,4 +1,4 @@
-// Tickets that a customer orders for an event. Amounts are whole cents.
+// Tickets that a customer orders for an event. Amounts are integer cents.
 
 /** @import { Order } from "./quokka" */
 

@@ -1,4 +1,4 @@
-// An item in stock. Pieces are held for a cart for a while, and sold from there.
+// An item in stock. A cart holds pieces for a limited time, and a sale takes them from the hold.
 
 import type { Item } from "./quokka";
 
@@ -8,7 +8,7 @@ const object = (properties: object) => ({ type: "object", properties, required: 
 const name = { type: "string", minLength: 1, maxLength: 100 };
 const pieces = { type: "integer", minimum: 0, maximum: 1_000_000 };
 const count = { ...pieces, minimum: 1 };
-const cents = { type: "integer", format: "int64", minimum: 0, description: "whole cents" };
+const cents = { type: "integer", format: "int64", minimum: 0, description: "integer cents" };
 const until = { type: "integer", description: "milliseconds since 1970" };
 
 export const state = object({
@@ -30,7 +30,7 @@ export const commands: Item.Commands = {
     },
   },
 
-  // Takes the place of what the cart held before.
+  // Replaces the cart's previous hold.
   hold: {
     request: object({ cart: name, count }),
     response: object({ until }),

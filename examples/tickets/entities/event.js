@@ -1,13 +1,13 @@
-// An event with seats in categories. Seats are numbered from 1 in each category; those that were given back go first.
+// An event with seats in categories, each numbered from 1. Released seats are sold again first.
 
 /** @import { Event } from "./quokka" */
 
-const price = { type: "integer", minimum: 0, maximum: 1_000_000, description: "whole cents" };
+const price = { type: "integer", minimum: 0, maximum: 1_000_000, description: "integer cents" };
 const seats = { type: "integer", minimum: 1, maximum: 100_000 };
 const whole = { type: "integer", minimum: 0 };
 const title = { type: "string", minLength: 1, maxLength: 200 };
-const name = { type: "string", minLength: 1, maxLength: 50, description: "of a category" };
-const numbers = { type: "array", items: seats, description: "numbers of seats" };
+const name = { type: "string", minLength: 1, maxLength: 50, description: "name of a category" };
+const numbers = { type: "array", items: seats, description: "seat numbers" };
 const left = { type: "object", properties: { free: whole }, required: ["free"] };
 const unknown = { type: "object", properties: { category: name }, required: ["category"] };
 
@@ -29,7 +29,7 @@ export const state = {
   additionalProperties: false,
 };
 
-// Whoever sends a request names the category: "constructor" is nobody's inherited property here.
+// The caller chooses the category name, so inherited properties like "constructor" must not match.
 /** @type {(state: Event.State, name: string) => Event.State["categories"][string]} */
 function find(state, name) {
   if (!Object.hasOwn(state.categories, name)) throw reject("no_such_category", "the event has no such category", { category: name });

@@ -1,12 +1,13 @@
-// Money for an order: taken by you (`receive`), or by the provider that [calls.provider] names (`charge`).
-// The provider may answer late, twice or never. In the end the order has the money, or the customer has it back.
+// A payment for an order, collected by you (`receive`) or by the provider in [calls.provider]
+// (`charge`). The provider may respond late, twice or never. In the end, either the order has the
+// money or the customer is refunded.
 
 /** @import { Context, Payment } from "./quokka" */
 
 const order = { type: "string", minLength: 1, maxLength: 20 };
-const amount = { type: "integer", minimum: 0, description: "whole cents" };
+const amount = { type: "integer", minimum: 0, description: "integer cents" };
 const card = { type: "string", minLength: 1, maxLength: 200, description: "the provider's token for a card" };
-const status = { enum: ["asked", "declined", "received", "refunding", "refunded", "unclear"], description: "where the provider was asked" };
+const status = { enum: ["asked", "declined", "received", "refunding", "refunded", "unclear"], description: "set if the provider was called" };
 const nothing = { type: ["object", "null"], additionalProperties: false };
 const rejects = { not_a_task: { type: "null" } };
 
@@ -17,15 +18,15 @@ function mustBeFired(context) {
   if (!context.task) throw reject("not_a_task", "only quokka itself sends this");
 }
 
-// The provider gives back what it holds of this payment, so to ask twice does no harm.
-// Both calls have one name: the newer one replaces the other, whose answer then counts no more.
+// The provider refunds whatever it holds for this payment, so asking twice is harmless.
+// Both calls use the same name, so the newer one replaces the older, whose response is ignored.
 /** @type {(state: Payment.State, context: Context<Payment.State>) => void} */
 function giveBack(state, context) {
   state.status = "refunding";
   context.call("provider", { to: "provider", path: `/${context.entityId}/refund`, then: "refund_answered" });
 }
 
-// The provider says that it has taken the money, perhaps not for the first time.
+// The provider reports that it has collected the money, possibly not for the first time.
 /** @type {(state: Payment.State, context: Context<Payment.State>) => void} */
 function taken(state, context) {
   if (state.status === "asked" || state.status === "declined") {
@@ -33,7 +34,7 @@ function taken(state, context) {
     context.cancel("provider");
     context.schedule("settle", { in: 0, on: ["order", state.order], request: { payment: context.entityId, amount: state.amount } });
   } else if (state.status && state.status !== "received") {
-    // The refund may have come before the charge.
+    // The refund may have reached the provider before the charge.
     giveBack(state, context);
   }
 }
@@ -66,15 +67,15 @@ export const commands = {
       mustBeFired(context);
       if (answer.failed === undefined && answer.status < 300) taken(state, context);
       else if (answer.status === 402 || answer.status === 422) state.status = "declined";
-      // Given up, or refused unread: one of the tries may have taken the money all the same.
+      // The call failed for another reason, but an earlier attempt may have collected the money.
       else giveBack(state, context);
     },
   },
 
-  // The provider's notice, which your server passes on.
+  // The provider's notification, which your server forwards.
   confirm: { request: nothing, handle: (state, request, context) => taken(state, context) },
 
-  // The order has no use for the money.
+  // The order does not need the money.
   refund: {
     request: nothing,
     rejects,

@@ -5,7 +5,7 @@ export const commands = {
     creates: "if-missing",
     handle(state, { amount, card }) {
       if (card === "empty") throw reject("declined", "the card is empty");
-      // Nothing but status 500 comes back, until `wake` is sent.
+      // Every request gets status 500 until `wake` is sent.
       if (card === "slow" && !state.isAwake) throw new Error("no answer");
       state.holds = amount;
     },

@@ -1,6 +1,7 @@
 #!/bin/sh
-# Lets orders expire, and pays them through a provider that answers twice, late or never. It starts the shop and the mock
-# provider as throw-away servers on 127.0.0.1 (QUOKKA, by default quokka). Ends with 1 where something is not as it should be.
+# Lets orders expire, and pays them through a provider that responds twice, late or never. It starts
+# the shop and the mock provider as temporary servers on 127.0.0.1 (QUOKKA names the binary, by
+# default quokka). Exits with 1 on any unexpected result.
 set -eu
 here=$(dirname "$0") quokka=${QUOKKA:-quokka}
 case ${1:-} in
@@ -21,7 +22,7 @@ buy() {
    \"from\":{\"/category\":[0,\"/category\"],\"/seats\":[0,\"/seats\"],\"/total\":[0,\"/total\"]}}]}" >/dev/null
 }
 
-# charge NAME CARD: has the provider asked for what the order costs
+# charge NAME CARD: charges the order's total through the provider
 charge() {
   post 200 /v1/bundles "{\"commands\":[
   {\"entity_type\":\"order\",\"entity_id\":\"$1\",\"command\":\"due\"},
@@ -33,7 +34,7 @@ advance() {
   echo "$1 later:"
 }
 
-# is ENTITY TEXT: the state of an entity of the shop or of the provider has to hold this text
+# is ENTITY TEXT: checks that the state of an entity of the shop or the provider contains TEXT
 is() {
   case $1 in
   provider/*) url=$PROVIDER/${1#*/} ;;
@@ -49,7 +50,8 @@ is() {
 post 200 /v1/entities/event/jazz/announce '{"title":"Jazz","categories":[{"name":"stalls","price":1250,"seats":4}]}' >/dev/null
 for name in ann bob cem dan; do buy "$name"; done
 
-echo "# Ann, Bob, Cem and Dan have reserved the four seats. Ann's card is charged, and the provider also sends two notices"
+echo "# Ann, Bob, Cem and Dan have reserved the four seats." \
+  "Ann's card is charged, and the provider also sends two notifications"
 charge ann visa
 advance 1s
 for _ in 1 2; do request 200 POST /v1/entities/payment/ann/confirm >/dev/null; done
@@ -57,7 +59,7 @@ is order/ann '"status":"paid"'
 is provider/ann '"holds":1250'
 
 echo
-echo "# Bob's card is declined. For Cem and Dan the provider does not answer"
+echo "# Bob's card is declined. For Cem and Dan the provider does not respond"
 charge bob empty
 charge cem slow
 charge dan slow
@@ -67,14 +69,14 @@ for name in bob cem dan; do is "order/$name" '"status":"expired"'; done
 is event/jazz '"free":3'
 
 echo
-echo "# It takes Cem's money after all. His seat is gone, so he gets it back"
+echo "# The provider collects Cem's money late. His seat is gone, so he is refunded"
 curl -sSf -o /dev/null -X POST "$PROVIDER/cem/wake"
 advance 1day
 is payment/cem '"status":"refunded"'
 is provider/cem '"holds":0'
 
 echo
-echo "# For Dan it never answers. It may have taken the money, so it is asked to give back what it has"
+echo "# It never responds for Dan. It may have collected the money, so a refund is requested"
 advance 3days
 is payment/dan '"status":"refunded"'
 is provider/dan '"holds":0'

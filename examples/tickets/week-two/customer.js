@@ -1,4 +1,4 @@
-// Somebody who buys tickets.
+// A customer who buys tickets.
 
 /** @import { Customer, Reshape } from "./quokka" */
 

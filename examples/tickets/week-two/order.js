@@ -1,11 +1,11 @@
-// Seats that a customer has reserved, until the order is paid or cancelled, or expires after ten minutes.
+// A customer's reserved seats, until the order is paid, is cancelled or expires after ten minutes.
 
 /** @import { Order, Reshape } from "./quokka" */
 
 const id = { type: "string", minLength: 1, maxLength: 20 };
 const category = { type: "string", minLength: 1, maxLength: 50 };
 const seats = { type: "array", items: { type: "integer", minimum: 1 }, minItems: 1 };
-const total = { type: "integer", minimum: 0, description: "whole cents" };
+const total = { type: "integer", minimum: 0, description: "integer cents" };
 const placed = { customer: id, event: id, category, seats, total };
 const members = Object.keys(placed);
 const status = { enum: ["reserved", "paid", "cancelled", "expired"] };
@@ -78,7 +78,7 @@ export const commands = {
     },
   },
 
-  // A payment says that the provider has taken money. The order keeps it, or has it given back.
+  // A payment reports that the provider has collected money. The order keeps or refunds it.
   settle: {
     request: { type: "object", properties: { payment: id, amount: total }, required: ["payment", "amount"], additionalProperties: false },
     rejects: { not_a_task: { type: "null" } },
@@ -88,7 +88,7 @@ export const commands = {
         Object.assign(state, { status: "paid", payment });
         context.cancel("expire");
       } else {
-        // A name of its own: under the same one, the refund of a second payment would replace that of the first.
+        // A timer name per payment, so that a second refund does not replace the first.
         context.schedule(`refund_${context.version}`, { in: 0, on: ["payment", payment], run: "refund" });
       }
     },

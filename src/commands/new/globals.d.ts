@@ -1,8 +1,8 @@
 // Adjusts TypeScript's standard library to the engine that runs handlers. tsconfig.json lists this
 // file; its name starts with a dot so that other projects do not include it by accident.
 
-// The library files that declare BigInt and matchAll also declare parts of Intl, so they are not
-// used.
+// The library files that declare BigInt and matchAll also declare parts of Intl, so they are
+// not used.
 interface BigInt {
   toString(radix?: number): string;
   valueOf(): bigint;

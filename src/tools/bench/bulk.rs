@@ -155,9 +155,11 @@ impl Stream<'_> {
                     }
                     None => is_flushed = true,
                 },
-                () = tokio::time::sleep_until(wake.into()) => if last_read.elapsed() >= RESPONSE_TIMEOUT {
-                    return Err(timed_out());
-                },
+                () = tokio::time::sleep_until(wake.into()) => {
+                    if last_read.elapsed() >= RESPONSE_TIMEOUT {
+                        return Err(timed_out());
+                    }
+                }
             }
         }
     }

@@ -105,7 +105,7 @@ impl Target {
         ensure!(
             used.is_empty(),
             "the database already has {}, from a server or an import, and nothing was imported: \
-             use a new database, or drop this one if it is unused, and start servers only afterwards",
+             use a new database, or drop this one if it is unused, and start servers afterwards",
             used.join(", ")
         );
         Ok(())

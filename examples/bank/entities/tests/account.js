@@ -1,15 +1,15 @@
 import { entity, equal, refuses, test, together } from "quokka:test";
 
-test("nobody takes out more than there is", () => {
+test("a charge cannot exceed the balance", () => {
   const alice = entity("account", "alice");
   alice.open({ amount: 100n });
   refuses(() => alice.charge({ amount: 300n }), "insufficient_funds", { balance: 100n });
   equal(alice.charge({ amount: 40n }), { balance: 60n });
-  // The refusal is a version, too.
+  // The rejection creates a version too.
   alice.is({ balance: 60n }, { version: 3 });
 });
 
-test("a vip goes below zero, but not far", () => {
+test("a vip account can go below zero, up to its limit", () => {
   const vera = entity("account", "vera").given({ balance: 0n, vip: true });
   vera.charge({ amount: 100_000n });
   refuses(() => vera.charge({ amount: 1n }), "insufficient_funds");
@@ -22,7 +22,7 @@ test("a payment that is sent twice counts once", () => {
   alice.is({ balance: 100n });
 });
 
-test("a transfer happens on both sides or on none", () => {
+test("a transfer is atomic", () => {
   const [alice, bob] = [entity("account", "alice"), entity("account", "bob")];
   alice.open({ amount: 10n });
   const transfer = () => {

@@ -1,6 +1,6 @@
 import { at, entity, refuses, test } from "quokka:test";
 
-test("nobody is in a room twice", () => {
+test("a user cannot join a room twice", () => {
   const room = entity("room", "lobby");
   room.create({ title: "Lobby" });
   room.join({ name: "ann" });

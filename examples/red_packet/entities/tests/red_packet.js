@@ -13,7 +13,7 @@ test("the shares add up, and everybody gets something", () => {
   refuses(() => packet.take({ user: "late" }), "empty");
 });
 
-test("nobody takes twice", () => {
+test("a user cannot take two shares", () => {
   const packet = entity("red_packet", "p1");
   packet.create({ amount: 10, count: 2 });
   const { amount } = packet.take({ user: "ann" });

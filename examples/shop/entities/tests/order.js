@@ -8,7 +8,7 @@ test("an order that is paid cannot be cancelled", () => {
   order.is({ status: "paid" });
 });
 
-test("an order is placed once, and for no less than nothing", () => {
+test("an order is placed once, and its amount cannot be negative", () => {
   const order = entity("order", "o1");
   refuses(() => order.place({ customer: "ann", event: "jazz", total: -1 }), "invalid-request");
   order.place({ customer: "ann", event: "jazz", total: 0 });

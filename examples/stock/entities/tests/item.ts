@@ -2,7 +2,7 @@ import { at, entity, equal, refuses, test, view } from "quokka:test";
 
 const listed = (id: string, pieces: number) => entity("item", id).given({ name: id, price: 1200n, pieces, holds: [] });
 
-test("what is held for one cart is not for another", () => {
+test("pieces held for one cart are not available to another", () => {
   const mug = listed("mug", 3);
   mug.hold({ cart: "ann", count: 2 });
   refuses(() => mug.hold({ cart: "bob", count: 2 }), "out_of_stock", { free: 1 });
@@ -10,7 +10,7 @@ test("what is held for one cart is not for another", () => {
   mug.is({ pieces: 1, holds: [] });
 });
 
-test("a hold ends after a quarter of an hour", () => {
+test("a hold expires after 15 minutes", () => {
   const mug = listed("mug", 1);
   const { until } = mug.hold({ cart: "ann", count: 1 });
   at(until, () => {
@@ -19,7 +19,7 @@ test("a hold ends after a quarter of an hour", () => {
   });
 });
 
-test("what runs low is found", () => {
+test("the view finds items that are low in stock", () => {
   entity("item", "mug").list({ name: "Mug", price: 1200n, pieces: 2 });
   entity("item", "cup").list({ name: "Cup", price: 900n, pieces: 50 });
   equal(view("stock", { "pieces[lt]": 10 }), [{ key: "mug", name: "Mug", pieces: 2 }]);

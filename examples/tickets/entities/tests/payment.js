@@ -4,7 +4,7 @@ const jazz = entity("event", "jazz");
 const order = entity("order", "o1");
 const [first, second, third] = ["p1", "p2", "p3"].map((id) => entity("payment", id));
 
-/** Reserves both seats for 5000 cents. Gives a provider that does as it is told, also where its answers get lost. */
+/** Reserves both seats for 5000 cents. Returns a mock provider whose responses can get lost. */
 function begin() {
   jazz.announce({ title: "Jazz", categories: [{ name: "stalls", price: 2500, seats: 2 }] });
   together(() => order.place({ customer: "ann", event: "jazz", ...jazz.reserve({ category: "stalls", count: 2 }) }));
@@ -24,7 +24,7 @@ function begin() {
 const charge = (payment = first, card = "visa") => together(() => payment.charge({ order: "o1", amount: order.due().total, card }));
 const free = () => jazz.state.categories.stalls.free;
 
-test("a card pays in the last second, and the provider says so three times", () => {
+test("a card pays in the last second, and the provider confirms it three times", () => {
   const provider = begin();
   advance("9m 59s");
   charge();
@@ -38,7 +38,7 @@ test("a card pays in the last second, and the provider says so three times", () 
   equal([provider.holds, free()], [{ p1: 5000 }, 0]);
 });
 
-test("a notice pays where the answers get lost", () => {
+test("a notification pays the order if the responses are lost", () => {
   const provider = begin();
   provider.silentOn = ["charge"];
   charge();
@@ -49,7 +49,7 @@ test("a notice pays where the answers get lost", () => {
   equal([provider.holds, free()], [{ p1: 5000 }, 0]);
 });
 
-test("an answer after the expiry leads to a refund", () => {
+test("a response after the expiry leads to a refund", () => {
   const provider = begin();
   provider.silentOn = ["charge"];
   charge();
@@ -63,7 +63,7 @@ test("an answer after the expiry leads to a refund", () => {
   equal([provider.holds, free()], [{}, 2]);
 });
 
-test("without any answer, the money is asked back after three days, and again after a late notice", () => {
+test("a refund is requested after three silent days, and again after a late notification", () => {
   const provider = begin();
   provider.silentOn = ["charge"];
   charge();
@@ -78,7 +78,7 @@ test("without any answer, the money is asked back after three days, and again af
   equal(provider.holds, {});
 });
 
-test("a refund without an answer is left to a person", () => {
+test("a refund without a response needs manual review", () => {
   const provider = begin();
   provider.silentOn = ["charge", "refund"];
   charge();
@@ -101,14 +101,14 @@ test("after a card was declined, another one pays", () => {
   equal(provider.holds, { p2: 5000 });
 });
 
-test("of three payments at once, two go back", () => {
+test("two of three concurrent payments are refunded", () => {
   const provider = begin();
   [first, second, third].forEach((payment) => charge(payment));
   advance("1h");
   equal(provider.holds, { [String(order.state.payment)]: 5000 });
 });
 
-test("neither too little money nor a caller's word pays", () => {
+test("an order is not paid by too little money or by a forged confirmation", () => {
   const provider = begin();
   first.charge({ order: "o1", amount: 1, card: "visa" });
   refuses(() => first.charge_answered({ status: 200 }), "not_a_task");

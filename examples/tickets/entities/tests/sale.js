@@ -43,7 +43,7 @@ test("an order expires after ten minutes, and its seats are sold again", () => {
   entity("order", "o2").is({ seats: [1, 2, 3] });
 });
 
-test("an order that is paid in the last second stays", () => {
+test("an order that is paid in the last second does not expire", () => {
   announce();
   buy("o1", 3);
   advance("9m 59s");
@@ -54,7 +54,7 @@ test("an order that is paid in the last second stays", () => {
   refuses(() => buy("o2", 1), "sold_out");
 });
 
-test("what was paid is summed", () => {
+test("the view sums the paid orders", () => {
   announce();
   buy("o1", 2);
   buy("o2", 1);

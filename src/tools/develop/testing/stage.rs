@@ -411,7 +411,7 @@ impl World {
                 {
                     let (id, command) = (&one.before.id, &one.task.command);
                     bail!(
-                        "{entity_type}/{id} {command} gives a different result when it is run again{lines}"
+                        "{entity_type}/{id} {command} has a different result when run again{lines}"
                     );
                 }
             }
