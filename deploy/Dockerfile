@@ -1,4 +1,4 @@
-# quokka with election by etcd. Build it from the repository's root:
+# quokka with etcd support for leader election. Build it from the repository's root:
 #
 #   docker build -f deploy/Dockerfile -t quokka --build-arg SOURCE_COMMIT=$(git rev-parse HEAD) .
 #   docker run --publish 9865:9865 --volume quokka:/var/lib/quokka quokka
@@ -10,16 +10,16 @@ RUN apt-get update \
     && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 COPY . .
-# The build has no .git to ask.
+# The build context has no .git directory.
 ARG SOURCE_COMMIT
 RUN cargo build --release --locked --features etcd
 
 FROM debian:bookworm-slim
-# Object stores, search servers and login services are checked against these authorities.
+# Root certificates, for verifying object stores, search servers and identity providers.
 RUN apt-get update \
     && apt-get install --yes --no-install-recommends ca-certificates \
     && rm -rf /var/lib/apt/lists/*
-# Fixed numbers: volumes outlive images, and Kubernetes checks runAsNonRoot by number only.
+# Fixed ids: volumes outlive images, and Kubernetes checks runAsNonRoot only by number.
 RUN groupadd --system --gid 999 quokka \
     && useradd --system --uid 999 --gid 999 --no-create-home quokka \
     && install --directory --owner=quokka --group=quokka /var/lib/quokka
@@ -28,6 +28,6 @@ USER 999:999
 WORKDIR /var/lib/quokka
 VOLUME /var/lib/quokka
 EXPOSE 9865
-# No HEALTHCHECK: address and TLS follow from the server's arguments, which a check is not given.
+# No HEALTHCHECK: the address and TLS depend on the server's arguments, which a check cannot see.
 ENTRYPOINT ["entrypoint.sh"]
 CMD ["serve", "--listen", "0.0.0.0:9865"]

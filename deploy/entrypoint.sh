@@ -1,6 +1,6 @@
 #!/bin/sh
-# Starts the program in a container. Where nobody has said anything about the database or who may ask, the first start makes a token, prints it once, and
-# keeps its hash in token.toml beside the data.
+# Starts quokka in a container. If neither storage nor authentication is configured, the first start
+# creates a token, prints it once, and stores its hash in token.toml next to the data.
 set -eu
 if [ "${1:-}" = serve ] && ! env | grep -qE '^QUOKKA_(AUTH|STORAGE)__'; then
   case " $* " in

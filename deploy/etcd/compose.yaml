@@ -3,16 +3,16 @@
 #   docker compose --file deploy/etcd/compose.yaml up --build
 #   curl -sS http://127.0.0.1:9865/v1/cluster
 #
-# The passwords below are for trying it out: replace them, or give each node a QUOKKA_STORAGE__URL_FILE.
+# The passwords below are examples. Replace them, or give each node a QUOKKA_STORAGE__URL_FILE.
 name: quokka-etcd
 
 x-node: &node
   build: { context: ../.., dockerfile: deploy/Dockerfile, args: [SOURCE_COMMIT] }
   restart: unless-stopped
-  # Longer than shutdown.grace, so that a node hands its shards over and finishes what it has.
+  # Longer than shutdown.grace, so that a node can hand over its shards and drain its requests.
   stop_grace_period: 15s
   read_only: true
-  # Answers to streams of commands wait there for slow clients.
+  # Responses to bulk requests are buffered there for slow clients.
   tmpfs: [/tmp]
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
@@ -21,7 +21,8 @@ x-node: &node
     etcd: { condition: service_started }
 
 x-settings: &settings
-  # Only this machine reaches the ports below. Elsewhere, say who may ask: docs/operations/access-control.md.
+  # The ports below are bound to loopback. Before you expose them, configure authentication: see
+  # docs/operations/access-control.md.
   QUOKKA_AUTH__ALLOW_OPEN: "true"
   QUOKKA_STORAGE__URL: mysql://quokka:change-me@mariadb:3306/quokka
   QUOKKA_CLUSTER__TOPOLOGY: elected

@@ -1,4 +1,4 @@
-# For `promtool test rules`. Each case lists all that fires, so it holds the other alerts silent.
+# For `promtool test rules`. Each case lists every alert that fires, so all others must stay silent.
 rule_files: [alerts.yaml]
 tests:
   - name: a healthy single node
@@ -82,7 +82,7 @@ tests:
         exp_samples:
           - { labels: '{alertname="QuokkaDown"}', value: 1 }
 
-  - name: the database is away or locked
+  - name: the database is unreachable or locked
     interval: 1m
     input_series:
       - { series: 'up{job="quokka"}', values: 1x30 }
@@ -157,7 +157,7 @@ tests:
           - { labels: '{alertname="QuokkaNearLimit", limit="feed.followers_max"}', value: 1 }
           - { labels: '{alertname="QuokkaNearLimit", limit="open files"}', value: 1 }
 
-  - name: the log went back once
+  - name: the log was rolled back once
     interval: 1m
     input_series:
       - { series: 'up{job="quokka"}', values: 1x30 }
@@ -181,7 +181,7 @@ tests:
           - { labels: '{alertname="QuokkaNodeOutOfCluster", instance="a"}', value: 1 }
           - { labels: '{alertname="QuokkaNodeOutOfCluster", instance="b"}', value: 1 }
 
-  - name: runs of the archive fail
+  - name: archive runs fail
     interval: 1m
     input_series:
       - { series: 'up{job="quokka"}', values: 1x30 }
@@ -205,7 +205,7 @@ tests:
           - { labels: '{alertname="QuokkaViewBehind", view="a"}', value: 1 }
           - { labels: '{alertname="QuokkaViewBehind", view="b"}', value: 1 }
 
-  - name: tasks are late, fail again and again, and are stuck
+  - name: tasks are late, fail repeatedly, and are stuck
     interval: 1m
     input_series:
       - { series: 'up{job="quokka"}', values: 1x30 }
@@ -213,7 +213,7 @@ tests:
       - { series: 'quokka_tasks_overdue_seconds{instance="b"}', values: 0+60x30 }
       - { series: 'quokka_tasks_stuck{instance="a"}', values: 1x30 }
       - { series: 'quokka_tasks_stuck{instance="b"}', values: 1x30 }
-      # One task, tried after 1 s, 2 s, 4 s and so on.
+      # One task, retried after 1 s, 2 s, 4 s and so on.
       - { series: 'quokka_task_commands_failed_total', values: 0 6 7 8x1 9x3 10x8 11x12 }
     promql_expr_test:
       - expr: *firing

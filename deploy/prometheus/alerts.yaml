@@ -7,17 +7,17 @@ groups:
         for: 2m
         labels: { severity: critical }
         annotations:
-          summary: A node gives no metrics, or Prometheus knows of no node.
+          summary: A node is not reporting metrics, or Prometheus has no quokka targets.
 
       - alert: QuokkaStorageUnavailable
         expr: quokka_storage_up == 0 or quokka_oldest_append_seconds > 5
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: The database is away, takes no writes, or holds locks on quokka's rows.
+          summary: The database is unreachable or read-only, or quokka's rows are locked.
 
-      # By outcome and not by status: a stream of commands is answered 200 whatever becomes of them.
-      # It waits longer than it looks back, so the seconds of a restart wake nobody.
+      # Uses outcomes, not statuses, because a bulk request returns 200 even if its commands fail.
+      # `for` is longer than the rate window, so a restart of a few seconds does not page anyone.
       - alert: QuokkaCommandsFail
         expr: |
           sum without (command) (
@@ -26,9 +26,9 @@ groups:
         for: 3m
         labels: { severity: critical }
         annotations:
-          summary: Commands keep failing. The node's log says why.
+          summary: Commands keep failing. See the node's log for the cause.
 
-      # The route "ready" says 503 on purpose while a node stops.
+      # The route "ready" returns 503 by design while a node shuts down.
       - alert: QuokkaRequestsFail
         expr: |
           sum without (status) (
@@ -38,16 +38,16 @@ groups:
         for: 3m
         labels: { severity: warning }
         annotations:
-          summary: Requests keep being answered 5xx, or the feed cannot read the log.
+          summary: Requests keep failing with 5xx, or the feed cannot read the log.
 
       - alert: QuokkaCommandsSlow
         expr: histogram_quantile(0.99, rate(quokka_command_seconds_bucket[5m])) > 1
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: More than one command in a hundred takes over a second.
+          summary: More than 1% of commands take longer than a second.
 
-      # Without the pool of the database: when all of it is in use, batches grow and nothing fails.
+      # Excludes the database pool: when it is exhausted, batches grow and nothing fails.
       - alert: QuokkaNearLimit
         expr: |
           (
@@ -63,9 +63,9 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: Over 80% of a limit is in use. At the limit, clients are turned away.
+          summary: Over 80% of a limit is in use. At the limit, new requests or connections fail.
 
-      # It happens in a moment, and stays for an hour so that somebody sees it.
+      # A rollback is a single event, so the alert stays active for an hour to be noticed.
       - alert: QuokkaLogWentBack
         expr: increase(quokka_log_went_back_total[1h]) > 0
         labels: { severity: critical }
@@ -77,23 +77,23 @@ groups:
         for: 2m
         labels: { severity: warning }
         annotations:
-          summary: A node hears no leader or owns no shards. Answers are right, but slower.
+          summary: A node has no leader or owns no shards. Responses are correct, but slower.
 
-      # Looks back over more than archive.every (10 minutes), so that it lasts from run to run.
+      # The window is longer than archive.every (10 minutes), so the alert stays on between runs.
       - alert: QuokkaArchiveFails
         expr: increase(quokka_archive_failures_total[30m]) > 0
         labels: { severity: warning }
         annotations:
-          summary: Archived files cannot be written or read. Run `quokka archive verify`.
+          summary: Archive files cannot be written or read. Run `quokka archive verify`.
 
       - alert: QuokkaViewBehind
         expr: quokka_view_lag_seconds > 60 or quokka_view_dead_letters > 0
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: A view is over a minute behind, or has events that it cannot take.
+          summary: A view is over a minute behind, or has dead letters.
 
-      # Each node tells of the tasks of all. Other nodes take over a node's tasks after a minute.
+      # Each node reports on all tasks. Other nodes take over a node's tasks after a minute.
       - alert: QuokkaTasksOverdue
         expr: max without (instance) (quokka_tasks_overdue_seconds) > 120
         for: 3m
@@ -101,17 +101,17 @@ groups:
         annotations:
           summary: Timers or calls are over two minutes late, or calls are held. See docs/operations/tasks.md.
 
-      # Pauses between tries double, so one task that always fails is enough for it.
+      # The delay between attempts doubles, so a single task that always fails triggers this.
       - alert: QuokkaTasksFail
         expr: sum without (instance) (increase(quokka_task_commands_failed_total[10m])) > 0
         for: 20m
         labels: { severity: warning }
         annotations:
-          summary: Commands of tasks keep failing. `quokka tasks list` says why.
+          summary: Commands of tasks keep failing. Run `quokka tasks list` for the cause.
 
       - alert: QuokkaTasksStuck
         expr: max without (instance) (quokka_tasks_stuck) > 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: Timers or calls are tried no more. Run `quokka tasks list --state stuck`.
+          summary: Timers or calls are no longer retried. Run `quokka tasks list --state stuck`.

@@ -1,14 +1,14 @@
-//! The time of day, as numbers since 1970.
+//! The wall clock, as Unix time.
 //!
-//! A throw-away server for tests can move it. That moves what is recorded and shown: `context.now`
-//! and `committed_at`. Leases, time limits and waiting count by `Instant`, and tokens of a login
-//! service and certificates expire by the system's clock, so none of them notices.
+//! A disposable test server can move this clock, which changes what is recorded and shown:
+//! `context.now` and `committed_at`. Leases, timeouts and waits use `Instant`, and JWTs and
+//! certificates expire by the system clock, so they are not affected.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// How many microseconds the clock is ahead; none unless this is a throw-away server for tests.
+/// The offset from the system clock, in microseconds. Set only in a disposable test server.
 static AHEAD: OnceLock<AtomicI64> = OnceLock::new();
 
 /// A time in microseconds.
@@ -22,24 +22,24 @@ pub fn now_micros() -> i64 {
     micros(SystemTime::now()) + AHEAD.get().map_or(0, |ahead| ahead.load(Relaxed))
 }
 
-/// Lets [`set`] and [`advance`] work in this process.
+/// Enables [`set`] and [`advance`] in this process.
 pub fn make_movable() {
     AHEAD.get_or_init(AtomicI64::default);
 }
 
-/// Whether it does.
+/// Whether the clock can be moved.
 pub fn is_movable() -> bool {
     AHEAD.get().is_some()
 }
 
-/// Has the clock go on from this time, in microseconds.
+/// Sets the clock, in microseconds. It keeps running from there.
 pub fn set(time: i64) {
     if let Some(ahead) = AHEAD.get() {
         ahead.store(time - micros(SystemTime::now()), Relaxed);
     }
 }
 
-/// Moves it forward by so many microseconds.
+/// Moves the clock forward by this many microseconds.
 pub fn advance(by: i64) {
     if let Some(ahead) = AHEAD.get() {
         ahead.fetch_add(by, Relaxed);

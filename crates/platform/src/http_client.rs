@@ -27,7 +27,7 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
-    /// Returns `None` unless the text is an `http` or `https` URL.
+    /// Returns `None` unless the string is an `http` or `https` URL.
     pub fn parse(url: &str) -> Option<Endpoint> {
         let url = Url::parse(url).ok()?;
         Some(Endpoint {

@@ -1,4 +1,4 @@
-//! Logs: structured lines on standard error, for people or as JSON.
+//! Structured logging to standard error, human-readable or as JSON.
 
 mod repeats;
 mod targets;
@@ -15,21 +15,21 @@ use tracing_subscriber::util::SubscriberInitExt;
 
 static HAS_ENDED: AtomicBool = AtomicBool::new(false);
 
-/// How log lines look.
+/// The format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Format {
-    /// For people.
+    /// Human-readable.
     #[default]
     Human,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
 /// Settings of the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Options {
-    /// How lines look.
+    /// The format of lines.
     pub format: Format,
     /// `error`, `warn`, `info`, `debug` or `trace`, or a filter such as `info,quokka::store=debug`.
     pub level: String,
@@ -38,15 +38,15 @@ pub struct Options {
 /// Why logging cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum LoggingError {
-    /// The level cannot be used.
+    /// The level or filter is invalid.
     #[error("log.level: {0}")]
     Level(#[from] tracing_subscriber::filter::ParseError),
-    /// Something else takes the log lines of this process already.
-    #[error("logging was started before")]
+    /// The process already has a global subscriber.
+    #[error("logging is already initialized")]
     Started(#[from] tracing_subscriber::util::TryInitError),
 }
 
-/// Takes all log lines of this process from now on.
+/// Installs the global subscriber of this process.
 pub fn init(options: &Options) -> Result<(), LoggingError> {
     let (repeats, is_terminal) = (Repeats::default(), std::io::stderr().is_terminal());
     let writer = || OptionalWriter::from((!HAS_ENDED.load(Relaxed)).then(std::io::stderr));
@@ -140,12 +140,12 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_that_goes_on_is_counted_and_hides_no_other() {
+    fn a_repeated_error_is_counted_and_does_not_hide_others() {
         let (lines, repeats) = (Lines::default(), Repeats::default());
         let (writer, options) =
             (lines.clone(), Options { format: Format::Human, level: "info".into() });
         let subscriber = subscriber(&options, repeats.clone(), move || writer.clone(), false);
-        let _in_force = tracing::subscriber::set_default(subscriber.unwrap());
+        let _active = tracing::subscriber::set_default(subscriber.unwrap());
         let minute = |causes: &[&str]| {
             for (number, cause) in causes.iter().enumerate() {
                 tracing::error!(cause, request_id = number.to_string(), number, "failed");
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_level_that_cannot_be_used_is_named() {
+    fn an_invalid_level_names_its_setting() {
         let error =
             init(&Options { format: Format::Human, level: "quokka=loud".into() }).unwrap_err();
         assert!(error.to_string().starts_with("log.level: "), "{error}");

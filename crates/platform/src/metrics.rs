@@ -1,9 +1,9 @@
-//! Metrics: their names, what they mean, and handles to them.
+//! Prometheus metrics: their names, help texts and handles.
 //!
-//! Handles are made once and kept by whoever counts, since looking a metric up by its labels costs
-//! more than counting. Labels come from fixed sets: entity types and commands of the handlers in
-//! force, never what a caller sent. Counters stand at 0 from the start, or `increase()` would miss
-//! the first fault.
+//! Create a handle once and keep it, because looking a metric up by its labels costs more than
+//! updating it. Labels come from fixed sets, such as the entity types and commands of the active
+//! handlers, and never from a caller's input. Counters are registered at 0, or `increase()` would
+//! miss the first failure.
 
 mod calls;
 mod commands;
@@ -32,11 +32,11 @@ const SECONDS_BUCKETS: &[f64] =
     &[0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0];
 const ROWS_BUCKETS: &[f64] = &[1.0, 2.0, 5.0, 10.0, 20.0, 50.0, 100.0, 200.0, 500.0, 1000.0];
 
-/// How often what histograms gathered is summed up, so that it takes no memory where nobody reads
-/// the metrics.
+/// How often histogram samples are aggregated, so that they do not accumulate if the metrics are
+/// never scraped.
 const UPKEEP: Duration = Duration::from_secs(5);
 
-/// Takes all metrics of this process from now on. Fails the second time.
+/// Installs the global recorder of this process. Fails if called twice.
 pub fn install() -> Result<PrometheusHandle, BuildError> {
     let handle = builder()?.install_recorder()?;
     describe();
@@ -55,8 +55,7 @@ fn describe() {
     tasks::start_at_zero();
 }
 
-/// The metrics as text, sorted by their names and labels, so that two readings can be compared line
-/// by line.
+/// Renders the metrics, sorted by name and labels so that two scrapes can be compared line by line.
 pub fn render(handle: &PrometheusHandle) -> String {
     sorted(&handle.render())
 }
@@ -109,21 +108,21 @@ pub async fn upkeep(handle: PrometheusHandle) {
     }
 }
 
-/// Why a node handled what another one owns.
+/// Why a node handled a command that another node owns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fallback {
     /// The owner could not be reached.
     Unreachable,
-    /// It was on its way to the owner, who broke off, stopped, or had no database.
+    /// It was forwarded, but the owner disconnected, shut down, or had no database.
     HandedBack,
 }
 
-/// Counts how often the log went back; from 0.
+/// The counter of rollbacks of the log.
 pub fn log_went_back() -> Counter {
     counter!(WENT_BACK)
 }
 
-/// Counts what is passed on.
+/// Counts forwarded commands and bundles.
 #[derive(Debug)]
 pub struct ForwardMetrics {
     forwarded: Counter,
@@ -132,19 +131,19 @@ pub struct ForwardMetrics {
 }
 
 impl ForwardMetrics {
-    /// All of them, from 0.
+    /// Registers the counters at 0.
     pub fn new() -> ForwardMetrics {
         let [unreachable, handed_back] = ["unreachable", "handed_back"]
             .map(|reason| counter!(FALLBACKS_TOTAL, "reason" => reason));
         ForwardMetrics { forwarded: counter!(FORWARDED_TOTAL), unreachable, handed_back }
     }
 
-    /// The owner has answered one.
+    /// Counts a response from the owner.
     pub fn forwarded(&self) {
         self.forwarded.increment(1);
     }
 
-    /// One is handled here instead.
+    /// Counts a command or bundle that is handled locally instead.
     pub fn fell_back(&self, reason: Fallback) {
         match reason {
             Fallback::Unreachable => self.unreachable.increment(1),
@@ -159,7 +158,7 @@ impl Default for ForwardMetrics {
     }
 }
 
-/// Shows a node's part in its cluster.
+/// The metrics of a node's role in its cluster.
 #[derive(Debug)]
 pub struct ClusterMetrics {
     shards_owned: Gauge,
@@ -169,7 +168,7 @@ pub struct ClusterMetrics {
 }
 
 impl ClusterMetrics {
-    /// All of them, at 0.
+    /// Registers the gauges at 0.
     pub fn new() -> ClusterMetrics {
         ClusterMetrics {
             shards_owned: gauge!(SHARDS_OWNED),
@@ -179,18 +178,18 @@ impl ClusterMetrics {
         }
     }
 
-    /// The node follows this map, in which it owns so many shards.
+    /// Records the node's current shard map, and how many shards it owns in it.
     pub fn follow(&self, epoch: u64, shards_owned: usize) {
         self.map_epoch.set(epoch as f64);
         self.shards_owned.set(shards_owned as f64);
     }
 
-    /// Whether the node leads.
+    /// Records whether the node is the leader.
     pub fn lead(&self, leads: bool) {
         self.is_leader.set(if leads { 1.0 } else { 0.0 });
     }
 
-    /// How old the map is.
+    /// Records the age of the shard map.
     pub fn age(&self, age: Duration) {
         self.map_age.set(age.as_secs_f64());
     }
@@ -202,7 +201,7 @@ impl Default for ClusterMetrics {
     }
 }
 
-/// Shows how far a view is.
+/// The progress metrics of a view.
 #[derive(Debug)]
 pub struct ViewMetrics {
     lag_events: Gauge,
@@ -211,7 +210,7 @@ pub struct ViewMetrics {
 }
 
 impl ViewMetrics {
-    /// Of the view of this name.
+    /// The metrics of the view with this name.
     pub fn new(view: &EntityType) -> ViewMetrics {
         let view = view.to_string();
         let (lag_events, lag_seconds) = (
@@ -225,7 +224,7 @@ impl ViewMetrics {
         }
     }
 
-    /// So many events are missing and so old, and so many could not be taken.
+    /// Records the lag, in events and in time, and the number of dead letters.
     pub fn set(&self, lag_events: u64, lag: Duration, dead_letters: u64) {
         self.lag_events.set(lag_events as f64);
         self.lag_seconds.set(lag.as_secs_f64());
@@ -233,7 +232,7 @@ impl ViewMetrics {
     }
 }
 
-/// Counts what becomes of archived events.
+/// The metrics of the archive.
 #[derive(Debug)]
 pub struct ArchiveMetrics {
     /// Events that were archived.
@@ -242,16 +241,16 @@ pub struct ArchiveMetrics {
     pub bytes: Counter,
     /// Reads and writes that failed.
     pub failures: Counter,
-    /// Reads from memory.
+    /// Cache hits.
     pub hits: Counter,
-    /// Other reads.
+    /// Cache misses.
     pub misses: Counter,
     /// The age of the oldest event that is not archived.
     pub oldest: Gauge,
 }
 
 impl ArchiveMetrics {
-    /// All of them, from 0.
+    /// Registers the metrics at 0.
     pub fn new() -> ArchiveMetrics {
         ArchiveMetrics {
             events: counter!(ARCHIVE_EVENTS),
@@ -270,20 +269,20 @@ impl Default for ArchiveMetrics {
     }
 }
 
-/// Why a statement was refused.
+/// Why an append did not succeed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Conflict {
     /// Another writer took an event id.
     Position,
     /// Another writer took a version or a command id.
     Key,
-    /// The database gave up on the statement: a deadlock or a lock wait timeout.
+    /// The database aborted the statement after a deadlock or a lock wait timeout.
     Interrupted,
-    /// The connection was lost, or no answer came in time; the statement is sent again to find out.
+    /// The connection was lost or timed out. The statement is retried to learn the outcome.
     Unknown,
 }
 
-/// The metrics of batches; make it once, it is the same for all partitions.
+/// The metrics of batches. Create them once; all partitions share them.
 #[derive(Debug, Clone)]
 pub struct BatchMetrics {
     /// Events in one statement.
@@ -304,7 +303,7 @@ impl BatchMetrics {
         }
     }
 
-    /// Counts a refused statement.
+    /// Counts a conflict.
     pub fn conflict(&self, reason: Conflict) {
         self.conflicts[reason as usize].increment(1);
     }
@@ -321,17 +320,17 @@ pub fn queue_depth() -> Gauge {
     gauge!(QUEUE_DEPTH)
 }
 
-/// Age of the oldest append that has not come back, in seconds; set whenever the metrics are read.
+/// Age of the oldest append in flight, in seconds; set whenever the metrics are read.
 pub fn oldest_append() -> Gauge {
     gauge!(OLDEST_APPEND)
 }
 
-/// The metrics of the feed; make it once.
+/// The metrics of the feed. Create them once.
 #[derive(Debug, Clone)]
 pub struct FeedMetrics {
-    /// Requests that are being answered or wait.
+    /// Requests that are being served or are waiting for events.
     pub followers: Gauge,
-    /// Events given out.
+    /// Events delivered.
     pub events: Counter,
 }
 
@@ -348,9 +347,9 @@ impl Default for FeedMetrics {
     }
 }
 
-/// How the end of the log is followed.
+/// The metrics of tailing the log.
 pub struct TailMetrics {
-    /// Looks at the log that failed.
+    /// Failed polls of the log.
     pub faults: Counter,
     /// Bytes of events kept in memory.
     pub memory: Gauge,

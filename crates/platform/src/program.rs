@@ -1,13 +1,13 @@
-//! Which program this is. docs/operations/upgrade.md says what its numbers mean.
+//! The version of this build. docs/operations/upgrade.md explains the numbers.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::sync::{LazyLock, OnceLock};
 
-/// The format of the tables that this program makes.
+/// The format of the tables that this version creates.
 pub const SCHEMA: u32 = 6;
 
-/// [`Program::this`], in words.
+/// [`Program::this`] as a string.
 pub static IN_WORDS: LazyLock<String> = LazyLock::new(|| Program::this().to_string());
 
 static COMMIT: OnceLock<&str> = OnceLock::new();
@@ -24,14 +24,14 @@ pub fn set_commit(commit: &'static str) {
 pub struct Program {
     /// Such as `0.2.0`.
     pub version: String,
-    /// What it was built from; `unknown` where the sources did not tell.
+    /// The commit that it was built from, or `unknown`.
     pub commit: String,
-    /// The format of the tables that it makes.
+    /// The format of the tables that it creates.
     pub schema: u32,
 }
 
 impl Program {
-    /// The one that runs.
+    /// The running build.
     pub fn this() -> Program {
         let commit = COMMIT.get().copied().unwrap_or("unknown").into();
         Program { version: env!("CARGO_PKG_VERSION").into(), commit, schema: SCHEMA }

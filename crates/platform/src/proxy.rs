@@ -1,5 +1,5 @@
-//! Proxies of the environment (`HTTP_PROXY` and its like) are for other machines: a proxy would
-//! look for a loopback address on its own.
+//! Bypasses the proxies of the environment (`HTTP_PROXY` and similar) for loopback addresses, which
+//! a proxy would resolve to its own machine.
 
 use reqwest::{Client, ClientBuilder};
 use url::{Host, Url};
@@ -16,7 +16,7 @@ pub fn is_loopback(url: &Url) -> bool {
     }
 }
 
-/// Begins a client for the server of this URL.
+/// A client builder for the server at this URL.
 pub fn client_for(url: &Url) -> ClientBuilder {
     if is_loopback(url) { Client::builder().no_proxy() } else { Client::builder() }
 }

@@ -1,4 +1,4 @@
-//! Reads files that people have saved.
+//! Reads user-supplied text files.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -7,7 +7,7 @@ use std::path::Path;
 /// Far more than any configuration, seed or checksum file has.
 const BYTES_MAX: u64 = 128 << 20;
 
-/// The bytes of a file. One that is too large is an error, and is not read to its end.
+/// Reads a file. A file over the size limit is an error, and is not read to its end.
 pub fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
     let (file, mut bytes) = (File::open(path)?, Vec::new());
     let size = file.metadata()?.len();
@@ -18,7 +18,7 @@ pub fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// The text of a file in UTF-8, without a byte-order mark. Another encoding is named.
+/// Reads a UTF-8 file and strips its byte-order mark. The error explains any other encoding.
 pub fn read(path: &Path) -> io::Result<String> {
     let bytes = read_bytes(path)?;
     if matches!(bytes[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [_, 0, ..] | [0, _, ..]) {

@@ -1,11 +1,11 @@
-//! The entities that a role is bound to: `{sub}` are a caller's own, `{tenant}-*` those of the
-//! caller's tenant.
+//! The entities that a role is bound to: `{sub}` is the caller's own entity, and `{tenant}-*`
+//! matches those of the caller's tenant.
 //!
-//! No caller may reach the entities of another by the choice of a name. So where something that can
-//! vary follows a value, the value must not hold the text between the two: tenant `a` with
-//! `{tenant}-*` would reach `a-b-7`, which belongs to tenant `a-b`.
+//! A caller must not gain access to another's entities through its choice of name. So if a claim is
+//! followed by a variable part, its value must not contain the separator between the two. Otherwise
+//! tenant `a` with `{tenant}-*` would match `a-b-7`, which belongs to tenant `a-b`.
 //!
-//! A claim that is a list means any of its values, and that rule applies to each of them.
+//! A claim that is a list matches any of its values, and the same restriction applies to each.
 
 use super::claims::{self, Claims};
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +16,7 @@ const BOUNDS_MAX: usize = 256;
 /// Follows the name of a claim whose values are passed through [`escape`].
 const ESCAPE: &str = "|escape";
 
-/// As it is written in a role.
+/// The `entity` pattern of a role, with placeholders for claims.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Template {
     pieces: Vec<Piece>,
@@ -26,7 +26,7 @@ pub struct Template {
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Piece {
     Text(String),
-    /// What is known of the caller under this name.
+    /// A placeholder for the claim with this name.
     Claim {
         name: String,
         is_escaped: bool,
@@ -52,17 +52,17 @@ pub(super) enum Gap {
     NoEntityId,
 }
 
-/// The same for one caller.
+/// A template with the claims of one caller filled in.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Bound {
     /// The entity with this id.
     Exactly(String),
-    /// Those whose ids begin with this, and go on.
+    /// The entities whose ids start with this prefix and are longer than it.
     Prefix(String),
 }
 
 impl Template {
-    /// Reads a template. The error says what is wrong with it.
+    /// Parses a template.
     pub fn parse(text: &str) -> Result<Template, String> {
         let (fixed, is_prefix) =
             text.strip_suffix('*').map_or((text, false), |fixed| (fixed, true));
@@ -70,18 +70,19 @@ impl Template {
         let mut rest = fixed;
         while let Some((before, after)) = rest.split_once('{') {
             let (claim, after) =
-                after.split_once('}').ok_or_else(|| format!("{text:?} has a {{ without its }}"))?;
+                after.split_once('}').ok_or_else(|| format!("{text:?} has an unclosed {{"))?;
             let name = claim.strip_suffix(ESCAPE).unwrap_or(claim);
             if name.is_empty() {
                 return Err(format!(
-                    "{text:?} names nothing between {{ and }}: {{sub}} is the caller"
+                    "{text:?} has no claim name between {{ and }}; use {{sub}} for the caller"
                 ));
             }
             if !before.is_empty() {
                 pieces.push(Piece::Text(before.to_owned()));
             } else if !pieces.is_empty() {
                 return Err(format!(
-                    "{text:?} has nothing between two values that vary, so that one caller could reach what is another's"
+                    "{text:?} needs a separator between two claims, or one caller could access \
+                     another's entities"
                 ));
             }
             pieces.push(Piece::Claim { name: name.to_owned(), is_escaped: name != claim });
@@ -89,21 +90,23 @@ impl Template {
         }
         if fixed.is_empty() || rest.contains(['}', '*']) || fixed.contains('*') {
             return Err(format!(
-                "{text:?} is no entity; {{sub}} is the caller's own, \"{{tenant}}-*\" those of its tenant"
+                "{text:?} is not a valid entity pattern; use {{sub}} for the caller's own entity, \
+                 or \"{{tenant}}-*\" for those of its tenant"
             ));
         }
         if !rest.is_empty() {
             pieces.push(Piece::Text(rest.to_owned()));
         } else if is_prefix {
             return Err(format!(
-                "{text:?} would reach the entities of callers whose names only begin alike: put a separator before the *"
+                "{text:?} would match the entities of other callers whose names have the same \
+                 prefix: put a separator before the *"
             ));
         }
         Ok(Template { pieces, is_prefix })
     }
 
-    /// The entities of a caller; none where something is not known of the caller, or could mean
-    /// another's.
+    /// The entities of a caller. Returns `None` if a claim is missing, or if its value could match
+    /// another caller's entities.
     pub fn fill(&self, claims: &BTreeMap<String, String>) -> Option<Bound> {
         self.expand(&claims::from_strings(claims), &mut |_| {}).pop()
     }
@@ -126,7 +129,7 @@ impl Template {
             .collect()
     }
 
-    /// The strings that one piece can stand for.
+    /// The strings that one piece expands to.
     fn values(&self, at: usize, claims: &Claims, on_gap: &mut dyn FnMut(Gap)) -> BTreeSet<String> {
         let (name, is_escaped) = match &self.pieces[at] {
             Piece::Text(text) => return BTreeSet::from([text.clone()]),
@@ -177,14 +180,14 @@ fn escape(value: &str) -> String {
 }
 
 impl Bound {
-    /// What the ids of all of them begin with.
+    /// The common prefix of the matching ids.
     pub fn start(&self) -> &str {
         match self {
             Bound::Exactly(start) | Bound::Prefix(start) => start,
         }
     }
 
-    /// Whether an entity is one of them.
+    /// Whether an entity id matches.
     pub fn holds(&self, entity_id: &str) -> bool {
         match self {
             Bound::Exactly(id) => id == entity_id,
@@ -203,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_role_is_bound_to_what_is_the_callers() {
+    fn templates_are_filled_with_the_callers_claims() {
         let alice = [("sub", "alice"), ("tenant", "acme")];
         for (template, expected) in [
             ("{sub}", Bound::Exactly("alice".into())),
@@ -218,18 +221,18 @@ mod tests {
     }
 
     #[test]
-    fn no_name_reaches_what_is_anothers() {
+    fn no_claim_matches_another_callers_entities() {
         let tenant = |name| [("sub", "a-b"), ("tenant", name)];
         assert_eq!(fill("{tenant}-*", &tenant("a-b")), None);
         assert_eq!(fill("{tenant}-{sub}", &tenant("a-b")), None);
         assert_eq!(fill("{tenant}--*", &tenant("a-")), None);
-        // Nothing varies behind the last value.
+        // Nothing variable follows the last claim.
         assert_eq!(fill("{tenant}-{sub}", &tenant("a")), Some(Bound::Exactly("a-a-b".into())));
         assert_eq!(fill("{sub}-cart", &tenant("a")), Some(Bound::Exactly("a-b-cart".into())));
-        // What is not known, or empty, is nobody's.
+        // A missing or empty claim matches nothing.
         assert_eq!(fill("{tenant}-*", &tenant("")), None);
         assert_eq!(fill("{team}-*", &tenant("a")), None);
-        // A star in a name is a star.
+        // A star in a claim is literal.
         assert_eq!(fill("{tenant}", &tenant("a*")), Some(Bound::Exactly("a*".into())));
     }
 
@@ -281,25 +284,25 @@ mod tests {
     }
 
     #[test]
-    fn only_whole_ids_and_what_follows_a_prefix_are_held() {
+    fn bounds_match_exact_ids_or_proper_prefixes() {
         let (one, some) = (Bound::Exactly("a".into()), Bound::Prefix("a-".into()));
         assert!(one.holds("a") && !one.holds("a-1") && !one.holds("A"));
         assert!(some.holds("a-1") && !some.holds("a-") && !some.holds("a") && !some.holds("b-a-1"));
     }
 
     #[test]
-    fn what_is_no_template_is_explained() {
+    fn invalid_templates_are_explained() {
         for (text, reason) in [
-            ("", "is no entity"),
-            ("*", "is no entity"),
-            ("a*b", "is no entity"),
-            ("a**", "is no entity"),
-            ("{sub", "without its }"),
-            ("sub}", "is no entity"),
-            ("{}", "names nothing"),
-            ("{|escape}", "names nothing"),
+            ("", "not a valid entity pattern"),
+            ("*", "not a valid entity pattern"),
+            ("a*b", "not a valid entity pattern"),
+            ("a**", "not a valid entity pattern"),
+            ("{sub", "an unclosed {"),
+            ("sub}", "not a valid entity pattern"),
+            ("{}", "has no claim name"),
+            ("{|escape}", "has no claim name"),
             ("{sub}*", "put a separator"),
-            ("{tenant}{sub}", "nothing between two values"),
+            ("{tenant}{sub}", "a separator between two claims"),
         ] {
             let error = Template::parse(text).unwrap_err();
             assert!(error.contains(reason), "{text}: {error}");

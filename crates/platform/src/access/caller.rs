@@ -1,4 +1,4 @@
-//! Somebody who was recognised, and the decision on what is asked.
+//! An authenticated caller, and authorization decisions.
 
 use super::bound::Bound;
 use super::claims::{self, Claim, Claims};
@@ -12,25 +12,25 @@ use std::time::SystemTime;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-/// What names a caller among what is known of it.
+/// The claim that names a caller.
 pub const SUBJECT: &str = "sub";
-/// The most bytes that what is known of a caller may take: it stands in each event.
+/// The size limit for a caller's subject, roles and claims, which are recorded in each event.
 pub const KNOWN_MAX: usize = 1000;
 
-/// Somebody who was recognised.
+/// An authenticated caller.
 #[derive(Debug)]
 pub struct Caller {
     name: String,
-    /// As handlers see it, and events record it.
+    /// The caller as handlers see it and events record it.
     known: Json,
     grants: Vec<Grant>,
-    /// When it is recognised no more by itself; none where that is left open.
+    /// When its credentials expire, if they do.
     until: Option<SystemTime>,
-    /// Cancelled when it is recognised no more.
+    /// Cancelled when its credentials are revoked.
     ended: CancellationToken,
 }
 
-/// What is known of a caller, as handlers see it and events record it.
+/// The caller as handlers see it and events record it.
 #[derive(Serialize)]
 struct Known<'a> {
     subject: &'a str,
@@ -38,19 +38,19 @@ struct Known<'a> {
     claims: BTreeMap<&'a String, &'a Claim>,
 }
 
-/// Who asks, and so what is allowed.
+/// The permissions of a request.
 #[derive(Debug, Clone, Default)]
 pub enum Access {
-    /// Nothing: nobody knows who asks.
+    /// Not authenticated: nothing is allowed.
     #[default]
     Nobody,
-    /// Everything: the server asks nobody who they are, until this is cancelled.
+    /// Authentication is off: everything is allowed until the token is cancelled.
     Open(CancellationToken),
-    /// What this caller may do.
+    /// The permissions of this caller.
     Of(Arc<Caller>),
 }
 
-/// How far a right goes.
+/// The scope of a permission.
 #[derive(Debug, PartialEq)]
 pub enum Reach<'a> {
     /// Not allowed at all.
@@ -62,8 +62,8 @@ pub enum Reach<'a> {
 }
 
 impl Caller {
-    /// A caller of whom this is known, its name among it; none where that is more than
-    /// [`KNOWN_MAX`].
+    /// Creates a caller from its claims, which must include the subject. Returns `None` if the
+    /// recorded form would exceed [`KNOWN_MAX`].
     pub fn new(
         claims: &BTreeMap<String, String>,
         roles: &[String],
@@ -86,36 +86,36 @@ impl Caller {
         Caller { grants, ..self }
     }
 
-    /// Approximately how many bytes of memory it takes.
+    /// The approximate size in memory, in bytes.
     pub(super) fn size(&self) -> usize {
         let bounds = self.grants.iter().flat_map(|grant| &grant.entity);
         let ids: usize = bounds.map(|bound| bound.start().len()).sum();
         self.known.len() + size_of_val(self.grants.as_slice()) + ids
     }
 
-    /// The same caller, recognised until then, or until `ended` is cancelled.
+    /// Makes the caller valid until this time, or until `ended` is cancelled.
     pub fn until(self, until: SystemTime, ended: CancellationToken) -> Caller {
         Caller { until: Some(until), ended, ..self }
     }
 
-    /// Whether it is the same caller, who may do the same.
+    /// Whether both have the same identity and permissions.
     pub fn is_same(&self, other: &Caller) -> bool {
         self.known == other.known && self.grants == other.grants
     }
 
-    /// Ends what it follows: it is recognised no more.
+    /// Revokes the caller, which closes its open streams.
     pub fn end(&self) {
         self.ended.cancel();
     }
 }
 
 impl Access {
-    /// That of a server that asks nobody who they are.
+    /// Access to a server without authentication.
     pub fn open() -> Access {
         Access::Open(CancellationToken::new())
     }
 
-    /// Who asks, as handlers see it and events record it; none where nobody is asked who they are.
+    /// The caller as handlers see it and events record it. `None` without authentication.
     pub fn caller(&self) -> Option<&Json> {
         match self {
             Access::Open(_) | Access::Nobody => None,
@@ -123,7 +123,7 @@ impl Access {
         }
     }
 
-    /// Who asks, for the log.
+    /// The caller's name, for the log.
     pub fn name(&self) -> Option<&str> {
         match self {
             Access::Open(_) | Access::Nobody => None,
@@ -131,7 +131,7 @@ impl Access {
         }
     }
 
-    /// How far a right goes.
+    /// The scope of a permission for this caller.
     pub fn reach(&self, right: Right<'_>) -> Reach<'_> {
         let caller = match self {
             Access::Nobody => return Reach::Nothing,
@@ -148,17 +148,17 @@ impl Access {
         if only.is_empty() { Reach::Nothing } else { Reach::Only(only) }
     }
 
-    /// Whether something is allowed with entities of a type.
+    /// Whether the caller has any permission on an entity type.
     pub fn knows_type(&self, entity_type: &str) -> bool {
         self.has_grant(|grant| grant.rule.knows_type(entity_type))
     }
 
-    /// Whether something is allowed, on some entities at least.
+    /// Whether the caller has a permission, at least on some entities.
     pub fn allows(&self, right: Right<'_>) -> bool {
         self.has_grant(|grant| grant.rule.allows(right))
     }
 
-    /// Whether something is allowed on an entity.
+    /// Whether the caller has a permission on an entity.
     pub fn allows_on(&self, right: Right<'_>, entity_id: &str) -> bool {
         self.has_grant(|grant| {
             grant.rule.allows(right)
@@ -174,7 +174,7 @@ impl Access {
         }
     }
 
-    /// Whether the caller is recognised no more.
+    /// Whether the credentials have expired or been revoked.
     pub fn has_ended(&self) -> bool {
         match self {
             Access::Nobody => false,
@@ -186,7 +186,7 @@ impl Access {
         }
     }
 
-    /// Waits until the caller is recognised no more.
+    /// Waits until the credentials expire or are revoked.
     pub async fn ended(&self) {
         match self {
             Access::Nobody => std::future::pending().await,
@@ -209,7 +209,7 @@ impl Access {
 }
 
 impl Reach<'_> {
-    /// The entities that it is bound to; none where it is to none.
+    /// The bounds that limit the permission. Empty if it covers everything or nothing.
     pub fn bounds(&self) -> impl Iterator<Item = &Bound> {
         let grants: &[&Grant] = if let Reach::Only(grants) = self { grants } else { &[] };
         grants.iter().filter_map(|grant| grant.entity.as_ref())

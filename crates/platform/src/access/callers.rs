@@ -1,4 +1,4 @@
-//! Everybody who may come, and how they are recognised.
+//! Authentication: the configured callers, and how credentials are matched to them.
 
 use super::caller::{Access, Caller, KNOWN_MAX, SUBJECT};
 use super::jwt::JwtCallers;
@@ -14,34 +14,34 @@ use tracing::field::Empty;
 /// How every JWT starts: `{"` and a letter, in Base64.
 const JWT_START: &[u8] = b"eyJ";
 
-/// What a request shows of who sends it.
+/// The credentials of a request.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Credentials<'a> {
-    /// The header `Authorization`.
+    /// The `Authorization` header.
     pub authorization: Option<&'a [u8]>,
-    /// The names in the client's certificate, which was checked.
+    /// The names in the verified client certificate.
     pub certificate: &'a [String],
 }
 
-/// Why nobody is recognised.
+/// Why authentication failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unrecognised {
-    /// What the request shows proves nothing.
+    /// The credentials are missing or invalid.
     Unknown,
-    /// It cannot be checked yet.
+    /// The credentials cannot be verified yet.
     NotYet,
 }
 
-/// Everybody who may come.
+/// All configured callers.
 #[derive(Debug)]
 pub struct Callers {
-    book: ArcSwap<Book>,
+    registry: ArcSwap<Registry>,
 }
 
-/// Whom one state of the configuration names.
+/// The callers of one version of the configuration.
 #[derive(Debug)]
-enum Book {
-    /// Nobody is asked who they are.
+enum Registry {
+    /// Authentication is off.
     Open(Access),
     Named(Named),
 }
@@ -54,34 +54,35 @@ struct Named {
 }
 
 impl Callers {
-    /// Those of the configuration. The error names a key, and says what is wrong with it.
+    /// Builds the callers from the configuration. The error is the invalid key and the reason.
     pub fn new(auth: &Auth) -> Result<Callers, (String, String)> {
-        Ok(Callers { book: ArcSwap::from_pointee(Book::new(auth)?) })
+        Ok(Callers { registry: ArcSwap::from_pointee(Registry::new(auth)?) })
     }
 
-    /// Puts others in force. Who may do the same as before goes on undisturbed; what the others
-    /// follow ends.
+    /// Activates a new configuration. Callers with unchanged permissions are not affected. The open
+    /// streams of all others are closed.
     pub fn replace(&self, auth: &Auth) -> Result<(), (String, String)> {
-        let mut new = Book::new(auth)?;
-        match (&**self.book.load(), &mut new) {
-            (Book::Open(_), Book::Open(_)) => return Ok(()),
-            (Book::Open(_), Book::Named(_)) => {}
-            (Book::Named(_), Book::Open(_)) => {
-                let reason = "names nobody any more; a server that asks who calls does not begin to serve everybody while it runs";
+        let mut new = Registry::new(auth)?;
+        match (&**self.registry.load(), &mut new) {
+            (Registry::Open(_), Registry::Open(_)) => return Ok(()),
+            (Registry::Open(_), Registry::Named(_)) => {}
+            (Registry::Named(_), Registry::Open(_)) => {
+                let reason = "no callers are configured any more; authentication cannot be \
+                              turned off while the server is running";
                 return Err(("auth.tokens".to_owned(), reason.to_owned()));
             }
-            (Book::Named(old), Book::Named(new)) => new.keep(old),
+            (Registry::Named(old), Registry::Named(new)) => new.keep(old),
         }
-        // Only then the others, who would get in again else.
-        match &*self.book.swap(Arc::new(new)) {
-            Book::Open(Access::Open(ended)) => ended.cancel(),
-            Book::Open(_) => {}
-            Book::Named(old) => old.end(&self.book.load()),
+        // Revoke only after the swap, or the callers could authenticate again in between.
+        match &*self.registry.swap(Arc::new(new)) {
+            Registry::Open(Access::Open(ended)) => ended.cancel(),
+            Registry::Open(_) => {}
+            Registry::Named(old) => old.end(&self.registry.load()),
         }
         Ok(())
     }
 
-    /// Who sends a request.
+    /// Authenticates a request.
     pub fn recognise(&self, shown: Credentials<'_>) -> Result<Access, Unrecognised> {
         self.check(shown).map_err(|refusal| match refusal.reason {
             Reason::KeysUnavailable => Unrecognised::NotYet,
@@ -90,7 +91,7 @@ impl Callers {
     }
 
     /// Like [`Callers::recognise`], but waits for the signing key of a JWT if that may be new, and
-    /// logs why a JWT is refused.
+    /// logs why a JWT is rejected.
     pub async fn authenticate(&self, shown: Credentials<'_>) -> Result<Access, Reason> {
         match self.check(shown) {
             Ok(access) => Ok(access),
@@ -101,9 +102,9 @@ impl Callers {
     }
 
     fn check(&self, shown: Credentials<'_>) -> Result<Access, Refusal> {
-        match &**self.book.load() {
-            Book::Open(access) => Ok(access.clone()),
-            Book::Named(named) => named.check(shown),
+        match &**self.registry.load() {
+            Registry::Open(access) => Ok(access.clone()),
+            Registry::Named(named) => named.check(shown),
         }
     }
 
@@ -114,16 +115,16 @@ impl Callers {
         };
         result.map_err(|Refusal { reason, found }| {
             let text = reason.description();
-            tracing::info!(reason = text, found, throttled = Empty, "a JWT was refused");
+            tracing::info!(reason = text, found, throttled = Empty, "JWT rejected");
             reason
         })
     }
 
-    /// Those who show a JWT.
+    /// The JWT authenticator, if one is configured.
     pub fn by_jwt(&self) -> Option<Arc<JwtCallers>> {
-        match &**self.book.load() {
-            Book::Open(_) => None,
-            Book::Named(named) => named.by_jwt.clone(),
+        match &**self.registry.load() {
+            Registry::Open(_) => None,
+            Registry::Named(named) => named.by_jwt.clone(),
         }
     }
 }
@@ -135,7 +136,7 @@ impl Named {
             return caller.cloned().map(Access::Of).ok_or(Reason::Unknown.into());
         };
         let token = bearer(header).ok_or(Reason::Unknown)?;
-        // Whoever measures how long this takes learns of hashes, which lead to no token.
+        // A timing attack on this lookup reveals only hashes, from which no token can be derived.
         if let Some(caller) = self.by_token.get(&token::hash(token)) {
             return Ok(Access::Of(caller.clone()));
         }
@@ -146,7 +147,7 @@ impl Named {
         }
     }
 
-    /// Keeps those of the old ones who may do the same as before.
+    /// Reuses the old callers whose permissions are unchanged.
     fn keep(&mut self, old: &Named) {
         keep_same(&old.by_token, &mut self.by_token);
         keep_same(&old.by_certificate, &mut self.by_certificate);
@@ -157,9 +158,9 @@ impl Named {
         }
     }
 
-    /// Ends what those follow who are not in the new book.
-    fn end(&self, new: &Book) {
-        let Book::Named(new) = new else { return };
+    /// Revokes the callers that the new configuration does not reuse.
+    fn end(&self, new: &Registry) {
+        let Registry::Named(new) = new else { return };
         end_others(&self.by_token, &new.by_token);
         end_others(&self.by_certificate, &new.by_certificate);
         if let Some(by_jwt) = &self.by_jwt
@@ -198,23 +199,23 @@ fn bearer(header: &[u8]) -> Option<&[u8]> {
     scheme.eq_ignore_ascii_case(b"Bearer ").then(|| token.trim_ascii())
 }
 
-impl Book {
-    fn new(auth: &Auth) -> Result<Book, (String, String)> {
+impl Registry {
+    fn new(auth: &Auth) -> Result<Registry, (String, String)> {
         let roles = Arc::new(Roles::new(&auth.roles)?);
         if auth.is_open() {
-            return Ok(Book::Open(Access::open()));
+            return Ok(Registry::Open(Access::open()));
         }
         let mut named = Named::default();
         for (name, Token { sha256, roles: own, claims }) in &auth.tokens {
             let place = format!("auth.tokens.{name}");
             let wrong = |reason: &str| (format!("{place}.sha256"), reason.to_owned());
             let hash = token::read_hash(sha256).ok_or_else(|| {
-                wrong("must be the SHA-256 of a token, 64 hexadecimal digits; `quokka token new` prints it")
+                wrong("must be the SHA-256 of a token, as 64 hexadecimal digits; `quokka token new` prints it")
             })?;
             let caller = caller(&roles, &place, name, own, claims)?;
             if named.by_token.insert(hash, caller).is_some() {
                 return Err(wrong(
-                    "is the hash of another caller's token, too: give each one of its own",
+                    "is the same as another caller's: give each caller its own token",
                 ));
             }
         }
@@ -224,11 +225,11 @@ impl Book {
         }
         named.by_jwt =
             auth.jwt.as_ref().map(|jwt| JwtCallers::new(jwt, roles).map(Arc::new)).transpose()?;
-        Ok(Book::Named(named))
+        Ok(Registry::Named(named))
     }
 }
 
-/// A caller that the configuration names, at this place.
+/// Builds a configured caller. `place` is its key in the configuration.
 fn caller(
     roles: &Roles,
     place: &str,
@@ -243,7 +244,7 @@ fn caller(
     Caller::new(&claims, own, grants).map(Arc::new).ok_or_else(|| {
         (
             format!("{place}.claims"),
-            format!("take more than {KNOWN_MAX} bytes, and stand in each event"),
+            format!("are larger than {KNOWN_MAX} bytes, the limit for what each event records"),
         )
     })
 }
@@ -276,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn callers_are_known_by_their_tokens() {
+    fn callers_are_authenticated_by_their_tokens() {
         let callers = Callers::new(&auth(&[("shop", "one", "service"), ("bob", "two", "own")]));
         let callers = callers.unwrap();
         for header in ["Bearer one", "bearer  one ", "BEARER one"] {
@@ -300,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn only_those_who_may_do_something_else_now_are_cut_off() {
+    fn a_reload_revokes_only_callers_whose_permissions_changed() {
         let before = [("shop", "one", "service"), ("bob", "two", "own"), ("eve", "three", "own")];
         let callers = Callers::new(&auth(&before)).unwrap();
         let known =
@@ -310,8 +311,8 @@ mod tests {
         assert!(ask(&callers, "Bearer three").is_err());
         assert!(ask(&callers, "Bearer two").unwrap().allows_on(READ, "alice"));
         assert!(callers.replace(&auth(&[("shop", "one", "boss")])).is_err());
-        assert!(ask(&callers, "Bearer one").is_ok(), "what was in force stays");
-        assert!(callers.replace(&Auth::default()).is_err(), "nothing opens it while it runs");
+        assert!(ask(&callers, "Bearer one").is_ok(), "the previous callers stay active");
+        assert!(callers.replace(&Auth::default()).is_err(), "a reload cannot turn auth off");
         assert!(ask(&callers, "").is_err());
         let open = Callers::new(&Auth::default()).unwrap();
         let before_that = ask(&open, "").unwrap();
@@ -320,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_stays_open_ends_nobodys_stream() {
+    fn a_reload_without_authentication_closes_no_streams() {
         let callers = Callers::new(&Auth::default()).unwrap();
         let anybody = callers.recognise(Credentials { authorization: None, certificate: &[] });
         callers.replace(&Auth::default()).unwrap();

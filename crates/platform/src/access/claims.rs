@@ -1,4 +1,4 @@
-//! Claims: what is known about a caller, and how they are found in the payload of a JWT.
+//! Claims: the attributes of a caller, and how they are found in the payload of a JWT.
 
 use serde::Serialize;
 use serde_json::{Map, Value};

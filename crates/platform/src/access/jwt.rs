@@ -1,8 +1,8 @@
-//! Callers who show a JWT of a service that signs them (OpenID Connect, or one's own).
+//! Authentication with JWTs from an identity provider (OpenID Connect or a custom issuer).
 //!
-//! What is checked is fixed here, and nothing of it is chosen by the token: the algorithm follows
-//! from the kind of the key, and issuer, audience, subject and times must be there and fit. What a
-//! token says is remembered, so that its signature is computed once.
+//! The token cannot influence how it is validated: the algorithm follows from the type of the key,
+//! and issuer, audience, subject and times must be present and valid. Validated tokens are cached,
+//! so each signature is verified once.
 
 mod key;
 pub mod keys;
@@ -32,8 +32,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::field::Empty;
 use validate::{CLIENT_ID, Payload};
 
-/// How many tokens are remembered, and the bytes that each may take on average.
-const REMEMBERED: usize = 10_000;
+/// How many tokens are cached, and the average size allowed for each, in bytes.
+const CACHE_ENTRIES: usize = 10_000;
 const CALLER_BYTES: usize = 2048;
 
 #[derive(Debug, Clone)]
@@ -45,30 +45,30 @@ impl Weighter<Hash, Arc<Caller>> for Weigh {
     }
 }
 
-/// Recognises those who show a JWT.
+/// Authenticates callers by their JWTs.
 #[derive(Debug)]
 pub struct JwtCallers {
     settings: Jwt,
     roles: Arc<Roles>,
-    /// What their tokens are signed with.
+    /// The issuer's signing keys.
     pub keys: Keys,
     known: Cache<Hash, Arc<Caller>, Weigh>,
     is_followed: AtomicBool,
-    /// Cancelled when others are in force.
+    /// Cancelled when a reload replaces this authenticator.
     retired: CancellationToken,
-    /// For each key in use, what ends the callers whose tokens it signed.
+    /// For each key in use, the token that revokes the callers whose JWTs it signed.
     ended_by_key: Mutex<HashMap<Identity, CancellationToken>>,
 }
 
 impl JwtCallers {
-    /// Those that the settings describe. The error names a key of the configuration.
+    /// Builds the authenticator. The error is the invalid configuration key and the reason.
     pub fn new(settings: &Jwt, roles: Arc<Roles>) -> Result<JwtCallers, (String, String)> {
         let wrong = |key: &str, reason: String| (format!("auth.jwt.{key}"), reason);
         if settings.issuer.is_empty() {
-            return Err(wrong("issuer", "is empty: name who signs the tokens (iss)".into()));
+            return Err(wrong("issuer", "is empty: set it to the tokens' issuer (iss)".into()));
         }
         if settings.audience.is_empty() || settings.audience == CLIENT_ID {
-            return Err(wrong("audience", "is empty: name whom the tokens are for (aud)".into()));
+            return Err(wrong("audience", "is empty: set it to the tokens' audience (aud)".into()));
         }
         roles.check(&settings.roles).map_err(|reason| wrong("roles", reason))?;
         let keys = Keys::new(&settings.keys).map_err(|reason| wrong("keys", reason))?;
@@ -77,33 +77,37 @@ impl JwtCallers {
             settings: settings.clone(),
             roles,
             keys,
-            known: Cache::with_weighter(REMEMBERED, (REMEMBERED * CALLER_BYTES) as u64, Weigh),
+            known: Cache::with_weighter(
+                CACHE_ENTRIES,
+                (CACHE_ENTRIES * CALLER_BYTES) as u64,
+                Weigh,
+            ),
             is_followed: AtomicBool::new(false),
             retired: CancellationToken::new(),
             ended_by_key: Mutex::default(),
         })
     }
 
-    /// Whether they are those that the settings describe.
+    /// Whether both have the same settings and roles.
     pub fn is_same(&self, other: &JwtCallers) -> bool {
         self.settings == other.settings && self.roles == other.roles
     }
 
-    /// Others are in force: ends what these follow.
+    /// Revokes all its callers, after a reload has replaced it.
     pub fn end(&self) {
         self.retired.cancel();
         self.known.clear();
     }
 
-    /// Ends the callers whose tokens were signed with a key that is no longer in the set.
+    /// Revokes the callers whose tokens were signed with a key that is no longer in the set.
     fn end_withdrawn(&self) {
         let mut ended_by_key = self.ended_by_key.lock();
         let withdrawn = ended_by_key.extract_if(|key, _| !self.keys.contains(key));
         withdrawn.for_each(|(_, ended)| ended.cancel());
     }
 
-    /// Keeps the keys up to date until others are in force; does nothing where somebody does that
-    /// already.
+    /// Keeps the keys up to date until this authenticator is replaced. Returns at once if another
+    /// task already does so.
     pub async fn follow_keys(&self) {
         if self.is_followed.swap(true, Relaxed) {
             return;
@@ -114,7 +118,7 @@ impl JwtCallers {
                     Ok(Change::Withdrawn) => self.end_withdrawn(),
                     Ok(Change::None) => {}
                     Err(reason) => {
-                        tracing::warn!(reason, "auth.jwt.keys cannot be read; trying again")
+                        tracing::warn!(reason, "cannot load auth.jwt.keys; retrying")
                     }
                 }
                 self.keys.pause().await;
@@ -123,7 +127,7 @@ impl JwtCallers {
         self.retired.run_until_cancelled(follow).await;
     }
 
-    /// Who shows this token; none where it proves nothing.
+    /// Authenticates a token. Returns `None` if it is invalid.
     pub fn recognise(&self, shown: &[u8]) -> Option<Access> {
         self.check(shown).ok()
     }
@@ -131,8 +135,8 @@ impl JwtCallers {
     /// Checks a token against the keys that are loaded now.
     pub(super) fn check(&self, token: &[u8]) -> Result<Access, Refusal> {
         let hash = token::hash(token);
-        let remembered = self.known.get(&hash).map(Access::Of);
-        if let Some(access) = remembered.filter(|access| !access.has_ended()) {
+        let cached = self.known.get(&hash).map(Access::Of);
+        if let Some(access) = cached.filter(|access| !access.has_ended()) {
             return Ok(access);
         }
         let (key, ended) = self.key(validate::key_id(token)?)?;
@@ -142,7 +146,7 @@ impl JwtCallers {
         Ok(Access::Of(caller))
     }
 
-    /// Checks a refused token again with reloaded keys, if those could change the result: issuers
+    /// Checks a rejected token again with reloaded keys, if those could change the result: issuers
     /// sign with a new key as soon as they publish it, and some reuse the old key id.
     pub(super) async fn recheck(&self, token: &[u8], refusal: Refusal) -> Result<Access, Refusal> {
         let is_key_missing = matches!(refusal.reason, Reason::UnknownKey | Reason::KeysUnavailable);
@@ -180,14 +184,14 @@ impl JwtCallers {
         let mut roles = self.settings.roles.clone();
         let listed =
             self.settings.roles_claim.as_ref().and_then(|name| claims::find(payload, name));
-        // Issuers name roles of other services, too, and somebody may be their admin.
+        // Ignore built-in roles: issuers also list roles of other services, such as their `admin`.
         roles.extend(names(listed).filter(|name| self.roles.is_own(name)));
         if let Some(name) = self.settings.roles_claim.as_ref().filter(|_| roles.is_empty()) {
             warn(format!("a token has no role: its claim {name:?} names none of [auth.roles]"));
         }
         let mut on_gap = |role: &str, gap: Gap| warn(format!("role {role}: {gap}"));
         let grants = self.roles.grants_for(&roles, &claims, &mut on_gap);
-        // A user of many groups must still get in, so lists make way, the largest first.
+        // A user with many groups must still be accepted, so lists are dropped, the largest first.
         loop {
             if let Some(caller) = Caller::without_grants(&claims, &roles) {
                 return Ok(caller.with_grants(grants));
@@ -203,7 +207,7 @@ impl JwtCallers {
     }
 }
 
-/// The names in a claim: a list of texts, or one text with spaces between them, as scopes are.
+/// The names in a claim: a list of strings, or one space-separated string like `scope`.
 fn names(value: Option<&Value>) -> impl Iterator<Item = String> {
     let names: Vec<String> = match value {
         Some(Value::String(text)) => text.split_whitespace().map(str::to_owned).collect(),

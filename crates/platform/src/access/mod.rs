@@ -1,15 +1,15 @@
-//! Who asks, and what they may do.
+//! Authentication and authorization.
 //!
-//! - [`rule`]: what there is to allow, and the rules that allow it
+//! - [`rule`]: permissions, and the access rules that grant them
 //! - [`bound`]: the entities that a role is bound to, such as a customer's own
-//! - [`role`]: rules by names
-//! - [`caller`]: somebody who was recognised, and the decision
-//! - [`callers`]: everybody who may come, and how they are recognised
-//! - [`jwt`]: callers who show a JWT of a service that signs them
-//! - [`token`]: secrets that callers show
-//! - [`settings`]: `[auth]` of the configuration
-//! - `claims`: what is known about a caller
-//! - `refusal`, `warnings`: why a caller is refused or a role reaches nothing
+//! - [`role`]: named sets of access rules
+//! - [`caller`]: an authenticated caller, and authorization decisions
+//! - [`callers`]: the configured callers, and how credentials are matched to them
+//! - [`jwt`]: authentication with JWTs
+//! - [`token`]: static bearer tokens
+//! - [`settings`]: the `[auth]` section of the configuration
+//! - `claims`: the attributes of a caller
+//! - `refusal`, `warnings`: why authentication failed, or why a role matches no entity
 
 pub mod bound;
 pub mod caller;

@@ -36,9 +36,7 @@ impl Reason {
     /// Uses only characters that RFC 6750 allows in `error_description`: no quotes or backslashes.
     pub fn description(self) -> &'static str {
         match self {
-            Reason::Unknown => {
-                "the request shows no token that this server knows: send Authorization: Bearer TOKEN"
-            }
+            Reason::Unknown => "the request has no valid token: send Authorization: Bearer TOKEN",
             Reason::NotConfigured => "this server accepts no JWTs: auth.jwt is not set",
             Reason::Malformed => "the token is not a well-formed, signed JWT",
             Reason::UnsupportedAlgorithm => {

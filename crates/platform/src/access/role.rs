@@ -1,4 +1,4 @@
-//! Roles: rules by names.
+//! Roles: named sets of access rules.
 
 use super::bound::{Bound, Gap, Template};
 use super::claims::{self, Claims};
@@ -9,7 +9,7 @@ use quokka_core::ids::ENTITY_ID_LIMIT;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Those that need not be written down. Erasing is for good, so it is in the first one only.
+/// The built-in roles. Erasure is irreversible, so only `admin` includes it.
 const BUILT_IN: [(&str, &[&str]); 3] = [
     ("admin", &["*"]),
     ("service", &["command:*", "read:*", "history:*", "feed:*", "view:*"]),
@@ -26,17 +26,17 @@ struct Role {
     entity: Option<Template>,
 }
 
-/// A rule of one caller.
+/// An access rule, as it applies to one caller.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Grant {
     /// The rule.
     pub rule: Arc<Rule>,
-    /// The entities that it is for; none for all.
+    /// The entities that it applies to, or `None` for all.
     pub entity: Option<Bound>,
 }
 
 impl Roles {
-    /// Those of the configuration, and the built-in ones. The error names the key.
+    /// The configured and the built-in roles. The error is the invalid key and the reason.
     pub fn new(roles: &BTreeMap<String, settings::Role>) -> Result<Roles, (String, String)> {
         let mut known = BTreeMap::new();
         for (name, rules) in BUILT_IN {
@@ -57,18 +57,18 @@ impl Roles {
                 }
             }
             if known.insert(name.clone(), role).is_some() {
-                return Err(wrong("is built in: give yours another name".into()));
+                return Err(wrong("is a built-in role: choose another name".into()));
             }
         }
         Ok(Roles(known))
     }
 
-    /// Whether a role is of the configuration, and not built in.
+    /// Whether a role is defined in the configuration, as opposed to built in.
     pub fn is_own(&self, name: &str) -> bool {
         self.0.contains_key(name) && BUILT_IN.iter().all(|(built_in, _)| *built_in != name)
     }
 
-    /// What a caller with these roles may do. A name that is no role allows nothing.
+    /// The grants of a caller with these roles. An unknown role allows nothing.
     pub fn grants(&self, roles: &[String], claims: &BTreeMap<String, String>) -> Vec<Grant> {
         self.grants_for(roles, &claims::from_strings(claims), &mut |_, _| {})
     }
@@ -98,13 +98,13 @@ impl Roles {
         template.into_iter().flat_map(Template::claims).map(|(name, _)| name)
     }
 
-    /// Says which of the names is no role.
+    /// Fails if one of the names is not a role.
     pub fn check(&self, names: &[String]) -> Result<(), String> {
         match names.iter().find(|name| !self.0.contains_key(*name)) {
             None => Ok(()),
             Some(name) => {
                 let known: Vec<&str> = self.0.keys().map(String::as_str).collect();
-                Err(format!("names {name:?}, which is no role; there are {}", known.join(", ")))
+                Err(format!("has the unknown role {name:?}; the roles are {}", known.join(", ")))
             }
         }
     }
@@ -123,7 +123,8 @@ impl Role {
         {
             let rule = &role.rules[at];
             return Err(format!(
-                "is bound to entities, and {rule:?} is not about any: put it into another role"
+                "is bound to entities, but {rule:?} does not apply to entities: move it to another \
+                 role"
             ));
         }
         if entity.is_none()
@@ -131,7 +132,8 @@ impl Role {
         {
             let rule = &role.rules[at];
             return Err(format!(
-                "{rule:?} names a column to compare with an entity: say with which one, such as entity = \"{{sub}}\""
+                "{rule:?} names a column to compare with an entity, so the role needs a pattern \
+                 such as entity = \"{{sub}}\""
             ));
         }
         Ok(Role { rules, entity })
@@ -169,13 +171,13 @@ mod tests {
     }
 
     #[test]
-    fn roles_that_make_no_sense_are_refused() {
+    fn invalid_roles_are_rejected() {
         for (name, role, reason) in [
-            ("admin", role(&["read:*"], None), "auth.roles.admin: is built in"),
-            ("x", role(&["oops"], None), "auth.roles.x: \"oops\" is no rule"),
-            ("x", role(&["read:*"], Some("*")), "is no entity"),
-            ("x", role(&["read:*", "metrics"], Some("{sub}")), "\"metrics\" is not about any"),
-            ("x", role(&["view:a.owner"], None), "say with which one"),
+            ("admin", role(&["read:*"], None), "auth.roles.admin: is a built-in role"),
+            ("x", role(&["oops"], None), "auth.roles.x: \"oops\" is not a valid rule"),
+            ("x", role(&["read:*"], Some("*")), "not a valid entity pattern"),
+            ("x", role(&["read:*", "metrics"], Some("{sub}")), "\"metrics\" does not apply"),
+            ("x", role(&["view:a.owner"], None), "the role needs a pattern"),
         ] {
             let found = problem(name, role);
             assert!(found.contains(reason), "{found}");
@@ -193,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn callers_have_the_rules_of_all_their_roles_that_fit_them() {
+    fn a_caller_gets_the_rules_of_every_role_whose_claims_it_has() {
         let own = role(&["read:account"], Some("{sub}"));
         let team = role(&["read:room"], Some("{team}-*"));
         let roles =

@@ -1,8 +1,8 @@
-//! What there is to allow, and the rules that allow it, such as `command:account.*`.
+//! Permissions, and the access rules that grant them, such as `command:account.*`.
 
 use quokka_core::{CommandName, EntityType};
 
-/// What somebody asks to do.
+/// A permission that a request needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Right<'a> {
     /// Send a command to entities of a type.
@@ -12,34 +12,34 @@ pub enum Right<'a> {
         /// The command's name.
         name: &'a str,
     },
-    /// Send some command to entities of a type, whichever it is.
+    /// Send at least one command to entities of a type.
     SomeCommand(&'a str),
     /// Read the newest and older states of entities of a type, and list them.
     Read(&'a str),
-    /// Read the histories of entities of a type, with requests and answers.
+    /// Read the histories of entities of a type, with requests and responses.
     History(&'a str),
-    /// Follow all events of a type.
+    /// Read the change feed of a type.
     Feed(&'a str),
-    /// Erase entities of a type for good.
+    /// Erase entities of a type permanently.
     Erase(&'a str),
-    /// Read the documents of a view.
+    /// Read the rows of a view.
     View(&'a str),
-    /// Look after the server.
+    /// Administer the server.
     Admin(Area),
     /// Read the metrics.
     Metrics,
 }
 
-/// What there is to look after.
+/// An area of administration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Area {
-    /// How far views are, what they could not take, building them anew.
+    /// The lag, dead letters and rebuilds of views.
     Views,
     /// Archived events.
     Archive,
-    /// Loading handlers again.
+    /// Reloading handlers.
     Handlers,
-    /// Who is in the cluster.
+    /// Cluster membership.
     Cluster,
     /// Timers and calls: listing, running and cancelling them.
     Tasks,
@@ -59,10 +59,10 @@ impl Area {
     }
 }
 
-/// The kinds of rules, by the word that they begin with.
+/// The keywords that a rule can start with.
 const KINDS: [&str; 8] =
     ["command", "read", "history", "feed", "erase", "view", "admin", "metrics"];
-/// Stands for everything.
+/// The wildcard.
 const ANY: &str = "*";
 
 /// One rule of a role.
@@ -70,27 +70,27 @@ const ANY: &str = "*";
 pub struct Rule {
     /// One of [`KINDS`], or [`ANY`].
     kind: &'static str,
-    /// An entity type, a view or an area; none for all.
+    /// An entity type, a view or an area; `None` for all.
     name: Option<String>,
-    /// A command, none for all; of a view the column that holds the entity's id, none for the key.
+    /// A command (`None` for all), or the view column with the entity's id (`None` for the key).
     part: Option<String>,
 }
 
 impl Rule {
-    /// Reads a rule. The error says what is wrong with it.
+    /// Parses a rule.
     pub fn parse(text: &str) -> Result<Rule, String> {
         let (kind, rest) =
             text.split_once(':').map_or((text, None), |(kind, rest)| (kind, Some(rest)));
         let Some(kind) = KINDS.into_iter().chain([ANY]).find(|known| *known == kind) else {
             return Err(format!(
-                "{text:?} is no rule: it begins with none of {}",
+                "{text:?} is not a valid rule: it must start with one of {}",
                 KINDS.join(", ")
             ));
         };
         let Some(rest) = rest else {
             return match kind {
                 ANY | "metrics" => Ok(Rule { kind, name: None, part: None }),
-                _ => Err(format!("{text:?} does not say of what: {kind}:* is for all")),
+                _ => Err(format!("{text:?} has no target; use {kind}:* for all")),
             };
         };
         let (name, part) =
@@ -112,41 +112,43 @@ impl Rule {
         if !is_known {
             let form = match kind {
                 "command" => "command:account.deposit, command:account.* or command:*",
-                "view" => "view:by_owner, or view:by_owner.owner where a role is bound to entities",
+                "view" => {
+                    "view:by_owner, or view:by_owner.owner in a role that is bound to entities"
+                }
                 "admin" => {
                     "admin:views, admin:archive, admin:handlers, admin:cluster, admin:tasks or admin:*"
                 }
                 "metrics" | ANY => "metrics, or *",
                 _ => "read:account or read:*",
             };
-            return Err(format!("{text:?} is no rule; such rules are written {form}"));
+            return Err(format!("{text:?} is not a valid rule; expected a form such as {form}"));
         }
         let some = |text: &str| (text != ANY).then(|| text.to_owned());
         Ok(Rule { kind, name: some(name), part: part.and_then(some) })
     }
 
-    /// Whether it is about entities, so that a role that is bound to some may hold it.
+    /// Whether it applies to entities, and so may be in a role that is bound to entities.
     pub fn is_of_entities(&self) -> bool {
         !matches!(self.kind, "admin" | "metrics" | ANY)
     }
 
-    /// What it is about: its kind, then the names in it, as far as they are not for all.
+    /// Its kind and the names in it, with `None` for a wildcard.
     pub fn names(&self) -> (&'static str, Option<&str>, Option<&str>) {
         (self.kind, self.name.as_deref(), self.part.as_deref())
     }
 
-    /// The column of a view that holds the entity's id; none for the key.
+    /// The view column that holds the entity's id, or `None` for the key.
     pub fn column(&self) -> Option<&str> {
         self.part.as_deref().filter(|_| self.kind == "view")
     }
 
-    /// Whether it allows something to be done with entities of a type.
+    /// Whether it grants any permission on an entity type.
     pub fn knows_type(&self, entity_type: &str) -> bool {
         let is_of_types = !matches!(self.kind, "view" | "admin" | "metrics");
         is_of_types && self.name.as_ref().is_none_or(|known| known == entity_type)
     }
 
-    /// Whether it allows this, on the entities that it is for.
+    /// Whether it grants a permission, on the entities that it applies to.
     pub fn allows(&self, right: Right<'_>) -> bool {
         let is =
             |known: &Option<String>, asked: &str| known.as_ref().is_none_or(|known| known == asked);
@@ -218,11 +220,11 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_rule_is_explained() {
+    fn invalid_rules_are_explained() {
         for (text, reason) in [
-            ("", "begins with none of command, read"),
-            ("reed:account", "begins with none of"),
-            ("read", "read:* is for all"),
+            ("", "must start with one of command, read"),
+            ("reed:account", "must start with one of"),
+            ("read", "use read:* for all"),
             ("read:", "read:account or read:*"),
             ("read:account.x", "read:account or read:*"),
             ("read:acc*", "read:account or read:*"),

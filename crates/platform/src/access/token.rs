@@ -1,38 +1,37 @@
-//! Secrets that callers show. Only their hashes are kept, and one pass of SHA-256 is enough: nobody
-//! guesses 256 random bits.
+//! Static bearer tokens. Only their hashes are stored. One round of SHA-256 is enough, because a
+//! token has 256 random bits.
 
 use data_encoding::{BASE64URL_NOPAD, HEXLOWER_PERMISSIVE};
 use sha2::{Digest, Sha256};
 use std::io;
 
-/// What tokens begin with, so that they are recognised where they should not be, such as in a
-/// repository.
+/// The prefix of all tokens, which makes a leaked one easy to find, for example in a repository.
 const START: &str = "qk_";
 
 /// The hash of a token.
 pub type Hash = [u8; 32];
 
-/// A token that nobody has yet.
+/// Generates a new token.
 pub fn make() -> String {
     START.to_owned() + &BASE64URL_NOPAD.encode(&rand::random::<[u8; 32]>())
 }
 
-/// The hash by which a token is known.
+/// Hashes a token.
 pub fn hash(token: &[u8]) -> Hash {
     Sha256::digest(token).into()
 }
 
-/// A hash as the configuration has it.
+/// Formats a hash for the configuration.
 pub fn write_hash(hash: &Hash) -> String {
     HEXLOWER_PERMISSIVE.encode(hash)
 }
 
-/// The section of the configuration by which a token is known. Fails where the name is none.
+/// The configuration section for a token. Fails if the name is invalid.
 pub fn section(name: &str, hash: &Hash, roles: &[String]) -> io::Result<String> {
     let is_plain =
         |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '_' | '-' | '.');
     if name.is_empty() || !name.chars().all(is_plain) {
-        let reason = format!("{name:?} is no name: it may hold letters, digits, '.', '_' and '-'");
+        let reason = format!("invalid name {name:?}: use only letters, digits, '.', '_' and '-'");
         return Err(io::Error::new(io::ErrorKind::InvalidInput, reason));
     }
     let hash = write_hash(hash);
@@ -40,7 +39,7 @@ pub fn section(name: &str, hash: &Hash, roles: &[String]) -> io::Result<String> 
     Ok(format!("\n[auth.tokens.{name}]\nsha256 = \"{hash}\"\nroles = {roles:?}"))
 }
 
-/// Reads a hash of the configuration.
+/// Parses a hash from the configuration.
 pub fn read_hash(text: &str) -> Option<Hash> {
     HEXLOWER_PERMISSIVE.decode(text.as_bytes()).ok()?.try_into().ok()
 }
@@ -52,7 +51,7 @@ mod tests {
     use crate::access::{Callers, Credentials};
 
     #[test]
-    fn the_section_of_a_token_lets_it_in() {
+    fn the_generated_section_authenticates_its_token() {
         let secret = make();
         let text = section("shop-1", &hash(secret.as_bytes()), &["service".to_owned()]).unwrap();
         let read: toml::Table = text.parse().unwrap();
@@ -80,7 +79,7 @@ mod tests {
         assert_eq!(read_hash(&written), Some(hash(one.as_bytes())));
         assert_eq!(read_hash(&written.to_uppercase()), read_hash(&written));
         assert_eq!((read_hash(&written[1..]), read_hash("zz")), (None, None));
-        // As other programs compute it.
+        // The standard test vector of SHA-256.
         assert_eq!(
             write_hash(&hash(b"abc")),
             "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad"

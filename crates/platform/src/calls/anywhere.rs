@@ -1,8 +1,8 @@
-//! Calls to URLs that handlers give.
+//! Calls to URLs that handlers supply (`any = true`).
 //!
-//! A name is looked up once, and the connection goes to the very address that was judged, so a
-//! second answer of a name server changes nothing. Hence no proxy either, which would look it up
-//! again. Each call has a connection of its own.
+//! The host is resolved once, and the connection goes to the address that was checked, which
+//! prevents DNS rebinding. No proxy is used, because it would resolve the host again. Each call has
+//! its own connection.
 
 use super::public::is_public;
 use super::reply::{self, Reply, cause};
@@ -22,14 +22,14 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 use url::{Host, Position, Url};
 
-/// How long an address may keep silent where there is another one to try.
+/// The connect timeout for an address, if there is another one to try.
 const CONNECT_MAX: Duration = Duration::from_secs(3);
 
 pub(super) trait Wire: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Wire for T {}
 
-/// All that such a call asks of the outside; tests bring their own.
+/// The network operations of a call. Tests substitute their own.
 #[async_trait]
 pub(super) trait Network: Send + Sync {
     async fn resolve(&self, name: &str) -> io::Result<Vec<IpAddr>>;
@@ -51,7 +51,7 @@ impl Network for System {
     }
 }
 
-/// None where the time is up before an answer begins.
+/// Returns `None` if the deadline passes before the response starts.
 pub(super) async fn post(
     network: &dyn Network,
     tls: &Connector,

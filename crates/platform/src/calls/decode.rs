@@ -15,11 +15,11 @@ const CODINGS_MAX: usize = 3;
 /// The body of a response: UTF-8 if it could be decoded.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Body {
-    /// All of it.
+    /// The whole body.
     Whole(Vec<u8>),
-    /// The first 64 KiB of more.
+    /// The first 64 KiB of a longer body.
     Cut(Vec<u8>),
-    /// The connection or the time ended before it did.
+    /// The connection closed or the deadline passed before the end of the body.
     Broken,
 }
 
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn every_common_form_of_a_text_is_decoded() {
+    fn common_encodings_are_decoded() {
         let (plain, level) = (TEXT.as_bytes(), Compression::fast());
         let utf16: Vec<u8> = TEXT.encode_utf16().flat_map(u16::to_le_bytes).collect();
         let latin1 = encoding_rs::WINDOWS_1252.encode(TEXT).0.to_vec();
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_decoded_is_not_utf8_afterwards() {
+    fn an_undecodable_body_is_left_unchanged() {
         let zipped = gzip(TEXT.as_bytes());
         for (coding, charset, sent) in [
             ("br", "", &b"\x8b\x02\x80"[..]),

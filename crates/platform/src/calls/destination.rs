@@ -1,4 +1,4 @@
-//! One `[calls.NAME]`, and a try of a call to it.
+//! A destination (`[calls.NAME]`), and one attempt of a call to it.
 
 use super::anywhere::{self, Network, System};
 use super::encode::encode;
@@ -17,58 +17,58 @@ use tokio::sync::OnceCell;
 use tokio::time::{Instant, timeout_at};
 use url::Url;
 
-/// Shorter than common servers keep an idle connection, so that none is used as they close it.
+/// Below the idle timeout of common servers, so that no connection is reused as they close it.
 const IDLE_MAX: Duration = Duration::from_millis(1500);
 const JSON: &str = "application/json";
 
-/// What the configuration says of a destination.
+/// The configuration of a destination.
 #[derive(Clone)]
 pub struct Options {
-    /// Where calls go; none where handlers say so.
+    /// The base URL, or `None` if handlers supply the URL.
     pub url: Option<Url>,
-    /// What they are signed with.
+    /// The signing keys.
     pub keys: Option<Keys>,
-    /// Sent with each.
+    /// Headers to send with every call.
     pub headers: HeaderMap,
-    /// The authorities that are trusted in place of the system's.
+    /// The certificate authorities to trust instead of the system's.
     pub ca: Option<PathBuf>,
-    /// How long a try may take, from the look-up of the name to the end of the answer.
+    /// The time limit of one attempt, from the DNS lookup to the end of the response.
     pub timeout: Duration,
-    /// For how long a call is tried.
+    /// How long a call is retried.
     pub give_up: Duration,
-    /// The most tries at once.
+    /// The limit on concurrent attempts.
     pub running_max: usize,
 }
 
-/// What is sent.
+/// The request of a call.
 #[derive(Debug, Clone, Copy)]
 pub struct Call<'a> {
-    /// The same for every try.
+    /// The webhook id, which is the same for every attempt.
     pub id: &'a str,
-    /// Of the entity, after the event that made the call.
+    /// The entity's version after the event that set the call.
     pub version: u64,
-    /// The handler's, to go behind the configured URL.
+    /// The handler's path, which is appended to the configured URL.
     pub path: Option<&'a str>,
-    /// The handler's, where none is configured.
+    /// The handler's URL, if none is configured.
     pub url: Option<&'a str>,
     /// JSON.
     pub body: &'a str,
 }
 
-/// Why a try has no answer.
+/// Why an attempt got no response. Handlers receive and record the reason, so it must not change.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// Nothing was sent, nor will be: the call may not go where it wants to.
+    /// The call is not allowed. Nothing was sent, and it is not retried.
     Refused(&'static str),
-    /// It may have arrived.
+    /// The request may have arrived.
     Unanswered(String),
 }
 
-/// Where calls of one name go.
+/// The destination of the calls with one `to`.
 pub struct Destination {
     options: Options,
     network: Arc<dyn Network>,
-    /// Made for the first call: the system's authorities take memory.
+    /// Created on the first call, because the system's root certificates take memory.
     client: OnceCell<Client>,
 }
 
@@ -77,7 +77,7 @@ enum Client {
     Anywhere(Connector),
 }
 
-/// One of these headers that only quokka may set.
+/// Finds a header that only quokka may set.
 pub fn reserved_header(headers: &HeaderMap) -> Option<&'static str> {
     let of_calls = [
         "webhook-id",
@@ -100,12 +100,12 @@ impl Destination {
         Destination { options, network, client: OnceCell::new() }
     }
 
-    /// What it was made with.
+    /// Its configuration.
     pub fn options(&self) -> &Options {
         &self.options
     }
 
-    /// Where a call goes, or why it may not.
+    /// The URL of a call, or the reason why it is not allowed.
     pub fn url_of(&self, call: &Call<'_>) -> Result<Url, &'static str> {
         match (&self.options.url, call.url, call.path) {
             (Some(base), None, path) => target::below(base, path.unwrap_or_default()),
@@ -120,7 +120,7 @@ impl Destination {
         encode(content_type.unwrap_or(JSON), call.body)
     }
 
-    /// Tries a call once.
+    /// Makes one attempt of a call.
     pub async fn send(&self, call: &Call<'_>) -> Result<Reply, Failure> {
         let deadline = Instant::now() + self.options.timeout;
         let url = self.url_of(call).map_err(Failure::Refused)?;
@@ -153,7 +153,7 @@ impl Destination {
         headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
         headers.insert(USER_AGENT, HeaderValue::from_static("quokka"));
         headers.extend(self.options.headers.clone());
-        // The receiver compares it with its own clock, which no test has moved.
+        // Not the movable test clock: the receiver compares this with the real time.
         let seconds = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         headers.insert("webhook-id", call.id.try_into().ok()?);
         headers.insert("webhook-timestamp", seconds.into());

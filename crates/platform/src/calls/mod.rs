@@ -1,11 +1,12 @@
-//! One try of an outside call: where it may go, how it is signed, and how much of its answer is
-//! read. When a call is tried, and what its answer leads to, is decided in `tasks`.
+//! One attempt of an outgoing HTTP call (webhook): which URLs are allowed, how the request is
+//! signed, and how much of the response is read. The engine's `tasks` module schedules attempts and
+//! handles their results.
 //!
-//! A [`Destination`] is one `[calls.NAME]` of the configuration. Whoever wrote that is trusted,
-//! and may name an address inside the network. Handlers are not, since they pass on what callers
-//! send: their `path` stays below the configured one, and their `url` reaches public addresses only.
+//! A [`Destination`] is one `[calls.NAME]` section. The configuration is trusted, and may name an
+//! internal address. Handlers are not, because they forward input from callers: their `path` must
+//! stay below the configured one, and their `url` may reach only public addresses.
 //!
-//! No redirect is followed, and no reason quotes a body, a secret or a path.
+//! Redirects are not followed, and a failure reason never quotes a body, a secret or a path.
 
 mod anywhere;
 mod decode;

@@ -1,4 +1,4 @@
-//! What came back, within bounds.
+//! Reads the response to a call, within size and time limits.
 
 use super::decode::{BODY_BYTES_MAX, Body, decode};
 use bytes::Bytes;
@@ -10,14 +10,14 @@ use std::num::IntErrorKind;
 use std::time::{Duration, SystemTime};
 use tokio::time::{Instant, timeout_at};
 
-/// The answer to one try.
+/// The response to one attempt.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Reply {
     /// Its status.
     pub status: u16,
-    /// How long the receiver asks to be left alone.
+    /// The delay that `Retry-After` requests.
     pub retry_after: Option<Duration>,
-    /// What followed.
+    /// The body.
     pub body: Body,
 }
 
@@ -62,7 +62,7 @@ fn retry_after(text: &str, now: SystemTime) -> Option<Duration> {
     SystemTime::from(time).duration_since(now).ok()
 }
 
-/// The innermost cause of an error. Those around it say little, or quote the URL.
+/// The root cause of an error. The outer errors add little, and may quote the URL.
 pub(super) fn cause(mut error: &(dyn Error + 'static)) -> String {
     while let Some(inner) = error.source() {
         error = inner;
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pause_is_asked_for_in_seconds_or_by_a_date() {
+    fn retry_after_is_seconds_or_a_date() {
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(784_111_717);
         for (text, seconds) in [
             ("120", Some(120)),

@@ -1,4 +1,4 @@
-//! Signatures as Standard Webhooks has them (standardwebhooks.com), of the symmetric kind.
+//! Symmetric signatures as specified by Standard Webhooks (standardwebhooks.com).
 
 use data_encoding::{BASE64, BASE64_NOPAD};
 use ring::hmac;
@@ -6,12 +6,12 @@ use ring::hmac;
 const PREFIX: &str = "whsec_";
 const KEY_BYTES_MIN: usize = 16;
 
-/// What calls are signed with: one key, or several while a receiver changes to a new one.
+/// The signing keys of a destination: one, or several during a key rotation.
 #[derive(Clone)]
 pub struct Keys(Vec<hmac::Key>);
 
 impl Keys {
-    /// From secrets with white space between; none where one is not `whsec_` and a key in Base64.
+    /// Parses whitespace-separated secrets. Each must be `whsec_` followed by a key in Base64.
     pub fn parse(secrets: &str) -> Option<Keys> {
         let mut keys = Vec::new();
         for secret in secrets.split_whitespace() {
@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_secret_is_refused() {
+    fn invalid_secrets_are_rejected() {
         let half = format!("{SECRET} old");
         for text in ["", " ", "whsec_", "whsec_c2hvcnQ=", &SECRET[6..], "whsec_…", &half] {
             assert!(Keys::parse(text).is_none(), "{text}");

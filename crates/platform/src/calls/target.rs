@@ -1,10 +1,10 @@
-//! The URL of a call, from what the configuration and the handler say.
+//! Builds the URL of a call from the configuration and the handler's options.
 
 use super::public::is_public;
 use percent_encoding::percent_decode;
 use url::{Host, Url};
 
-/// The configured URL with a handler's path behind it, and the handler's query behind its own.
+/// Appends a handler's path and query to those of the configured URL.
 pub(super) fn below(base: &Url, path: &str) -> Result<Url, &'static str> {
     if path.contains(|character: char| character.is_control() || "\\#".contains(character)) {
         return Err("the path has a backslash, a # or a control character");
@@ -13,7 +13,7 @@ pub(super) fn below(base: &Url, path: &str) -> Result<Url, &'static str> {
     if path.starts_with("//") || path.contains("://") {
         return Err("the path names a host, which only the configuration does");
     }
-    if climbs(path) {
+    if has_dot_segment(path) {
         return Err("the path has . or .. as a part");
     }
     let mut url = base.clone();
@@ -29,9 +29,9 @@ pub(super) fn below(base: &Url, path: &str) -> Result<Url, &'static str> {
     Ok(url)
 }
 
-/// Whether a server could take a part for `.` or `..`. Some decode before they split, behind
-/// proxies more than once, and some leave out what follows a `;`.
-fn climbs(path: &str) -> bool {
+/// Whether a server could interpret a segment as `.` or `..`. Some servers decode before they
+/// split, more than once behind proxies, and some ignore what follows a `;`.
+fn has_dot_segment(path: &str) -> bool {
     const DECODINGS_MAX: usize = 4;
     let mut path = path.as_bytes().to_vec();
     for _ in 0..DECODINGS_MAX {
@@ -47,9 +47,9 @@ fn climbs(path: &str) -> bool {
     true
 }
 
-/// The URL that a handler gave. Where it has a name, that has still to be looked up and judged.
+/// Validates a handler's URL. A host name must still be resolved and its addresses checked.
 pub(super) fn anywhere(url: &str) -> Result<Url, &'static str> {
-    // Decimal, octal and shortened forms of an address are addresses after this.
+    // Parsing normalizes decimal, octal and shortened forms of IP addresses.
     let url = Url::parse(url).map_err(|_| "the url cannot be read")?;
     if url.scheme() != "https" {
         return Err("the url is not https");
@@ -71,7 +71,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn a_path_goes_behind_the_configured_one() {
+    fn a_path_is_appended_to_the_configured_one() {
         for (base, path, expected) in [
             ("https://a.test/v1", "", "https://a.test/v1"),
             ("https://a.test/v1", "pay", "https://a.test/v1/pay"),

@@ -1,5 +1,5 @@
-//! Calls to any address meet a network that is played here: no name is looked up, and nothing is
-//! dialled. Those to a named one go to a listener of the test.
+//! Calls to handler-supplied URLs use a fake network, with no DNS lookups or real connections.
+//! Calls to a configured URL go to a local listener.
 
 use super::anywhere::{Network, Wire};
 use super::*;
@@ -20,16 +20,16 @@ const CALL: Call<'static> = Call { id: "msg_1", version: 7, path: None, url: Non
 const OK: &str = "HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok";
 const GIGABYTE: &str = "HTTP/1.1 200 OK\r\ncontent-length: 1000000000\r\n\r\n";
 
-/// What a receiver sends: a beginning, and then so many bytes again and again, after a pause.
+/// What a receiver sends: a prefix, then optionally this many bytes repeatedly, with a pause.
 #[derive(Clone, Copy)]
 struct Script(&'static str, Option<(usize, Duration)>);
 
-/// Both ends of what lies outside.
+/// The fake network and the receiver.
 struct World {
     folder: tempfile::TempDir,
     tls: TlsAcceptor,
     script: Script,
-    /// What each look-up finds, the last one first.
+    /// The result of each lookup, in reverse order.
     found: Mutex<Vec<&'static str>>,
     dialled: Mutex<Vec<String>>,
     requests: Arc<Mutex<Vec<String>>>,
@@ -103,7 +103,7 @@ impl World {
 #[async_trait]
 impl Network for World {
     async fn resolve(&self, _: &str) -> io::Result<Vec<IpAddr>> {
-        let found = self.found.lock().pop().expect("a look-up too many");
+        let found = self.found.lock().pop().expect("unexpected DNS lookup");
         Ok(found.split_whitespace().map(|address| address.parse().unwrap()).collect())
     }
 
@@ -119,7 +119,7 @@ impl Network for World {
 }
 
 #[tokio::test]
-async fn a_url_of_a_handler_reaches_no_address_inside() {
+async fn a_handler_url_cannot_reach_internal_addresses() {
     let world = World::new(Script(OK, None), &[]);
     let hosts = "127.0.0.1 127.1 2130706433 0x7f000001 0177.0.0.1 0 10.0.0.1. １０.0.0.1 %31%30.0.0.1 \
         169.254.0.1 100.64.0.1 [::1] [::] [::ffff:10.0.0.1] [64:ff9b::a00:1] [2002:a00:1::] \
@@ -138,7 +138,7 @@ async fn a_url_of_a_handler_reaches_no_address_inside() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_connection_goes_to_the_address_that_was_judged() {
+async fn the_connection_goes_to_the_checked_address() {
     let world = World::new(Script(OK, None), &["10.0.0.1 2600::1 11.0.0.1 ::1", "127.0.0.1"]);
     let reply = world.call("https://shop.test:8443/in?a=1#b").await.unwrap();
     assert_eq!((reply.status, reply.body), (200, Body::Whole(b"ok".to_vec())));
@@ -151,7 +151,7 @@ async fn the_connection_goes_to_the_address_that_was_judged() {
 }
 
 #[tokio::test]
-async fn a_receiver_has_to_have_the_certificate_of_its_name() {
+async fn the_certificate_must_match_the_host_name() {
     let world = World::new(Script(OK, None), &["11.0.0.1"]);
     let failure = world.call("https://other.test/").await.unwrap_err();
     assert!(format!("{failure:?}").contains("certificate"), "{failure:?}");
@@ -170,7 +170,7 @@ async fn a_redirect_is_not_followed() {
 }
 
 #[tokio::test]
-async fn of_a_gigabyte_only_the_beginning_is_read() {
+async fn a_huge_response_is_truncated() {
     let world = World::new(Script(GIGABYTE, Some((10_000, Duration::ZERO))), &["11.0.0.1"]);
     let beginning = Body::Cut(vec![b'x'; BODY_BYTES_MAX]);
     assert!(world.call("https://shop.test/").await.unwrap().body == beginning);
@@ -178,7 +178,7 @@ async fn of_a_gigabyte_only_the_beginning_is_read() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_byte_a_minute_ends_with_the_time_out() {
+async fn a_slow_response_times_out() {
     let slowly = Some((1, Duration::from_secs(60)));
     let world = World::new(Script(GIGABYTE, slowly), &["11.0.0.1"]);
     assert_eq!(world.call("https://shop.test/").await.unwrap().body, Body::Broken);
@@ -188,7 +188,7 @@ async fn one_byte_a_minute_ends_with_the_time_out() {
 }
 
 #[tokio::test]
-async fn a_named_address_has_no_more_time() {
+async fn a_slow_response_from_a_configured_url_times_out() {
     let slowly = Some((1, Duration::from_millis(50)));
     let world = World::new(Script("HTTP/1.1 200 OK\r\nx: ", slowly), &[]);
     let late = Failure::Unanswered("no answer within 300ms".into());
@@ -196,7 +196,7 @@ async fn a_named_address_has_no_more_time() {
 }
 
 #[test]
-fn a_url_is_taken_only_where_the_configuration_says_so() {
+fn a_handler_url_is_accepted_only_with_any() {
     let world = World::new(Script(OK, None), &[]);
     let with_url = Call { url: Some("https://other.test/"), ..CALL };
     let named = world.destination(Some("https://shop.test/"), Duration::ZERO);

@@ -17,11 +17,11 @@ use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::layer::{Context, Layer};
 
 const SUMMED_UP_EVERY: Duration = Duration::from_secs(60);
-/// How often the same is said before it is only counted.
+/// How often a line is written before it is only counted.
 const SHOWN_MAX: u64 = 3;
-/// How many different things one place in the code may say meanwhile.
+/// How many distinct lines are tracked for one call site.
 const KINDS_MAX: usize = 100;
-/// The counts themselves, and the lines that say where events were lost.
+/// Targets that are never limited: the counts themselves, and reports of lost events.
 const ALWAYS_SHOWN: [&str; 2] = [module_path!(), "quokka::log::went_back"];
 /// Fields that identify one occurrence, and are ignored when lines are compared.
 const IGNORED_FIELDS: [&str; 9] = [
@@ -36,7 +36,7 @@ const IGNORED_FIELDS: [&str; 9] = [
     "found",
 ];
 
-/// One place in the code that logs.
+/// A call site that logs.
 struct Site {
     level: Level,
     is_throttled: bool,

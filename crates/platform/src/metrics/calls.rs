@@ -1,4 +1,4 @@
-//! Tries of calls to the outside.
+//! Counts the attempts of outgoing HTTP calls.
 
 use super::names::CALLS_TOTAL;
 use metrics::{Counter, counter};
@@ -8,12 +8,12 @@ fn counter_of(to: &str, status: Option<u16>) -> Counter {
     counter!(CALLS_TOTAL, "to" => to.to_owned(), "status" => status)
 }
 
-/// Counts a try of a call to an address of the configuration, by the status of its answer.
+/// Counts an attempt, by destination and response status.
 pub fn count_call(to: &str, status: Option<u16>) {
     counter_of(to, status).increment(1);
 }
 
-/// Has the commonest counters of an address stand at 0.
+/// Registers the most common counters of a destination at 0.
 pub fn expect_calls(to: &str) {
     for status in [Some(200), Some(500), None] {
         counter_of(to, status).increment(0);

@@ -10,27 +10,27 @@ use std::time::Duration;
 
 /// The label of commands that the handlers do not know.
 const UNKNOWN: &str = "(unknown)";
-/// From when on a command is slow.
+/// The threshold for a slow command.
 const SLOW: Duration = Duration::from_secs(1);
-/// For how long slow commands of a type are gathered for one line of the log.
+/// How long the slow commands of a type are collected for one log line.
 const GATHERED_FOR: Duration = Duration::from_secs(5);
 
-/// What became of a command, as it is counted.
+/// The outcome of a command, as a metric label.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CommandOutcome {
     /// Committed.
     Accepted,
     /// Committed as a rejection.
     Rejected,
-    /// Answered with what an earlier try made.
+    /// The original response of an earlier attempt was replayed.
     Replayed,
-    /// Refused before it ran: unknown, not valid, the wrong version, a full queue.
+    /// Not run: an unknown command, an invalid request, a version mismatch or a full queue.
     Refused,
-    /// The handler failed, or what it made is not valid.
+    /// The handler failed, or its result is invalid.
     HandlerFailed,
-    /// The database is away, the node is stopping, or quokka has a fault.
+    /// The database is unavailable, the node is shutting down, or an internal error occurred.
     Unavailable,
-    /// It may have happened.
+    /// It may or may not have been committed.
     Unknown,
 }
 
@@ -59,20 +59,20 @@ impl CommandOutcome {
     }
 }
 
-/// The counters of one entity type's commands. Make them again when its handlers change; counts go
-/// on.
+/// The counters of one entity type's commands. Recreate them when its handlers change; the counts
+/// are preserved.
 #[derive(Debug)]
 pub struct CommandCounters {
     entity_type: EntityType,
-    known: HashMap<CommandName, OfCommand>,
-    /// Of all commands that the handlers do not know.
-    unknown: OfCommand,
+    known: HashMap<CommandName, PerCommand>,
+    /// Shared by all unknown commands.
+    unknown: PerCommand,
     seconds: Histogram,
     slowest: Arc<Mutex<Option<Slowest>>>,
 }
 
 #[derive(Debug)]
-struct OfCommand {
+struct PerCommand {
     outcomes: [Counter; CommandOutcome::ALL.len()],
     seconds: Histogram,
 }
@@ -86,14 +86,14 @@ struct Slowest {
     among: u64,
 }
 
-impl OfCommand {
-    fn new(entity_type: &EntityType, command: &str) -> OfCommand {
+impl PerCommand {
+    fn new(entity_type: &EntityType, command: &str) -> PerCommand {
         let labels = [("type", entity_type.to_string()), ("command", command.to_owned())];
         let outcomes = CommandOutcome::ALL.map(|outcome| {
             let [of_type, command] = labels.clone();
             counter!(COMMANDS_TOTAL, &[of_type, command, ("outcome", outcome.label().to_owned())])
         });
-        OfCommand { outcomes, seconds: histogram!(COMMAND_DURATION, &labels) }
+        PerCommand { outcomes, seconds: histogram!(COMMAND_DURATION, &labels) }
     }
 }
 
@@ -104,18 +104,18 @@ impl CommandCounters {
         commands: impl IntoIterator<Item = &'a CommandName>,
     ) -> CommandCounters {
         let of = |command: &CommandName| {
-            (command.clone(), OfCommand::new(entity_type, command.as_str()))
+            (command.clone(), PerCommand::new(entity_type, command.as_str()))
         };
         CommandCounters {
             entity_type: entity_type.clone(),
             known: commands.into_iter().map(of).collect(),
-            unknown: OfCommand::new(entity_type, UNKNOWN),
+            unknown: PerCommand::new(entity_type, UNKNOWN),
             seconds: histogram!(COMMAND_SECONDS),
             slowest: Arc::default(),
         }
     }
 
-    /// Counts an answered command and the time since it was taken.
+    /// Counts a completed command and records its latency.
     pub fn count(&self, command: &CommandName, outcome: CommandOutcome, time: Duration) {
         let of_command = self.known.get(command).unwrap_or(&self.unknown);
         of_command.outcomes[outcome as usize].increment(1);
@@ -123,7 +123,7 @@ impl CommandCounters {
         self.seconds.record(time);
     }
 
-    /// Has a slow command named in the log, unless a slower one comes within a few seconds.
+    /// Logs a slow command, unless a slower one follows within a few seconds.
     pub fn name_if_slow(&self, entity_id: &EntityId, command: &CommandName, time: Duration) {
         if time < SLOW {
             return;
@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn outcomes_count_where_their_label_stands() {
+    fn outcomes_are_listed_in_discriminant_order() {
         for (index, outcome) in CommandOutcome::ALL.into_iter().enumerate() {
             assert_eq!(index, outcome as usize);
         }

@@ -4,16 +4,16 @@ use super::names::BUILD_INFO;
 use metrics::{describe_gauge, gauge};
 use metrics_process::Collector;
 
-/// A gauge that is set seldom, with its name and meaning.
+/// A rarely updated gauge: its name and help text.
 pub struct Figure(&'static str, &'static str);
 
-/// Whether the database is there.
+/// Whether the database is available.
 pub const STORAGE_UP: Figure =
-    Figure("quokka_storage_up", "1 where the database answers and takes writes, else 0.");
+    Figure("quokka_storage_up", "1 if the database is reachable and writable, otherwise 0.");
 /// How busy the pool is.
 pub const STORAGE_CONNECTIONS: Figure =
     Figure("quokka_storage_connections", "Connections to the database that are in use.");
-/// How large it is.
+/// The size limit of the pool.
 pub const STORAGE_CONNECTIONS_MAX: Figure = Figure(
     "quokka_storage_connections_max",
     "Connections that storage.pool and the database allow.",
@@ -23,20 +23,20 @@ pub const CLOCK_OFFSET: Figure = Figure(
     "quokka_storage_clock_offset_seconds",
     "How far this node's clock is ahead of the database's.",
 );
-/// How near a partition is to refusing commands.
+/// How close a partition is to its queue limit.
 pub const QUEUE_LONGEST: Figure =
     Figure("quokka_queue_depth_longest", "Commands waiting in the fullest queue.");
 /// `commands.queue_max`
-pub const QUEUE_MAX: Figure = Figure("quokka_queue_max", "The most commands that one queue takes.");
-/// `limits.connections_max`, or what the limit of open files leaves.
+pub const QUEUE_MAX: Figure = Figure("quokka_queue_max", "Limit on commands in one queue.");
+/// `limits.connections_max`, or less if the limit on open files requires it.
 pub const CONNECTIONS_MAX: Figure =
-    Figure("quokka_http_connections_max", "The most HTTP connections.");
+    Figure("quokka_http_connections_max", "Limit on open HTTP connections.");
 /// `feed.followers_max`
 pub const FOLLOWERS_MAX: Figure =
-    Figure("quokka_feed_followers_max", "The most requests for the feed at once.");
+    Figure("quokka_feed_followers_max", "Limit on concurrent feed requests.");
 
 impl Figure {
-    /// Shows this value from now on.
+    /// Sets the gauge.
     pub fn set(&self, value: f64) {
         gauge!(self.0).set(value);
     }
@@ -59,13 +59,13 @@ pub(super) fn describe() {
     Collector::default().describe();
 }
 
-/// Shows which program this is.
+/// Sets `quokka_build_info`.
 pub fn build(version: String, commit: String, schema: u32) {
     let labels = [("version", version), ("commit", commit), ("schema", schema.to_string())];
     gauge!(BUILD_INFO, &labels).set(1.0);
 }
 
-/// Sets `process_*`: of the server, without its handler processes.
+/// Updates the `process_*` metrics. They cover the server, without its handler processes.
 pub fn measure_process() {
     Collector::default().collect();
 }

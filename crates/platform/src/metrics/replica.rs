@@ -1,15 +1,15 @@
-//! The replica: how far it is behind, and where reads were answered that it could have answered.
+//! The lag of the replica, and which server served the reads that were eligible for it.
 
 use super::names::{REPLICA_IN_USE, REPLICA_LAG, REPLICA_READS};
 use metrics::{Counter, Gauge, counter, gauge};
 
-/// Of a node that has a replica.
+/// The metrics of a node that has a replica.
 pub struct ReplicaMetrics {
-    /// Whether reads may go there.
+    /// Whether reads may go to the replica.
     pub in_use: Gauge,
-    /// How far it was behind at most, at the last look.
+    /// An upper bound of its lag at the last check.
     pub lag: Gauge,
-    /// Pages of followers who catch up.
+    /// Feed pages of clients that are catching up.
     pub pages: Answered,
     /// Reads of entities.
     pub reads: Answered,
@@ -27,7 +27,7 @@ impl Answered {
         Answered { by_replica: by("replica"), by_primary: by("primary") }
     }
 
-    /// Counts a read by what the replica gave.
+    /// Counts a read for the replica if it returned a result, otherwise for the primary.
     pub fn count<T>(&self, of_replica: &Option<T>) {
         if of_replica.is_some() { &self.by_replica } else { &self.by_primary }.increment(1);
     }

@@ -4,15 +4,15 @@ use super::names::{REQUEST_SECONDS, REQUESTS_TOTAL};
 use metrics::{Counter, Histogram, counter, histogram};
 use std::time::Duration;
 
-/// Those that somebody may alert on. Others are shown from their first answer on.
+/// Statuses registered at 0, because alerts may use them. Others appear when they first occur.
 const STATUSES: [u16; 10] = [200, 400, 401, 403, 404, 422, 429, 500, 503, 504];
 
-/// Counts requests; make it once.
+/// Counts requests. Create it once.
 #[derive(Debug)]
-pub struct RequestMetrics(Vec<OfRoute>);
+pub struct RequestMetrics(Vec<PerRoute>);
 
 #[derive(Debug)]
-struct OfRoute {
+struct PerRoute {
     route: &'static str,
     statuses: [Counter; STATUSES.len()],
     seconds: Histogram,
@@ -23,9 +23,9 @@ fn total(route: &'static str, status: u16) -> Counter {
 }
 
 impl RequestMetrics {
-    /// Of these routes, from 0.
+    /// Registers the metrics of these routes at 0.
     pub fn new(routes: &[&'static str]) -> RequestMetrics {
-        let of = |&route| OfRoute {
+        let of = |&route| PerRoute {
             route,
             statuses: STATUSES.map(|status| total(route, status)),
             seconds: histogram!(REQUEST_SECONDS, "route" => route),
@@ -33,7 +33,7 @@ impl RequestMetrics {
         RequestMetrics(routes.iter().map(of).collect())
     }
 
-    /// Counts an answer on one of the routes.
+    /// Counts a response on one of the routes.
     pub fn count(&self, route: &'static str, status: u16, time: Duration) {
         let known = self.0.iter().find(|known| known.route == route);
         debug_assert!(known.is_some(), "{route} is not among the routes");

@@ -3,7 +3,7 @@
 use super::names::{SPANS_DROPPED, SPANS_SENT};
 use metrics::{Counter, counter};
 
-/// Counts what becomes of spans. Shown only where traces are on.
+/// Counts sent and dropped spans. Registered only if tracing is enabled.
 #[derive(Debug)]
 pub(crate) struct SpanMetrics {
     sent: Counter,
@@ -12,24 +12,24 @@ pub(crate) struct SpanMetrics {
 }
 
 impl SpanMetrics {
-    /// All of them, from 0.
+    /// Registers the counters at 0.
     pub fn new() -> SpanMetrics {
         let [queue_full, not_taken] =
             ["queue_full", "not_taken"].map(|reason| counter!(SPANS_DROPPED, "reason" => reason));
         SpanMetrics { sent: counter!(SPANS_SENT), queue_full, not_taken }
     }
 
-    /// The collector took so many.
+    /// Counts spans that the collector accepted.
     pub fn sent(&self, count: usize) {
         self.sent.increment(count as u64);
     }
 
-    /// So many met a full queue.
-    pub fn found_no_place(&self, count: usize) {
+    /// Counts spans dropped because the queue was full.
+    pub fn dropped_on_full_queue(&self, count: usize) {
         self.queue_full.increment(count as u64);
     }
 
-    /// The collector was away, or refused so many.
+    /// Counts spans dropped because the collector was unreachable or rejected them.
     pub fn not_taken(&self, count: usize) {
         self.not_taken.increment(count as u64);
     }

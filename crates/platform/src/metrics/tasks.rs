@@ -4,19 +4,19 @@ use super::names::{CALLS_HELD, TASK_COMMANDS_FAILED, TASKS_OVERDUE, TASKS_STUCK,
 use metrics::{counter, gauge};
 use std::time::Duration;
 
-/// How the tasks of the whole database stand.
+/// The state of all tasks in the database.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct TaskFigures {
-    /// For how long the first one has been due.
+    /// How long the most overdue task has been due.
     pub overdue: Duration,
-    /// How many are not tried until somebody asks.
+    /// How many are not retried until an operator intervenes.
     pub stuck: u64,
-    /// Whether calls wait since a backup was restored.
+    /// Whether calls are held after a restore from a backup.
     pub are_calls_held: bool,
 }
 
 impl TaskFigures {
-    /// Shows them from now on.
+    /// Sets the gauges.
     pub fn show(self) {
         gauge!(TASKS_OVERDUE).set(self.overdue.as_secs_f64());
         gauge!(TASKS_STUCK).set(self.stuck as f64);
@@ -24,19 +24,19 @@ impl TaskFigures {
     }
 }
 
-/// What came of one try of a task.
+/// The outcome of one attempt of a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TaskOutcome {
-    /// Its command was accepted, or its call answered.
+    /// Its command was accepted, or its call got a response.
     Done,
     /// Its command was rejected.
     Rejected,
-    /// It was cancelled or replaced in the last moment, somebody else was faster, or its entity is
+    /// It was cancelled or replaced at the last moment, another node ran it first, or its entity is
     /// gone.
     Dropped,
-    /// It is tried again.
+    /// It will be retried.
     Failed,
-    /// It is not tried again until somebody asks.
+    /// It is not retried until an operator intervenes.
     Stuck,
 }
 
@@ -51,13 +51,13 @@ impl TaskOutcome {
         }
     }
 
-    /// Counts one.
+    /// Counts one attempt with this outcome.
     pub fn count(self) {
         counter!(TASKS_TOTAL, "outcome" => self.label()).increment(1);
     }
 }
 
-/// Counts a fired command that failed by a fault of its task or its handler.
+/// Counts a fired command that failed because of an error in its task or its handler.
 pub fn count_failed_task_command() {
     counter!(TASK_COMMANDS_FAILED).increment(1);
 }

@@ -1,8 +1,8 @@
-//! How connections begin that came in.
+//! TLS handshakes of incoming connections.
 //!
-//! A handshake runs in the task of its connection, so a client that does not go on with it delays
-//! nobody. Its expensive part, the signature, takes turns ([`Acceptor::accept`]): however many
-//! clients come at once, half of the processor is left to those that are there.
+//! A handshake runs in the task of its connection, so a stalled client delays no other. The
+//! expensive step, signing, is limited by a semaphore ([`Acceptor::accept`]). However many clients
+//! connect at once, half of the cores remain for established connections.
 
 use super::names::{is_for_servers, names};
 use super::provider::provider;
@@ -23,32 +23,32 @@ use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio_rustls::{LazyConfigAcceptor, TlsStream};
 
-/// What clients may choose from, the best first.
+/// The ALPN protocols, in order of preference.
 const PROTOCOLS: [&[u8]; 2] = [b"h2", HTTP1];
-/// HTTP/1.1, as clients name it.
+/// The ALPN name of HTTP/1.1.
 pub(super) const HTTP1: &[u8] = b"http/1.1";
-/// What nodes name besides, to be shown the certificate that is for them. Nothing else speaks it.
+/// An extra ALPN name that nodes offer to get the node certificate. It is never negotiated.
 pub(super) const NODE: &[u8] = b"quokka-node";
 
-/// What a client has shown of itself; nothing, where it has no certificate.
+/// The identity that a client's certificate proves. Empty without a certificate.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Shown {
-    /// The names in a certificate that the authority of clients has signed.
+    /// The names in the certificate, if the client CA signed it.
     pub names: Option<Arc<[String]>>,
     /// Whether it has the certificate of a node.
     pub is_node: bool,
 }
 
-/// Begins connections that came in; a clone shares what is in force.
+/// Accepts incoming connections. Clones share the active configuration.
 #[derive(Clone)]
 pub struct Acceptor(Arc<Inner>);
 
 struct Inner {
-    in_force: ArcSwap<ServerSide>,
-    turns: Semaphore,
+    active: ArcSwap<ServerSide>,
+    signing_slots: Semaphore,
 }
 
-/// What holds for new connections.
+/// The configuration for new connections.
 pub(super) struct ServerSide {
     config: Arc<ServerConfig>,
     clients: Option<Arc<dyn ClientCertVerifier>>,
@@ -56,8 +56,8 @@ pub(super) struct ServerSide {
 }
 
 impl ServerSide {
-    /// Shows one certificate to clients and one to nodes. They may show one that one of these
-    /// authorities has signed; who shows another one is refused.
+    /// Presents one certificate to clients and one to nodes. A peer's certificate is optional, but
+    /// the handshake fails unless it is signed by one of these CAs.
     pub fn new(
         for_clients: Arc<CertifiedKey>,
         for_nodes: Arc<CertifiedKey>,
@@ -82,7 +82,7 @@ impl ServerSide {
         Ok(ServerSide { config: Arc::new(config), clients, nodes })
     }
 
-    /// What the certificates mean that a client has shown; that it has their key is known.
+    /// Classifies a peer's certificate chain. The handshake has proven that the peer has the key.
     fn shown(&self, chain: Option<&[CertificateDer<'static>]>) -> Shown {
         let Some([certificate, others @ ..]) = chain else { return Shown::default() };
         let now = UnixTime::now();
@@ -116,8 +116,8 @@ fn verifier(
     WebPkiClientVerifier::builder_with_provider(roots, provider()).allow_unauthenticated().build()
 }
 
-/// Whether one of these authorities has signed the certificate for a server. Nodes are servers, too:
-/// so the certificate of a client is not taken for a node's, whoever signed it.
+/// Whether one of these CAs has signed the certificate for server use. Nodes are also servers, so a
+/// client certificate never counts as a node's, whichever CA signed it.
 fn is_of_node(
     nodes: &RootCertStore,
     certificate: &CertificateDer<'_>,
@@ -132,29 +132,29 @@ fn is_of_node(
 }
 
 impl Acceptor {
-    pub(super) fn new(in_force: ServerSide) -> Acceptor {
+    pub(super) fn new(active: ServerSide) -> Acceptor {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Acceptor(Arc::new(Inner {
-            in_force: ArcSwap::from_pointee(in_force),
-            turns: Semaphore::new((cores / 2).max(1)),
+            active: ArcSwap::from_pointee(active),
+            signing_slots: Semaphore::new((cores / 2).max(1)),
         }))
     }
 
-    pub(super) fn replace(&self, in_force: ServerSide) {
-        self.0.in_force.store(Arc::new(in_force));
+    pub(super) fn replace(&self, active: ServerSide) {
+        self.0.active.store(Arc::new(active));
     }
 
-    /// Agrees with a client on how to talk. Takes as long as the client does: callers set a limit.
+    /// Performs the handshake. There is no timeout, so callers must set one.
     pub async fn accept(&self, stream: TcpStream) -> io::Result<(Stream, Shown)> {
         let greeted = LazyConfigAcceptor::new(Default::default(), stream).await?;
-        let in_force = self.0.in_force.load_full();
+        let active = self.0.active.load_full();
         let handshake = {
-            let _turn = self.0.turns.acquire().await;
-            // Signs at once, and waits for nothing.
-            greeted.into_stream(in_force.config.clone())
+            let _slot = self.0.signing_slots.acquire().await;
+            // This signs synchronously and does not wait for I/O.
+            greeted.into_stream(active.config.clone())
         };
         let stream = handshake.await?;
-        let shown = in_force.shown(stream.get_ref().1.peer_certificates());
+        let shown = active.shown(stream.get_ref().1.peer_certificates());
         Ok((Stream::Tls(Box::new(TlsStream::Server(stream))), shown))
     }
 }

@@ -1,8 +1,7 @@
-//! The certificates, keys and authorities that the settings name, and what becomes of it when the
-//! files change.
+//! Loads the configured certificates, keys and CAs, and reloads them when the files change.
 //!
-//! All of them are read together and replaced together. Where one cannot be used, or a key does not
-//! fit its certificate, nothing is replaced and the log says why.
+//! All files are read and replaced together. If one is invalid, or a key does not match its
+//! certificate, nothing is replaced and the reason is logged.
 
 use super::acceptor::{Acceptor, ServerSide};
 use super::connector::{Connector, node_side};
@@ -17,31 +16,31 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often the files are looked at.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
-/// The most authorities of nodes. Whoever has a certificate of one is a node, so a file with more is
-/// most likely the system's.
+/// How often the files are polled.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// The limit on node CAs. Any certificate from one of them authenticates a node, and a file with
+/// more is most likely the system's bundle.
 const NODE_AUTHORITIES_MAX: usize = 10;
 
 /// A certificate and its key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pair {
-    /// The certificate, and those between it and the authority.
+    /// The certificate, followed by any intermediate certificates.
     pub certificate: PathBuf,
     /// Its private key.
     pub key: PathBuf,
 }
 
-/// The files that the settings name.
+/// The configured files.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Files {
-    /// What the server shows to clients; none where it speaks without TLS.
+    /// The server's certificate, or `None` if TLS is off.
     pub server: Option<Pair>,
-    /// The authorities of clients.
+    /// The CAs for client certificates.
     pub clients: Option<PathBuf>,
-    /// What this node shows to others, where that is not the same.
+    /// The certificate for other nodes, if it differs from the server's.
     pub node: Option<Pair>,
-    /// The authorities of nodes. With them, nobody is a node without a certificate.
+    /// The CAs for node certificates. If set, every node must present a certificate.
     pub nodes: Option<PathBuf>,
 }
 
@@ -70,7 +69,8 @@ impl Files {
             && nodes.len() > NODE_AUTHORITIES_MAX
         {
             let reason = format!(
-                "holds {} authorities: name your own alone, since whoever has a certificate of one of them counts as a node",
+                "contains {} certificate authorities: list only your own, because any certificate \
+                 from one of them authenticates a node",
                 nodes.len()
             );
             return Err(FileError::new(file, reason));
@@ -81,17 +81,17 @@ impl Files {
             (Some(server), Some(node)) => ServerSide::new(server, node, clients, nodes).map(Some),
             _ => Ok(None),
         };
-        // What is wrong by then is in no single file.
+        // An error at this point does not belong to a single file.
         let failed = |reason| FileError { file: "certificates".into(), reason };
         Ok(Read { incoming: incoming.map_err(failed)?, outgoing: outgoing.map_err(failed)?, ends })
     }
 }
 
-/// What the files come to.
+/// The TLS configuration built from the files.
 struct Read {
     incoming: Option<ServerSide>,
     outgoing: ClientConfig,
-    /// When the server's certificate ends.
+    /// When the server's certificate expires.
     ends: Option<String>,
 }
 
@@ -107,12 +107,12 @@ fn read_pair(pair: &Pair) -> Result<Arc<CertifiedKey>, FileError> {
     Ok(Arc::new(fitting))
 }
 
-/// Keeps what the files come to in force.
+/// Keeps the active TLS configuration in sync with the files.
 pub struct Certificates {
     files: Files,
     acceptor: Option<Acceptor>,
     connector: Connector,
-    /// The fingerprint of what was read last, whether it could be used or not.
+    /// The fingerprint of the files that were read last, even if they were invalid.
     read: Mutex<[u8; 32]>,
 }
 
@@ -122,7 +122,7 @@ impl Certificates {
         let fingerprint = files.fingerprint();
         let Read { incoming, outgoing, ends } = files.read()?;
         if incoming.is_some() {
-            tracing::info!(ends, "the server speaks TLS");
+            tracing::info!(ends, "TLS enabled");
         }
         Ok(Certificates {
             acceptor: incoming.map(Acceptor::new),
@@ -132,17 +132,17 @@ impl Certificates {
         })
     }
 
-    /// Begins connections that came in; none where the server speaks without TLS.
+    /// The acceptor for incoming connections, or `None` if TLS is off.
     pub fn acceptor(&self) -> Option<&Acceptor> {
         self.acceptor.as_ref()
     }
 
-    /// Begins connections to other nodes.
+    /// The connector for connections to other nodes.
     pub fn connector(&self) -> &Connector {
         &self.connector
     }
 
-    /// Reads all files again, and has new connections use what is in them. Blocks while it reads.
+    /// Reloads all files for new connections. Blocks while it reads.
     pub fn reload(&self) {
         if self.files.all().next().is_none() {
             return;
@@ -151,7 +151,7 @@ impl Certificates {
         let Read { incoming, outgoing, ends } = match self.files.read() {
             Ok(read) => read,
             Err(error) => {
-                tracing::error!(%error, "certificates were not loaded again; those before them stay in force");
+                tracing::error!(%error, "cannot reload certificates; keeping the previous ones");
                 return;
             }
         };
@@ -159,21 +159,22 @@ impl Certificates {
             acceptor.replace(incoming);
         }
         self.connector.replace(outgoing);
-        tracing::info!(ends, "certificates loaded again");
+        tracing::info!(ends, "certificates reloaded");
     }
 
-    /// Reads the files again whenever they have changed. Ends only where there are none.
+    /// Reloads the files whenever they change. Returns only if no files are configured.
     pub async fn follow(self: Arc<Self>) {
         if self.files.all().next().is_none() {
             return;
         }
         let mut last = None;
         loop {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             let certificates = self.clone();
             let looked = tokio::task::spawn_blocking(move || {
                 let found = certificates.files.fingerprint();
-                // Certificate and key are replaced one after the other.
+                // Wait for two equal polls, because certificate and key are not replaced
+                // atomically.
                 if last == Some(found) && found != *certificates.read.lock() {
                     certificates.reload();
                 }

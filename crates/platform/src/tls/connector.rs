@@ -1,8 +1,8 @@
-//! How connections begin that go out: to a server that an operator names, and to other nodes.
+//! Outgoing connections, to a server that an operator specifies and to other nodes.
 //!
-//! Nodes without an authority of their own (`cluster.ca`) take every certificate of each other.
-//! That keeps what they say from whoever listens, and proves nothing, as without TLS; so
-//! certificates can be given to a running cluster one node after another, before they are demanded.
+//! Without `cluster.ca`, nodes accept any certificate from each other. That encrypts the traffic
+//! but authenticates no one. It allows rolling certificates out to a running cluster one node at a
+//! time, before they are required.
 
 use super::acceptor::{HTTP1, NODE};
 use super::names::issuer;
@@ -26,7 +26,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, TlsStream};
 use url::Url;
 
-/// Where Linux systems keep the authorities that they trust.
+/// The locations of the system's CA bundle on Linux.
 const SYSTEM_FILES: [&str; 5] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
@@ -34,20 +34,20 @@ const SYSTEM_FILES: [&str; 5] = [
     "/etc/ssl/ca-bundle.pem",
     "/etc/ssl/cert.pem",
 ];
-/// The variable that names another file, as for other programs.
+/// The conventional environment variable that overrides the location.
 const SYSTEM_FILE_VARIABLE: &str = "SSL_CERT_FILE";
 
-/// Where an `http` or `https` URL leads.
+/// The target of an `http` or `https` URL.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Address {
     /// `host:port`, to connect to.
     pub host_and_port: String,
-    /// Whose certificate is expected there; none without TLS.
+    /// The name that the certificate must have, or `None` without TLS.
     server: Option<ServerName<'static>>,
 }
 
 impl Address {
-    /// Of a URL; none where it is of another kind.
+    /// Returns `None` unless the URL is `http` or `https`.
     pub fn of(url: &Url) -> Option<Address> {
         let (host, port) = (url.host_str()?, url.port_or_known_default()?);
         let server = match url.scheme() {
@@ -59,22 +59,22 @@ impl Address {
     }
 }
 
-/// Begins connections that go out; a clone shares what is in force.
+/// Opens outgoing connections. Clones share the active configuration.
 #[derive(Clone)]
 pub struct Connector {
-    /// None where nobody is reached over TLS.
-    in_force: Option<Arc<ArcSwap<ClientConfig>>>,
+    /// `None` if TLS is never used.
+    active: Option<Arc<ArcSwap<ClientConfig>>>,
     is_mutual: bool,
 }
 
 impl Connector {
     /// Without TLS.
     pub fn plain() -> Connector {
-        Connector { in_force: None, is_mutual: false }
+        Connector { active: None, is_mutual: false }
     }
 
-    /// To a server that an operator names by its URL. Over TLS it has to have a certificate of an
-    /// authority that is in this file, else of one that the system trusts.
+    /// A connector for a server that an operator specifies by URL. With TLS, its certificate must
+    /// be signed by a CA in the file `ca`, or by a system CA if there is no file.
     pub fn to_server(url: &str, ca: Option<&Path>) -> Result<Connector, FileError> {
         if !Url::parse(url).is_ok_and(|url| url.scheme() == "https") {
             return Ok(Connector::plain());
@@ -82,11 +82,11 @@ impl Connector {
         Connector::to_servers(ca)
     }
 
-    /// As [`Connector::to_server`], for any that speak TLS.
+    /// Like [`Connector::to_server`], for any server that uses TLS.
     pub fn to_servers(ca: Option<&Path>) -> Result<Connector, FileError> {
         let (file, roots) = match ca {
             Some(file) => (file.to_owned(), pem::authorities(file)?),
-            None => authorities_of_system()?,
+            None => system_authorities()?,
         };
         let mut config =
             client_side(None, Some(roots)).map_err(|reason| FileError::new(&file, reason))?;
@@ -94,23 +94,23 @@ impl Connector {
         Ok(Connector::new(config, false))
     }
 
-    /// With `is_mutual`, both ends have to show certificates, so there is no way without TLS.
-    pub(super) fn new(in_force: ClientConfig, is_mutual: bool) -> Connector {
-        Connector { in_force: Some(Arc::new(ArcSwap::from_pointee(in_force))), is_mutual }
+    /// With `is_mutual`, both ends must present certificates, so plain connections are not allowed.
+    pub(super) fn new(active: ClientConfig, is_mutual: bool) -> Connector {
+        Connector { active: Some(Arc::new(ArcSwap::from_pointee(active))), is_mutual }
     }
 
-    pub(super) fn replace(&self, in_force: ClientConfig) {
-        if let Some(before) = &self.in_force {
-            before.store(Arc::new(in_force));
+    pub(super) fn replace(&self, active: ClientConfig) {
+        if let Some(before) = &self.active {
+            before.store(Arc::new(active));
         }
     }
 
-    /// Whether both ends have to show certificates.
+    /// Whether both ends must present certificates (mutual TLS).
     pub fn is_mutual(&self) -> bool {
         self.is_mutual
     }
 
-    /// Connects. Takes as long as the network and the server do: callers set a limit.
+    /// Connects. There is no timeout, so callers must set one.
     pub async fn connect(&self, address: &Address) -> io::Result<Stream> {
         if self.is_mutual && address.server.is_none() {
             return Err(io::Error::other("the URL is not https, and cluster.ca is set"));
@@ -121,21 +121,21 @@ impl Connector {
         if address.server.is_none() {
             return Ok(Stream::Plain(stream));
         }
-        // Boxed, so that what waits for a connection without TLS stays as small as it is.
+        // Boxed, so that the future stays small for connections without TLS.
         let stream = Box::pin(self.secure(address, stream)).await?;
         Ok(Stream::Tls(Box::new(TlsStream::Client(stream))))
     }
 
-    /// Begins TLS on a connection that the caller has made.
+    /// Performs the TLS handshake on an existing connection.
     pub async fn secure<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         address: &Address,
         stream: S,
     ) -> io::Result<tokio_rustls::client::TlsStream<S>> {
-        let (Some(in_force), Some(server)) = (&self.in_force, &address.server) else {
+        let (Some(active), Some(server)) = (&self.active, &address.server) else {
             return Err(io::Error::other("TLS was not expected"));
         };
-        TlsConnector::from(in_force.load_full()).connect(server.clone(), stream).await
+        TlsConnector::from(active.load_full()).connect(server.clone(), stream).await
     }
 }
 
@@ -145,8 +145,8 @@ impl fmt::Debug for Connector {
     }
 }
 
-/// What the other end has said against this one's certificate, where that is why a connection broke:
-/// a client hears of it when its first answer should come.
+/// The TLS error behind a broken connection, if any. If the peer rejects our certificate, a client
+/// learns of it only when it reads the first response.
 pub fn objection(error: &(dyn Error + 'static)) -> Option<String> {
     let mut cause = Some(error);
     while let Some(error) = cause {
@@ -159,14 +159,14 @@ pub fn objection(error: &(dyn Error + 'static)) -> Option<String> {
     None
 }
 
-/// The authorities that the system trusts, and the file that names them.
-fn authorities_of_system() -> Result<(PathBuf, RootCertStore), FileError> {
+/// The system's CA bundle: its path and its certificates.
+fn system_authorities() -> Result<(PathBuf, RootCertStore), FileError> {
     let named = std::env::var_os(SYSTEM_FILE_VARIABLE).map(PathBuf::from);
     let file = named
         .or_else(|| SYSTEM_FILES.map(PathBuf::from).into_iter().find(|file| file.exists()))
         .unwrap_or_else(|| SYSTEM_FILES[0].into());
     let mut roots = RootCertStore::empty();
-    // Systems keep some that are too old to be read.
+    // Some bundles contain certificates that are too old to parse.
     let (taken, _) = roots.add_parsable_certificates(pem::certificates(&file)?);
     match taken {
         0 => Err(FileError::new(&file, "holds no authority")),
@@ -174,8 +174,8 @@ fn authorities_of_system() -> Result<(PathBuf, RootCertStore), FileError> {
     }
 }
 
-/// What connections between nodes begin with: what this node shows where it is asked for, and the
-/// authorities of nodes. Without authorities, every certificate is taken.
+/// The configuration for connections between nodes: this node's certificate, presented on request,
+/// and the node CAs. Without CAs, any certificate is accepted.
 pub(super) fn node_side(
     own: Option<Arc<CertifiedKey>>,
     nodes: Option<RootCertStore>,
@@ -194,7 +194,7 @@ fn client_side(
         .map_err(|error| error.to_string())?;
     let config = match roots {
         Some(roots) => config.with_root_certificates(roots),
-        None => config.dangerous().with_custom_certificate_verifier(Arc::new(TakesAll(
+        None => config.dangerous().with_custom_certificate_verifier(Arc::new(AcceptAny(
             provider().signature_verification_algorithms,
         ))),
     };
@@ -204,8 +204,8 @@ fn client_side(
     })
 }
 
-/// Shows a certificate to those who ask for one of its authority, and none to others: they would
-/// refuse it, and take who has none.
+/// Presents the certificate only to servers that accept its issuer. Other servers would reject it,
+/// although they accept a client without a certificate.
 #[derive(Debug)]
 struct Identity {
     own: Arc<CertifiedKey>,
@@ -230,11 +230,11 @@ impl ResolvesClientCert for Identity {
     }
 }
 
-/// Takes every certificate, whoever shows it; only that the server has its key is checked.
+/// Accepts any certificate, and only checks that the server has its private key.
 #[derive(Debug)]
-struct TakesAll(WebPkiSupportedAlgorithms);
+struct AcceptAny(WebPkiSupportedAlgorithms);
 
-impl ServerCertVerifier for TakesAll {
+impl ServerCertVerifier for AcceptAny {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,

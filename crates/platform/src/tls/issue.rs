@@ -1,6 +1,6 @@
-//! Makes an authority, and certificates that it signs, for whoever has no authority yet.
+//! Creates a certificate authority (CA) and certificates, for operators who have no CA yet.
 //!
-//! Keys are readable by their owner alone. No file is ever overwritten.
+//! Keys are readable only by their owner. No file is ever overwritten.
 
 use super::pem::FileError;
 use jiff::civil::Date;
@@ -15,23 +15,23 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-/// The name of an authority's files.
+/// The base name of the CA's files.
 const AUTHORITY: &str = "ca";
-/// For how long certificates are valid, in days.
+/// How long certificates are valid, in days.
 const AUTHORITY_DAYS: i64 = 3650;
 const DAYS: i64 = 730;
 
-/// Whom a certificate is for.
+/// The subject of a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Holder {
-    /// A node, which is a server to clients and a client to other nodes: the names and addresses by
-    /// which it is reached.
+    /// A node, with its host names and addresses. It is a server to clients and a client to other
+    /// nodes.
     Node(Vec<String>),
-    /// A client, known by its name.
+    /// A client, identified by its name.
     Client,
 }
 
-/// What was written.
+/// The files that were written.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Issued {
     /// The certificate.
@@ -42,9 +42,9 @@ pub struct Issued {
     pub until: Date,
 }
 
-/// Makes an authority: `ca.pem` and `ca-key.pem` in this folder.
+/// Creates a CA: `ca.pem` and `ca-key.pem` in this directory.
 pub fn authority(folder: &Path) -> Result<Issued, FileError> {
-    // No two have the same name: programs look for the authority of a certificate by it.
+    // The name must be unique, because TLS libraries look up a certificate's issuer by name.
     let (mut params, until) = params(&format!("quokka CA {}", xid::new()), AUTHORITY_DAYS);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
@@ -54,7 +54,7 @@ pub fn authority(folder: &Path) -> Result<Issued, FileError> {
     paths.write(&certificate.pem(), &key.serialize_pem(), until)
 }
 
-/// Makes a certificate, signed by the authority in the same folder: `NAME.pem` and `NAME-key.pem`.
+/// Creates `NAME.pem` and `NAME-key.pem`, signed by the CA in the same directory.
 pub fn certificate(folder: &Path, name: &str, holder: &Holder) -> Result<Issued, FileError> {
     let (paths, authority) = (Paths::of(folder, name), Paths::of(folder, AUTHORITY));
     let refused = |error| FileError::new(&paths.certificate, error);
@@ -80,7 +80,7 @@ fn key() -> Result<KeyPair, rcgen::Error> {
     KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
 }
 
-/// Valid from yesterday, since clocks differ, for so many days.
+/// Valid for this many days, and from yesterday to allow for clock skew.
 fn params(name: &str, days: i64) -> (CertificateParams, Date) {
     let today = Timestamp::now().to_zoned(TimeZone::UTC).date();
     let (from, until) =
@@ -96,9 +96,10 @@ fn params(name: &str, days: i64) -> (CertificateParams, Date) {
 
 fn read(path: &Path) -> Result<String, FileError> {
     std::fs::read_to_string(path).map_err(|error| match error.kind() {
-        io::ErrorKind::NotFound => {
-            FileError::new(path, "is not there; `quokka cert ca` makes an authority")
-        }
+        io::ErrorKind::NotFound => FileError::new(
+            path,
+            "does not exist; create a certificate authority with `quokka cert ca`",
+        ),
         _ => FileError::new(path, format!("cannot be read: {error}")),
     })
 }
@@ -127,7 +128,7 @@ impl Paths {
     }
 }
 
-const EXISTS: &str = "is there already, and is not overwritten";
+const EXISTS: &str = "already exists and is not overwritten";
 
 fn write_new(path: &Path, mode: u32, text: &str) -> Result<(), FileError> {
     let written = OpenOptions::new()
@@ -148,12 +149,12 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     #[test]
-    fn keys_are_for_their_owner_and_nothing_is_overwritten() {
+    fn keys_are_private_and_nothing_is_overwritten() {
         let folder = tempfile::tempdir().unwrap();
         let at = |name: &str| folder.path().join(name);
         let node = Holder::Node(vec!["localhost".into(), "127.0.0.1".into()]);
         let missing = certificate(folder.path(), "n1", &node).unwrap_err().to_string();
-        assert!(missing.contains("ca-key.pem: is not there"), "{missing}");
+        assert!(missing.contains("ca-key.pem: does not exist"), "{missing}");
         let made = authority(folder.path()).unwrap();
         assert_eq!((made.certificate, made.key), (at("ca.pem"), at("ca-key.pem")));
         certificate(folder.path(), "n1", &node).unwrap();

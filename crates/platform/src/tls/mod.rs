@@ -1,11 +1,11 @@
-//! TLS: who this server is to its clients, who they are to it, and how nodes know each other.
+//! TLS for the server, its clients, and connections between nodes.
 //!
-//! [`Certificates`] reads the files that the settings name, and reads them again when they change.
-//! [`Acceptor`] begins connections that came in, [`Connector`] those that go out; both use what is
-//! in force at that moment, and connections that are open go on. [`issue`] makes an authority and
+//! [`Certificates`] loads the configured files, and reloads them when they change. [`Acceptor`]
+//! handles incoming connections and [`Connector`] outgoing ones. Both use the active configuration,
+//! and a reload does not affect open connections. [`issue`] creates a certificate authority and
 //! certificates, for `quokka cert`.
 //!
-//! Nothing here speaks HTTP, and nothing decides what a client may do.
+//! This module knows nothing of HTTP or authorization.
 
 mod acceptor;
 mod certificates;

@@ -1,4 +1,4 @@
-//! What a certificate says of itself.
+//! Reads the fields of an X.509 certificate.
 
 use rustls::pki_types::CertificateDer;
 use std::net::IpAddr;
@@ -10,8 +10,8 @@ fn parsed<'a>(certificate: &'a CertificateDer<'_>) -> Option<X509Certificate<'a>
     parse_x509_certificate(certificate).ok().map(|(_, certificate)| certificate)
 }
 
-/// Whom it names: its alternative names (hosts, addresses, e-mail addresses, URIs), else its common
-/// name.
+/// Its subject alternative names (hosts, IP addresses, email addresses, URIs), or its common name
+/// if it has none.
 pub(super) fn names(certificate: &CertificateDer<'_>) -> Vec<String> {
     let Some(certificate) = parsed(certificate) else { return Vec::new() };
     let alternative = certificate.subject_alternative_name().ok().flatten();
@@ -41,20 +41,20 @@ fn text(name: &GeneralName<'_>) -> Option<String> {
     }
 }
 
-/// Whether it says itself that it is for servers. One that says nothing of its use is for everything,
-/// also for clients.
+/// Whether its extended key usage explicitly allows server use. A certificate without the extension
+/// is valid for any use, including clients, so it does not count.
 pub(super) fn is_for_servers(certificate: &CertificateDer<'_>) -> bool {
     let usage = parsed(certificate)
         .and_then(|certificate| Some(certificate.extended_key_usage().ok()??.value.server_auth));
     usage == Some(true)
 }
 
-/// Who signed it, as servers name the authorities whose certificates they want to see.
+/// Its issuer, in the form in which servers list the CAs that they accept.
 pub(super) fn issuer(certificate: &CertificateDer<'_>) -> Option<Vec<u8>> {
     parsed(certificate).map(|certificate| certificate.issuer().as_raw().to_vec())
 }
 
-/// When it ends, for people.
+/// Its expiry time, for the log.
 pub(super) fn end(certificate: &CertificateDer<'_>) -> Option<String> {
     parsed(certificate).map(|certificate| certificate.validity().not_after.to_string())
 }

@@ -1,4 +1,7 @@
 //! Reads certificates and keys from PEM files.
+//!
+//! An error in the CA file of an outgoing call becomes the call's failure reason, which handlers
+//! receive and record. Those messages must not change.
 
 use rustls::RootCertStore;
 use rustls::pki_types::pem::{self, PemObject};
@@ -48,7 +51,7 @@ pub fn key(path: &Path) -> Result<PrivateKeyDer<'static>, FileError> {
     })
 }
 
-/// The certificates of a file, as authorities.
+/// The certificates of a file, as trusted roots.
 pub(super) fn authorities(path: &Path) -> Result<RootCertStore, FileError> {
     let mut roots = RootCertStore::empty();
     for certificate in certificates(path)? {

@@ -1,15 +1,15 @@
-//! Which library does the cryptography: ring, and no other.
+//! Selects `ring` as the only cryptography provider.
 
 use rustls::crypto::{CryptoProvider, ring};
 use std::sync::Arc;
 
-/// Has everything in this process that speaks TLS use ring, the drivers of databases included. Does
-/// nothing where a choice was made before.
+/// Makes `ring` the default for all TLS in this process, including database drivers. Does nothing
+/// if a provider is already installed.
 pub fn install_provider() {
     let _ = ring::default_provider().install_default();
 }
 
-/// What the settings of connections are built on.
+/// The provider for TLS configurations.
 pub(super) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }

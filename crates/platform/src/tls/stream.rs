@@ -7,20 +7,20 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsStream;
 
-/// A connection whose bytes are what both ends say, whatever goes over the network.
+/// A connection that reads and writes plaintext, with or without TLS.
 ///
-/// Many peers close the connection without saying so in TLS first. That is its end and no error:
-/// HTTP itself tells where a message ends.
+/// Many peers close the connection without a TLS `close_notify`. That counts as the end of the
+/// stream and not as an error, because HTTP delimits its own messages.
 #[derive(Debug)]
 pub enum Stream {
     /// Without TLS.
     Plain(TcpStream),
-    /// With it. Boxed, since it is many times as large.
+    /// With TLS. Boxed, because it is many times larger.
     Tls(Box<TlsStream<TcpStream>>),
 }
 
 impl Stream {
-    /// The socket itself, past TLS.
+    /// The underlying socket.
     pub fn socket(&mut self) -> &mut TcpStream {
         match self {
             Stream::Plain(stream) => stream,

@@ -1,5 +1,5 @@
-//! The way to the collector: the library's exporter of OTLP over HTTP, on the client and the TLS
-//! that the rest of the program uses.
+//! Exports spans to the collector with the library's OTLP/HTTP exporter, using the same HTTP client
+//! and TLS as the rest of quokka.
 
 use crate::proxy;
 use async_trait::async_trait;
@@ -21,16 +21,16 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use url::Url;
 
-/// Where a collector takes spans, below its address.
+/// The path for spans, relative to the collector's URL.
 const PATH: &str = "/v1/traces";
-/// How long the collector has for one batch of spans.
+/// The timeout for exporting one batch.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// How many bytes of a response are kept, and how many characters of its message are logged.
 const RESPONSE_MAX: usize = 64 << 10;
 const MESSAGE_MAX: usize = 500;
 
-/// Reads `name=value,name=value`, as `OTEL_EXPORTER_OTLP_HEADERS` is written: values may be
-/// percent-encoded. None where the text has another form.
+/// Parses `name=value,name=value`, the format of `OTEL_EXPORTER_OTLP_HEADERS`. Values may be
+/// percent-encoded. Returns `None` if the input is malformed.
 pub fn parse_headers(text: &str) -> Option<HeaderMap> {
     let mut headers = HeaderMap::new();
     for pair in text.split(',') {
@@ -43,7 +43,7 @@ pub fn parse_headers(text: &str) -> Option<HeaderMap> {
     Some(headers)
 }
 
-/// Encodes spans, sends them, and tries again where the collector asks for that. Adds to
+/// An exporter that encodes and sends spans, and retries if the collector asks for it. It adds to
 /// `rejected` the spans that the collector rejects in a successful response.
 pub(super) fn exporter(
     url: &str,
@@ -51,17 +51,17 @@ pub(super) fn exporter(
     rejected: Arc<AtomicUsize>,
 ) -> io::Result<SpanExporter> {
     let headers = headers.map_or(Some(HeaderMap::new()), parse_headers);
-    let headers = headers.ok_or_else(|| io::Error::other("traces.headers cannot be read"))?;
-    let mut url = Url::parse(url).map_err(|_| io::Error::other("traces.url is no URL"))?;
+    let headers = headers.ok_or_else(|| io::Error::other("traces.headers is malformed"))?;
+    let mut url = Url::parse(url).map_err(|_| io::Error::other("traces.url is not a valid URL"))?;
     let above = url.path().trim_end_matches('/').trim_end_matches(PATH);
     url.set_path(&format!("{above}{PATH}"));
     let client = proxy::client_for(&url)
         .timeout(TIMEOUT)
-        // The headers are secrets, and for this address alone.
+        // The headers are secrets, meant only for this URL.
         .redirect(reqwest::redirect::Policy::none())
         .build()
         .map_err(io::Error::other)?;
-    // Without an address the library would read that of the environment. It gets no password.
+    // Without an endpoint, the library would use the environment's. The origin has no password.
     let origin = url.origin().ascii_serialization();
     let runtime = Handle::current();
     let (is_failing, is_rejecting) = (AtomicBool::new(false), AtomicBool::new(false));
@@ -81,7 +81,7 @@ struct Collector {
     client: reqwest::Client,
     url: Url,
     headers: HeaderMap,
-    /// The library's thread has none of its own.
+    /// The library's export thread has no runtime.
     runtime: Handle,
     is_failing: AtomicBool,
     is_rejecting: AtomicBool,
@@ -97,8 +97,8 @@ impl HttpClient for Collector {
         let answered = self.runtime.spawn(send(request)).await?;
         self.note(match &answered {
             Ok(answer) if answer.status().is_success() => None,
-            Ok(answer) => Some(format!("it answers {}", answer.status())),
-            Err(error) => Some(first_cause(error).to_string()),
+            Ok(answer) => Some(format!("it returned {}", answer.status())),
+            Err(error) => Some(root_cause(error).to_string()),
         });
         let (head, body) = answered?.into_parts();
         if head.status.is_success() {
@@ -111,12 +111,12 @@ impl HttpClient for Collector {
 }
 
 impl Collector {
-    /// Says when trouble begins, and when it ends.
+    /// Logs when exports start to fail, and when they recover.
     fn note(&self, trouble: Option<String>) {
         let was_failing = self.is_failing.swap(trouble.is_some(), Ordering::Relaxed);
         match (trouble, was_failing) {
-            (Some(reason), false) => tracing::warn!(reason, "the collector takes no spans"),
-            (None, true) => tracing::info!("the collector takes spans again"),
+            (Some(reason), false) => tracing::warn!(reason, "cannot export spans to the collector"),
+            (None, true) => tracing::info!("span export has recovered"),
             (Some(_), true) | (None, false) => {}
         }
     }
@@ -132,9 +132,9 @@ impl Collector {
     }
 }
 
-/// What lies behind "error sending request", such as a refused connection or a certificate.
-fn first_cause<'e>(error: &'e (dyn Error + 'static)) -> &'e (dyn Error + 'static) {
-    error.source().map_or(error, first_cause)
+/// The root cause of "error sending request", such as a refused connection or a bad certificate.
+fn root_cause<'e>(error: &'e (dyn Error + 'static)) -> &'e (dyn Error + 'static) {
+    error.source().map_or(error, root_cause)
 }
 
 /// The response, with the start of its body. The rest is read so that the connection can be reused.

@@ -1,11 +1,11 @@
-//! Traces: spans of requests and commands, sent to a collector of OpenTelemetry.
+//! Tracing: spans of requests and commands, exported to an OpenTelemetry collector.
 //!
-//! Like the log and the metrics, they belong to the process: [`Tracer::installed`] is none unless
-//! the server has started one, and then nothing here runs. Spans are made from times that were
-//! noted, since one batch works for commands of many traces.
+//! Like logging and metrics, tracing is global to the process. [`Tracer::installed`] returns `None`
+//! unless the server has installed a tracer, and nothing here runs without one. Spans are built
+//! from recorded timestamps, because one batch serves commands of many traces.
 //!
-//! Nobody waits for the collector. Spans wait in a bounded queue for a thread of their own; those
-//! that find no place, or that the collector does not take, are dropped and counted.
+//! No request waits for the collector. A dedicated thread exports spans from a bounded queue. Spans
+//! that do not fit, or that the collector does not accept, are dropped and counted.
 
 mod collector;
 mod span;

@@ -1,4 +1,4 @@
-//! One span, from its beginning until it is handed to the tracer.
+//! One span, from its start until it is handed to the tracer.
 
 use super::traceparent::Traceparent;
 use opentelemetry::trace::{SpanContext, SpanKind, Status};
@@ -7,7 +7,7 @@ use opentelemetry_sdk::trace::{IdGenerator, RandomIdGenerator, SpanData};
 use std::borrow::Cow;
 use std::time::SystemTime;
 
-/// Where a span belongs.
+/// The parent of a span.
 #[derive(Debug, Clone, Copy)]
 pub struct Parent {
     trace_id: TraceId,
@@ -16,18 +16,18 @@ pub struct Parent {
 }
 
 impl Parent {
-    /// At the top of a new trace.
+    /// The root of a new trace.
     pub fn root() -> Parent {
         let trace_id = RandomIdGenerator::default().new_trace_id();
         Parent { trace_id, span_id: SpanId::INVALID, is_remote: false }
     }
 
-    /// Below a span of another process; none where that one is not sampled.
+    /// A span of another process. Returns `None` if it is not sampled.
     pub fn remote(traceparent: Traceparent<'_>) -> Option<Parent> {
         Parent::local(traceparent).map(|parent| Parent { is_remote: true, ..parent })
     }
 
-    /// Below a span of this one.
+    /// A span of this process.
     pub fn local(traceparent: Traceparent<'_>) -> Option<Parent> {
         let trace_id = TraceId::from_hex(traceparent.trace_id).ok()?;
         let span_id = SpanId::from_hex(traceparent.span_id).ok()?;
@@ -40,7 +40,7 @@ impl Parent {
 pub struct Span(pub(super) SpanData);
 
 impl Span {
-    /// Of work within the server.
+    /// A span for internal work.
     pub fn new(name: impl Into<Cow<'static, str>>, parent: Parent, began: SystemTime) -> Span {
         Span(SpanData {
             span_context: SpanContext::new(
@@ -65,19 +65,19 @@ impl Span {
         })
     }
 
-    /// Of a request that has just come.
+    /// A span for a request that has just arrived.
     pub fn of_request(name: String, parent: Parent) -> Span {
         let Span(data) = Span::new(name, parent, SystemTime::now());
         Span(SpanData { span_kind: SpanKind::Server, ..data })
     }
 
-    /// For the spans below it.
+    /// This span as the parent of others.
     pub fn as_parent(&self) -> Parent {
         let context = &self.0.span_context;
         Parent { trace_id: context.trace_id(), span_id: context.span_id(), is_remote: false }
     }
 
-    /// The same as text, which other nodes understand.
+    /// This span as a `traceparent`, for other nodes.
     pub fn traceparent(&self) -> String {
         let Parent { trace_id, span_id, .. } = self.as_parent();
         format!("00-{trace_id}-{span_id}-01")
@@ -93,18 +93,18 @@ impl Span {
         self.0.attributes.push(KeyValue::new(key, value));
     }
 
-    /// Adds one that is a count.
+    /// Adds an integer attribute.
     pub fn count(&mut self, key: &'static str, count: impl TryInto<i64>) {
         self.set(key, count.try_into().unwrap_or(i64::MAX));
     }
 
-    /// Marks it as a failure of the server. Only the kind is told: messages may quote documents.
+    /// Marks it as a server error. Only the kind is recorded, because messages may quote documents.
     pub fn fail(&mut self, kind: impl Into<Value>) {
         self.set("error.type", kind);
         self.0.status = Status::error("");
     }
 
-    /// Ends it; not before its beginning, should the clock have been set back.
+    /// Ends the span, no earlier than its start even if the clock was set back.
     #[must_use]
     pub fn ended(mut self, at: SystemTime) -> Span {
         self.0.end_time = at.max(self.0.start_time);

@@ -1,11 +1,11 @@
 //! The `traceparent` of W3C Trace Context.
 
-/// Which span of which trace has asked.
+/// The trace and span that a request comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Traceparent<'a> {
     /// 32 hexadecimal digits.
     pub trace_id: &'a str,
-    /// 16 of them.
+    /// 16 hexadecimal digits.
     pub span_id: &'a str,
     /// Whether the caller records this trace.
     pub is_sampled: bool,
@@ -33,7 +33,7 @@ impl<'a> Traceparent<'a> {
         })
     }
 
-    /// The trace id in a text that is a whole `traceparent`, or that id alone.
+    /// The trace id of a string that is either a whole `traceparent` or just a trace id.
     pub fn trace_id_in(text: &str) -> &str {
         text.split('-').nth(1).unwrap_or(text)
     }
@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn trace_ids_are_those_of_the_w3c() {
+    fn traceparent_follows_w3c_trace_context() {
         let trace = "4bf92f3577b34da6a3ce929d0e0e4736";
         for (text, expected) in [
             (format!("00-{trace}-00f067aa0ba902b7-01"), Some((trace, true))),

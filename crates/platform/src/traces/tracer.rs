@@ -16,30 +16,30 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// How long a stop waits for the collector.
+/// How long a shutdown waits for the collector.
 const FLUSH_MAX: Duration = Duration::from_secs(2);
 
 static INSTALLED: OnceLock<Tracer> = OnceLock::new();
 
 /// Settings of traces.
 pub struct Options {
-    /// The collector.
+    /// The collector's URL.
     pub url: String,
-    /// What it wants to see in each request, as [`collector::parse_headers`] reads it.
+    /// Headers for each export request, in the format of [`collector::parse_headers`].
     pub headers: Option<String>,
-    /// The name of the service; none for that of the environment, else `quokka`.
+    /// The service name. It defaults to that of the environment, then to `quokka`.
     pub service: Option<String>,
     /// The name of this node.
     pub node: String,
-    /// Which part of the requests without a `traceparent` is traced, from 0 to 1.
+    /// The fraction of requests without a `traceparent` that is traced, from 0 to 1.
     pub ratio: f64,
-    /// Whether spans tell ids of entities and commands.
+    /// Whether spans include entity ids and command ids.
     pub tells_ids: bool,
-    /// The most spans that wait for the collector.
+    /// The limit on spans waiting for export.
     pub queue_max: usize,
 }
 
-/// Takes spans, and never makes anybody wait.
+/// Queues spans without blocking.
 pub struct Tracer {
     processor: BatchSpanProcessor,
     queue: Arc<Queue>,
@@ -47,7 +47,7 @@ pub struct Tracer {
     tells_ids: bool,
 }
 
-/// The length of the library's queue, which would drop single spans and count them nowhere.
+/// Tracks the length of the library's queue, which would drop single spans without counting them.
 #[derive(Debug)]
 struct Queue {
     length: AtomicUsize,
@@ -56,7 +56,7 @@ struct Queue {
 }
 
 impl Tracer {
-    /// Traces from now on. To be called once, within the runtime, and after metrics are installed.
+    /// Installs the tracer. Call it once, within the runtime, after metrics are installed.
     pub fn install(options: Options) -> io::Result<()> {
         let resource = resource(options.service, options.node);
         let queue = Arc::new(Queue {
@@ -73,21 +73,21 @@ impl Tracer {
             BatchSpanProcessor::new(Counting { exporter, queue: queue.clone(), rejected }, batches);
         let tracer =
             Tracer { processor, queue, ratio: options.ratio, tells_ids: options.tells_ids };
-        tracing::info!(ratio = options.ratio, "traces are on");
-        INSTALLED.set(tracer).map_err(|_| io::Error::other("this process has a tracer already"))
+        tracing::info!(ratio = options.ratio, "tracing enabled");
+        INSTALLED.set(tracer).map_err(|_| io::Error::other("a tracer is already installed"))
     }
 
-    /// None where traces are off.
+    /// Returns `None` if tracing is off.
     pub fn installed() -> Option<&'static Tracer> {
         INSTALLED.get()
     }
 
-    /// Draws whether a request that belongs to no trace begins one.
+    /// Samples a request that belongs to no trace, and returns the root of a new trace if selected.
     pub fn draw(&self) -> Option<Parent> {
         (rand::random::<f64>() < self.ratio).then(Parent::root)
     }
 
-    /// Whether spans may tell ids of entities and commands.
+    /// Whether spans may include entity ids and command ids.
     pub fn tells_ids(&self) -> bool {
         self.tells_ids
     }
@@ -98,21 +98,21 @@ impl Tracer {
         let with_them = |length| Some(length + spans.len()).filter(|length| length <= length_max);
         match length.fetch_update(Ordering::AcqRel, Ordering::Acquire, with_them) {
             Ok(_) => spans.into_iter().for_each(|Span(data)| self.processor.on_end(data)),
-            Err(_) => metrics.found_no_place(spans.len()),
+            Err(_) => metrics.dropped_on_full_queue(spans.len()),
         }
     }
 
-    /// Sends what waits, within [`FLUSH_MAX`]. Later spans are dropped.
+    /// Flushes the queue, for at most [`FLUSH_MAX`]. Later spans are dropped.
     pub async fn shut_down(&'static self) {
         let flush = || self.processor.shutdown_with_timeout(FLUSH_MAX);
         if !matches!(tokio::task::spawn_blocking(flush).await, Ok(Ok(()))) {
-            tracing::warn!("the collector has not taken the last spans in time");
+            tracing::warn!("timed out exporting the last spans");
         }
     }
 }
 
-/// Who the spans are of. Settings come before `OTEL_SERVICE_NAME` and `OTEL_RESOURCE_ATTRIBUTES`,
-/// and these before the defaults.
+/// The resource attributes. Settings override `OTEL_SERVICE_NAME` and `OTEL_RESOURCE_ATTRIBUTES`,
+/// which override the defaults.
 fn resource(service: Option<String>, node: String) -> Resource {
     // The specification has `OTEL_RESOURCE_ATTRIBUTES` percent-encoded; the library ignores that.
     let decode = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
@@ -138,7 +138,7 @@ fn resource(service: Option<String>, node: String) -> Resource {
 struct Counting {
     exporter: opentelemetry_otlp::SpanExporter,
     queue: Arc<Queue>,
-    /// Of the current batch; batches are exported one at a time.
+    /// Rejected spans of the current batch. Batches are exported one at a time.
     rejected: Arc<AtomicUsize>,
 }
 

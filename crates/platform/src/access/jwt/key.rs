@@ -16,13 +16,13 @@ const RSA: [Algorithm; 6] = [
     Algorithm::PS512,
 ];
 
-/// One key, and what may be signed with it.
+/// A public key and its allowed algorithms.
 #[derive(Debug)]
 pub struct Key {
     pub(super) identity: Identity,
     /// The key.
     pub key: DecodingKey,
-    /// What may be signed with it.
+    /// The algorithms that it may verify.
     pub algorithms: Vec<Algorithm>,
 }
 
@@ -61,7 +61,7 @@ impl Key {
                 (vec![Algorithm::EdDSA], DecodingKey::from_ed_der(&x), vec![x])
             }
             (Some("EC" | "OKP"), _) => return Err("only P-256, P-384 and Ed25519 are supported"),
-            // Everybody who can read the set could sign with a symmetric key.
+            // Anyone who can read the set could sign with a symmetric key.
             _ => return Err("only RSA, EC and OKP keys are supported"),
         };
         if let Some(only) = jwk["alg"].as_str() {

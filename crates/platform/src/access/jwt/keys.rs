@@ -25,14 +25,14 @@ const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// How long a request waits for a load.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 /// How long a URL may take to respond, and with how many bytes.
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 const BYTES_MAX: usize = 1 << 20;
 
-/// The keys as they are known now.
+/// The currently loaded keys.
 #[derive(Debug)]
 pub struct Keys {
-    place: Place,
-    /// None until they were read.
+    place: Source,
+    /// `None` until the first successful load.
     known: ArcSwap<Option<Vec<Arc<Key>>>>,
     is_missed: Notify,
     loads: watch::Sender<Loads>,
@@ -47,17 +47,17 @@ struct Loads {
     has_last_failed: bool,
 }
 
-/// What has become of the keys that were known before.
+/// How a load affected the previous keys.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Change {
-    /// They are all there.
+    /// All are still in the set.
     None,
-    /// Some are of no use any more.
+    /// Some were withdrawn.
     Withdrawn,
 }
 
 #[derive(Debug, PartialEq)]
-enum Place {
+enum Source {
     File(std::path::PathBuf),
     Address(Url),
 }
@@ -70,16 +70,14 @@ struct Document {
 }
 
 impl Keys {
-    /// The keys in a file or at an address; nothing is read yet.
+    /// The keys in a file or at a URL. Nothing is loaded yet.
     pub fn new(place: &str) -> Result<Keys, String> {
         let place = match http_url(place) {
-            Some(url) => Place::Address(url),
+            Some(url) => Source::Address(url),
             None if place.is_empty() => {
-                return Err(
-                    "is empty: name a file or an address that holds a JSON Web Key Set".into()
-                );
+                return Err("is empty: set it to the file or URL of a JSON Web Key Set".into());
             }
-            None => Place::File(place.into()),
+            None => Source::File(place.into()),
         };
         Ok(Keys {
             place,
@@ -90,12 +88,12 @@ impl Keys {
         })
     }
 
-    /// Whether they were read.
+    /// Whether keys have been loaded.
     pub fn are_known(&self) -> bool {
         self.known.load().is_some()
     }
 
-    /// The key that a token names; where it names none, the only one there is.
+    /// The key with this id. Without an id, the set must have exactly one key.
     pub fn find(&self, id: Option<&str>) -> Option<Arc<Key>> {
         let known = self.known.load();
         let keys = known.as_ref().as_ref()?;
@@ -114,7 +112,7 @@ impl Keys {
         self.known.load().iter().flatten().any(|key| key.identity == *identity)
     }
 
-    /// Begins with the keys of others, where they are of the same place.
+    /// Starts with the keys of `others`, if both have the same source.
     pub fn take_over(&self, others: &Keys) {
         if self.place == others.place {
             self.known.store(others.known.load_full());
@@ -135,7 +133,7 @@ impl Keys {
         matches!(after, Ok(Ok(after)) if !after.has_last_failed)
     }
 
-    /// Reads them once.
+    /// Loads the keys once.
     pub async fn read(&self) -> Result<Change, String> {
         self.loads.send_modify(|loads| loads.started += 1);
         let change = self.place.key_set().await.map(|set| self.activate(set));
@@ -154,13 +152,13 @@ impl Keys {
                 Ok(key) => keys.push(Arc::new(key)),
                 Err(reason) if is_new => {
                     let (kid, alg) = (jwk["kid"].as_str(), jwk["alg"].as_str());
-                    tracing::warn!(kid, alg, reason, "a key in auth.jwt.keys is skipped");
+                    tracing::warn!(kid, alg, reason, "skipping a key in auth.jwt.keys");
                 }
                 Err(_) => {}
             }
         }
         if is_new && keys.is_empty() {
-            tracing::warn!("auth.jwt.keys has no usable key, so every JWT is refused");
+            tracing::warn!("auth.jwt.keys has no usable key, so every JWT is rejected");
         }
         *self.last_set.lock() = Some(set);
         let old = self.known.swap(Arc::new(Some(keys)));
@@ -168,7 +166,7 @@ impl Keys {
         if are_kept { Change::None } else { Change::Withdrawn }
     }
 
-    /// Waits until they should be read again.
+    /// Waits until the keys should be reloaded.
     pub async fn pause(&self) {
         if self.loads.borrow().has_last_failed {
             return sleep(RETRY_AFTER).await;
@@ -178,22 +176,22 @@ impl Keys {
     }
 }
 
-impl Place {
+impl Source {
     async fn key_set(&self) -> Result<Vec<Value>, String> {
         let mut document = self.document().await?;
         if let (None, Some(uri)) = (&document.keys, &document.jwks_uri) {
             let url = self.follow(uri)?;
-            let linked = Place::Address(url).document().await;
+            let linked = Source::Address(url).document().await;
             document = linked.map_err(|reason| format!("jwks_uri: {reason}"))?;
         }
-        document.keys.ok_or_else(|| "this is no JSON Web Key Set: it has no field keys".into())
+        document.keys.ok_or_else(|| "not a JSON Web Key Set: the field keys is missing".into())
     }
 
     /// The `jwks_uri` of a discovery document that was loaded from here.
     fn follow(&self, uri: &str) -> Result<Url, &'static str> {
         let url = http_url(uri).ok_or("jwks_uri is not an http or https URL")?;
         match self {
-            Place::Address(own) if own.scheme() == "https" && url.scheme() != "https" => {
+            Source::Address(own) if own.scheme() == "https" && url.scheme() != "https" => {
                 Err("jwks_uri must use https, like the discovery document")
             }
             _ => Ok(url),
@@ -202,15 +200,14 @@ impl Place {
 
     async fn document(&self) -> Result<Document, String> {
         let text = match self {
-            Place::File(path) => tokio::fs::read(path).await.map_err(|error| error.to_string())?,
-            Place::Address(url) => timeout(ANSWER_WITHIN, fetch(url))
+            Source::File(path) => tokio::fs::read(path).await.map_err(|error| error.to_string())?,
+            Source::Address(url) => timeout(FETCH_TIMEOUT, fetch(url))
                 .await
                 .map_err(|_| "no response in time".to_owned())?
                 // The URL may contain a secret.
                 .map_err(|error| root_cause(&error.without_url()))?,
         };
-        serde_json::from_slice(&text)
-            .map_err(|error| format!("this is no JSON Web Key Set: {error}"))
+        serde_json::from_slice(&text).map_err(|error| format!("not a JSON Web Key Set: {error}"))
     }
 }
 
@@ -223,11 +220,11 @@ fn root_cause(error: &dyn Error) -> String {
 }
 
 async fn fetch(url: &Url) -> Result<Vec<u8>, reqwest::Error> {
-    // Whoever stands between could have tokens of its own believed.
+    // After a redirect to plain HTTP, a man in the middle could substitute other keys.
     let client = crate::proxy::client_for(url).https_only(url.scheme() == "https").build()?;
-    let mut answer = client.get(url.clone()).send().await?.error_for_status()?;
+    let mut response = client.get(url.clone()).send().await?.error_for_status()?;
     let mut text = Vec::new();
-    while let Some(chunk) = answer.chunk().await? {
+    while let Some(chunk) = response.chunk().await? {
         text.extend_from_slice(&chunk);
         if text.len() > BYTES_MAX {
             break;

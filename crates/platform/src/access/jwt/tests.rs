@@ -1,4 +1,4 @@
-//! Tokens of a service that signs them, and what others make of them.
+//! Tests of JWT authentication with valid, invalid and forged tokens.
 
 use super::*;
 use crate::access::rule::Right;
@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tempfile::NamedTempFile;
 
-/// Somebody who signs tokens.
+/// An identity provider that signs tokens.
 struct Issuer {
     pair: EcdsaKeyPair,
     random: SystemRandom,
@@ -32,7 +32,7 @@ impl Issuer {
         self.pair.public_key().as_ref()
     }
 
-    /// A set with its public key, and one that both ends would have to know.
+    /// A key set with its public key and a symmetric key.
     fn keys(&self) -> String {
         let (x, y) = self.public()[1..].split_at(32);
         let (x, y) = (BASE64URL_NOPAD.encode(x), BASE64URL_NOPAD.encode(y));
@@ -61,7 +61,7 @@ fn claims() -> Value {
         "tenant": 7, "roles": ["own", "admin", "of-another-service"], "email": "a@b"})
 }
 
-/// Callers with the keys of an issuer, which are in a file.
+/// An authenticator that loads the issuer's keys from a file.
 async fn callers(issuer: &Issuer) -> (JwtCallers, NamedTempFile) {
     callers_with(issuer, |_| {}).await
 }
@@ -91,7 +91,7 @@ async fn callers_with(issuer: &Issuer, change: fn(&mut Jwt)) -> (JwtCallers, Nam
 }
 
 #[tokio::test]
-async fn a_signed_token_says_who_asks_and_what_is_allowed() {
+async fn a_valid_token_yields_the_caller_and_its_permissions() {
     let issuer = Issuer::new();
     let (callers, _keys) = callers(&issuer).await;
     let token = issuer.sign(&header(), &claims());
@@ -111,7 +111,7 @@ async fn a_signed_token_says_who_asks_and_what_is_allowed() {
 }
 
 #[tokio::test]
-async fn a_key_that_was_withdrawn_lets_nobody_in() {
+async fn tokens_of_a_withdrawn_key_are_rejected() {
     let (issuer, next) = (Issuer::new(), Issuer::new());
     let (callers, keys) = callers(&issuer).await;
     let token = issuer.sign(&header(), &claims());
@@ -120,7 +120,7 @@ async fn a_key_that_was_withdrawn_lets_nobody_in() {
     std::fs::write(keys.path(), next.keys()).unwrap();
     let is_over = async { known.ended().await };
     tokio::select! {
-        () = callers.follow_keys() => panic!("others are in force"),
+        () = callers.follow_keys() => panic!("the authenticator was retired"),
         () = is_over => {}
     }
     assert!(callers.recognise(token.as_bytes()).is_none());
@@ -222,7 +222,7 @@ async fn each_refusal_has_its_own_reason() {
         (headed("none", "k1"), Reason::UnsupportedAlgorithm),
         (headed("RS256", "k1"), Reason::WrongAlgorithm),
         (headed("ES256", "k2"), Reason::UnknownKey),
-        // Claims are judged only once the signature is valid.
+        // Claims are validated only after the signature.
         (token_with(&Issuer::new(), json!({"iss": "other", "exp": 1})), Reason::Signature),
         (with(json!({})) + ".x.y", Reason::Malformed),
     ] {
@@ -280,7 +280,7 @@ async fn nested_claims_and_lists_reach_roles_and_handlers() {
 }
 
 #[tokio::test]
-async fn no_forged_token_gets_in() {
+async fn forged_tokens_are_rejected() {
     let (issuer, stranger) = (Issuer::new(), Issuer::new());
     let (callers, _keys) = callers(&issuer).await;
     let with = |name: &str, value: Value| {
@@ -329,7 +329,7 @@ async fn no_forged_token_gets_in() {
     for token in &forged {
         assert!(callers.recognise(token.as_bytes()).is_none(), "{token}");
     }
-    // Every bit counts.
+    // A change anywhere invalidates the token.
     let token = issuer.sign(&header(), &claims());
     for at in (0..token.len()).step_by(7) {
         let mut changed = token.clone().into_bytes();

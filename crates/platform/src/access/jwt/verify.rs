@@ -12,8 +12,8 @@ static PROVIDER: CryptoProvider = CryptoProvider {
     key_utils: KeyUtils::new_unimplemented(),
 };
 
-/// Has signatures checked by this. A program that contains quokka may have chosen another way
-/// before, which is as good.
+/// Installs this verifier. If an application that embeds quokka has already installed another one,
+/// that is used instead.
 pub fn install() {
     let _ = PROVIDER.install_default();
 }
