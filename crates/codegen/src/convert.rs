@@ -1,6 +1,7 @@
-//! From JSON Schemas to the model. What it cannot say becomes [`Type::Any`], never an error.
+//! Converts JSON Schemas to the model. Anything that the model cannot express becomes
+//! [`Type::Any`], never an error.
 //!
-//! A value is described by several parts of a schema at once: those that `$ref` and `allOf` add.
+//! Several subschemas ("parts") can describe one value at once, because of `$ref` and `allOf`.
 
 use super::declared::{Declared, DeclaredEntity, document_schema};
 use super::model::{Api, Command, Entity, Member, Record, Type, View};
@@ -9,12 +10,12 @@ use quokka_handler::integers::{Integers, Place, follow};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How many values of one schema get a type, and how deep: choices multiply.
+/// Limits on the number and depth of typed values in one schema, because unions multiply.
 const VALUES_MAX: usize = 5_000;
 const DEPTH_MAX: usize = 48;
 
 impl Api {
-    /// The model, in which nothing has one of the names that a printer reserves.
+    /// Builds the model, avoiding the names that a generator reserves.
     pub fn of(declared: &Declared, reserved: &[&str]) -> Api {
         let mut all = Records { names: Scope::new(reserved), list: Vec::new() };
         let type_names = all.names.take_all(declared.entities.keys(), pascal);
@@ -76,7 +77,7 @@ impl Records {
     fn schema(&mut self, schema: Option<&Value>, name: &str) -> Type {
         let Some(root) = schema else { return Type::Any };
         let integers = Integers::of(root).ok().flatten();
-        let mut reading = Reading {
+        let mut converter = Converter {
             root,
             records: self,
             named: BTreeMap::new(),
@@ -85,27 +86,27 @@ impl Records {
             depth: 0,
             values: 0,
         };
-        reading.value(vec![root], &[], integers.as_ref().map(Integers::root).as_ref(), name)
+        converter.value(vec![root], &[], integers.as_ref().map(Integers::root).as_ref(), name)
     }
 }
 
-/// Tells a set of parts from others.
+/// Identifies a set of parts.
 type Addresses = BTreeSet<*const Value>;
 
-struct Reading<'s, 'r> {
+struct Converter<'s, 'r> {
     root: &'s Value,
     records: &'r mut Records,
-    /// The records of this schema, also those that are still being read.
+    /// The records of this schema, including those that are still being converted.
     named: BTreeMap<Addresses, String>,
     recursive: BTreeSet<String>,
-    /// The values that hold this one, up to the nearest record.
+    /// The ancestors of this value, up to the nearest record.
     above: Vec<Addresses>,
     depth: usize,
     values: usize,
 }
 
 /// The values of a keyword in all parts.
-fn said<'s>(parts: &[&'s Value], keyword: &str) -> Vec<&'s Value> {
+fn values_of<'s>(parts: &[&'s Value], keyword: &str) -> Vec<&'s Value> {
     parts.iter().filter_map(|part| part.get(keyword)).collect()
 }
 
@@ -118,7 +119,7 @@ fn is_among(parts: &[&Value], part: &Value) -> bool {
 }
 
 fn description(parts: &[&Value]) -> Option<String> {
-    said(parts, "description").first()?.as_str().map(str::to_owned)
+    values_of(parts, "description").first()?.as_str().map(str::to_owned)
 }
 
 fn addresses(parts: &[&Value]) -> Addresses {
@@ -129,11 +130,11 @@ fn addresses(parts: &[&Value]) -> Addresses {
     parts.iter().filter(says_more).map(|part| std::ptr::from_ref(*part)).collect()
 }
 
-/// The types of JSON that all parts allow. Where none names any, the one that they speak of.
+/// The JSON types that all parts allow. If none has a `type`, it is inferred from other keywords.
 fn kinds<'s>(parts: &[&'s Value]) -> Vec<&'s str> {
-    let named = said(parts, "type");
+    let named = values_of(parts, "type");
     if named.is_empty() {
-        let has = |keyword| !said(parts, keyword).is_empty();
+        let has = |keyword| !values_of(parts, keyword).is_empty();
         let hints = [("properties", "object"), ("items", "array")].into_iter();
         return hints.filter(|(keyword, _)| has(keyword)).map(|(_, kind)| kind).collect();
     }
@@ -150,8 +151,8 @@ fn kinds<'s>(parts: &[&'s Value]) -> Vec<&'s str> {
     all.into_iter().filter(is_allowed).collect()
 }
 
-impl<'s> Reading<'s, '_> {
-    /// These parts, and all that they add.
+impl<'s> Converter<'s, '_> {
+    /// These parts, plus everything they include through `$ref` and `allOf`.
     fn expanded(&self, mut parts: Vec<&'s Value>) -> Vec<&'s Value> {
         let mut at = 0;
         while let Some(part) = parts.get(at).copied() {
@@ -166,7 +167,7 @@ impl<'s> Reading<'s, '_> {
         parts
     }
 
-    /// `chosen` are the lists of `anyOf` and `oneOf` of which one branch is among the parts.
+    /// `chosen` holds the `anyOf` and `oneOf` lists of which one branch is already among the parts.
     fn value(
         &mut self,
         parts: Vec<&'s Value>,
@@ -177,13 +178,13 @@ impl<'s> Reading<'s, '_> {
         let parts = self.expanded(parts);
         let own = addresses(&parts);
         self.values += 1;
-        // Only records have names by which they can hold themselves.
+        // Only records have names, so only they can be recursive.
         if self.values > VALUES_MAX || self.depth > DEPTH_MAX || self.above.contains(&own) {
             return Type::Any;
         }
         self.above.push(own);
         self.depth += 1;
-        let choices = [said(&parts, "anyOf"), said(&parts, "oneOf")].concat();
+        let choices = [values_of(&parts, "anyOf"), values_of(&parts, "oneOf")].concat();
         let open = choices.into_iter().find(|list| !is_among(chosen, list) && self.has_types(list));
         let found = match open {
             None => self.without_choice(&parts, place, name),
@@ -198,16 +199,17 @@ impl<'s> Reading<'s, '_> {
         found
     }
 
-    /// Whether branches say more than bounds, or which members are required.
+    /// Whether the branches specify more than bounds or required fields.
     fn has_types(&self, branches: &'s Value) -> bool {
         let parts = self.expanded(elements(branches).collect());
         let keywords = ["type", "properties", "items", "const", "enum", "anyOf", "oneOf"];
-        keywords.iter().any(|keyword| !said(&parts, keyword).is_empty())
+        keywords.iter().any(|keyword| !values_of(&parts, keyword).is_empty())
     }
 
-    /// The constant by which a branch is told from the others, as part of a name.
+    /// The discriminator constant of a branch, for use in a name.
     fn tag(&self, branch: &'s Value) -> Option<String> {
-        let properties = said(&self.expanded(vec![branch]), "properties").first()?.as_object()?;
+        let properties =
+            values_of(&self.expanded(vec![branch]), "properties").first()?.as_object()?;
         properties.values().find_map(|member| member["const"].as_str()).map(pascal)
     }
 
@@ -217,12 +219,12 @@ impl<'s> Reading<'s, '_> {
         place: Option<&Place<'_>>,
         name: &str,
     ) -> Type {
-        let is_unsigned = said(parts, "format").iter().any(|format| *format == "uint64");
+        let is_unsigned = values_of(parts, "format").iter().any(|format| *format == "uint64");
         let big = place.filter(|place| place.is_big());
         let big = big.map(|_| if is_unsigned { Type::Uint64 } else { Type::Int64 });
-        let mut constants = said(parts, "const");
+        let mut constants = values_of(parts, "const");
         if constants.is_empty() {
-            constants.extend(said(parts, "enum").pop().into_iter().flat_map(elements));
+            constants.extend(values_of(parts, "enum").pop().into_iter().flat_map(elements));
         }
         if !constants.is_empty() {
             return Type::choice(constants.into_iter().map(|constant| match (constant, &big) {
@@ -233,7 +235,7 @@ impl<'s> Reading<'s, '_> {
             }));
         }
         let kinds = kinds(parts);
-        if kinds.is_empty() && !said(parts, "format").is_empty() {
+        if kinds.is_empty() && !values_of(parts, "format").is_empty() {
             return big.unwrap_or(Type::Any);
         }
         Type::choice(kinds.into_iter().map(|kind| match kind {
@@ -241,7 +243,7 @@ impl<'s> Reading<'s, '_> {
             "array" => self.list(parts, place, &format!("{name}Item")),
             "string" => Type::Text,
             "integer" => big.clone().unwrap_or(Type::Integer),
-            "number" if said(parts, "format").is_empty() => {
+            "number" if values_of(parts, "format").is_empty() => {
                 Type::choice(big.clone().into_iter().chain([Type::Number]))
             }
             "number" => big.clone().unwrap_or(Type::Number),
@@ -251,9 +253,9 @@ impl<'s> Reading<'s, '_> {
     }
 
     fn list(&mut self, parts: &[&'s Value], place: Option<&Place<'_>>, name: &str) -> Type {
-        let first = said(parts, "prefixItems").pop().into_iter().flat_map(elements);
+        let first = values_of(parts, "prefixItems").pop().into_iter().flat_map(elements);
         let mut places: Vec<Vec<&Value>> = first.map(|part| vec![part]).collect();
-        let rest = said(parts, "items");
+        let rest = values_of(parts, "items");
         if !rest.contains(&&Value::Bool(false)) {
             places.push(rest);
         }
@@ -262,16 +264,17 @@ impl<'s> Reading<'s, '_> {
         }))))
     }
 
-    /// What members hold that `properties` does not name, where the schema tells.
+    /// The type of the fields that `properties` does not name, if the schema specifies it.
     fn others(
         &mut self,
         parts: &[&'s Value],
         place: Option<&Place<'_>>,
         name: &str,
     ) -> Option<Type> {
-        let patterns = said(parts, "patternProperties").into_iter().filter_map(Value::as_object);
+        let patterns =
+            values_of(parts, "patternProperties").into_iter().filter_map(Value::as_object);
         let mut others: Vec<&Value> = patterns.flat_map(|patterns| patterns.values()).collect();
-        others.extend(said(parts, "additionalProperties"));
+        others.extend(values_of(parts, "additionalProperties"));
         others.retain(|part| **part != false);
         let (place, name) = (place.map(Place::unnamed_members), format!("{name}Value"));
         let options: Vec<Type> =
@@ -282,12 +285,12 @@ impl<'s> Reading<'s, '_> {
     fn object(&mut self, parts: &[&'s Value], place: Option<&Place<'_>>, name: &str) -> Type {
         let mut properties: BTreeMap<&str, Vec<&Value>> = BTreeMap::new();
         for (member, part) in
-            said(parts, "properties").iter().flat_map(|all| all.as_object()).flatten()
+            values_of(parts, "properties").iter().flat_map(|all| all.as_object()).flatten()
         {
             properties.entry(member).or_default().push(part);
         }
-        let is_closed = said(parts, "additionalProperties").contains(&&Value::Bool(false))
-            && said(parts, "patternProperties").is_empty();
+        let is_closed = values_of(parts, "additionalProperties").contains(&&Value::Bool(false))
+            && values_of(parts, "patternProperties").is_empty();
         if properties.is_empty() && !is_closed {
             return Type::Map(Box::new(self.others(parts, place, name).unwrap_or(Type::Any)));
         }
@@ -298,7 +301,7 @@ impl<'s> Reading<'s, '_> {
         let name = self.records.names.take(name);
         self.named.insert(addresses(parts), name.clone());
         let above = std::mem::take(&mut self.above);
-        let required: Vec<&str> = said(parts, "required")
+        let required: Vec<&str> = values_of(parts, "required")
             .into_iter()
             .flat_map(elements)
             .flat_map(Value::as_str)
@@ -306,8 +309,8 @@ impl<'s> Reading<'s, '_> {
         for member in &required {
             properties.entry(member).or_default();
         }
-        // Members that are there on a condition have to be written somehow.
-        for branch in [said(parts, "then"), said(parts, "else")].concat() {
+        // Conditional fields need a place in the type, or callers could not set them.
+        for branch in [values_of(parts, "then"), values_of(parts, "else")].concat() {
             for (member, _) in branch["properties"].as_object().into_iter().flatten() {
                 properties.entry(member).or_default();
             }

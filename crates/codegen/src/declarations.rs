@@ -1,21 +1,21 @@
-//! TypeScript declarations for those who write modules, and for their tests.
+//! Generates TypeScript declarations for authors of modules and their tests.
 //!
-//! What has no schema is `any` here, not `unknown`: a module without schemas has to pass, too.
+//! A value without a schema is `any`, not `unknown`, so that modules without schemas type-check.
 
 use super::Declared;
 use super::model::{Api, Command, Entity, Record, Type};
 use super::typescript::{key, record, type_of};
 
 const FOR_MODULES: &str = include_str!("declarations/modules.d.ts");
-/// It ends inside the module `quokka:test`.
+/// Ends inside the module `quokka:test`, which the generated text closes.
 const FOR_TESTS: &str = include_str!("declarations/tests.d.ts");
 
-/// What those two name, and use of TypeScript's own.
+/// The names that those two files declare, and the TypeScript built-ins that they use.
 const RESERVED: &[&str] = &[
     "Accepted", "Array", "Caller", "Change", "Command", "Console", "Context", "Date", "Omit",
     "Options", "Partial", "Query", "Record", "Recorded", "Reshape", "Schema", "Tested", "View",
 ];
-/// The members of `Tested`.
+/// The properties of `Tested`.
 const OF_TESTED: [&str; 5] = ["state", "version", "tasks", "is", "given"];
 
 /// The text of `quokka.d.ts`.
@@ -44,7 +44,7 @@ pub fn print_for_tests(declared: &Declared) -> String {
     for view in &api.views {
         let (name, document) = (&view.name, type_of(&view.document));
         parts.push(format!(
-            "/** All documents that the query finds, or its groups. */\n\
+            "/** All rows or groups that match the query. */\n\
              export function view<Row = {document}>(name: \"{name}\", query?: Query): Row[];\n"
         ));
     }
@@ -57,7 +57,7 @@ fn model(declared: &Declared) -> Api {
     api
 }
 
-/// A namespace for TypeScript, and an interface for comments in JavaScript, which know none.
+/// Prints a namespace for TypeScript, and an interface for JSDoc, which has no namespaces.
 fn entity(Entity { type_name, state, commands, .. }: &Entity) -> String {
     let mut lines = vec![
         format!("export declare namespace {type_name} {{"),
@@ -83,7 +83,8 @@ fn entity(Entity { type_name, state, commands, .. }: &Entity) -> String {
     lines.join("\n") + "\n}\n"
 }
 
-/// Events as views get them, who know no schemas: an integer is a BigInt only where it is large.
+/// Prints events as views receive them. Views do not use schemas, so only large integers are
+/// `bigint`s.
 fn recorded(of_handlers: &Api) -> String {
     let mut api = of_handlers.clone();
     replace(&mut api, &|holds| {
@@ -106,7 +107,7 @@ fn recorded(of_handlers: &Api) -> String {
         parts.extend(records(&api));
     }
     format!(
-        "/** As views get them: an integer is a `bigint` only beyond 2^53. */\n\
+        "/** Events as views receive them: an integer is a `bigint` only beyond 2^53. */\n\
          export declare namespace Recorded {{\n{}}}\n",
         indented(&parts.join("\n"))
     )
@@ -134,7 +135,7 @@ fn indented(text: &str) -> String {
     text.lines().map(indent).collect()
 }
 
-/// Puts another type in the place of each one for which there is one.
+/// Replaces every type for which `other` returns a replacement.
 fn replace(api: &mut Api, other: &dyn Fn(&Type) -> Option<Type>) {
     let mut all: Vec<&mut Type> = api.views.iter_mut().map(|view| &mut view.document).collect();
     for Entity { state, commands, .. } in &mut api.entities {

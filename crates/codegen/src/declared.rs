@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// All that callers can rely on.
+/// Everything that callers can rely on.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Declared {
@@ -20,7 +20,7 @@ pub struct Declared {
 pub struct DeclaredEntity {
     /// The schema of its states.
     pub state: Option<Value>,
-    /// Its longest id.
+    /// The maximum length of an entity id.
     pub id_max: usize,
     /// Its commands, by name.
     pub commands: BTreeMap<String, DeclaredCommand>,
@@ -30,22 +30,22 @@ pub struct DeclaredEntity {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DeclaredCommand {
-    /// Whether it takes entities that do not exist.
+    /// Whether it accepts entities that do not exist.
     pub is_for_new: bool,
-    /// Whether it takes those that do.
+    /// Whether it accepts entities that exist.
     pub is_for_existing: bool,
-    /// Whether it only reads.
+    /// Whether it is read-only.
     pub reads: bool,
     /// The schema of its requests.
     pub request: Option<Value>,
-    /// That of its responses.
+    /// The schema of its responses.
     pub response: Option<Value>,
-    /// All codes of its rejections, each with the schema of its details; none where it does not
-    /// tell. Details that are left out count as `null`.
+    /// Its rejection codes, each with the schema of its details, or `None` if they are not
+    /// declared. Omitted details count as `null`.
     pub rejects: Option<BTreeMap<String, Value>>,
 }
 
-/// The schema of a view's document, without its key. Each column may be `null`.
+/// The schema of a view's row, without its key. Every column is nullable.
 pub fn document_schema(columns: &BTreeMap<String, String>) -> Value {
     let mut properties = serde_json::Map::new();
     for (name, kind) in columns {

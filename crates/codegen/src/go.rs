@@ -1,5 +1,5 @@
-//! The client for Go: the files of `clients/go`, and `types.go`, which is printed as `gofmt` would
-//! leave it.
+//! Generates the Go client: the files of `clients/go`, plus `types.go`, which is formatted as by
+//! `gofmt`.
 
 use super::Declared;
 use super::model::{Api, Command, Entity, Member, Record, Type, View};
@@ -18,16 +18,16 @@ const COMMON: [(&str, &str); 7] = [
     ("values.go", include_str!("../assets/clients/go/values.go")),
 ];
 
-/// What those files export.
+/// The names that those files export.
 const RESERVED: &str = "Answer As BundleAnswer Client Column Command Connect Feed FeedEvent \
     FeedPage From ID IfVersion Min Option Options OrderGroups Outcome PageSize Parameter Ptr Query \
     Refused Rejected Search Sent Snapshot Unavailable Unknown Unreadable ViewGroup";
 
-/// Methods of which `go vet` demands the signature that the standard library gives them.
+/// Method names for which `go vet` requires the standard library's signature.
 const VETTED: &str = "GobDecode GobEncode MarshalJSON MarshalXML ReadByte ReadRune UnmarshalJSON \
     UnmarshalXML UnreadByte UnreadRune WriteByte";
 
-/// The names and texts of its files.
+/// Returns the name and content of each file of the client.
 pub fn files(declared: &Declared) -> Vec<(&'static str, String)> {
     let mut files = Vec::from(COMMON.map(|(name, text)| (name, format!("{HEAD}{text}"))));
     let reserved: Vec<&str> = RESERVED.split(' ').collect();
@@ -72,18 +72,18 @@ fn entity_type(entity: &Entity, method: &str) -> String {
 // {type_name} is an entity of the type {name}.
 type {type_name} struct{{ entity entity }}
 
-// {method} names an entity of the type {name}. It sends nothing.
+// {method} returns a handle to an entity of the type {name}. It sends no request.
 func (c *Client) {method}(id string) {type_name} {{
 \treturn {type_name}{{entity{{c, \"{name}\", id}}}}
 }}
 
-// Get reads its state; nil where it does not exist.
+// Get reads the entity's state. It returns nil if the entity does not exist.
 func (e {type_name}) Get(ctx context.Context) (*Snapshot[{state}], error) {{
 \treturn get[{state}](ctx, e.entity)
 }}
 "
     );
-    // Commands choose first, so that none loses its name to a further method of another.
+    // Commands are named first, so that none loses its name to a helper method of another.
     let mut methods = scope(&[VETTED, "Get"]);
     let names = methods.take_all(entity.commands.iter().map(|command| &command.name), pascal);
     for (command, call) in entity.commands.iter().zip(names) {
@@ -102,7 +102,7 @@ fn command_methods(owner: &str, command: &Command, methods: [&str; 3]) -> String
         request => (format!("request {}, ", go_type(request)), "request, ", "request"),
     };
     let mut about = format!("{call} sends the command {name}");
-    about += if command.reads { ", which only reads." } else { "." };
+    about += if command.reads { ", which is read-only." } else { "." };
     for (code, details) in command.rejects.iter().flatten() {
         about += &format!(" It may be rejected with {}", quoted(code));
         about += &match go_type(details).as_str() {
@@ -118,12 +118,12 @@ fn command_methods(owner: &str, command: &Command, methods: [&str; 3]) -> String
 \treturn responseOf(e.{answer}(ctx, {argument}options...))
 }}
 
-// {answer} is {call} with the version and the token.
+// {answer} is like {call}, but also returns the version and the token.
 func (e {owner}) {answer}(ctx context.Context, {parameters}) (Answer[{response}], error) {{
 \treturn send[{response}](ctx, e.entity.client, e.{build}({argument}options...))
 }}
 
-// {build} makes the command with its id: for a bulk, a bundle, or to be stored.
+// {build} builds the command with its id, for a bulk request, a bundle, or storage.
 func (e {owner}) {build}({parameters}) Command {{
 \treturn newCommand(e.entity, \"{name}\", {request}, options)
 }}
@@ -153,7 +153,7 @@ fn view_type(api: &Api, view: &View, type_name: &str, method: &str) -> String {
     let (mut fields, mut values) = (Vec::new(), String::new());
     for (column, name) in columns.zip(names) {
         let holds = go_type(&column.holds);
-        // Columns of JSON are never compared.
+        // JSON columns cannot be filtered.
         if holds != "any" {
             let holds = format!("Column[{}]", holds.trim_start_matches('*'));
             values += &format!("\t\t{holds}{{{}}},\n", quoted(&column.name));
@@ -169,7 +169,7 @@ type {type_name} struct {{
 
 {fields}}}
 
-// {method} names the view {name}. It sends nothing.
+// {method} returns a handle to the view {name}. It sends no request.
 func (c *Client) {method}() {type_name} {{
 \treturn {type_name}{{
 \t\tview[{document}]{{c, \"{name}\"}},
@@ -197,7 +197,7 @@ fn record_type(api: &Api, record: &Record) -> String {
     }
     if let Some(others) = &record.others {
         let name = names.take("Others");
-        let comment = format!("\t// {name} are all further members.\n");
+        let comment = format!("\t// {name} holds all additional fields.\n");
         let holds = format!("map[string]{}", go_type(others));
         fields.push(Field { comment, name, holds, tag: String::new() });
     }
@@ -223,8 +223,8 @@ fn field(api: &Api, member: &Member, name: String) -> Field {
     let mut holds = go_type(&member.holds);
     let has_nil =
         holds == "any" || ["*", "[]", "map["].iter().any(|start| holds.starts_with(start));
-    let is_in_ring = api.records.iter().any(|record| record.is_recursive && record.name == holds);
-    if is_in_ring || !(member.is_required || has_nil) {
+    let is_in_cycle = api.records.iter().any(|record| record.is_recursive && record.name == holds);
+    if is_in_cycle || !(member.is_required || has_nil) {
         holds.insert(0, '*');
     }
     let mut about: Vec<String> = member.description.iter().cloned().collect();
@@ -284,7 +284,7 @@ fn go_type(of: &Type) -> String {
     }
 }
 
-/// A string of Go that may stand between backticks, too.
+/// A Go string literal that is also valid inside backticks.
 fn quoted(text: &str) -> String {
     let mut out = String::from('"');
     for character in text.chars() {
@@ -298,8 +298,8 @@ fn quoted(text: &str) -> String {
     out + "\""
 }
 
-/// One paragraph whose lines begin with words: `gofmt` rewrites what looks like lists, headings,
-/// code, or quotes of two marks.
+/// Formats one paragraph whose lines all begin with a word, because `gofmt` rewrites anything that
+/// looks like a list, a heading, code or doubled quotes.
 fn comment(indent: &str, text: &str) -> String {
     let text = text.replace("``", "\"").replace("''", "\"");
     let is_gap = |mark: char| mark.is_whitespace() || mark.is_control() || mark == '\u{feff}';

@@ -1,89 +1,89 @@
-//! Schemas as programming languages can say them: flat, named records. Bounds and patterns are
-//! left out, so a type may allow more than its schema.
+//! A language-neutral model of schemas: flat, named records. Bounds and patterns are omitted, so a
+//! type may allow more than its schema.
 
 use serde_json::Value;
 
 /// All entity types and views.
 #[derive(Debug, Clone, Default)]
 pub struct Api {
-    /// In the order of their names.
+    /// Sorted by name.
     pub entities: Vec<Entity>,
-    /// In the order of their names.
+    /// Sorted by name.
     pub views: Vec<View>,
-    /// All records, each after those that it holds, unless they hold it as well.
+    /// All records. Each comes after the records that it contains, except in cycles.
     pub records: Vec<Record>,
 }
 
 /// An entity type.
 #[derive(Debug, Clone)]
 pub struct Entity {
-    /// As in requests: `red_packet`.
+    /// The name used in requests: `red_packet`.
     pub name: String,
     /// An identifier that no record has: `RedPacket`.
     pub type_name: String,
-    /// Its states; a record is named like `AccountState`.
+    /// The type of its state. A record is named like `AccountState`.
     pub state: Type,
-    /// In the order of their names.
+    /// Sorted by name.
     pub commands: Vec<Command>,
 }
 
 /// A command.
 #[derive(Debug, Clone)]
 pub struct Command {
-    /// As in requests.
+    /// The name used in requests.
     pub name: String,
-    /// Whether it takes entities that do not exist.
+    /// Whether it accepts entities that do not exist.
     pub is_for_new: bool,
-    /// Whether it takes those that do.
+    /// Whether it accepts entities that exist.
     pub is_for_existing: bool,
-    /// Whether it only reads.
+    /// Whether it is read-only.
     pub reads: bool,
-    /// A record is named like `AccountCharge`. It may be left out where it allows `null`.
+    /// A record is named like `AccountCharge`. The request may be omitted if it allows `null`.
     pub request: Type,
     /// A record is named like `AccountChargeResponse`.
     pub response: Type,
-    /// The codes of its rejections with their details; none where it does not tell.
+    /// Its rejection codes with the types of their details, or `None` if they are not declared.
     pub rejects: Option<Vec<(String, Type)>>,
 }
 
 /// A view.
 #[derive(Debug, Clone)]
 pub struct View {
-    /// As in requests.
+    /// The name used in requests.
     pub name: String,
     /// A record of `key` and the columns, named like `AccountByOwnerDocument`.
     pub document: Type,
 }
 
-/// An object whose members have names.
+/// An object with named fields.
 #[derive(Debug, Clone)]
 pub struct Record {
-    /// An identifier that nothing else has.
+    /// A unique identifier.
     pub name: String,
-    /// Any text, of several lines too.
+    /// Arbitrary text, possibly with several lines.
     pub description: Option<String>,
-    /// In the order of their names.
+    /// Sorted by name.
     pub members: Vec<Member>,
-    /// What further members hold, where the schema says so.
+    /// The type of additional fields, if the schema specifies it.
     pub others: Option<Type>,
-    /// Whether it may hold itself. Each ring of records has at least one that says so.
+    /// Whether it may contain itself. Every cycle of records has at least one with this flag.
     pub is_recursive: bool,
 }
 
-/// A member of a record.
+/// A field of a record.
 #[derive(Debug, Clone)]
 pub struct Member {
-    /// As in JSON: any text.
+    /// The name in JSON, which can be any string.
     pub name: String,
-    /// Any text, of several lines too.
+    /// Arbitrary text, possibly with several lines.
     pub description: Option<String>,
-    /// What it holds.
+    /// Its type.
     pub holds: Type,
-    /// Whether it is always there.
+    /// Whether it is always present.
     pub is_required: bool,
 }
 
-/// What a value can be.
+/// The type of a value.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Type {
     /// Any JSON.
@@ -96,26 +96,26 @@ pub enum Type {
     Text,
     /// A number that may have a fraction.
     Number,
-    /// A whole number without a format, which is a Number to handlers.
+    /// An integer without a format, which handlers see as a `Number`.
     Integer,
-    /// A BigInt to handlers.
+    /// A signed integer, which handlers see as a `BigInt`.
     Int64,
-    /// A BigInt to handlers, which is not negative.
+    /// An unsigned integer, which handlers see as a `BigInt`.
     Uint64,
-    /// This very string, number or boolean.
+    /// Exactly this string, number or boolean.
     Literal(Value),
     /// An array.
     List(Box<Type>),
-    /// An object with members of any names.
+    /// An object with arbitrary field names.
     Map(Box<Type>),
     /// The record of this name.
     Record(String),
-    /// One of two or more, none of which is a choice or [`Type::Any`].
+    /// A union of two or more types, none of which is a union or [`Type::Any`].
     Choice(Vec<Type>),
 }
 
 impl Type {
-    /// One of these; anything where there is none.
+    /// The union of these types, or [`Type::Any`] if there are none.
     pub fn choice(options: impl IntoIterator<Item = Type>) -> Type {
         let mut distinct = Vec::new();
         for option in options {
@@ -132,7 +132,7 @@ impl Type {
         }
     }
 
-    /// Those of a choice; else itself.
+    /// The alternatives of a union, or else the type itself.
     pub fn options(&self) -> &[Type] {
         if let Type::Choice(options) = self { options } else { std::slice::from_ref(self) }
     }

@@ -1,25 +1,25 @@
-//! Identifiers for names of any kind.
+//! Derives identifiers from arbitrary names.
 
 use heck::{ToSnakeCase, ToUpperCamelCase};
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// `red_packet` as `RedPacket`: ASCII, and a letter first.
+/// Converts `red_packet` to `RedPacket`. The result is ASCII and starts with a letter.
 pub fn pascal(name: &str) -> String {
     with_letter_first(ascii(name).to_upper_camel_case(), "X")
 }
 
-/// `placedAt` as `placed_at`: ASCII, and a letter first.
+/// Converts `placedAt` to `placed_at`. The result is ASCII and starts with a letter.
 pub fn snake(name: &str) -> String {
     with_letter_first(ascii(name).to_snake_case(), "x")
 }
 
-/// [`pascal`] for names that stand beside each other, as [`Scope::take_all`] tells them apart.
+/// [`pascal`] for sibling names. Collisions are resolved as in [`Scope::take_all`].
 pub fn pascals(names: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<String> {
     Scope::default().take_all(names, pascal)
 }
 
-/// Four digits that depend on nothing but the name.
+/// Four digits that depend only on the name.
 fn number_of(name: &str) -> u32 {
     let hash = Sha256::digest(name);
     1000 + u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]]) % 9000
@@ -38,22 +38,22 @@ fn with_letter_first(name: String, letter: &str) -> String {
 pub struct Scope(BTreeSet<String>);
 
 impl Scope {
-    /// One in which these are taken.
+    /// A scope in which these names are taken.
     pub fn new(reserved: &[&str]) -> Scope {
         Scope(reserved.iter().map(|name| (*name).to_owned()).collect())
     }
 
-    /// Takes an identifier: the wanted one, or that with the first number from 2 on that is free.
+    /// Allocates `wanted`. If it is taken, appends the first free number, starting at 2.
     pub fn take(&mut self, wanted: &str) -> String {
         let name = self.first_free(wanted);
         self.0.insert(name.clone());
         name
     }
 
-    /// Takes an identifier for each of these names, in their order. Where several would get the
-    /// same one, as `pay_out` and `pay__out` do, each gets a number that is made of its own name.
-    /// None keeps the plain one, since nobody knows which had it before the other came: in a client
-    /// that is generated anew, no identifier may come to mean something else.
+    /// Allocates an identifier for each name, in order. If several names collide, as `pay_out` and
+    /// `pay__out` do, each gets a numeric suffix derived from its own name. None keeps the plain
+    /// identifier, because it is unknown which name existed first, and an identifier must never
+    /// change its meaning when a client is regenerated.
     pub fn take_all(
         &mut self,
         names: impl IntoIterator<Item = impl AsRef<str>>,

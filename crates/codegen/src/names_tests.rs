@@ -1,11 +1,11 @@
-//! Identifiers in clients that are generated anew, after names were added.
+//! Identifiers stay stable when a client is regenerated after names were added.
 
 use super::names::{Scope, snake};
 use super::{Declared, go, rust};
 use serde_json::{Map, Value, json};
 
 #[test]
-fn no_identifier_comes_to_mean_another_name() {
+fn identifiers_never_change_their_meaning() {
     let names = ["get", "get2", "payOut", "pay__out", "pay_out", "pay_out2", "pay_out_"];
     let mut meanings = std::collections::BTreeMap::new();
     let identifiers = |names: &[&str]| Scope::new(&["get"]).take_all(names, snake);
@@ -25,7 +25,7 @@ fn no_identifier_comes_to_mean_another_name() {
     assert_eq!(identifiers(&["get", "payOut"]), ["get2", "pay_out"]);
 }
 
-/// Has these names wherever one can stand.
+/// Declarations that use these names in every possible position.
 fn declared(names: &[&str]) -> Declared {
     let each = |value: Value| -> Map<String, Value> {
         names.iter().map(|name| ((*name).to_owned(), value.clone())).collect()
@@ -38,9 +38,9 @@ fn declared(names: &[&str]) -> Declared {
 }
 
 #[test]
-fn names_that_are_spelled_alike_leave_the_plain_spelling_to_none_in_go_and_rust() {
+fn colliding_names_all_get_a_suffix_in_go_and_rust() {
     for files in [go::files, rust::files] {
-        // What stands in identifiers right behind the spelling that the names share.
+        // Collects the suffixes that follow the shared spelling in identifiers.
         let endings = |names: &[&str]| {
             let (_, text) = files(&declared(names)).pop().unwrap();
             let mut endings = std::collections::BTreeSet::new();

@@ -1,5 +1,4 @@
-//! The client for Python: a package whose `__init__.py` is printed, and whose other modules are
-//! the same for all.
+//! Generates the Python client: a package with a generated `__init__.py` and fixed other modules.
 
 use super::Declared;
 use super::model::{Api, Command, Entity, Record, Type, View};
@@ -15,7 +14,7 @@ const MODULES: &[(&str, &str)] = &[
     ("wire.py", include_str!("../assets/clients/python/wire.py")),
 ];
 
-const IMPORTS: &str = r#""""A client for your entity types and views. Begin with `connect`."""
+const IMPORTS: &str = r#""""A client for your entity types and views. Start with `connect`."""
 
 import typing as _t
 
@@ -24,7 +23,7 @@ from .client import Answer, Bundle, Command, Comparison, FeedEvent, FeedPage, Sn
 from .errors import QuokkaError, Refused, Rejected, Unavailable, Unknown
 "#;
 
-/// What every such package exports.
+/// The names that every generated package exports.
 const EXPORTS: &str = "Answer AnyEvent Bundle Client Command Comparison FeedEvent FeedPage \
     QuokkaError Refused Rejected Snapshot Unavailable Unknown ViewGroup Views connect";
 
@@ -32,10 +31,10 @@ const KEYWORDS: &str = "False None True and as assert async await break class co
     elif else except finally for from global if import in is lambda nonlocal not or pass raise \
     return try while with yield";
 
-/// A member of a class that had such a name would hide it from the lines below.
+/// A class attribute with one of these names would shadow the built-in in later annotations.
 const BUILTINS: &str = "bool dict float int list property str";
 
-/// The names and texts of its files.
+/// Returns the name and content of each file of the client.
 pub fn files(declared: &Declared) -> Vec<(&'static str, String)> {
     let mut files = vec![("__init__.py", format!("{FIRST_LINE}{}", package(declared)))];
     for (name, text) in MODULES {
@@ -68,11 +67,11 @@ fn package(declared: &Declared) -> String {
 }
 
 struct Printer {
-    /// The names of the module.
+    /// The module-level names.
     scope: Scope,
-    /// Those that are defined so far.
+    /// The names that are defined so far.
     exports: Vec<String>,
-    /// Its classes and aliases, each in whole lines.
+    /// The classes and aliases of the module, each as complete lines.
     parts: Vec<String>,
 }
 
@@ -86,7 +85,7 @@ impl Printer {
         let name = &record.name;
         let about = comment(record.description.as_deref(), "");
         if record.others.is_some() {
-            // A TypedDict cannot be given members that it does not name.
+            // A TypedDict cannot have fields that it does not declare.
             return self.define(name, format!("{about}{name}: _t.TypeAlias = dict[str, _t.Any]\n"));
         }
         let mut members = Vec::new();
@@ -111,7 +110,8 @@ impl Printer {
         })
     }
 
-    /// Defines a request whose members may all be left out; none where that is the request itself.
+    /// Defines a variant of the request with only optional fields. Returns `None` if the request
+    /// already is one.
     fn part(&mut self, request: &Type, records: &[Record]) -> Option<Type> {
         let mut options = request.options().to_vec();
         for option in &mut options {
@@ -128,7 +128,7 @@ impl Printer {
         (options != request.options()).then(|| Type::choice(options))
     }
 
-    /// The method that makes a command.
+    /// The method that builds a command.
     fn maker(&mut self, method: &str, command: &Command, records: &[Record]) -> String {
         let returns = format!("Command[{}]", annotation(&command.response));
         let head = |request, taking| signature(method, command, request, taking, &returns);
@@ -161,7 +161,7 @@ impl Printer {
              \"\"\"An entity of the type `{name}`.\"\"\"\n\n    \
              @property\n    \
              def commands(self) -> {maker}:\n        \
-             \"\"\"Makes its commands without sending them.\"\"\"\n        \
+             \"\"\"Builds its commands without sending them.\"\"\"\n        \
              return {maker}(self._client, self._type, self._id)\n",
             annotation(state),
         );
@@ -181,13 +181,13 @@ impl Printer {
         self.define(type_name, runs);
     }
 
-    /// Defines what a view is queried by, and gives its name.
+    /// Defines the filter type of a view, and returns its name.
     fn filter(&mut self, view: &View, records: &[Record]) -> String {
         let name = self.scope.take(&format!("{}Filter", pascal(&view.name)));
         let is_document = |record: &&Record| view.document == Type::Record(record.name.clone());
         let mut members = Vec::new();
         for column in records.iter().filter(is_document).flat_map(|record| &record.members) {
-            // Columns of any JSON are never compared.
+            // JSON columns cannot be filtered.
             let mut options = column.holds.options().iter();
             if let Some(kind) = options.find(|kind| !kind.allows_null()) {
                 let (equal, compared) = (annotation(&column.holds), annotation(kind));
@@ -242,7 +242,7 @@ impl Printer {
             .push(format!("AnyEvent: _t.TypeAlias = (\n    {}\n)\n", events.join("\n    | ")));
         self.parts.push(format!(
             "class Client(_base.BaseClient[AnyEvent]):\n    \
-             \"\"\"One quokka, with a method for each entity type.\"\"\"\n{reads}\n    \
+             \"\"\"A quokka client, with a method for each entity type.\"\"\"\n{reads}\n    \
              @property\n    \
              def views(self) -> Views:\n        \
              return Views(self)\n{getters}"
@@ -265,8 +265,8 @@ fn is_reserved(name: &str) -> bool {
     is_among(KEYWORDS, name) || is_among(BUILTINS, name)
 }
 
-/// The methods for these names in a class that has `own` already: `import` becomes `import_`. A
-/// name that can stay never makes way, so that no call comes to mean another command.
+/// The method names for `names` in a class that already has `own`: `import` becomes `import_`. A
+/// valid name is never displaced, so that an existing call never changes to another command.
 fn methods<'a>(names: impl Iterator<Item = &'a str>, own: &str) -> Vec<String> {
     let names: Vec<&str> = names.collect();
     let can_stay = |name: &str| is_plain(name) && !is_reserved(name) && !is_among(own, name);
@@ -309,7 +309,7 @@ fn signature(method: &str, command: &Command, request: &Type, more: &str, return
     )
 }
 
-/// A docstring, since the types of Python do not say what a function raises.
+/// Lists the rejections in a docstring, because Python's types cannot declare exceptions.
 fn rejections(command: &Command) -> String {
     let mut lines = String::new();
     for (code, details) in command.rejects.iter().flatten() {
@@ -339,7 +339,7 @@ fn annotation(holds: &Type) -> String {
                     Type::Literal(Value::String(text)) => literals.push(quoted(text)),
                     Type::Literal(Value::Bool(true)) => literals.push("True".to_owned()),
                     Type::Literal(Value::Bool(false)) => literals.push("False".to_owned()),
-                    // There are no literal types of fractions.
+                    // Python has no literal types for floats.
                     Type::Literal(number) if number.is_f64() => options.push("float".to_owned()),
                     Type::Literal(number) => literals.push(number.to_string()),
                     other => options.push(annotation(other)),
@@ -371,7 +371,7 @@ fn escaped(text: &str) -> String {
     out
 }
 
-/// With `#:`, which documentation tools read, and after which no text is an order to a checker.
+/// Uses `#:`, which documentation tools read and type checkers never treat as a directive.
 fn comment(description: Option<&str>, indent: &str) -> String {
     let is_break = |character: char| character.is_control() || character == '\u{2028}';
     let lines = description.unwrap_or_default().split(is_break).map(str::trim_end);

@@ -1,8 +1,8 @@
-//! References within a schema, made independent of where the schema stands.
+//! Rewrites the references in a schema so that it can be embedded anywhere.
 //!
-//! `#/$defs/cents` means something else once its schema is a part of a larger document, and two
-//! schemas in one document may have the same `$anchor` or `$id`. Plain pointers have neither
-//! trouble, and are the only references that all tools follow.
+//! `#/$defs/cents` changes its meaning once its schema is part of a larger document, and two
+//! schemas in one document may have the same `$anchor` or `$id`. Plain JSON pointers have neither
+//! problem, and are the only references that all tools follow.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use quokka_handler::integers;
@@ -11,16 +11,16 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use url::Url;
 
-/// What a pointer cannot hold as it is, behind the `#` of a URI.
+/// The characters of a pointer that must be escaped in a URI fragment.
 const ESCAPED: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'/').remove(b'$').remove(b'~').remove(b'_').remove(b'-').remove(b'.');
 
-/// The parts of a schema, by their pointers.
+/// The subschemas of a schema, by pointer.
 #[derive(Default)]
 struct Parts {
-    /// What the references of each part are relative to.
+    /// The base URI of each subschema.
     bases: BTreeMap<String, Url>,
-    /// The parts that `$id` and anchors name.
+    /// The subschemas that are named by `$id` or an anchor.
     named: BTreeMap<Url, String>,
 }
 
@@ -59,7 +59,7 @@ impl Parts {
         Some(())
     }
 
-    /// Where a reference leads; none where that is outside of the schema.
+    /// Resolves a reference to a pointer. Returns `None` if the target is outside the schema.
     fn find(&self, mut target: Url) -> Option<String> {
         let fragment = target.fragment().unwrap_or_default().to_owned();
         if !fragment.is_empty() && !fragment.starts_with('/') {
@@ -71,14 +71,15 @@ impl Parts {
     }
 }
 
-/// A name as one step of a JSON pointer.
+/// Escapes a name as one segment of a JSON pointer.
 pub(super) fn step(name: &str) -> String {
     name.replace('~', "~0").replace('/', "~1")
 }
 
-/// The same schema for the place `root` of a document, such as `#/components/schemas/Cents`, or
-/// `#` for itself: each reference is a pointer, and there is no `$id` or anchor. `each` may change
-/// every part besides. None where a `$dynamicRef` stands in it, whose target no pointer can say.
+/// Rewrites a schema for the location `root` in a document, such as `#/components/schemas/Cents`,
+/// or `#` if it stands alone. Every reference becomes a pointer, and `$id` and anchors are removed.
+/// `each` may also modify every subschema. Returns `None` if the schema has a `$dynamicRef`, whose
+/// target no pointer can express.
 pub(super) fn at(schema: &Value, root: &str, each: impl Fn(&mut Value)) -> Option<Value> {
     let (mut parts, base) = (Parts::default(), Url::parse("json-schema:///").ok()?);
     parts.named.insert(base.clone(), String::new());
@@ -93,7 +94,7 @@ pub(super) fn at(schema: &Value, root: &str, each: impl Fn(&mut Value)) -> Optio
             && let Some(target) = parts.find(base.join(reference).ok()?)
         {
             part["$ref"] = format!("{root}{}", utf8_percent_encode(&target, ESCAPED)).into();
-            // It may stand where no keyword leads, such as below `x-shared`.
+            // The target may be under an unknown keyword, such as `x-shared`.
             if !done.contains(&target) && !parts.bases.contains_key(&target) {
                 parts.add(schema.pointer(&target)?, target, &base)?;
             }
@@ -107,7 +108,7 @@ pub(super) fn at(schema: &Value, root: &str, each: impl Fn(&mut Value)) -> Optio
     Some(moved)
 }
 
-/// What a reference means in a schema that [`at`] has made for `#`.
+/// Resolves a reference in a schema that [`at`] has rewritten for `#`.
 pub(super) fn follow<'s>(whole: &'s Value, reference: &Value) -> Option<&'s Value> {
     integers::follow(whole, reference.as_str()?)
 }
@@ -141,7 +142,7 @@ mod tests {
                 r##"{"$ref":"#/x-a","x-a":{"items":{"$ref":"#"}}}"##,
                 r##"{"$ref":"#/s/x-a","x-a":{"items":{"$ref":"#/s"}}}"##,
             ),
-            // Data and names of members are no keywords.
+            // Data and field names are not keywords.
             (
                 r##"{"const":{"$ref":"#"},"properties":{"$id":{"$ref":"#"}}}"##,
                 r##"{"const":{"$ref":"#"},"properties":{"$id":{"$ref":"#/s"}}}"##,

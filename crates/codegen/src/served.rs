@@ -1,4 +1,4 @@
-//! What loaded code declares.
+//! Extracts the declarations of loaded modules.
 
 use super::declared::{Declared, DeclaredCommand, DeclaredEntity};
 use quokka_core::{Creates, EntityType, Json};
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 impl Declared {
-    /// Of these types, without the retired ones, and of these views.
+    /// The declarations of these views and entity types, excluding retired types.
     pub fn of<'v>(
         handlers: &HandlerSet,
         views: impl IntoIterator<Item = (&'v EntityType, &'v Definition)>,

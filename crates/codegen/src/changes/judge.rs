@@ -1,4 +1,4 @@
-//! What each difference between two sets of modules means for callers.
+//! Decides whether each difference between two sets of modules breaks callers.
 
 use super::keywords::Effect;
 use super::schemas::{Difference, differences};
@@ -7,17 +7,17 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// Why an answer cannot even get narrower.
-const RETRY: &str = "a retry gets its first answer in the old shape";
+/// Why even narrowing a response is a breaking change.
+const RETRY: &str = "a retry gets its original response, which has the old schema";
 
 /// What a change means for callers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// Those that kept to what was declared go on working.
+    /// Callers that followed the declared schemas keep working.
     Safe,
-    /// That depends on what they do, or on more than can be read from the schemas.
+    /// It depends on what callers do, or cannot be determined from the schemas.
     Undecided,
-    /// Some that kept to it may fail.
+    /// Some callers that followed the declared schemas may fail.
     Breaks,
 }
 
@@ -34,37 +34,37 @@ impl fmt::Display for Verdict {
 /// One change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
-    /// Where it is and what, such as `account.close: new`.
+    /// The location and description of the change, such as `account.close: new`.
     pub words: String,
-    /// What it means.
+    /// Its effect on callers.
     pub verdict: Verdict,
 }
 
-/// What a schema is for.
+/// How callers use the values of a schema.
 #[derive(Clone, Copy)]
 enum Use {
     /// Callers send such values.
     Sent,
-    /// They read such values, which are always of the modules in force.
+    /// Callers read such values, which always come from the active modules.
     Read,
-    /// They read such values, which may be of any modules that were ever in force.
+    /// Callers read such values, which may have been recorded by any earlier version.
     Recorded,
 }
 
-/// All changes from the modules that are served to new ones.
+/// Lists all changes from the served modules to the new ones.
 pub fn between(served: &Declared, new: &Declared) -> Vec<Change> {
     let mut changes = Changes(Vec::new());
     for (name, old, new) in pairs(&served.entities, &new.entities) {
         match (old, new) {
-            // It is retired already.
+            // The type is already retired.
             (Some(old), None) if old.commands.is_empty() => {}
             (Some(old), Some(new)) => changes.entity(name, old, new),
-            _ => changes.came_or_went(name, new.is_some()),
+            _ => changes.added_or_removed(name, new.is_some()),
         }
     }
     for (name, old, new) in pairs(&served.views, &new.views) {
         let (Some(old), Some(new)) = (old, new) else {
-            changes.came_or_went(&format!("view {name}"), new.is_some());
+            changes.added_or_removed(&format!("view {name}"), new.is_some());
             continue;
         };
         for (column, old, new) in pairs(old, new) {
@@ -72,16 +72,16 @@ pub fn between(served: &Declared, new: &Declared) -> Vec<Change> {
             match (old, new) {
                 (Some(old), Some(new)) if old == new => {}
                 (Some(old), Some(new)) => {
-                    changes.add(of, &format!("is {new} now, was {old}"), Verdict::Breaks);
+                    changes.add(of, &format!("changed from {old} to {new}"), Verdict::Breaks);
                 }
-                _ => changes.came_or_went(of, new.is_some()),
+                _ => changes.added_or_removed(of, new.is_some()),
             }
         }
     }
     changes.0
 }
 
-/// All names of both, with what each has under it.
+/// Joins two maps by name (a full outer join).
 fn pairs<'m, T>(
     old: &'m BTreeMap<String, T>,
     new: &'m BTreeMap<String, T>,
@@ -97,7 +97,7 @@ impl Changes {
         self.0.push(Change { words: format!("{of}: {words}"), verdict });
     }
 
-    fn came_or_went(&mut self, of: &str, is_there: bool) {
+    fn added_or_removed(&mut self, of: &str, is_there: bool) {
         match is_there {
             true => self.add(of, "new", Verdict::Safe),
             false => self.add(of, "removed", Verdict::Breaks),
@@ -105,9 +105,9 @@ impl Changes {
     }
 
     fn entity(&mut self, name: &str, old: &DeclaredEntity, new: &DeclaredEntity) {
-        // A retired type is read with ids of any length, whatever it allowed.
+        // A retired type accepts ids of any length for reads, whatever its former limit.
         if old.id_max != new.id_max && !old.commands.is_empty() {
-            let words = format!("ids have up to {} characters, had {}", new.id_max, old.id_max);
+            let words = format!("maximum id length changed from {} to {}", old.id_max, new.id_max);
             let verdict = if new.id_max > old.id_max { Verdict::Safe } else { Verdict::Breaks };
             self.add(name, &words, verdict);
         }
@@ -116,26 +116,27 @@ impl Changes {
             let of = &format!("{name}.{command}");
             match (old, new) {
                 (Some(old), Some(new)) => self.command(of, old, new),
-                _ => self.came_or_went(of, new.is_some()),
+                _ => self.added_or_removed(of, new.is_some()),
             }
         }
     }
 
     fn command(&mut self, of: &str, old: &DeclaredCommand, new: &DeclaredCommand) {
         for (did, does, which, problem) in [
-            (old.is_for_new, new.is_for_new, "are missing", "entity-not-found"),
+            (old.is_for_new, new.is_for_new, "do not exist", "entity-not-found"),
             (old.is_for_existing, new.is_for_existing, "exist", "entity-exists"),
         ] {
             if did && !does {
-                self.add(of, &format!("no longer takes entities that {which}"), Verdict::Breaks);
+                self.add(of, &format!("no longer accepts entities that {which}"), Verdict::Breaks);
             } else if does && !did {
-                let words = format!("takes entities that {which}; callers may rely on `{problem}`");
+                let words =
+                    format!("now accepts entities that {which}; callers may rely on `{problem}`");
                 self.add(of, &words, Verdict::Undecided);
             }
         }
         match (old.reads, new.reads) {
-            (false, true) => self.add(of, "only reads now, and records nothing", Verdict::Breaks),
-            (true, false) => self.add(of, "no longer only reads", Verdict::Breaks),
+            (false, true) => self.add(of, "is now read-only and records nothing", Verdict::Breaks),
+            (true, false) => self.add(of, "is no longer read-only", Verdict::Breaks),
             _ => {}
         }
         let answers = if old.reads { Use::Read } else { Use::Recorded };
@@ -146,7 +147,7 @@ impl Changes {
             (Some(_), None) => self.add(of, "no longer declares its rejections", Verdict::Breaks),
             (None, Some(_)) if old.reads => self.add(of, "declares its rejections", Verdict::Safe),
             (None, Some(_)) => {
-                let words = "declares its rejections; recorded ones may be others";
+                let words = "declares its rejections; recorded ones may differ";
                 self.add(of, words, Verdict::Undecided);
             }
             (Some(old), Some(new)) => self.rejects(of, old, new, answers),
@@ -165,7 +166,7 @@ impl Changes {
             match (old, new, used) {
                 (None, ..) => self.add(of, &format!("can reject with `{code}`"), Verdict::Breaks),
                 (_, None, Use::Recorded) => {
-                    self.add(of, &format!("{gone}, which a retry still hears"), Verdict::Breaks);
+                    self.add(of, &format!("{gone}, but a retry can still get it"), Verdict::Breaks);
                 }
                 (_, None, Use::Read | Use::Sent) => self.add(of, &gone, Verdict::Safe),
                 _ => self.schema(of, &format!("the rejection `{code}`"), (old, new), used),
@@ -178,7 +179,9 @@ impl Changes {
         let (old, new) = (both.0.unwrap_or(anything), both.1.unwrap_or(anything));
         for Difference { place, effect, words } in differences(old, new) {
             let (verdict, why) = match (both.0, used) {
-                (None, Use::Recorded) => (Verdict::Undecided, "recorded answers may not fit it"),
+                (None, Use::Recorded) => {
+                    (Verdict::Undecided, "recorded responses may not match it")
+                }
                 _ => judge(effect, used),
             };
             let place = if place.is_empty() { place } else { format!("`{place}` of ") };
@@ -188,7 +191,7 @@ impl Changes {
     }
 }
 
-/// The verdict, and its reason where that is not plain.
+/// Returns the verdict, with a reason if it is not obvious.
 fn judge(effect: Effect, used: Use) -> (Verdict, &'static str) {
     use Effect::{
         Added, Demanded, Named, Narrower, Opened, Other, Removed, Unknown, Unnamed, Wider,
@@ -196,7 +199,7 @@ fn judge(effect: Effect, used: Use) -> (Verdict, &'static str) {
     match (effect, used) {
         (Unknown, _) => (Verdict::Undecided, ""),
         (Named, Use::Sent) => (Verdict::Undecided, "callers could send anything under that name"),
-        (Unnamed, Use::Sent) => (Verdict::Undecided, "it is still taken, and perhaps ignored"),
+        (Unnamed, Use::Sent) => (Verdict::Undecided, "it is still accepted, but may be ignored"),
         (Added | Opened, _) | (Named, Use::Read | Use::Recorded) => (Verdict::Safe, ""),
         (Wider, Use::Sent) | (Narrower | Demanded, Use::Read) => (Verdict::Safe, ""),
         (Narrower | Demanded, Use::Recorded) => (Verdict::Breaks, RETRY),

@@ -1,43 +1,43 @@
-//! How keywords differ that say something of a value itself, and nothing of its parts.
+//! Compares the keywords that constrain a value itself, as opposed to its elements or fields.
 
 use serde_json::Value;
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
-/// What a difference does to the values that fit.
+/// How a difference changes the set of valid values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effect {
-    /// More fit.
+    /// More values are valid.
     Wider,
-    /// Fewer fit.
+    /// Fewer values are valid.
     Narrower,
-    /// Some fit now, and others no longer.
+    /// Some values became valid, and others invalid.
     Other,
-    /// Nobody can tell from the schemas.
+    /// It cannot be determined from the schemas.
     Unknown,
-    /// An object may have members that the schema does not name.
+    /// An object may now have fields that the schema does not name.
     Opened,
-    /// It has a new optional member, where it could not have one of that name.
+    /// There is a new optional field, whose name was forbidden before.
     Added,
-    /// The same, where it could have anything under that name.
+    /// There is a new optional field, whose name allowed any value before.
     Named,
-    /// It has a new member that is required.
+    /// There is a new required field.
     Demanded,
-    /// It can no longer have a member.
+    /// A field is no longer allowed.
     Removed,
-    /// A member is no longer named, and may be anything now.
+    /// A field is no longer described, so it may have any value.
     Unnamed,
 }
 
-/// An effect, and the difference in words.
+/// An effect, and a description of the difference.
 pub type Found = (Effect, String);
 
-/// The kinds of values. Numbers are of two, so that no kind is a part of another.
+/// The kinds of values. `number` excludes integers here, so that the kinds are disjoint.
 const KINDS: [&str; 7] = ["null", "boolean", "integer", "number", "string", "array", "object"];
-/// Up to here, a double tells all whole numbers apart.
+/// A double represents all integers up to this one exactly.
 const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
 
-/// The values that a schema lists; none where it lists none.
+/// The values allowed by `enum` and `const`, or `None` if the schema has neither.
 pub fn listed(schema: &Value) -> Option<Vec<&Value>> {
     let all = schema["enum"].as_array();
     match schema.get("const") {
@@ -73,7 +73,7 @@ fn kind_of(value: &Value) -> &'static str {
     }
 }
 
-/// The effect of having gained, or lost, some values; none where neither is so.
+/// The effect of gaining or losing valid values, or `None` if neither happened.
 pub fn effect(has_gained: bool, has_lost: bool) -> Option<Effect> {
     match (has_gained, has_lost) {
         (false, false) => None,
@@ -83,34 +83,36 @@ pub fn effect(has_gained: bool, has_lost: bool) -> Option<Effect> {
     }
 }
 
-/// How the kinds differ.
+/// Compares the allowed kinds.
 pub fn of_kinds(old: &Value, new: &Value) -> Option<Found> {
     let (old, new) = (kinds(old), kinds(new));
     let words = |kinds: &BTreeSet<&str>| match kinds.len() {
         0 => "nothing".to_owned(),
         7 => "anything".to_owned(),
         _ => {
-            let is_told = |kind: &&str| *kind != "integer" || !kinds.contains("number");
-            kinds.iter().copied().filter(is_told).collect::<Vec<_>>().join(" or ")
+            let is_shown = |kind: &&str| *kind != "integer" || !kinds.contains("number");
+            kinds.iter().copied().filter(is_shown).collect::<Vec<_>>().join(" or ")
         }
     };
     let effect = effect(!new.is_subset(&old), !old.is_subset(&new))?;
-    Some((effect, format!("is {} now, was {}", words(&new), words(&old))))
+    Some((effect, format!("changed from {} to {}", words(&old), words(&new))))
 }
 
-/// How the listed values differ.
+/// Compares the values of `enum` and `const`.
 pub fn of_values(old: &Value, new: &Value) -> Vec<Found> {
     let words = |values: &[&Value]| {
         values.iter().map(|value| value.to_string()).collect::<Vec<_>>().join(", ")
     };
     match (listed(old), listed(new)) {
         (None, None) => Vec::new(),
-        (None, Some(new)) => vec![(Effect::Narrower, format!("can only be {} now", words(&new)))],
-        (Some(old), None) => vec![(Effect::Wider, format!("is no longer only {}", words(&old)))],
+        (None, Some(new)) => vec![(Effect::Narrower, format!("is now limited to {}", words(&new)))],
+        (Some(old), None) => {
+            vec![(Effect::Wider, format!("is no longer limited to {}", words(&old)))]
+        }
         (Some(old), Some(new)) => {
             let gained: Vec<&Value> = new.iter().copied().filter(|it| !old.contains(it)).collect();
             let lost: Vec<&Value> = old.iter().copied().filter(|it| !new.contains(it)).collect();
-            let gained = (!gained.is_empty()).then(|| format!("can be {} now", words(&gained)));
+            let gained = (!gained.is_empty()).then(|| format!("can now be {}", words(&gained)));
             let lost = (!lost.is_empty()).then(|| format!("can no longer be {}", words(&lost)));
             let gained = gained.map(|words| (Effect::Wider, words));
             gained.into_iter().chain(lost.map(|words| (Effect::Narrower, words))).collect()
@@ -118,7 +120,7 @@ pub fn of_values(old: &Value, new: &Value) -> Vec<Found> {
     }
 }
 
-/// The kind of values of which a keyword says something; none where it is for all kinds.
+/// The kind of values that a keyword applies to, or `None` if it applies to all kinds.
 pub fn subject(keyword: &str) -> Option<&'static str> {
     Some(match keyword {
         "minimum" | "maximum" | "exclusiveMinimum" | "exclusiveMaximum" | "multipleOf" => "number",
@@ -130,9 +132,9 @@ pub fn subject(keyword: &str) -> Option<&'static str> {
     })
 }
 
-/// How a keyword differs that is not the same in both; none where it demands the same.
+/// Compares two different values of a keyword. Returns `None` if they are equivalent.
 pub fn of_keyword(keyword: &str, old: Option<&Value>, new: Option<&Value>) -> Option<Found> {
-    // These demand nothing.
+    // These values constrain nothing.
     let counts = |value: &&Value| match keyword {
         "minLength" | "minItems" | "minProperties" => **value != 0,
         "uniqueItems" => **value != false,
@@ -141,7 +143,7 @@ pub fn of_keyword(keyword: &str, old: Option<&Value>, new: Option<&Value>) -> Op
     let (old, new) = (old.filter(counts), new.filter(counts));
     let is_integers =
         |value: Option<&Value>| value.is_none_or(|it| it == "int64" || it == "uint64");
-    // What these demand depends on others, or is up to whoever reads the value.
+    // The effect of these depends on other keywords, or on the application that reads the value.
     let is_vague = matches!(keyword, "if" | "then" | "else" | "minContains" | "maxContains")
         || keyword.starts_with("content")
         || keyword == "format" && !(is_integers(old) && is_integers(new));
@@ -154,13 +156,13 @@ pub fn of_keyword(keyword: &str, old: Option<&Value>, new: Option<&Value>) -> Op
     };
     let is_short = |value: &&Value| !value.is_object() && !value.is_array();
     let words = match (old, new) {
-        (None, Some(new)) if is_short(&new) => format!("has {keyword} {new} now"),
+        (None, Some(new)) if is_short(&new) => format!("now has {keyword} {new}"),
         (Some(old), Some(new)) if is_short(&old) && is_short(&new) => {
-            format!("has {keyword} {new} now, had {old}")
+            format!("changed {keyword} from {old} to {new}")
         }
-        (None, _) => format!("has `{keyword}` now"),
-        (_, None) => format!("has no `{keyword}` any more"),
-        _ => format!("has another `{keyword}`"),
+        (None, _) => format!("now has `{keyword}`"),
+        (_, None) => format!("no longer has `{keyword}`"),
+        _ => format!("has a different `{keyword}`"),
     };
     Some((effect, words))
 }
@@ -191,7 +193,7 @@ fn whole(value: &Value) -> Option<i128> {
     value.as_i64().map(i128::from).or_else(|| value.as_u64().map(i128::from))
 }
 
-/// Exactly, also for amounts of more than 53 bits; none where that cannot be done.
+/// Compares numbers exactly, even beyond 53 bits. Returns `None` if that is not possible.
 fn compare(old: &Value, new: &Value) -> Option<Ordering> {
     if let (Some(old), Some(new)) = (whole(old), whole(new)) {
         return Some(old.cmp(&new));

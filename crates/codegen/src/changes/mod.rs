@@ -1,9 +1,9 @@
-//! What new modules change for callers: `quokka check --url`.
+//! Detects breaking changes between two sets of modules, for `quokka check --url`.
 //!
-//! [`schemas`] finds how two schemas differ, and [`judge`] what that means where they are used.
-//! Whether one schema holds all values of another cannot be decided in general, so keywords are
-//! compared one by one, and only where the whole surely gets wider when each of them does. All else
-//! is said to be undecided, and nothing is called safe on a guess.
+//! [`schemas`] finds the differences between two schemas, and [`judge`] decides what they mean for
+//! callers. Whether one schema accepts all values of another is undecidable in general, so keywords
+//! are compared one by one, and only if widening the keyword is certain to widen the schema.
+//! Everything else is reported as undecided: nothing is called safe on a guess.
 
 mod judge;
 mod keywords;

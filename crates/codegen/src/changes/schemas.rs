@@ -1,43 +1,43 @@
-//! How two schemas differ, place by place.
+//! Finds the differences between two schemas, with the location of each.
 
 use super::keywords::{self, Effect, Found, kinds, listed};
-use super::same::{Met, Wholes, demands, resolved, takes_all};
+use super::same::{Roots, Visited, accepts_all, constraints, resolved};
 use crate::references::{self, follow, step};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::ptr;
 
-/// What a keyword means that is left out.
+/// The meaning of an omitted keyword.
 static ANYTHING: Value = Value::Bool(true);
 
 /// One difference.
 pub struct Difference {
-    /// Where in a value: a pointer, with `*` for any element or member.
+    /// The location in a value: a JSON pointer, with `*` for any element or field.
     pub place: String,
     pub effect: Effect,
-    /// What it is, in words that can follow the name of the place.
+    /// A description, worded to follow the name of the location.
     pub words: String,
 }
 
-/// All differences. What several places refer to is told at the first of them.
+/// Lists all differences. A subschema with several references is reported at the first one.
 pub fn differences(old: &Value, new: &Value) -> Vec<Difference> {
     if old == new {
         return Vec::new();
     }
     let [Some(old), Some(new)] = [old, new].map(|schema| references::at(schema, "#", |_| {}))
     else {
-        let words = "has changed, and has a `$dynamicRef`".to_owned();
+        let words = "has changed and uses `$dynamicRef`".to_owned();
         return vec![Difference { place: String::new(), effect: Effect::Unknown, words }];
     };
-    let wholes = Wholes { old: &old, new: &new };
-    let mut walk = Walk { wholes, met: Met::new(), found: Vec::new() };
+    let roots = Roots { old: &old, new: &new };
+    let mut walk = Walk { roots, visited: Visited::new(), found: Vec::new() };
     walk.compare(&old, &new, "");
     walk.found
 }
 
 struct Walk<'s> {
-    wholes: Wholes<'s>,
-    met: Met,
+    roots: Roots<'s>,
+    visited: Visited,
     found: Vec<Difference>,
 }
 
@@ -47,30 +47,30 @@ impl<'s> Walk<'s> {
         self.found.extend(found.into_iter().map(placed));
     }
 
-    fn say(&mut self, place: &str, effect: Effect, words: &str) {
+    fn report(&mut self, place: &str, effect: Effect, words: &str) {
         self.note(place, [(effect, words.to_owned())]);
     }
 
     fn compare(&mut self, old: &'s Value, new: &'s Value, place: &str) {
-        let (old, new) = (resolved(self.wholes.old, old), resolved(self.wholes.new, new));
-        // `true` stands for itself in many places; only objects can lead round in circles.
-        let is_met = old.is_object()
+        let (old, new) = (resolved(self.roots.old, old), resolved(self.roots.new, new));
+        // The same `true` is shared by many locations, and only objects can form cycles.
+        let is_visited = old.is_object()
             && new.is_object()
-            && !self.met.insert((ptr::from_ref(old), ptr::from_ref(new)));
-        if is_met || self.wholes.is_same(old, new) {
+            && !self.visited.insert((ptr::from_ref(old), ptr::from_ref(new)));
+        if is_visited || self.roots.is_same(old, new) {
             return;
         }
-        let keywords: BTreeSet<&str> = demands(old).union(&demands(new)).copied().collect();
+        let keywords: BTreeSet<&str> = constraints(old).union(&constraints(new)).copied().collect();
         if *old == false {
-            self.say(place, Effect::Wider, "is allowed now");
+            self.report(place, Effect::Wider, "is now allowed");
         } else if *new == false {
-            self.say(place, Effect::Narrower, "is no longer allowed");
-        } else if takes_all(old) {
-            self.say(place, Effect::Narrower, "has a schema now");
-        } else if takes_all(new) {
-            self.say(place, Effect::Wider, "can be anything now");
+            self.report(place, Effect::Narrower, "is no longer allowed");
+        } else if accepts_all(old) {
+            self.report(place, Effect::Narrower, "now has a schema");
+        } else if accepts_all(new) {
+            self.report(place, Effect::Wider, "can now be anything");
         } else if let Some(keyword) = keywords.iter().find(|name| name.starts_with("unevaluated")) {
-            self.say(place, Effect::Unknown, &format!("has changed beside `{keyword}`"));
+            self.report(place, Effect::Unknown, &format!("has changed and uses `{keyword}`"));
         } else if let Some((old, new)) = self.as_choices(old, new) {
             self.choices(old, new, place);
         } else {
@@ -79,21 +79,21 @@ impl<'s> Walk<'s> {
     }
 
     fn by_keywords(&mut self, old: &'s Value, new: &'s Value, all: &BTreeSet<&str>, place: &str) {
-        // What moves into such a keyword, or out of it, may be as it was.
+        // Constraints that move into or out of such a keyword may be unchanged in effect.
         let is_moved = |name: &&&str| {
             ["$ref", "allOf", "anyOf", "oneOf"].contains(*name)
                 && old.get(**name).is_some() != new.get(**name).is_some()
         };
         if let Some(keyword) = all.iter().find(is_moved) {
-            return self.say(place, Effect::Unknown, &format!("has gained or lost `{keyword}`"));
+            return self.report(place, Effect::Unknown, &format!("has gained or lost `{keyword}`"));
         }
         let of_values = keywords::of_values(old, new);
         if listed(old).is_none() || listed(new).is_none() || of_values.is_empty() {
             self.note(place, keywords::of_kinds(old, new));
         } else {
-            // The values tell it all, unless `type` rules some of them out.
-            let is_told = old.get("type") == new.get("type");
-            self.note(place, keywords::of_kinds(old, new).filter(|_| !is_told));
+            // The listed values describe the whole change, unless `type` excludes some of them.
+            let is_covered = old.get("type") == new.get("type");
+            self.note(place, keywords::of_kinds(old, new).filter(|_| !is_covered));
         }
         self.note(place, of_values);
         let shared: BTreeSet<&str> = kinds(old).intersection(&kinds(new)).copied().collect();
@@ -105,73 +105,71 @@ impl<'s> Walk<'s> {
             self.elements(old, new, place);
         }
         for keyword in all.iter().filter(|name| keywords::subject(name).is_none_or(has)) {
-            if !self.wholes.has_same(keyword, old, new) {
+            if !self.roots.has_same(keyword, old, new) {
                 self.keyword(keyword, old, new, place);
             }
         }
     }
 
     fn keyword(&mut self, keyword: &str, old: &'s Value, new: &'s Value, place: &str) {
-        let wholes = self.wholes;
+        let roots = self.roots;
         let (before, now) = (parts(old, keyword), parts(new, keyword));
         match keyword {
             "type" | "enum" | "const" | "items" | "prefixItems" => {}
             "properties" | "required" | "additionalProperties" | "patternProperties" => {}
             "anyOf" => self.choices(before, now, place),
-            "oneOf" if are_apart(wholes.old, &before) && are_apart(wholes.new, &now) => {
+            "oneOf" if are_disjoint(roots.old, &before) && are_disjoint(roots.new, &now) => {
                 self.choices(before, now, place);
             }
             "allOf" if before.len() == now.len() => {
                 before.into_iter().zip(now).for_each(|(old, new)| self.compare(old, new, place));
             }
-            "$ref" => {
-                match (follow(wholes.old, &old[keyword]), follow(wholes.new, &new[keyword])) {
-                    (Some(old), Some(new)) => self.compare(old, new, place),
-                    _ => self.say(place, Effect::Unknown, "has another `$ref`"),
-                }
-            }
+            "$ref" => match (follow(roots.old, &old[keyword]), follow(roots.new, &new[keyword])) {
+                (Some(old), Some(new)) => self.compare(old, new, place),
+                _ => self.report(place, Effect::Unknown, "has a different `$ref`"),
+            },
             _ => {
                 self.note(place, keywords::of_keyword(keyword, old.get(keyword), new.get(keyword)))
             }
         }
     }
 
-    /// The alternatives of both, where one at least is nothing but a choice.
+    /// The alternatives of both schemas, if at least one of them is a pure union.
     fn as_choices(
         &self,
         old: &'s Value,
         new: &'s Value,
     ) -> Option<(Vec<&'s Value>, Vec<&'s Value>)> {
-        let of = |whole, schema: &'s Value| match Vec::from_iter(demands(schema)).as_slice() {
+        let of = |whole, schema: &'s Value| match Vec::from_iter(constraints(schema)).as_slice() {
             ["anyOf"] => Some(parts(schema, "anyOf")),
-            ["oneOf"] => Some(parts(schema, "oneOf")).filter(|all| are_apart(whole, all)),
+            ["oneOf"] => Some(parts(schema, "oneOf")).filter(|all| are_disjoint(whole, all)),
             _ => None,
         };
-        match (of(self.wholes.old, old), of(self.wholes.new, new)) {
+        match (of(self.roots.old, old), of(self.roots.new, new)) {
             (None, None) => None,
             (before, now) => Some((before.unwrap_or(vec![old]), now.unwrap_or(vec![new]))),
         }
     }
 
     fn choices(&mut self, mut old: Vec<&'s Value>, mut new: Vec<&'s Value>, place: &str) {
-        let wholes = self.wholes;
-        take_pairs(&mut old, &mut new, |old, new| wholes.is_same(old, new));
-        // Those that can mean the same value are taken for one alternative that has changed.
-        let meet = |old, new| !is_apart((wholes.old, old), (wholes.new, new));
+        let roots = self.roots;
+        take_pairs(&mut old, &mut new, |old, new| roots.is_same(old, new));
+        // Two alternatives that can match the same value count as one changed alternative.
+        let meet = |old, new| !is_disjoint((roots.old, old), (roots.new, new));
         let meeting = |one, all: &[&'s Value]| all.iter().filter(|other| meet(one, other)).count();
         let is_plain = old.iter().all(|one| meeting(one, &new) <= 1)
             && new.iter().all(|one| old.iter().filter(|other| meet(other, one)).count() <= 1);
         if !is_plain {
-            return self.say(place, Effect::Unknown, "has other alternatives");
+            return self.report(place, Effect::Unknown, "has different alternatives");
         }
         for (old, new) in take_pairs(&mut old, &mut new, meet) {
             self.compare(old, new, place);
         }
         if !new.is_empty() {
-            self.say(place, Effect::Wider, "has a new alternative");
+            self.report(place, Effect::Wider, "has a new alternative");
         }
         if !old.is_empty() {
-            self.say(place, Effect::Narrower, "has lost an alternative");
+            self.report(place, Effect::Narrower, "has lost an alternative");
         }
     }
 
@@ -187,13 +185,13 @@ impl<'s> Walk<'s> {
     }
 
     fn members(&mut self, old: &'s Value, new: &'s Value, place: &str) {
-        if !self.wholes.has_same("patternProperties", old, new) {
-            return self.say(place, Effect::Unknown, "has other `patternProperties`");
+        if !self.roots.has_same("patternProperties", old, new) {
+            return self.report(place, Effect::Unknown, "has different `patternProperties`");
         }
         let others = |whole: &'s Value, schema: &'s Value| {
             resolved(whole, schema.get("additionalProperties").unwrap_or(&ANYTHING))
         };
-        let (old_others, new_others) = (others(self.wholes.old, old), others(self.wholes.new, new));
+        let (old_others, new_others) = (others(self.roots.old, old), others(self.roots.new, new));
         let requires = |schema, name: &str| parts(schema, "required").iter().any(|it| *it == name);
         for name in names(old).union(&names(new)) {
             let place = &format!("{place}/{}", step(name));
@@ -202,59 +200,68 @@ impl<'s> Walk<'s> {
                 (Some(old), Some(new)) => self.compare(old, new, place),
                 (None, None) => {}
                 _ if old.get("patternProperties").is_some() => {
-                    self.say(place, Effect::Unknown, "has come or gone beside `patternProperties`");
+                    self.report(
+                        place,
+                        Effect::Unknown,
+                        "was added or removed alongside `patternProperties`",
+                    );
                 }
                 (None, Some(_)) if is_required && !was_required && !is_map(old_others) => {
-                    self.say(place, Effect::Demanded, "is new, and required");
+                    self.report(place, Effect::Demanded, "is new and required");
                     continue;
                 }
-                (None, Some(_)) if *old_others == false => self.say(place, Effect::Added, "is new"),
-                (None, Some(_)) if takes_all(old_others) && !was_required => {
-                    self.say(place, Effect::Named, "is new");
+                (None, Some(_)) if *old_others == false => {
+                    self.report(place, Effect::Added, "is new")
+                }
+                (None, Some(_)) if accepts_all(old_others) && !was_required => {
+                    self.report(place, Effect::Named, "is new");
                 }
                 (None, Some(new)) => self.compare(old_others, new, place),
                 (Some(old), None) if is_map(new_others) => self.compare(old, new_others, place),
                 (Some(_), None) => {
                     let is_refused = *new_others == false;
                     let effect = if is_refused { Effect::Removed } else { Effect::Unnamed };
-                    self.say(place, effect, "is gone");
+                    self.report(place, effect, "was removed");
                     if !is_required {
                         continue;
                     }
                 }
             }
             match (was_required, is_required) {
-                (false, true) => self.say(place, Effect::Narrower, "is required now"),
-                (true, false) => self.say(place, Effect::Wider, "is optional now"),
+                (false, true) => self.report(place, Effect::Narrower, "is now required"),
+                (true, false) => self.report(place, Effect::Wider, "is now optional"),
                 _ => {}
             }
         }
         match (*old_others == false, *new_others == false) {
-            (true, false) => self.say(place, Effect::Opened, "can have other members now"),
-            (false, true) => self.say(place, Effect::Narrower, "can have no other members now"),
+            (true, false) => self.report(place, Effect::Opened, "now allows additional fields"),
+            (false, true) => {
+                self.report(place, Effect::Narrower, "no longer allows additional fields")
+            }
             _ => self.compare(old_others, new_others, &format!("{place}/*")),
         }
     }
 }
 
-/// Whether `additionalProperties` says what other members are, and not only whether there are any.
+/// Whether `additionalProperties` constrains the values, instead of only allowing or forbidding
+/// them.
 fn is_map(others: &Value) -> bool {
-    *others != false && !takes_all(others)
+    *others != false && !accepts_all(others)
 }
 
-/// The list of a keyword.
+/// The elements of a keyword whose value is an array.
 fn parts<'s>(schema: &'s Value, keyword: &str) -> Vec<&'s Value> {
     schema[keyword].as_array().into_iter().flatten().collect()
 }
 
-/// The members that a schema names.
+/// The fields that a schema names.
 fn names(schema: &Value) -> BTreeSet<&str> {
     let described = schema["properties"].as_object().into_iter().flat_map(|all| all.keys());
     let required = parts(schema, "required").into_iter().filter_map(Value::as_str);
     described.map(String::as_str).chain(required).collect()
 }
 
-/// Takes those out of both lists that belong together.
+/// Removes the matching pairs from both lists and returns them.
 fn take_pairs<'s>(
     old: &mut Vec<&'s Value>,
     new: &mut Vec<&'s Value>,
@@ -269,17 +276,17 @@ fn take_pairs<'s>(
     pairs
 }
 
-/// Whether surely no value fits two of them, so that `oneOf` means what `anyOf` does.
-fn are_apart(whole: &Value, all: &[&Value]) -> bool {
+/// Whether the schemas are provably disjoint, so that `oneOf` is equivalent to `anyOf`.
+fn are_disjoint(whole: &Value, all: &[&Value]) -> bool {
     let is_alone = |(at, one): (usize, &&Value)| {
-        all[..at].iter().all(|other| is_apart((whole, one), (whole, other)))
+        all[..at].iter().all(|other| is_disjoint((whole, one), (whole, other)))
     };
     all.iter().enumerate().all(is_alone)
 }
 
-/// Whether surely no value fits both, each a part of its whole: by their kinds, by their listed
-/// values, or by those of a member that both require.
-fn is_apart((a_whole, a): (&Value, &Value), (b_whole, b): (&Value, &Value)) -> bool {
+/// Whether two subschemas, each given with its root, are provably disjoint: by their kinds, by
+/// their listed values, or by the listed values of a field that both require.
+fn is_disjoint((a_whole, a): (&Value, &Value), (b_whole, b): (&Value, &Value)) -> bool {
     let by_values = |a: &Value, b: &Value| {
         let (a, b) = (listed(resolved(a_whole, a)), listed(resolved(b_whole, b)));
         a.zip(b).is_some_and(|(a, b)| a.iter().all(|value| !b.contains(value)))

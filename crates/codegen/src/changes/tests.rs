@@ -4,7 +4,7 @@ use super::{Change, Verdict, between};
 use crate::Declared;
 use serde_json::{Value, json};
 
-/// JSON in which names and texts need no quotes.
+/// Parses JSON in which names and strings need no quotes.
 fn loose(text: &str) -> Value {
     let word = regex::Regex::new(r"[$#A-Za-z^][\w$#/^-]*").unwrap();
     let quoted = word.replace_all(text, |found: &regex::Captures<'_>| match &found[0] {
@@ -104,14 +104,14 @@ fn rows(table: &str) -> impl Iterator<Item = (Value, Value, &str)> {
 }
 
 #[test]
-fn a_changed_schema_is_judged_by_what_it_is_for() {
+fn verdict_depends_on_how_the_schema_is_used() {
     for (old, new, expected) in rows(SCHEMAS) {
         assert_eq!(verdicts(&old, &new).join(" "), expected, "{old} to {new}");
     }
 }
 
 #[test]
-fn what_is_called_safe_refuses_no_request_that_was_taken() {
+fn safe_changes_keep_all_valid_requests_valid() {
     let schemas: Vec<Value> = rows(SCHEMAS).flat_map(|(old, new, _)| [old, new]).collect();
     let values = loose(
         "[null,true,-1,0,0.5,1,1.5,2,3,5,6,10,11,9007199254740993,a,b,ab,abcdefg,[],[1],[2],[2,2],
@@ -132,51 +132,51 @@ fn what_is_called_safe_refuses_no_request_that_was_taken() {
     }
 }
 
-/// Old command | new command | what is said.
+/// Old command | new command | report.
 const COMMANDS: &str = "
-{is_for_new:true} | {} | no longer takes entities that are missing: breaks callers
-{} | {is_for_existing:true} | takes entities that exist; callers may rely on `entity-exists`: cannot tell
-{} | {reads:true} | only reads now, and records nothing: breaks callers
-{reads:true} | {} | no longer only reads: breaks callers
-{request:{type:object}} | {request:{type:object,properties:{currency:{}},required:[currency]}} | `/currency` of the request is new, and required: breaks callers
-{} | {response:{type:object}} | the response has a schema now; recorded answers may not fit it: cannot tell
-{response:{maximum:2}} | {response:{maximum:1}} | the response has maximum 1 now, had 2; a retry gets its first answer in the old shape: breaks callers
-{reads:true,response:{maximum:2}} | {reads:true,response:{maximum:1}} | the response has maximum 1 now, had 2: safe
+{is_for_new:true} | {} | no longer accepts entities that do not exist: breaks callers
+{} | {is_for_existing:true} | now accepts entities that exist; callers may rely on `entity-exists`: cannot tell
+{} | {reads:true} | is now read-only and records nothing: breaks callers
+{reads:true} | {} | is no longer read-only: breaks callers
+{request:{type:object}} | {request:{type:object,properties:{currency:{}},required:[currency]}} | `/currency` of the request is new and required: breaks callers
+{} | {response:{type:object}} | the response now has a schema; recorded responses may not match it: cannot tell
+{response:{maximum:2}} | {response:{maximum:1}} | the response changed maximum from 2 to 1; a retry gets its original response, which has the old schema: breaks callers
+{reads:true,response:{maximum:2}} | {reads:true,response:{maximum:1}} | the response changed maximum from 2 to 1: safe
 {rejects:{}} | {rejects:{low:true}} | can reject with `low`: breaks callers
-{rejects:{low:true}} | {rejects:{}} | no longer rejects with `low`, which a retry still hears: breaks callers
+{rejects:{low:true}} | {rejects:{}} | no longer rejects with `low`, but a retry can still get it: breaks callers
 {reads:true,rejects:{low:true}} | {reads:true,rejects:{}} | no longer rejects with `low`: safe
 {rejects:{}} | {} | no longer declares its rejections: breaks callers
-{} | {rejects:{}} | declares its rejections; recorded ones may be others: cannot tell
+{} | {rejects:{}} | declares its rejections; recorded ones may differ: cannot tell
 {rejects:{low:{type:object}}} | {rejects:{low:{type:object,properties:{a:{}}}}} | `/a` of the rejection `low` is new: safe
-{rejects:{low:{type:integer}}} | {rejects:{low:{type:string}}} | the rejection `low` is string now, was integer: breaks callers
+{rejects:{low:{type:integer}}} | {rejects:{low:{type:string}}} | the rejection `low` changed from integer to string: breaks callers
 ";
 
-/// Old modules | new modules | what is said.
+/// Old modules | new modules | report.
 const MODULES: &str = "
 {} | {entities:{t:{}}} | t: new: safe
 {entities:{t:{commands:{c:{}}}}} | {} | t: removed: breaks callers
 {entities:{t:{},u:{}}} | {entities:{u:{commands:{c:{}}}}} | u.c: new: safe
 {entities:{t:{commands:{c:{}}}}} | {entities:{t:{}}} | t.c: removed: breaks callers
-{entities:{t:{id_max:20,commands:{c:{}}}}} | {entities:{t:{id_max:36,commands:{c:{}}}}} | t: ids have up to 36 characters, had 20: safe
-{entities:{t:{id_max:36,commands:{c:{}}}}} | {entities:{t:{id_max:20,commands:{c:{}}}}} | t: ids have up to 20 characters, had 36: breaks callers
+{entities:{t:{id_max:20,commands:{c:{}}}}} | {entities:{t:{id_max:36,commands:{c:{}}}}} | t: maximum id length changed from 20 to 36: safe
+{entities:{t:{id_max:36,commands:{c:{}}}}} | {entities:{t:{id_max:20,commands:{c:{}}}}} | t: maximum id length changed from 36 to 20: breaks callers
 {} | {views:{v:{}}} | view v: new: safe
 {views:{v:{}}} | {} | view v: removed: breaks callers
 {views:{v:{a:time}}} | {views:{v:{a:time,b:json}}} | view v, column b: new: safe
 {views:{v:{a:time}}} | {views:{v:{}}} | view v, column a: removed: breaks callers
-{views:{v:{a:integer}}} | {views:{v:{a:number}}} | view v, column a: is number now, was integer: breaks callers
+{views:{v:{a:integer}}} | {views:{v:{a:number}}} | view v, column a: changed from integer to number: breaks callers
 ";
 
 #[test]
-fn each_change_is_told_in_one_line() {
-    let told = |old, new| -> Vec<String> {
+fn each_change_is_reported_in_one_line() {
+    let report = |old, new| -> Vec<String> {
         let lines = changes(old, new).into_iter();
         lines.map(|Change { words, verdict }| format!("{words}: {verdict}")).collect()
     };
     for (old, new, expected) in rows(MODULES) {
-        assert_eq!(told(old, new), [expected]);
+        assert_eq!(report(old, new), [expected]);
     }
     for (old, new, expected) in rows(COMMANDS) {
         let [old, new] = [old, new].map(|it| json!({"entities": {"t": {"commands": {"c": it}}}}));
-        assert_eq!(told(old, new), [format!("t.c: {expected}")]);
+        assert_eq!(report(old, new), [format!("t.c: {expected}")]);
     }
 }

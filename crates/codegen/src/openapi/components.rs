@@ -16,18 +16,19 @@ pub fn named(name: &str) -> Value {
     json!({"$ref": format!("#/components/schemas/{name}")})
 }
 
-/// A list of such values.
+/// The schema of an array of such items.
 pub fn list(items: Value) -> Value {
     json!({"type": "array", "items": items})
 }
 
-/// Whether `null` fits a schema, which is what a request or details count as that are left out.
+/// Whether a schema accepts `null`, which is what an omitted request or omitted details count as.
 pub fn takes_null(schema: &Value) -> bool {
-    // Most say so at once, which saves compiling them.
+    // Most schemas have a single `type`, which saves compiling them.
     if schema["type"].as_str().is_some_and(|name| name != "null") {
         return false;
     }
-    let plain = references::at(schema, "#", drop_misfits).unwrap_or_else(|| schema.clone());
+    let plain =
+        references::at(schema, "#", drop_invalid_annotations).unwrap_or_else(|| schema.clone());
     let compiled = jsonschema::options().with_draft(Draft::Draft202012).offline().build(&plain);
     compiled.is_ok_and(|compiled| compiled.is_valid(&Value::Null))
 }
@@ -43,24 +44,25 @@ impl Components {
         Components { all, names }
     }
 
-    /// Adds a schema under a name made of these words, and gives a reference to it.
+    /// Adds a schema under a name derived from `words`, and returns a reference to it.
     pub fn add(&mut self, words: &str, schema: Value) -> Value {
         let name = self.names.take(&pascal(words));
         self.all["schemas"][&name] = schema;
         named(&name)
     }
 
-    /// The same for a schema of a module, whose references are its own. Without one, all fits.
+    /// Like `add`, for a module's schema, whose references are local to it. `None` accepts any
+    /// value.
     pub fn add_declared(&mut self, words: &str, schema: Option<&Value>) -> Value {
         let Some(schema) = schema else { return json!({}) };
         let name = self.names.take(&pascal(words));
         let root = format!("#/components/schemas/{name}");
-        self.all["schemas"][&name] = match references::at(schema, &root, drop_misfits) {
-            // Many tools take nothing but an object for a component.
+        self.all["schemas"][&name] = match references::at(schema, &root, drop_invalid_annotations) {
+            // Many tools require a component to be an object.
             Some(Value::Bool(true)) => json!({}),
             Some(Value::Bool(false)) => json!({"not": {}}),
             Some(moved) => moved,
-            // An id of its own keeps its references within it, for tools that know the standard.
+            // Its own `$id` keeps its references local, in tools that follow the standard.
             None => {
                 let mut apart = schema.clone();
                 if apart.get("$id").is_none() {
@@ -72,8 +74,8 @@ impl Components {
         named(&name)
     }
 
-    /// One of quokka's own objects, with some members told more exactly. A copy, since generators
-    /// make poor types of `allOf`.
+    /// One of quokka's own object schemas, with more specific types for some fields. It is a copy,
+    /// because generators produce poor types for `allOf`.
     pub fn refined<const N: usize>(&self, name: &str, members: [(&str, Value); N]) -> Value {
         let mut schema = self.all["schemas"][name].clone();
         for (member, exact) in members {
@@ -83,8 +85,8 @@ impl Components {
     }
 }
 
-/// Modules may write what only describes in any way; OpenAPI gives these keywords a form.
-fn drop_misfits(schema: &mut Value) {
+/// Drops annotations that OpenAPI would consider malformed. Modules may write them in any form.
+fn drop_invalid_annotations(schema: &mut Value) {
     let Some(keywords) = schema.as_object_mut() else { return };
     keywords.retain(|keyword, value| match keyword.as_str() {
         "title" | "description" | "$comment" => value.is_string(),

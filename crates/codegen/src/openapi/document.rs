@@ -1,4 +1,4 @@
-//! The whole document: its operations under unique ids, its problems, and how callers are known.
+//! Assembles the document: operations with unique ids, error responses, and authentication.
 
 use super::components::{Components, named};
 use super::operation::{Draft, Operation, ProblemKind, Reader};
@@ -9,14 +9,14 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 const INTRODUCTION: &str = "\
-JSON commands in, versioned JSON documents out, every command handled once.
+Send JSON commands and read versioned JSON documents. Every command is handled exactly once.
 
-After a 503, a 504, a broken connection or no answer in time, send a command again with the same \
-`Idempotency-Key` until there is another answer. Integers of the format `int64` and `uint64` may \
-be larger than a double holds exactly. No integer may have more than 64 bits, whatever its \
-schema allows. Answers may gain members: ignore those that you do not know.";
+After a 503, a 504, a broken connection or a timeout, retry the command with the same \
+`Idempotency-Key` until you get a different response. Integers with the format `int64` or `uint64` \
+may be too large for a double to represent exactly. No integer may exceed 64 bits, whatever its \
+schema allows. Responses may gain fields: ignore those that you do not know.";
 
-/// Describes a server with these modules and problems, as far as the reader may know of it.
+/// Describes a server with these modules and problems, limited to what the reader may access.
 pub fn document(declared: &Declared, problems: &[ProblemKind], reader: &Reader<'_>) -> Value {
     let mut draft = Draft { reader, components: Components::new(), operations: Vec::new() };
     fixed::add(&mut draft);
@@ -34,7 +34,7 @@ pub fn document(declared: &Declared, problems: &[ProblemKind], reader: &Reader<'
         "info": {"title": "quokka", "version": version, "description": INTRODUCTION},
     });
     if reader.shows_token {
-        let description = "A token of `quokka token new`, or a JWT of the login service";
+        let description = "A token from `quokka token new`, or a JWT from your identity provider";
         let bearer = json!({"type": "http", "scheme": "bearer", "description": description});
         components["securitySchemes"]["bearer"] = bearer;
         document["security"] = json!([{"bearer": []}]);
@@ -49,13 +49,13 @@ fn paths(mut operations: Vec<Operation>) -> Value {
     for operation in operations.iter().filter(|operation| operation.of_command.is_some()) {
         *wanted.entry(operation.id.clone()).or_default() += 1;
     }
-    // Commands have the first choice of ids, and among them those that want one alone.
+    // Commands are assigned ids first, starting with those whose id has no collision.
     operations.sort_by_key(|one| one.of_command.as_ref().map_or(usize::MAX, |_| wanted[&one.id]));
     let (mut paths, mut ids) = (json!({}), Scope::default());
     for Operation { method, path, id, of_command, mut members } in operations {
         members["operationId"] = match of_command {
-            // `a.b_c` and `a_b.c`. Neither keeps the plain id: a client that is generated anew must
-            // not send another command under a name that it had.
+            // `a.b_c` and `a_b.c` collide. Neither keeps the plain id, because a regenerated client
+            // must not send a different command under an existing name.
             Some(entity_type) if wanted[&id] > 1 => ids.take(&format!("{id}_of_{entity_type}")),
             Some(_) | None => ids.take(&id),
         }
@@ -65,7 +65,7 @@ fn paths(mut operations: Vec<Operation>) -> Value {
     paths
 }
 
-/// All codes, and one answer for each status.
+/// Adds all error codes, and one response for each status.
 fn add_problems(components: &mut Value, problems: &[ProblemKind]) {
     let codes: Vec<&str> = problems.iter().map(|problem| problem.code).collect();
     components["schemas"]["ProblemCode"]["enum"] = json!(codes);

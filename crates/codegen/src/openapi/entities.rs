@@ -1,4 +1,4 @@
-//! The operations of an entity type: its commands, and what reads it.
+//! The operations of an entity type: its commands and its reads.
 
 use super::components::{Components, list, named, takes_null};
 use super::operation::{Draft, Operation};
@@ -6,11 +6,11 @@ use crate::declared::{DeclaredCommand, DeclaredEntity};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// The headers of an answer that a handler gave.
-const ANSWERED: [&str; 4] =
+/// The headers of a response that comes from a handler.
+const HANDLER_HEADERS: [&str; 4] =
     ["ETag", "Idempotency-Key", "Idempotency-Replayed", "Idempotency-Mismatch"];
 
-/// Adds all of them.
+/// Adds all operations of an entity type.
 pub fn add(draft: &mut Draft<'_>, name: &str, entity: &DeclaredEntity) {
     let schema =
         json!({"type": "string", "pattern": "^[0-9A-Za-z_-]+$", "maxLength": entity.id_max});
@@ -29,7 +29,7 @@ pub fn add(draft: &mut Draft<'_>, name: &str, entity: &DeclaredEntity) {
             .answers(named("History"))
     });
     draft.add(&format!("GET {path}/{{id}}/tasks"), &format!("pending_tasks_of_{name}"), |it, _| {
-        it.about(name, "List the timers and calls that an entity has pending")
+        it.about(name, "List the pending timers and calls of an entity")
             .parameter(id.clone())
             .parameters(&["Cursor", "Limit"])
             .answers(named("PendingTasks"))
@@ -37,13 +37,13 @@ pub fn add(draft: &mut Draft<'_>, name: &str, entity: &DeclaredEntity) {
     });
     let route = format!("GET {path}/{{id}}/commands/{{command_id}}");
     draft.add(&route, &format!("get_{name}_answer"), |it, _| {
-        of_entity(it, "Look up what a command was answered")
+        of_entity(it, "Look up the response to a command")
             .parameters(&["CommandId"])
             .answers(named("Answer"))
             .problems(&[422])
     });
     draft.add(&format!("DELETE {path}/{{id}}"), &format!("erase_{name}"), |it, _| {
-        of_entity(it, "Erase an entity for good, wherever it was copied").answers(named("Erasure"))
+        of_entity(it, "Permanently erase an entity and its copies").answers(named("Erasure"))
     });
 }
 
@@ -57,7 +57,7 @@ fn add_documents(draft: &mut Draft<'_>, name: &str, entity: &DeclaredEntity, id:
         let state = state(parts);
         let document = parts.refined("Document", [("state", state)]);
         it.about(name, "Read an entity")
-            .with("description", "States of the past have the shape in which they were written.")
+            .with("description", "Past states keep the schema version in which they were written.")
             .parameter(id.clone())
             .parameters(&["Version", "At", "MinOfRead"])
             .answers(parts.add(&format!("{name} document"), document))
@@ -69,7 +69,7 @@ fn add_documents(draft: &mut Draft<'_>, name: &str, entity: &DeclaredEntity, id:
         let listed = parts.refined("Listed", [("state", state)]);
         let listed = parts.add(&format!("{name} listed"), listed);
         let page = parts.refined("Listing", [("entities", list(listed))]);
-        it.about(name, "List entities in the order of their ids")
+        it.about(name, "List entities, ordered by id")
             .parameters(&["AfterId", "Limit", "Include", "MinOfRead"])
             .answers(parts.add(&format!("{name} listing"), page))
             .problems(&[404])
@@ -97,9 +97,9 @@ fn add_command(
     };
     draft.add(&format!("POST /v1/entities/{entity_type}/{{id}}/{name}"), &wanted, |it, parts| {
         let whose = match (command.is_for_new, command.is_for_existing) {
-            (true, true) => "an entity, which is made where it is missing",
+            (true, true) => "an entity, creating it if necessary",
             (true, false) => "a new entity",
-            (false, _) => "an entity that exists",
+            (false, _) => "an existing entity",
         };
         let it = it.about(entity_type, &format!("Send `{name}` to {whose}")).parameter(id.clone());
         Operation { of_command: Some(entity_type.to_owned()), ..describe(it, parts) }
@@ -107,9 +107,9 @@ fn add_command(
     if command.is_for_new {
         let route = format!("POST /v1/entities/{entity_type}/{name}");
         draft.add(&route, &format!("{wanted}_with_new_id"), |it, parts| {
-            let summary = format!("Send `{name}` to a new entity, whose id the server makes");
-            let rule = "The id is made from the `Idempotency-Key`, which has to be unique in the \
-                        whole type: the same key is the same entity.";
+            let summary = format!("Send `{name}` to a new entity with a server-generated id");
+            let rule = "The id is derived from the `Idempotency-Key`, which must be unique within \
+                the entity type: the same key always refers to the same entity.";
             let it = it.about(entity_type, &summary).with("description", rule);
             describe(it, parts).headers("200", &["Location"])
         });
@@ -118,12 +118,12 @@ fn add_command(
 
 fn sending(operation: Operation, command: &DeclaredCommand, schemas: Schemas) -> Operation {
     let recorded = match command.reads {
-        true => "The command only reads, so nothing is recorded",
-        false => "That is recorded, and every retry hears the same",
+        true => "The command is read-only, so nothing is recorded",
+        false => "The rejection is recorded, and every retry gets the same response",
     };
     let description = format!(
-        "- [`rejected`](/problems/rejected): the handler refused. {recorded}\n\
-         - [`command-id-reused`](/problems/command-id-reused): the key was used for something else"
+        "- [`rejected`](/problems/rejected): the handler rejected the command. {recorded}\n\
+         - [`command-id-reused`](/problems/command-id-reused): the key was used for another request"
     );
     let content = json!({"application/problem+json": {"schema": schemas.refusal}});
     let mut operation = operation
@@ -133,8 +133,8 @@ fn sending(operation: Operation, command: &DeclaredCommand, schemas: Schemas) ->
         .problems(&[404, 410, 412, 504])
         .problems(if command.is_for_existing { &[] } else { &[409] })
         .response("422", json!({"description": description, "content": content}))
-        .headers("200", &ANSWERED)
-        .headers("422", &ANSWERED);
+        .headers("200", &HANDLER_HEADERS)
+        .headers("422", &HANDLER_HEADERS);
     operation.members["requestBody"]["required"] =
         (!command.request.as_ref().is_none_or(takes_null)).into();
     operation

@@ -1,8 +1,8 @@
-//! The description of a server in OpenAPI 3.1: its routes, with the schemas of its modules.
+//! Generates the OpenAPI 3.1 document of a server: its routes, with the schemas of its modules.
 //!
-//! [`document`] puts it together. The JSON files have what is the same on every server: the
-//! schemas of what callers get, those of what operators get, and parameters and headers. Who reads
-//! the document, and which problems there are, is told by `http`.
+//! [`document`] assembles it. The JSON files hold what is the same on every server: the schemas for
+//! callers, the schemas for operators, and the parameters and headers. The server's `http` module
+//! supplies the reader's permissions and the list of problems.
 
 mod components;
 mod document;

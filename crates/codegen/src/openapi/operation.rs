@@ -1,9 +1,9 @@
-//! One operation, and the list of those that a reader may know of.
+//! A builder for operations, and the list of those that the reader may access.
 
 use super::components::Components;
 use serde_json::{Value, json};
 
-/// The statuses of problems that any request may meet.
+/// The error statuses that any request may get.
 const ANYWHERE: [u16; 8] = [400, 403, 408, 414, 429, 431, 500, 503];
 
 /// One kind of problem.
@@ -17,16 +17,16 @@ pub struct ProblemKind {
     pub title: &'static str,
 }
 
-/// Whom a server is described to.
+/// The caller for whom the document is generated.
 pub struct Reader<'a> {
-    /// Whether the server asks callers who they are.
+    /// Whether the server authenticates callers.
     pub shows_token: bool,
-    /// Whether the reader is answered a method at a path, such as `/v1/entities/account/{id}`.
-    /// Nothing else is described.
+    /// Whether the reader may use a method on a path, such as `/v1/entities/account/{id}`. Other
+    /// operations are omitted.
     pub may_ask: &'a dyn Fn(&str, &str) -> bool,
 }
 
-/// A document that is being made.
+/// A document under construction.
 pub struct Draft<'a> {
     pub reader: &'a Reader<'a>,
     pub components: Components,
@@ -34,8 +34,8 @@ pub struct Draft<'a> {
 }
 
 impl Draft<'_> {
-    /// Describes `GET /path` where the reader may ask it. Only then `describe` runs, so that no
-    /// schema gets into the document for what is hidden.
+    /// Adds a route such as `GET /path` if the reader may use it. `describe` runs only in that
+    /// case, so the schemas of hidden operations never enter the document.
     pub fn add(
         &mut self,
         route: &str,
@@ -57,21 +57,21 @@ impl Draft<'_> {
 pub struct Operation {
     pub method: String,
     pub path: String,
-    /// The `operationId` that it should have.
+    /// The preferred `operationId`.
     pub id: String,
-    /// The entity type, where this is the operation of one of its commands.
+    /// The entity type, if this operation is one of its commands.
     pub of_command: Option<String>,
     pub members: Value,
 }
 
 impl Operation {
-    /// Sets a member.
+    /// Sets a field.
     pub fn with(mut self, name: &str, value: impl Into<Value>) -> Operation {
         self.members[name] = value.into();
         self
     }
 
-    /// Says in which group it stands, and what it does.
+    /// Sets the tag and the summary.
     pub fn about(self, tag: &str, summary: &str) -> Operation {
         self.with("tags", json!([tag])).with("summary", summary)
     }
@@ -92,18 +92,18 @@ impl Operation {
         })
     }
 
-    /// It needs a body.
+    /// Adds a required request body.
     pub fn takes(self, media: &str, schema: Value) -> Operation {
         let body = json!({"required": true, "content": {media: {"schema": schema}}});
         self.with("requestBody", body).problems(&[413, 415])
     }
 
-    /// Its success is such a JSON document.
+    /// Adds a JSON success response.
     pub fn answers(self, schema: Value) -> Operation {
         self.answers_as("application/json", schema).problems(&[406])
     }
 
-    /// Its success may be of this media type.
+    /// Adds a success response of this media type.
     pub fn answers_as(mut self, media: &str, schema: Value) -> Operation {
         let success = &mut self.members["responses"]["200"];
         success["description"] = "Success".into();
@@ -111,12 +111,12 @@ impl Operation {
         self
     }
 
-    /// It can be followed as server-sent events.
+    /// Adds a response of server-sent events.
     pub fn streams(self) -> Operation {
         self.answers_as("text/event-stream", json!({"type": "string"}))
     }
 
-    /// Its answers of a status have these headers of `parameters.json`.
+    /// Adds headers of `parameters.json` to the response with this status.
     pub fn headers(mut self, status: &str, names: &[&str]) -> Operation {
         for name in names {
             self.members["responses"][status]["headers"][name] =
@@ -125,20 +125,20 @@ impl Operation {
         self
     }
 
-    /// It has an `ETag`, and answers 304 to whoever has that.
+    /// Adds `ETag`, `If-None-Match` and the 304 response.
     pub fn conditional(self) -> Operation {
-        let same = json!({"description": "It is as `If-None-Match` says"});
+        let same = json!({"description": "Not modified: the `ETag` matches `If-None-Match`"});
         let operation = self.parameters(&["IfNoneMatch"]).response("304", same);
         operation.headers("200", &["ETag"]).headers("304", &["ETag"])
     }
 
-    /// Sets the answer of a status.
+    /// Sets the response for a status.
     pub fn response(mut self, status: &str, response: Value) -> Operation {
         self.members["responses"][status] = response;
         self
     }
 
-    /// It may be answered with problems of these statuses.
+    /// Adds error responses with these statuses.
     pub fn problems(self, statuses: &[u16]) -> Operation {
         statuses.iter().fold(self, |operation, status| {
             let shared = json!({"$ref": format!("#/components/responses/Problem{status}")});

@@ -1,4 +1,4 @@
-//! Documents of modules with awkward names and schemas.
+//! Tests with modules that have awkward names and schemas.
 
 use super::{Reader, document};
 use crate::Declared;
@@ -9,7 +9,7 @@ fn described(entities: Value, may_ask: &dyn Fn(&str, &str) -> bool) -> Value {
     document(&declared, &[], &Reader { shows_token: false, may_ask })
 }
 
-/// Whether a value fits a schema of a document, as a validator sees it that knows no OpenAPI.
+/// Validates a value against a schema of the document, with a plain JSON Schema validator.
 fn fits(document: &Value, name: &str, value: Value) -> bool {
     let schemas = &document["components"]["schemas"];
     let mut whole = json!({"$ref": format!("#/$defs/{name}"), "$defs": schemas});
@@ -19,7 +19,7 @@ fn fits(document: &Value, name: &str, value: Value) -> bool {
 }
 
 #[test]
-fn operations_have_ids_of_their_own_whatever_the_names() {
+fn operation_ids_are_unique_for_any_names() {
     let entities = json!({
         "a": {"commands": {"b_c": {}, "open": {"is_for_new": true}, "open_with_new_id": {}}},
         "a_b": {"commands": {"c": {}, "c_of_a": {}}},
@@ -46,7 +46,7 @@ fn operations_have_ids_of_their_own_whatever_the_names() {
 }
 
 #[test]
-fn schemas_of_modules_mean_in_the_document_what_they_mean_alone() {
+fn embedded_schemas_keep_their_meaning() {
     let of = |kind: &str| {
         let defs = json!({"one": {"$anchor": "one", "type": kind}});
         json!({"$id": "urn:same", "type": "array", "items": {"$ref": "#one"}, "$defs": defs})
@@ -64,7 +64,7 @@ fn schemas_of_modules_mean_in_the_document_what_they_mean_alone() {
 }
 
 #[test]
-fn declared_rejections_are_told_with_their_details() {
+fn declared_rejections_are_described_with_their_details() {
     let rejects = json!({"low": {"type": "integer"}, "closed": true});
     let document = described(json!({"a": {"commands": {"b": {"rejects": rejects}}}}), &|_, _| true);
     for (mut rejection, expected) in [
@@ -82,7 +82,7 @@ fn declared_rejections_are_told_with_their_details() {
 }
 
 #[test]
-fn a_body_is_required_where_null_does_not_fit() {
+fn body_is_required_if_null_is_invalid() {
     for (request, expected) in [
         (json!(null), false),
         (json!({"type": "object"}), true),
@@ -96,7 +96,7 @@ fn a_body_is_required_where_null_does_not_fit() {
 }
 
 #[test]
-fn nothing_is_left_of_what_the_reader_may_not_ask() {
+fn forbidden_operations_leave_no_trace() {
     let secret = json!({"title": "secret"});
     let commands = json!({"shown": {}, "secret": {"request": secret, "rejects": {"secret": true}}});
     let entities = json!({"a": {"state": secret, "commands": commands}, "secret": {}});

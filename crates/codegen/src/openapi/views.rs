@@ -1,4 +1,4 @@
-//! The operations of a view: queries, and its documents by their keys.
+//! The operations of a view: queries, and reads of rows by key.
 
 use super::components::list;
 use super::operation::Draft;
@@ -6,11 +6,11 @@ use crate::declared::document_schema;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// The parameters of a query that mean something else than a column of their name.
+/// Query parameters that do not filter by the column of the same name.
 const RESERVED: [&str; 11] =
     ["limit", "cursor", "wait", "q", "min", "count", "order", "by", "sum", "avg", "max"];
 
-/// Adds both.
+/// Adds both operations of a view.
 pub fn add(draft: &mut Draft<'_>, name: &str, columns: &BTreeMap<String, String>) {
     draft.add(&format!("GET /v1/views/{name}"), &format!("query_{name}"), |it, parts| {
         let mut with_key = document_schema(columns);
@@ -20,8 +20,8 @@ pub fn add(draft: &mut Draft<'_>, name: &str, columns: &BTreeMap<String, String>
         let page = parts.refined("ViewPage", [("documents", list(row))]);
         let compared = columns.iter().map(|(column, kind)| (column.as_str(), kind.as_str()));
         let it = it
-            .about("views", &format!("Find, count and sum documents of `{name}`"))
-            .with("description", "A query that no index of the view serves may be refused.")
+            .about("views", &format!("Query, count and aggregate rows of `{name}`"))
+            .with("description", "A query may fail if no index of the view supports it.")
             .parameters(&["Limit", "Cursor", "ViewOrder", "Words", "By", "Count", "Sum", "Avg"])
             .parameters(&["MinOfQuery", "Max", "Wait"]);
         compared
@@ -36,7 +36,7 @@ pub fn add(draft: &mut Draft<'_>, name: &str, columns: &BTreeMap<String, String>
     draft.add(&route, &format!("get_{name}_document"), |it, parts| {
         let columns = parts.add(&format!("{name} view columns"), document_schema(columns));
         let document = parts.refined("ViewDocument", [("document", columns)]);
-        it.about("views", &format!("Read a document of `{name}`"))
+        it.about("views", &format!("Read a row of `{name}`"))
             .parameters(&["Key", "Min", "Wait"])
             .answers(parts.add(&format!("{name} view document"), document))
             .streams()
@@ -44,7 +44,7 @@ pub fn add(draft: &mut Draft<'_>, name: &str, columns: &BTreeMap<String, String>
     });
 }
 
-/// The parameters that compare a column.
+/// The parameters that filter by a column.
 fn comparisons((column, kind): (&str, &str)) -> Vec<Value> {
     let value = match kind {
         "json" => return Vec::new(),
@@ -56,7 +56,10 @@ fn comparisons((column, kind): (&str, &str)) -> Vec<Value> {
     let equal = if RESERVED.contains(&column) { "[eq]" } else { "" };
     let mut all =
         Vec::from([equal, "[gt]", "[gte]", "[lt]", "[lte]"].map(|it| parameter(it, &value)));
-    all.push(parameter("[in]", &json!({"type": "string", "description": "Values, with commas"})));
+    all.push(parameter(
+        "[in]",
+        &json!({"type": "string", "description": "Comma-separated values"}),
+    ));
     all.push(parameter("[is]", &json!({"type": "string", "enum": ["null"]})));
     all.extend((kind == "string").then(|| parameter("[prefix]", &value)));
     all
