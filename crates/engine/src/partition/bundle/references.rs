@@ -159,7 +159,7 @@ mod tests {
             (
                 "{}",
                 vec![from("/a/b", 0, "")],
-                r#"/a/b a change does not fit its document: there is nothing at "/a/b""#,
+                r#"/a/b cannot apply a patch to the document: there is nothing at "/a/b""#,
             ),
         ] {
             let filled =
