@@ -1,8 +1,8 @@
-//! The tasks that update generations of views, one for each generation that this node owns.
+//! The tasks that update views, one for each generation that this node owns.
 //!
-//! A generation that is built beside the current one replaces it once it has caught up: the current
-//! one is paused, the new one passes it, and then readers are led to the new one. So they never see
-//! less than before.
+//! A new generation replaces the current one once it has caught up: the current one is paused, the
+//! new one passes its offsets, and then readers are switched. Readers therefore never see older
+//! data than before.
 
 use super::catalog::{Generation, GenerationStatus};
 use super::error::Stopped;
@@ -21,44 +21,44 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// How long to wait before a view that has stopped is tried again: the first time, and at most.
+/// The initial and maximum backoff before a stopped view is retried.
 const RETRY_MIN: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(5);
-/// How long a view without new events waits before it looks after its offsets.
+/// How long an idle view waits before it checks whether to save its offsets.
 const IDLE: Duration = Duration::from_millis(500);
-/// A generation that lacks no more events than that may replace the current one.
+/// A generation may replace the current one when it lags by at most this many events.
 const NEAR: u64 = 200;
 /// How long the current generation may be paused for one that replaces it.
 const PAUSED_MAX: Duration = Duration::from_secs(5);
-/// How long documents stay after their generation was replaced: other nodes may still read them.
+/// How long the rows of a replaced generation are kept, because other nodes may still read them.
 const KEPT_FOR: Duration = Duration::from_secs(10);
-/// The most characters of the reason why a view has stopped.
+/// The maximum length, in characters, of the reason why a view has stopped.
 const REASON_MAX: usize = 300;
 
-/// How a generation replaces the current one.
+/// The state of the switch from the current generation to this one.
 struct Switch {
-    /// What it has to pass; none while the current one is updated.
+    /// The offsets to pass, or `None` while the current generation is still advancing.
     point: Option<SwitchPoint>,
     next_try: Instant,
 }
 
-/// How far the current generation is. Where it is updated here, it is paused there.
+/// The offsets of the current generation. If this node updates it, it is paused there.
 struct SwitchPoint {
     reached: HashMap<Partition, u64>,
     since: Instant,
     _pause: Option<PauseGuard>,
 }
 
-/// Whether other programs were led to the generation.
+/// Whether the generation has been published to external readers (`Sink::show`).
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Showing {
+enum Publication {
     Due,
     Failed(Instant),
     Done,
 }
 
-/// Starts the task of a generation, as a part of the caller's job: after a change of the database
-/// server its writes fail, and the registry starts another one.
+/// Starts the task of a generation under the caller's `ServerPin`: after a change of the database
+/// server its writes fail, and the registry starts a new task.
 pub fn start(views: Views, view: EntityType, generation: Generation) -> UpdateTask {
     let (status, current_status) = watch::channel(generation.status);
     let (reason, stored_reason) = watch::channel(generation.reason.clone());
@@ -78,8 +78,7 @@ pub fn start(views: Views, view: EntityType, generation: Generation) -> UpdateTa
     UpdateTask { status, reason, progress, pause, _stop: stop.drop_guard() }
 }
 
-/// Updates one generation, replaces the current one by it, and removes it once it was replaced
-/// itself.
+/// Updates one generation, makes it the current one, and removes it once it has been replaced.
 struct Builder {
     views: Views,
     view: EntityType,
@@ -100,7 +99,7 @@ impl Builder {
             let started = Instant::now();
             let Err(stopped) = self.follow(&stop, &mut reason).await else { break };
             if stop.is_cancelled() {
-                // Another node may be updating it by now, and its reason is the one that counts.
+                // Another node may be updating it by now, and that node's reason takes precedence.
                 break;
             }
             if self.views.0.parts.store.has_server_changed(ServerPin::current()) {
@@ -113,7 +112,7 @@ impl Builder {
             self.set_reason(&mut reason, Some(one_line(&stopped.to_string()))).await;
             self.progress.send_modify(|progress| progress.is_paused = true);
             if *self.status.borrow() == GenerationStatus::Current {
-                // It falls behind all the same.
+                // The lag keeps growing while the view is stopped.
                 let _ = timeout(RETRY_MAX, self.measure_lag()).await;
             }
             if let Stopped::OtherLog(_) = stopped {
@@ -125,7 +124,7 @@ impl Builder {
         self.metrics.set(0, Duration::ZERO, 0);
     }
 
-    /// Logs and records why the view has stopped, or that it runs again, where that has changed.
+    /// Logs and stores why the view has stopped, or that it has resumed, if that has changed.
     async fn set_reason(&mut self, known: &mut Option<String>, reason: Option<String>) {
         // A former updater may have overwritten it.
         let is_overwritten = self.stored_reason.has_changed().unwrap_or(false)
@@ -142,7 +141,7 @@ impl Builder {
                 tracing::info!(view = %self.view, generation = self.generation.number, "a view is running again")
             }
         }
-        // Where the database is away, it is tried again with the next change.
+        // If the database is unavailable, the next call tries again.
         if self
             .views
             .0
@@ -177,14 +176,14 @@ impl Builder {
         }
     }
 
-    /// Updates the generation until the task is to stop, or the generation is gone.
+    /// Updates the generation until the task is cancelled or the generation is removed.
     async fn follow(
         &mut self,
         stop: &CancellationToken,
         reason: &mut Option<String>,
     ) -> Result<(), Stopped> {
         let sink = match self.views.sink(&self.view, &self.generation) {
-            // Its sink was taken out of the configuration, and nobody reads it any more.
+            // Its sink was removed from the configuration, and it has no readers.
             Err(_) if *self.status.borrow() == GenerationStatus::Old => {
                 let catalog = &self.views.0.catalog;
                 return Ok(catalog.delete_generation(&self.view, self.generation.number).await?);
@@ -213,7 +212,7 @@ impl Builder {
             {
                 break;
             }
-            // A failover has taken that back, as the next refresh of the generations shows.
+            // A failover has undone the replacement, as the next refresh will show.
             tokio::select! {
                 () = stop.cancelled() => return Ok(()),
                 _ = self.status.wait_for(|status| *status != GenerationStatus::Old) => {}
@@ -224,7 +223,7 @@ impl Builder {
         Ok(())
     }
 
-    /// Updates the generation until the task is to stop, or another one has replaced it.
+    /// Updates the generation until the task is cancelled or the generation is replaced.
     async fn update(
         &mut self,
         stop: &CancellationToken,
@@ -245,7 +244,7 @@ impl Builder {
         };
         let mut updater = Updater::new(parts).await?;
         let mut switch = Switch { point: None, next_try: Instant::now() };
-        let mut showing = Showing::Due;
+        let mut publication = Publication::Due;
         while !stop.is_cancelled() && *self.status.borrow() != GenerationStatus::Old {
             let is_paused = *self.pause.borrow();
             if is_paused {
@@ -259,12 +258,12 @@ impl Builder {
             if *self.status.borrow() == GenerationStatus::Current {
                 self.set_reason(reason, None).await;
                 self.metrics.set(events, age, updater.dead_letters());
-                showing = self.show(&**sink, showing).await;
+                publication = self.show(&**sink, publication).await;
             } else if events > NEAR {
                 self.set_reason(reason, None).await;
             } else if self.has_caught_up(&mut switch, &updater, reason).await {
                 updater.save().await?;
-                showing = self.replace_current(&**sink, stop).await?;
+                publication = self.replace_current(&**sink, stop).await?;
                 switch.point = None;
                 continue;
             }
@@ -281,8 +280,8 @@ impl Builder {
         updater.save().await
     }
 
-    /// Whether this generation is as far as the one that readers see, and has taken as many of its
-    /// events.
+    /// Whether this generation has reached the offsets of the current one, without dead letters for
+    /// any additional entity.
     async fn has_caught_up(
         &mut self,
         switch: &mut Switch,
@@ -290,13 +289,12 @@ impl Builder {
         reason: &mut Option<String>,
     ) -> bool {
         if switch.point.as_ref().is_some_and(|point| point.since.elapsed() > PAUSED_MAX) {
-            // More came meanwhile than this one could take in that time.
+            // This generation could not catch up within the pause.
             *switch = Switch { point: None, next_try: Instant::now() + PAUSED_MAX };
         }
         if switch.point.is_none() && Instant::now() >= switch.next_try {
             let Some(shown) = self.views.live().get(&self.view).cloned() else {
-                // One that cannot be shown, since the configuration has its sink no more, is not
-                // waited for.
+                // Do not wait for a current generation whose sink is no longer configured.
                 return self.views.0.unavailable.load().contains_key(&self.view);
             };
             if shown.generation == self.generation.number {
@@ -309,7 +307,8 @@ impl Builder {
             let stuck = updater.waiting().difference(&before).count();
             if stuck > 0 {
                 let problem = format!(
-                    "it cannot take events of {stuck} entities that the version before it takes: fix the view, or skip them"
+                    "cannot apply events of {stuck} entities that the previous version applied: \
+                     fix the view, or skip them"
                 );
                 self.set_reason(reason, Some(problem)).await;
                 switch.next_try = Instant::now() + IDLE;
@@ -327,8 +326,8 @@ impl Builder {
         switch.point.as_ref().is_some_and(is_past)
     }
 
-    /// Pauses the current generation where it is updated here. Returns how far it is; none where
-    /// that is not known now.
+    /// Pauses the current generation if this node updates it. Returns its offsets, or `None` if
+    /// they are unknown.
     async fn pause_current(&self, shown: &LiveView) -> Option<SwitchPoint> {
         let current = self
             .views
@@ -348,36 +347,37 @@ impl Builder {
         let mut reached =
             self.views.reached(&self.view, shown.generation, &*shown.sink).await.ok()?;
         reached.retain(|partition, event_id| {
-            // It may have been made of another log, which was longer.
+            // It may have been built from a different, longer log.
             *event_id = self.views.0.parts.tail.recent().head(partition).min(*event_id);
             *event_id > 0 && self.generation.definition.is_from(&partition.entity_type)
         });
         Some(SwitchPoint { reached, since: Instant::now(), _pause: paused })
     }
 
-    /// Has other programs find the documents under the view's name. Readers here do without it.
-    async fn show(&self, sink: &dyn Sink, before: Showing) -> Showing {
+    /// Publishes the rows to external readers under the view's name. quokka's own reads do not
+    /// depend on this.
+    async fn show(&self, sink: &dyn Sink, before: Publication) -> Publication {
         match before {
-            Showing::Done => return before,
-            Showing::Failed(at) if at.elapsed() < RETRY_MAX => return before,
-            Showing::Due | Showing::Failed(_) => {}
+            Publication::Done => return before,
+            Publication::Failed(at) if at.elapsed() < RETRY_MAX => return before,
+            Publication::Due | Publication::Failed(_) => {}
         }
-        let Err(error) = sink.show().await else { return Showing::Done };
-        if before == Showing::Due {
-            tracing::warn!(view = %self.view, %error, "other programs cannot find the newest documents of the view; retrying");
+        let Err(error) = sink.show().await else { return Publication::Done };
+        if before == Publication::Due {
+            tracing::warn!(view = %self.view, %error, "cannot publish the view to external readers; retrying");
         }
-        Showing::Failed(Instant::now())
+        Publication::Failed(Instant::now())
     }
 
-    /// Leads readers to this generation.
+    /// Switches readers to this generation.
     async fn replace_current(
         &mut self,
         sink: &dyn Sink,
         stop: &CancellationToken,
-    ) -> Result<Showing, Stopped> {
+    ) -> Result<Publication, Stopped> {
         sink.refresh().await?;
         self.views.0.catalog.make_current(&self.view, self.generation.number).await?;
-        let showing = self.show(sink, Showing::Due).await;
+        let publication = self.show(sink, Publication::Due).await;
         tracing::info!(view = %self.view, generation = self.generation.number, "a view was rebuilt");
         self.views.0.refresh_now.notify_one();
         let known = self.status.wait_for(|status| *status != GenerationStatus::Building);
@@ -385,11 +385,11 @@ impl Builder {
             _ = known => {}
             () = stop.cancelled() => {}
         }
-        Ok(showing)
+        Ok(publication)
     }
 }
 
-/// Servers may say the same for each of a thousand documents.
+/// Shortens a reason to one line. A sink may repeat its error for each of a thousand rows.
 fn one_line(reason: &str) -> String {
     let line = reason.split_whitespace().collect::<Vec<_>>().join(" ");
     match line.char_indices().nth(REASON_MAX) {
@@ -407,6 +407,6 @@ mod tests {
         assert_eq!(one_line("no\r\n  memory\n"), "no memory");
         assert_eq!(one_line(&"ü".repeat(9500)), "ü".repeat(REASON_MAX) + "…");
         let known = Stopped::TooManyDeadLetters.to_string();
-        assert_eq!(one_line(&known), known, "erasures recognise it by its words");
+        assert_eq!(one_line(&known), known, "erasures match this exact text");
     }
 }

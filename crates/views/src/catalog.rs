@@ -1,5 +1,5 @@
-//! The tables that all nodes share about views: the generations of each, and their dead letters,
-//! the events that they could not take.
+//! The view tables that all nodes share: generations, and dead letters (events that a view failed
+//! to apply).
 
 use super::definition::Definition;
 use super::document::CROWDED;
@@ -32,13 +32,13 @@ const TABLES: [(&str, &str, &str); 3] = [
 const OFFSETS: &str = "quokka_views_offsets";
 const VIEWS: &str = "quokka_views";
 const DEAD_LETTERS: &str = "quokka_views_dead_letters";
-/// The most bytes that are read of these tables at once.
+/// The most bytes that one query reads from these tables.
 const BYTES_MAX: usize = 32 << 20;
 
-/// What has become of a generation.
+/// The status of a generation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GenerationStatus {
-    /// It is being built beside the current one.
+    /// It is being built alongside the current one.
     Building,
     /// Readers see it.
     Current,
@@ -46,36 +46,36 @@ pub enum GenerationStatus {
     Old,
 }
 
-/// One build of a view: its documents as one version of its code makes them.
+/// One build of a view: the rows produced by one version of its code.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Generation {
-    /// 1, 2, 3 …
+    /// Counts up from 1.
     pub number: u32,
-    /// Of the code that makes its documents.
+    /// The version of the code that produces its rows.
     pub version: String,
     /// Whether readers see it.
     pub status: GenerationStatus,
     /// What the view's module declares.
     pub definition: Arc<Definition>,
-    /// Why its updates have stopped; none while they run.
+    /// Why its updates have stopped, or `None` while they run.
     pub reason: Option<String>,
 }
 
 /// The files of a module, by name.
 pub type Code = BTreeMap<String, String>;
 
-/// An event that a view could not take, or that waits for an earlier one of its entity.
+/// An event that a view failed to apply, or that is blocked by an earlier one of its entity.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeadLetter {
-    /// Whose event it is.
+    /// The entity of the event.
     pub entity: EntityKey,
     /// Its version after the event.
     pub version: Version,
-    /// What was wrong, for people; none where it is tried as soon as no earlier one waits.
+    /// The error message, or `None` if the event is retried as soon as no earlier one blocks it.
     pub reason: Option<String>,
 }
 
-/// The reason of an event that was skipped for good.
+/// The reason that marks a permanently skipped event.
 const SKIPPED: &str = "";
 
 /// Reads and writes these tables.
@@ -83,7 +83,7 @@ const SKIPPED: &str = "";
 pub struct Catalog(Arc<dyn SqlStore>);
 
 fn unreadable() -> StoreError {
-    StoreError::Corrupt("the tables of views hold what cannot be read".into())
+    StoreError::Corrupt("the view catalog contains an unreadable row".into())
 }
 
 impl GenerationStatus {
@@ -123,12 +123,12 @@ fn read_letter([entity_type, id, version, reason]: [Option<String>; 4]) -> Optio
 }
 
 impl Catalog {
-    /// In this database.
+    /// The catalog in this database.
     pub fn new(store: Arc<dyn SqlStore>) -> Catalog {
         Catalog(store)
     }
 
-    /// Makes the tables where they are missing.
+    /// Creates the tables if they are missing.
     pub async fn prepare(&self) -> Result<(), StoreError> {
         for (table, on_servers, on_sqlite) in TABLES {
             create(&*self.0, table, on_servers, &[on_sqlite]).await?;
@@ -170,7 +170,7 @@ impl Catalog {
         Ok(found)
     }
 
-    /// Enters a generation, unless another node was faster.
+    /// Inserts a generation, unless another node has already done so.
     pub async fn insert_generation(
         &self,
         view: &EntityType,
@@ -194,7 +194,7 @@ impl Catalog {
         insert(&*self.0, VIEWS, &["view", "generation"], &columns, vec![row], IfExists::Keep).await
     }
 
-    /// The code of a generation; none where it is part of a program.
+    /// The code of a generation, or `None` for a view written in Rust.
     pub async fn code(
         &self,
         view: &EntityType,
@@ -221,7 +221,7 @@ impl Catalog {
         Ok(())
     }
 
-    /// What has become of a generation; none where it was deleted.
+    /// The status of a generation, or `None` if it was deleted.
     pub async fn status(
         &self,
         view: &EntityType,
@@ -234,7 +234,7 @@ impl Catalog {
             .map(|known| known.status))
     }
 
-    /// Records why the updates of a generation have stopped, or that they run.
+    /// Stores why the updates of a generation have stopped, or `None` if they are running.
     pub async fn set_reason(
         &self,
         view: &EntityType,
@@ -249,7 +249,7 @@ impl Catalog {
         .await
     }
 
-    /// Has readers see this generation from now on, in place of all before it.
+    /// Switches readers to this generation, and marks all earlier ones as replaced.
     pub async fn make_current(&self, view: &EntityType, generation: u32) -> Result<(), StoreError> {
         let status = CaseStatement::new()
             .case(Expr::col("generation").eq(generation), GenerationStatus::Current.as_str())
@@ -265,7 +265,7 @@ impl Catalog {
         Ok(())
     }
 
-    /// Deletes all that is recorded of a generation. Its documents are elsewhere.
+    /// Deletes the catalog entries of a generation, but not its rows in the sink.
     pub async fn delete_generation(
         &self,
         view: &EntityType,
@@ -277,7 +277,7 @@ impl Catalog {
         Ok(())
     }
 
-    /// Adds dead letters. Those that are there already get the new reason.
+    /// Adds dead letters. Existing ones get the new reason.
     pub async fn put_dead_letters(
         &self,
         view: &EntityType,
@@ -296,7 +296,7 @@ impl Catalog {
         insert(&*self.0, DEAD_LETTERS, &keys, &["reason"], rows.collect(), IfExists::Update).await
     }
 
-    /// The entities with dead letters that wait.
+    /// The entities with pending dead letters.
     pub async fn waiting_entities(
         &self,
         view: &EntityType,
@@ -312,7 +312,7 @@ impl Catalog {
         Ok(self.select(&select, read).await?.into_iter().collect())
     }
 
-    /// How many dead letters wait.
+    /// Counts the pending dead letters.
     pub async fn count_dead_letters(
         &self,
         view: &EntityType,
@@ -321,7 +321,7 @@ impl Catalog {
         self.count_where(is_waiting_in(view, generation)).await
     }
 
-    /// How many of them wait because a document had no room for their entity.
+    /// Counts the dead letters whose row has too many source entities.
     pub async fn count_crowded(
         &self,
         view: &EntityType,
@@ -338,7 +338,7 @@ impl Catalog {
         self.select(&select, |[count]| count?.parse().ok()).await?.pop().ok_or_else(unreadable)
     }
 
-    /// Dead letters that wait, each entity's in their order: those right after one.
+    /// Lists the pending dead letters that follow `after`, ordered by entity and version.
     pub async fn dead_letters(
         &self,
         view: &EntityType,
@@ -368,8 +368,8 @@ impl Catalog {
         self.select(&select, read_letter).await
     }
 
-    /// Has events tried again, of one entity or of all. Or skips those that failed, so that later
-    /// ones of their entities are taken.
+    /// Marks the failed events of one entity, or of all, for retry. Or skips them, which unblocks
+    /// the later events of their entities.
     pub async fn retry_or_skip(
         &self,
         view: &EntityType,
@@ -390,8 +390,8 @@ impl Catalog {
         self.update(DEAD_LETTERS, [("reason", Expr::val(reason))], condition).await
     }
 
-    /// The events that were skipped for good in any generation of the view. From now on this one
-    /// skips them, too.
+    /// Returns the events that were permanently skipped in any generation of the view, and marks
+    /// them as skipped in this one.
     pub async fn inherit_skipped(
         &self,
         view: &EntityType,
@@ -415,7 +415,7 @@ impl Catalog {
         self.delete(DEAD_LETTERS, is_about(entity)).await
     }
 
-    /// Deletes a dead letter, since its event was taken.
+    /// Deletes a dead letter whose event has been applied.
     pub async fn delete_dead_letter(
         &self,
         view: &EntityType,
@@ -427,11 +427,11 @@ impl Catalog {
     }
 }
 
-/// What is to become of events that a view could not take.
+/// What to do with dead letters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Settle {
-    /// They are tried again.
+    /// Retry them.
     Retry,
-    /// They are skipped for good.
+    /// Skip them permanently.
     Skip,
 }

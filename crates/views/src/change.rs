@@ -1,4 +1,4 @@
-//! What `map` makes of an event: changes of documents.
+//! Parses and validates the row changes that `map` returns for an event.
 
 use super::definition::Definition;
 use super::value::{Kind, Value};
@@ -8,17 +8,17 @@ use std::collections::BTreeMap;
 
 /// The longest key, in characters.
 pub const KEY_MAX: usize = 512;
-/// The longest text in a column that stands in an index, in characters.
+/// The longest string in an indexed column, in characters.
 pub const INDEXED_MAX: usize = 255;
-/// The most bytes that one event may write into one document.
+/// The most bytes that one event may write to one row.
 const BYTES_MAX: usize = 4 << 20;
 
-/// One change of one document.
+/// One change of one row.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Change {
-    /// The document's key.
+    /// The row's key.
     pub key: String,
-    /// The columns that are set, by their places; none where the document is deleted.
+    /// The columns to set, by position, or `None` to delete the row.
     pub set: Option<Vec<(usize, Value)>>,
 }
 
@@ -38,7 +38,8 @@ pub fn read(returned: &str, definition: &Definition) -> Result<Vec<Change>, Stri
         let text = error.to_string();
         let reason = text.split(" at line ").next().unwrap_or_default();
         format!(
-            "map returned what is no change ({reason}); it returns {{ key, set }}, {{ key, delete: true }}, an array of them, or null"
+            "map returned an invalid change ({reason}); return {{ key, set }}, \
+             {{ key, delete: true }}, an array of those, or null"
         )
     };
     let changes: Vec<ReturnedChange<'_>> = match returned.as_bytes().first() {
@@ -66,31 +67,32 @@ fn check(
                     .collect::<Result<_, String>>()?,
             )
         }
-        _ => return Err(format!("the change of {key:?} has either set or delete: true")),
+        _ => return Err(format!("the change of {key:?} must have either set or delete: true")),
     };
     Ok(Change { key, set })
 }
 
-/// Whether a text can be the key of a document.
+/// Checks that a string is a valid row key.
 pub fn check_key(key: &str) -> Result<(), String> {
     let length = key.chars().count();
     if (1..=KEY_MAX).contains(&length) {
         Ok(())
     } else {
-        Err(format!("a key has 1 to {KEY_MAX} characters; this one has {length}"))
+        Err(format!("a key must have 1 to {KEY_MAX} characters; this one has {length}"))
     }
 }
 
 fn value(name: &str, json: &str, definition: &Definition) -> Result<(usize, Value), String> {
     let (column, kind) = definition.column(name).ok_or_else(|| definition.no_column(name))?;
-    let value =
-        kind.from_json(json).map_err(|expected| format!("the column {name:?} takes {expected}"))?;
+    let value = kind
+        .from_json(json)
+        .map_err(|expected| format!("the column {name:?} expects {expected}"))?;
     if let (Kind::String, Value::Text(text)) = (kind, &value)
         && definition.is_indexed(name)
         && text.chars().count() > INDEXED_MAX
     {
         return Err(format!(
-            "the column {name:?} stands in an index, and takes at most {INDEXED_MAX} characters"
+            "the column {name:?} is indexed, so it allows at most {INDEXED_MAX} characters"
         ));
     }
     Ok((column, value))
@@ -101,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_map_returns_is_read_or_told() {
+    fn map_results_are_parsed_or_reported_as_invalid() {
         let text = r#"{"from":["a"],"columns":{"s":"string","i":"integer","t":"time","owner":"string"},"indexes":[["s"]]}"#;
         let definition: Definition = serde_json::from_str(text).unwrap();
         let long = format!(r#"{{"key":"k","set":{{"s":"{}"}}}}"#, "x".repeat(256));
@@ -110,15 +112,15 @@ mod tests {
             ("[]", Ok(0)),
             (r#"{"key":"k","delete":true}"#, Ok(1)),
             (r#"[{"key":"k","set":{}},{"key":"l","set":{"i":5,"s":null}}]"#, Ok(2)),
-            ("5", Err("is no change")),
-            ("false", Err("is no change")),
-            (r#"{"key":5,"set":{}}"#, Err("is no change")),
-            (r#"{"key":"","set":{}}"#, Err("a key has 1 to 512 characters")),
+            ("5", Err("an invalid change")),
+            ("false", Err("an invalid change")),
+            (r#"{"key":5,"set":{}}"#, Err("an invalid change")),
+            (r#"{"key":"","set":{}}"#, Err("a key must have 1 to 512 characters")),
             (r#"{"key":"k"}"#, Err("either set or delete")),
             (r#"{"key":"k","set":{"x":1}}"#, Err("no column \"x\"")),
             (r#"{"key":"k","set":{"onwer":1}}"#, Err("\"onwer\"; did you mean \"owner\"?")),
-            (r#"{"key":"k","set":{"i":1.5}}"#, Err("takes a whole number")),
-            (r#"{"key":"k","set":{"t":"tomorrow"}}"#, Err("takes a time")),
+            (r#"{"key":"k","set":{"i":1.5}}"#, Err("expects an integer")),
+            (r#"{"key":"k","set":{"t":"tomorrow"}}"#, Err("expects an RFC 3339 time")),
             (&long, Err("at most 255 characters")),
         ] {
             match (read(returned, &definition), expected) {

@@ -1,4 +1,4 @@
-//! The code of generations: that of this node, or what another node has recorded.
+//! Finds the code of a generation: this node's own, or the code that another node has stored.
 
 use super::catalog::Generation;
 use super::error::Stopped;
@@ -9,7 +9,7 @@ use quokka_handler::js::Sources;
 use std::sync::Arc;
 
 impl Views {
-    /// Loads the code of a generation. That of this node is loaded already.
+    /// Loads the code of a generation, unless this node already has it loaded.
     pub(super) async fn module(
         &self,
         view: &EntityType,

@@ -1,4 +1,4 @@
-//! Events that views could not take, for operators: to see, to retry, to skip.
+//! Operations on dead letters: list, retry and skip.
 
 use super::catalog::{DeadLetter, Settle};
 use super::views::{LiveView, Views};
@@ -6,14 +6,12 @@ use quokka_core::EntityKey;
 use quokka_storage::store::StoreError;
 
 impl Views {
-    /// The generations whose dead letters operators see: the one that readers see, and the one that
-    /// will replace it.
+    /// The generations whose dead letters operators see: the current one and its replacement.
     pub(super) fn updated_generations(view: &LiveView) -> impl Iterator<Item = u32> {
         std::iter::once(view.generation).chain(view.building.as_ref().map(|next| next.number))
     }
 
-    /// The first events that a view could not take, or that wait for one, with the generation of
-    /// each.
+    /// Lists the first dead letters of a view, each with its generation.
     pub async fn dead_letters(
         &self,
         view: &LiveView,
@@ -31,8 +29,7 @@ impl Views {
         Ok(found)
     }
 
-    /// Has events that a view could not take tried again, or skipped; returns how many events wait
-    /// then.
+    /// Retries or skips the dead letters of a view. Returns how many remain pending.
     pub async fn retry_or_skip(
         &self,
         view: &LiveView,

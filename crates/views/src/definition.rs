@@ -1,5 +1,5 @@
-//! What a view module declares: where its documents come from, and which columns they have. The
-//! kinds of columns are in [`super::value`].
+//! What a view module declares: its source types, columns and indexes. The column types are in
+//! [`super::value`].
 
 use super::search::Matching;
 use super::value::Kind;
@@ -14,50 +14,50 @@ const COLUMN_MAX: usize = 48;
 const COLUMNS_MAX: usize = 100;
 /// The most indexes.
 pub const INDEXES_MAX: usize = 16;
-/// The most columns of an index. Engines take no longer ones where all of them are texts.
+/// The most columns in an index. Databases allow no more if all of them are strings.
 pub const INDEX_COLUMNS_MAX: usize = 3;
-/// From which likeness on a name may be a misspelt column.
-const LIKENESS_MIN: f64 = 0.5;
-/// The name under which the key of a document stands beside its columns.
+/// The minimum similarity for suggesting a column in place of a misspelt name.
+const SIMILARITY_MIN: f64 = 0.5;
+/// The name of a row's key, as used alongside its columns.
 pub const KEY: &str = "key";
-/// The sink that is always there.
+/// The built-in sink.
 pub const DATABASE: &str = "database";
 
-/// All but the function of a view module.
+/// Everything that a view module declares, except its function.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Definition {
-    /// The entity types whose events make the documents.
+    /// The entity types whose events produce the rows.
     pub from: Vec<String>,
-    /// Where the documents are kept.
+    /// Where the rows are stored.
     #[serde(default = "database")]
     pub sink: String,
-    /// What a document holds besides its key.
+    /// The columns of a row, excluding its key.
     #[serde(default)]
     pub columns: BTreeMap<String, Kind>,
-    /// By which columns documents are found quickly.
+    /// The indexes, each a list of columns.
     #[serde(default)]
     pub indexes: Vec<Vec<String>>,
-    /// The columns whose words are found.
+    /// The columns for full-text search.
     #[serde(default)]
     pub search: Vec<String>,
-    /// Whether words are found by their beginnings, whatever their accents. Left out where it is
-    /// not set, since another definition of a view in Rust is another version of it.
+    /// Whether search matches prefixes and ignores accents. Not serialized if unset, because the
+    /// definition is hashed into the version of a Rust view.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub loose: bool,
-    /// After how many seconds without a change a document is gone; for sinks that can do that.
+    /// Seconds after its last change until a row expires, for sinks that support expiry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl: Option<u32>,
-    /// Whether a command is answered once the view holds what it did.
+    /// Whether the response to a command waits until the view has applied its event.
     #[serde(default)]
     pub sync: bool,
-    /// Whether queries that no index serves are answered by looking at all documents.
+    /// Whether queries that no index supports may scan all rows.
     #[serde(default)]
     pub scans: bool,
 }
 
-/// The members of a stored definition.
-const MEMBERS: [&str; 9] =
+/// The fields of a stored definition.
+const FIELDS: [&str; 9] =
     ["from", "sink", "columns", "indexes", "search", "loose", "ttl", "sync", "scans"];
 
 fn database() -> String {
@@ -75,27 +75,26 @@ fn is_column_name(name: &str) -> bool {
 /// The names that a view may refer to.
 #[derive(Debug, Clone, Default)]
 pub struct KnownNames {
-    /// Those of entity types.
+    /// The entity types.
     pub types: BTreeSet<EntityType>,
-    /// The sinks of the configuration, besides the database.
+    /// The configured sinks, excluding the database.
     pub sinks: BTreeSet<String>,
-    /// Those of them whose documents can end by themselves.
+    /// The sinks that support expiry.
     pub caches: BTreeSet<String>,
 }
 
-/// What is wrong, with the words that lead to its place in the module.
+/// An error message, with the tokens that locate it in the module's source.
 pub type Fault<'d> = (Vec<&'d str>, String);
 
 impl Definition {
-    /// Reads what a server has stored, perhaps one of a later version, whose further members are
-    /// none of this one's business.
+    /// Parses a stored definition. Ignores unknown fields, which a newer version may have written.
     pub fn stored(text: &str) -> Result<Definition, serde_json::Error> {
         let mut members: serde_json::Map<String, serde_json::Value> = serde_json::from_str(text)?;
-        members.retain(|name, _| MEMBERS.contains(&name.as_str()));
+        members.retain(|name, _| FIELDS.contains(&name.as_str()));
         serde_json::from_value(members.into())
     }
 
-    /// All that is wrong.
+    /// Validates the definition, and returns all errors.
     pub fn faults(&self, known: &KnownNames) -> Vec<Fault<'_>> {
         let mut faults = self.reference_faults(known);
         faults.extend(self.column_faults());
@@ -104,23 +103,20 @@ impl Definition {
         {
             faults.push((
                 vec!["search", name],
-                format!("search names {name:?}, which is no column that holds a string"),
+                format!("search names {name:?}, which is not a string column"),
             ));
         }
         if self.loose && self.search.is_empty() {
-            faults.push((
-                vec!["loose"],
-                "loose says how words are found, and search names no columns".into(),
-            ));
+            faults.push((vec!["loose"], "loose requires at least one column in search".into()));
         }
         faults
     }
 
-    /// What is wrong with its entity types and its sink.
+    /// Validates the entity types and the sink.
     fn reference_faults(&self, known: &KnownNames) -> Vec<Fault<'_>> {
         let mut faults = Vec::new();
         if self.from.is_empty() {
-            faults.push((vec!["from"], "from names no entity type".into()));
+            faults.push((vec!["from"], "from must name at least one entity type".into()));
         }
         for name in self.from.iter().filter(|name| !known.types.contains(name.as_str())) {
             let types = known.types.iter().map(EntityType::as_str).collect::<Vec<_>>().join(", ");
@@ -145,7 +141,8 @@ impl Definition {
         if self.ttl.is_some_and(|ttl| ttl == 0 || !known.caches.contains(&self.sink)) {
             faults.push((
                 vec!["ttl"],
-                "ttl is a number of seconds, and only for sinks of kind redis".into(),
+                "ttl must be a positive number of seconds, and is only for sinks of kind redis"
+                    .into(),
             ));
         }
         faults
@@ -156,12 +153,13 @@ impl Definition {
         if self.columns.len() > COLUMNS_MAX || self.indexes.len() > INDEXES_MAX {
             faults.push((
                 vec!["columns"],
-                format!("a view has at most {COLUMNS_MAX} columns and {INDEXES_MAX} indexes"),
+                format!("a view can have at most {COLUMNS_MAX} columns and {INDEXES_MAX} indexes"),
             ));
         }
         for name in self.columns.keys().filter(|name| !is_column_name(name)) {
             let message = format!(
-                "the column {name:?} must be named by 1 to {COLUMN_MAX} of a-z, 0-9 and _, a letter first, and not {KEY}"
+                "the column {name:?} has an invalid name: use 1 to {COLUMN_MAX} characters of \
+                 a-z, 0-9 and _, starting with a letter, and not {KEY}"
             );
             faults.push((vec!["columns", name], message));
         }
@@ -173,7 +171,12 @@ impl Definition {
         for index in &self.indexes {
             let columns: BTreeSet<&String> = index.iter().collect();
             if index.is_empty() || index.len() > INDEX_COLUMNS_MAX || columns.len() < index.len() {
-                faults.push((vec!["indexes"], format!("an index has 1 to {INDEX_COLUMNS_MAX} columns, each once; {index:?} has not")));
+                faults.push((
+                    vec!["indexes"],
+                    format!(
+                        "the index {index:?} must have 1 to {INDEX_COLUMNS_MAX} distinct columns"
+                    ),
+                ));
             }
             for name in columns {
                 match self.columns.get(name) {
@@ -185,7 +188,7 @@ impl Definition {
                     )),
                     Some(Kind::Json) => faults.push((
                         vec!["indexes", name],
-                        format!("the column {name:?} is json, which no index can hold"),
+                        format!("the column {name:?} is json, which cannot be indexed"),
                     )),
                     Some(_) => {}
                 }
@@ -194,17 +197,17 @@ impl Definition {
         faults
     }
 
-    /// Which words `q` finds.
+    /// How `q` matches words.
     pub(super) fn matching(&self) -> Matching {
         if self.loose { Matching::Beginnings } else { Matching::Whole }
     }
 
-    /// Whether events of an entity type make its documents.
+    /// Whether an entity type is a source of the view.
     pub fn is_from(&self, entity_type: &EntityType) -> bool {
         self.from.iter().any(|name| name == entity_type.as_str())
     }
 
-    /// Where a column stands among all, and what it holds.
+    /// The position and type of a column.
     pub fn column(&self, name: &str) -> Option<(usize, Kind)> {
         self.columns
             .iter()
@@ -213,9 +216,9 @@ impl Definition {
             .map(|(at, (_, kind))| (at, *kind))
     }
 
-    /// Says that there is no such column, and which one may be meant.
+    /// The error message for an unknown column, with a suggestion if one is similar.
     pub fn no_column(&self, name: &str) -> String {
-        match spelling::nearest(name, self.columns.keys().map(String::as_str), LIKENESS_MIN) {
+        match spelling::nearest(name, self.columns.keys().map(String::as_str), SIMILARITY_MIN) {
             Some(nearest) => {
                 format!("the view has no column {name:?}; did you mean {nearest:?}?")
             }
@@ -223,7 +226,7 @@ impl Definition {
         }
     }
 
-    /// Whether a column stands in an index.
+    /// Whether a column is part of an index.
     pub fn is_indexed(&self, column: &str) -> bool {
         self.indexes.iter().flatten().any(|indexed| indexed == column)
     }
@@ -240,8 +243,8 @@ mod tests {
         assert!(read.loose && read.ttl == Some(5));
         let written: serde_json::Value = serde_json::to_value(&read).unwrap();
         let members = written.as_object().unwrap().keys();
-        assert_eq!(members.len(), MEMBERS.len(), "each member is kept");
-        assert!(serde_json::from_str::<Definition>(text).is_err(), "in a module it is a mistake");
+        assert_eq!(members.len(), FIELDS.len(), "every field is kept");
+        assert!(serde_json::from_str::<Definition>(text).is_err(), "invalid in a module");
     }
 
     #[test]
@@ -255,7 +258,7 @@ mod tests {
                 r#"{"from":["account"],"columns":{"owner":"string","balance":"integer"},"indexes":[["owner","balance"]],"search":["owner"]}"#,
                 "",
             ),
-            (r#"{"from":[]}"#, "from names no entity type"),
+            (r#"{"from":[]}"#, "from must name at least one entity type"),
             (r#"{"from":["b"]}"#, "no entity type \"b\"; there are: a, account"),
             (r#"{"from":["a"],"sink":"file"}"#, "there is no sink \"file\""),
             (r#"{"from":["a"],"ttl":5}"#, "only for sinks of kind redis"),
@@ -266,12 +269,9 @@ mod tests {
                 "which does not exist",
             ),
             (r#"{"from":["a"],"columns":{"x":"json"},"indexes":[["x"]]}"#, "is json"),
-            (r#"{"from":["a"],"columns":{"x":"time"},"indexes":[["x","x"]]}"#, "each once"),
-            (r#"{"from":["a"],"loose":true}"#, "search names no columns"),
-            (
-                r#"{"from":["a"],"columns":{"x":"time"},"search":["x"]}"#,
-                "no column that holds a string",
-            ),
+            (r#"{"from":["a"],"columns":{"x":"time"},"indexes":[["x","x"]]}"#, "distinct columns"),
+            (r#"{"from":["a"],"loose":true}"#, "at least one column in search"),
+            (r#"{"from":["a"],"columns":{"x":"time"},"search":["x"]}"#, "not a string column"),
         ] {
             let definition: Definition = serde_json::from_str(text).unwrap();
             let found = definition
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_set_changes_no_version_of_a_view() {
+    fn unset_options_do_not_change_the_view_version() {
         let definition: Definition = serde_json::from_str(r#"{"from":["a"]}"#).unwrap();
         assert_eq!(
             serde_json::to_string(&definition).unwrap(),

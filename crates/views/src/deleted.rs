@@ -1,7 +1,7 @@
-//! Takes out of a view what came from entities that were deleted.
+//! Removes the contributions of deleted entities from a view.
 //!
-//! Each document that such an entity has changed is made anew from its other sources, and from what
-//! the entity did after it was begun anew. That may be repeated, and come after later events.
+//! Each row that such an entity has changed is rebuilt from its other sources, and from the
+//! entity's events since it was recreated. This is idempotent, and may run after later events.
 
 use super::document::Document;
 use super::mapper::{Mapper, Since};
@@ -11,16 +11,16 @@ use quokka_core::{EntityKey, Version};
 use quokka_storage::store::StoreError;
 use std::collections::{BTreeMap, HashMap};
 
-/// How many histories are read at once, and how many documents.
+/// The most histories and rows that are read at once.
 const HISTORIES_MAX: usize = 8;
 const DOCUMENTS_MAX: usize = 500;
-/// How often documents are read again because somebody else changed them.
-const TRIES_MAX: usize = 100;
+/// The most attempts after write conflicts.
+const ATTEMPTS_MAX: usize = 100;
 
 /// An entity, and the version that deleted it.
 pub(super) type Deletion = (EntityKey, Version);
 
-/// Returns the deletions for which the sink refuses a document, with the reasons.
+/// Applies deletions. Returns those for which the sink rejects a row, with the reasons.
 pub(super) async fn take_out(
     mapper: Mapper<'_>,
     sink: &dyn Sink,
@@ -28,7 +28,7 @@ pub(super) async fn take_out(
 ) -> Result<HashMap<Deletion, String>, StoreError> {
     let failed = |error: &dyn std::fmt::Display| StoreError::Unavailable(error.to_string());
     if !deletions.is_empty() {
-        // Another updater may have known a later shape.
+        // Another updater may have used a later schema version.
         mapper.partitions.log().refresh_catalog().await?;
     }
     let mut by_key: BTreeMap<String, Vec<&Deletion>> = BTreeMap::new();
@@ -41,7 +41,7 @@ pub(super) async fn take_out(
         }
     }
     let keys: Vec<&str> = by_key.keys().map(String::as_str).collect();
-    let (mut keys, mut refused, mut tries) = (keys.as_slice(), HashMap::new(), 0);
+    let (mut keys, mut refused, mut attempts) = (keys.as_slice(), HashMap::new(), 0);
     while !keys.is_empty() {
         let page = &keys[..keys.len().min(DOCUMENTS_MAX)];
         let Read { documents, asked } = sink.read(page).await.map_err(|error| failed(&error))?;
@@ -57,13 +57,11 @@ pub(super) async fn take_out(
                 let deletions = by_key.get(&key).into_iter().flatten();
                 refused.extend(deletions.map(|deletion| ((*deletion).clone(), reason.clone())));
             }
-            tries = if written.has_conflicts { tries + 1 } else { 0 };
-            match tries {
+            attempts = if written.has_conflicts { attempts + 1 } else { 0 };
+            match attempts {
                 0 => {}
-                TRIES_MAX => {
-                    return Err(failed(
-                        &"documents of a view are changed by others again and again",
-                    ));
+                ATTEMPTS_MAX => {
+                    return Err(failed(&"too many write conflicts on rows of a view"));
                 }
                 _ => continue,
             }

@@ -1,10 +1,9 @@
-//! Documents with where they come from: the one rule by which events change them, in every sink.
+//! Rows with their origin, and the merge rule by which events change them in every sink.
 //!
-//! A document is what its events make of it in the order in which they were committed: a column
-//! holds what was set last, and a deletion takes all that was set before it. Events may come in any
-//! other order, any number of times, and by several nodes at once; the outcome is the same. For
-//! that a document keeps the version of each source entity up to which it holds that entity's
-//! changes, and when it was deleted and its columns were set.
+//! A row is the result of its events in commit order: the last write to a column wins, and a
+//! deletion clears everything set before it. Events may arrive in any other order, any number of
+//! times, and from several nodes at once, with the same result. To achieve that, a row stores the
+//! last applied version of each source entity, when it was deleted, and when each column was set.
 
 use super::change::Change;
 use super::value::Value;
@@ -12,35 +11,36 @@ use quokka_core::Version;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// About how many bytes a source takes besides its name.
+/// The approximate size of a source in bytes, excluding its name.
 const SOURCE_OVERHEAD: usize = 30;
-/// Why an event is refused where a document has no room for another entity.
+/// The reason of a dead letter whose row has too many source entities. It is stored and compared,
+/// so the text must not change.
 pub const CROWDED: &str = "so many entities have made this document that it takes no further one";
 
-/// A change with where it comes from.
+/// A change with its source event.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Sourced {
     /// The entity, as `type/id`.
     pub source: String,
     /// Its version after the event.
     pub version: Version,
-    /// When the event was committed, in nanoseconds since 1970: microseconds, and its place in its
-    /// bundle.
+    /// When the event was committed, in nanoseconds since 1970: the microseconds, plus the event's
+    /// index in its bundle.
     pub time: i64,
-    /// Whether the event only gave its entity another shape. Then it counts as made right after the
-    /// entity's last change here, and leaves alone what others have set since.
+    /// Whether the event is only a migration. It then counts as made right after the entity's last
+    /// change to this row, and does not overwrite what other entities have set since.
     pub is_reshaping: bool,
     /// What the event changes.
     pub change: Change,
 }
 
-/// Where a document comes from. Times are those of [`Sourced`]; 0 is never.
+/// The sources and change times of a row. Times are as in [`Sourced`]; 0 means never.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Origin {
-    /// The version up to which each entity was applied, and the time of its last change: 0 once it
-    /// is deleted.
+    /// For each entity, the last applied version and the time of its last change, which is 0 once
+    /// it is deleted.
     pub sources: BTreeMap<String, (Version, i64)>,
-    /// When the document was last set.
+    /// When the row was last set.
     set_at: i64,
     /// When it was last deleted.
     deleted_at: i64,
@@ -49,7 +49,7 @@ pub struct Origin {
 }
 
 impl Origin {
-    /// Whether anything that was done up to this time may still show in the document.
+    /// Whether any change made up to this time may still be visible in the row.
     pub fn may_show(&self, time: i64) -> bool {
         self.times
             .iter()
@@ -57,32 +57,32 @@ impl Origin {
             .any(|last| (1..=time).contains(last))
     }
 
-    /// About how many bytes it takes.
+    /// The approximate size in bytes.
     pub fn weight(&self) -> usize {
         self.sources.keys().map(|source| Origin::weight_of(source)).sum()
     }
 
-    /// About how many bytes one more entity takes.
+    /// The approximate size in bytes of one more source.
     pub fn weight_of(source: &str) -> usize {
         source.len() + SOURCE_OVERHEAD
     }
 }
 
-/// A document as a sink keeps it.
+/// A row of a view, as a sink stores it.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Document {
-    /// The document's key.
+    /// The row's key.
     pub key: String,
-    /// By column; nothing where it is deleted.
+    /// The value of each column. All are null if the row is deleted.
     pub values: Vec<Value>,
-    /// Where it comes from.
+    /// Its sources and change times.
     pub origin: Origin,
-    /// How often it was changed. Sinks take a change only of the revision that was read.
+    /// Counts its changes. A sink accepts a write only if the revision that was read is current.
     pub revision: u64,
 }
 
 impl Document {
-    /// One that nobody has set yet.
+    /// An empty row that has never been set.
     pub fn new(key: &str, columns: usize) -> Document {
         let origin = Origin { times: vec![0; columns], ..Origin::default() };
         Document { key: key.to_owned(), values: vec![Value::Null; columns], origin, revision: 0 }
@@ -93,10 +93,10 @@ impl Document {
         self.origin.set_at > self.origin.deleted_at
     }
 
-    /// Makes the changes that are new to it; false where none is.
+    /// Applies the changes that are new to the row. Returns false if there are none.
     pub fn apply(&mut self, changes: &[&Sourced]) -> bool {
-        // One event may change a document more than once, so versions are compared with those from
-        // before.
+        // One event may change a row more than once, so compare with the versions from before this
+        // call.
         let known: Vec<Version> = changes
             .iter()
             .map(|change| self.origin.sources.get(&change.source).map_or(0, |source| source.0))
@@ -106,8 +106,7 @@ impl Document {
             changes.iter().zip(known).filter(|(change, known)| change.version > *known)
         {
             is_changed = true;
-            // The changes of one entity follow one another, whatever the clock of the database
-            // says.
+            // The changes of one entity stay in order even if the database clock goes back.
             let before = self.origin.sources.get(source).map_or(0, |source| source.1);
             let time =
                 if *is_reshaping && before > 0 { before + 1 } else { (*time).max(before + 1) };
@@ -126,8 +125,8 @@ impl Document {
 
     fn set(&mut self, column: usize, value: &Value, time: i64) {
         let known = self.origin.times[column];
-        // Of two entities that set a column at the same time, the larger text wins: every node
-        // decides alike.
+        // If two entities set a column at the same time, the larger string wins, so that all nodes
+        // agree.
         if time > self.origin.deleted_at
             && (time > known || (time == known && value.text() > self.values[column].text()))
         {
@@ -170,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_event_brings_no_deleted_document_back() {
+    fn old_event_does_not_restore_a_deleted_row() {
         let mut document = Document::new("k", 2);
         let (set, deleted) = (sourced("a/1", 1, 1, Some(vec![(0, 1)])), sourced("a/1", 2, 2, None));
         assert!(document.apply(&[&set]) && document.exists());
@@ -181,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn one_event_may_change_a_document_twice() {
+    fn one_event_may_change_a_row_twice() {
         let mut document = Document::new("k", 1);
         assert!(
             document
@@ -191,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_was_set_back_changes_no_order() {
+    fn order_survives_a_clock_going_back() {
         let mut document = Document::new("k", 1);
         assert!(document.apply(&[
             &sourced("a/1", 1, 100, Some(vec![(0, 1)])),
@@ -200,8 +199,8 @@ mod tests {
         assert_eq!(document.values, [Value::Integer(2)]);
     }
 
-    /// What one entity does to the document, step by step: a column and a value, or a deletion; and
-    /// the time that passes before.
+    /// The changes of one entity: a column and a value, or a deletion, each with the time since the
+    /// previous change.
     fn log() -> impl Strategy<Value = Vec<(Option<(usize, i64)>, i64)>> {
         proptest::collection::vec(
             (proptest::option::weighted(0.7, (0..2_usize, 0..9_i64)), 0..4_i64),
@@ -210,10 +209,10 @@ mod tests {
     }
 
     proptest! {
-        /// Entities that set the same columns and delete the document: whatever is applied again,
-        /// and in whatever order between them, the outcome is one.
+        /// Several entities set the same columns and delete the row. Any repetition and
+        /// interleaving gives the same result.
         #[test]
-        fn any_repetition_and_interleaving_is_right(
+        fn any_repetition_and_interleaving_converges(
             logs in proptest::array::uniform3(log()),
             steps in proptest::collection::vec((0..3_usize, 0..6_usize, 1..4_usize), 0..20),
         ) {
@@ -229,7 +228,7 @@ mod tests {
             let mut document = Document::new("k", 2);
             let mut reached = [0; 3];
             for (source, back, count) in steps {
-                // An updater goes on from an offset that is never ahead of what was applied.
+                // An updater resumes from an offset that is never ahead of what was applied.
                 let from = reached[source] - reached[source].min(back);
                 let to = events[source].len().min(from + count);
                 document.apply(&events[source][from..to].iter().collect::<Vec<_>>());

@@ -1,8 +1,8 @@
-//! Taking out of views what came from an entity that is erased.
+//! Removes the data of an erased entity from views.
 //!
-//! A document that only this entity has made is removed. One that others have made, too, is rebuilt
-//! from their events. Done before the events of the entity are erased, since they show which
-//! documents it has changed.
+//! A row that only this entity contributed to is removed. A row with other sources is rebuilt from
+//! their events. This runs before the entity's events are erased, because they show which rows it
+//! has changed.
 
 use super::catalog::{Generation, GenerationStatus};
 use super::error::Stopped;
@@ -16,16 +16,16 @@ use quokka_storage::store::StoreError;
 use quokka_storage::store::erasures::StaleViews;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Generations of views, each with the documents that an entity was taken out of.
+/// Generations of views, each with the keys of the rows that an entity was removed from.
 pub type Generations = BTreeMap<(EntityType, u32), BTreeSet<String>>;
 
-/// One whose file is gone is in no list that would name it.
+/// Adds the view's name to an error. A view whose file was deleted appears in no listing.
 fn in_view(view: &EntityType, error: &dyn std::fmt::Display) -> Stopped {
     Stopped::Unavailable(format!("the view {view}: {error}"))
 }
 
 impl Views {
-    /// The generations that are made of a type.
+    /// The generations that have this type as a source, excluding replaced ones.
     async fn generations_of(
         &self,
         entity_type: &EntityType,
@@ -44,8 +44,8 @@ impl Views {
             .collect())
     }
 
-    /// Fails where an entity of this type could not be taken out of some view later: its code, its
-    /// place, or a right is missing.
+    /// Fails if an entity of this type could not be removed from some view later, because its code,
+    /// its sink or a permission is missing.
     pub async fn check_erasable(&self, entity_type: &EntityType) -> Result<(), Stopped> {
         for (view, generation) in self.generations_of(entity_type).await? {
             let checked = async {
@@ -60,8 +60,8 @@ impl Views {
         Ok(self.0.catalog.delete_entity(&nobody).await?)
     }
 
-    /// The views whose written offsets are before an event, each with whether they are expected to
-    /// pass it. A view without code on this node may have no updater any more, and one with too
+    /// The views whose stored offsets are before an event, each with whether it is expected to pass
+    /// the event. A view without code on this node may no longer have an updater, and one with too
     /// many dead letters has stopped.
     pub async fn behind(
         &self,
@@ -70,7 +70,7 @@ impl Views {
     ) -> Result<Vec<(EntityType, bool)>, Stopped> {
         let mut behind = Vec::new();
         for (view, generation) in self.generations_of(&partition.entity_type).await? {
-            // Not what its updater knows: that one may begin again from what was written.
+            // Use the stored offsets, because the updater may restart from them.
             let reached = self
                 .sink(&view, &generation)?
                 .offsets()
@@ -89,8 +89,8 @@ impl Views {
         Ok(behind)
     }
 
-    /// Takes out of all views what events of an entity have made of them, up to a version; adds
-    /// their generations to those that are done, and says whether there were more.
+    /// Removes the contributions of an entity's events, up to a version, from all views. Adds the
+    /// generations to `done`, and returns whether any were added.
     pub async fn take_out(
         &self,
         entity: &EntityKey,
@@ -98,7 +98,7 @@ impl Views {
         done: &mut Generations,
     ) -> Result<bool, Stopped> {
         let (store, count) = (&*self.0.parts.store, done.len());
-        // Updaters may have known a later shape.
+        // Updaters may have used a later schema version.
         self.0.parts.partitions.log().refresh_catalog().await?;
         for (view, generation) in self.generations_of(&entity.entity_type).await? {
             if done.contains_key(&(view.clone(), generation.number)) {
@@ -115,8 +115,8 @@ impl Views {
         Ok(done.len() > count)
     }
 
-    /// The same once more, after the events were erased: an updater that nobody waited for may have
-    /// read them before.
+    /// Repeats the removal after the events were erased, because an updater that was not waited for
+    /// may have read them earlier.
     pub async fn take_out_again(
         &self,
         entity: &EntityKey,
@@ -141,12 +141,13 @@ impl Views {
         self.0.catalog.prepare().await?;
         fence::raise(&*self.0.parts.store).await?;
         self.0.catalog.delete_entity(entity).await?;
-        // The newest comes first, and has to be collected last.
+        // The list is newest first, and the last entry of a view wins when collecting.
         let generations = self.generations_of(&entity.entity_type).await?.into_iter().rev();
         Ok(generations.map(|(view, generation)| (view, generation.number)).collect())
     }
 
-    /// Has stale generations rebuilt. Returns a view whose stale generation is not replaced yet.
+    /// Starts rebuilds of stale generations. Returns a view whose stale generation is not replaced
+    /// yet.
     pub async fn replace_stale(
         &self,
         entity_type: &EntityType,
@@ -165,8 +166,9 @@ impl Views {
         Ok(waiting)
     }
 
-    /// Removes the documents of generations that were replaced before the entity could be taken out
-    /// of them. Their sink may have refused that so far, or their view may have no updater any more.
+    /// Removes the rows of generations that were replaced before the entity could be removed from
+    /// them. Their sink may have failed to drop them so far, or their view may no longer have an
+    /// updater.
     pub async fn remove_replaced(
         &self,
         entity_type: &EntityType,
@@ -177,7 +179,7 @@ impl Views {
                 if generation.status == GenerationStatus::Old
                     && generation.definition.is_from(entity_type)
                     && !done.contains_key(&(view.clone(), generation.number))
-                    // A sink that was taken out of the configuration is its operator's to clean.
+                    // The operator must clean up a sink that is no longer configured.
                     && let Ok(sink) = self.sink(&view, &generation)
                 {
                     sink.remove().await.map_err(|error| {
@@ -192,8 +194,8 @@ impl Views {
         Ok(())
     }
 
-    /// Has generations rebuilt that have begun since: they may have read events before these were
-    /// erased.
+    /// Starts rebuilds of the generations that were created during the erasure, because they may
+    /// have read events before those were erased.
     pub async fn replace_newer(
         &self,
         entity_type: &EntityType,
@@ -203,7 +205,7 @@ impl Views {
             if !known.contains_key(&(view.clone(), generation.number))
                 && self.replace_generation(&view, generation.number).await? == generation.number
             {
-                tracing::warn!(%view, "began to be built while an entity was erased, and may hold some of it: build it anew on a node that has its code");
+                tracing::warn!(%view, "view was built during an erasure and may contain erased data; rebuild it on a node that has its code");
             }
         }
         Ok(())

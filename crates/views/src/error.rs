@@ -4,21 +4,24 @@ use super::sink::SinkError;
 use quokka_handler::HandlersUnavailable;
 use quokka_storage::store::StoreError;
 
-/// How many entities may have dead letters. Beyond that the view itself is at fault, and it stops.
+/// The most entities that may have dead letters. Beyond that, the view is considered broken and
+/// stops.
 pub(super) const STUCK_MAX: usize = 10_000;
 
 /// Why the updates of a view have stopped.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Stopped {
-    /// The database, the sink or what runs handlers cannot be reached. The view recovers by itself.
+    /// The database, the sink or the handler process is unavailable. The view recovers
+    /// automatically.
     #[error("{0}")]
     Unavailable(String),
-    /// The log is not the one that the view was made of: a backup was restored.
+    /// The log is not the one that the view was built from, because a backup was restored.
     #[error(
-        "the log has another event at {0} than the view was made of: the database was restored, and the view is being rebuilt"
+        "the log at {0} differs from the one that the view was built from: the database was \
+         restored, and the view is being rebuilt"
     )]
     OtherLog(String),
-    /// Too many entities have dead letters.
+    /// Too many entities have dead letters. Erasures match the stored text, so it must not change.
     #[error(
         "events of more than {STUCK_MAX} entities could not be taken; fix the view, or skip them"
     )]

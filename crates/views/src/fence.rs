@@ -1,10 +1,10 @@
 //! Keeps a late write from bringing an erased entity back into a view.
 //!
-//! A writer may have read an entity's events, been paused during the whole erasure, and then write
-//! what it made of them. So an erasure raises a number before it removes the entity from views, and
-//! writers load that number together with the entities that they have to skip. A sink in the
-//! database rejects writes under an older number ([`super::sink::Sink::fenced`]). For other sinks,
-//! the writer checks the number after each write and undoes what it should not have written.
+//! A writer may read an entity's events, stall for the whole erasure, and then write the resulting
+//! rows. To prevent that, an erasure increments a fence number before it removes the entity from
+//! views, and writers load that number together with the entities that they must skip. A sink in
+//! the database rejects writes under an older number ([`super::sink::Sink::fenced`]). With other
+//! sinks, the writer checks the number after each write and undoes what it should not have written.
 
 use quokka_core::EntityKey;
 use quokka_storage::store::erasures::{self, Step};
@@ -16,11 +16,11 @@ use std::collections::HashSet;
 const TABLE: &str = "quokka_views_fence";
 const ON_SERVERS: &str = include_str!("../assets/schema/mysql/quokka_views_fence.sql");
 const ON_SQLITE: &str = include_str!("../assets/schema/sqlite/quokka_views_fence.sql");
-/// How often raising the number waits for the lock that running writes hold.
+/// The most attempts to increment the number, each of which waits for the locks of running writes.
 const RAISE_ATTEMPTS_MAX: usize = 10;
 
-/// What a writer knows of erasures. Events that it reads afterwards are safe to apply, unless their
-/// entity is in `erasing`.
+/// A writer's snapshot of the erasures. Events that it reads afterwards are safe to apply, unless
+/// their entity is in `erasing`.
 pub(super) struct Fence {
     pub number: u64,
     pub erasing: HashSet<EntityKey>,

@@ -1,17 +1,23 @@
-//! Files that views import from the folder of entity types, by the paths that lead there on disk.
+//! Adds the files that views import from the entities directory, under their relative paths.
 
 use quokka_handler::js::{Sources, beside};
 use std::path::Path;
 
 /// Adds the files of `entities` that the sources in `views` may import. Blocks on the file system.
 ///
-/// All sources of a view are recorded with it, so only those are added whose names are mentioned.
-/// What is wrong with that folder is told where the entity types are loaded.
+/// All sources of a view are stored with it, so only files whose names are mentioned are added.
+/// Errors in that directory are reported when the entity types are loaded.
 pub fn add_imported(sources: &mut Sources, views: &Path, entities: &Path) {
-    let (Some(way), Ok(others)) = (way(views, entities), Sources::read(entities)) else { return };
+    let (Some(relative_path), Ok(others)) =
+        (relative_path(views, entities), Sources::read(entities))
+    else {
+        return;
+    };
     let mut left = others.files;
     while let Some(path) = left.keys().find(|path| is_mentioned(sources, path)).cloned() {
-        sources.files.extend(left.remove(&path).map(|text| (format!("{way}{path}"), text)));
+        sources
+            .files
+            .extend(left.remove(&path).map(|text| (format!("{relative_path}{path}"), text)));
     }
 }
 
@@ -20,8 +26,8 @@ fn is_mentioned(sources: &Sources, path: &str) -> bool {
     sources.files.values().any(|text| text.contains(&name))
 }
 
-/// The relative path from one folder to another, with a slash behind each step.
-fn way(from: &Path, to: &Path) -> Option<String> {
+/// The relative path from one directory to another, with a slash after each segment.
+fn relative_path(from: &Path, to: &Path) -> Option<String> {
     let steps = |folder: &Path| {
         let path = beside("", std::path::absolute(folder).ok()?.to_str()?);
         Some(path.split_terminator('/').map(|step| format!("{step}/")).collect::<Vec<_>>())
@@ -36,14 +42,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_way_between_folders_is_the_one_that_editors_take() {
+    fn relative_paths_match_those_of_editors() {
         for (views, entities, expected) in [
             ("views", "./entities/", "../entities/"),
             ("/app/read/views", "/app/write/../types", "../../types/"),
             ("/app/views", "/app", "../"),
             ("/app", "/app/entities", "entities/"),
         ] {
-            assert_eq!(way(views.as_ref(), entities.as_ref()).as_deref(), Some(expected));
+            assert_eq!(relative_path(views.as_ref(), entities.as_ref()).as_deref(), Some(expected));
         }
     }
 }

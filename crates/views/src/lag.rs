@@ -1,4 +1,4 @@
-//! Which events views lack, for operators and metrics.
+//! The lag and status of views, for operators and metrics.
 
 use super::definition::Definition;
 use super::sink::{Sink, SinkError};
@@ -10,8 +10,8 @@ use quokka_platform::clock::now_micros;
 use quokka_storage::store::StoreError;
 use std::collections::BTreeMap;
 
-/// Of how many partitions the oldest event that is not in a view is looked for.
-const OLDEST_OF: usize = 16;
+/// The most partitions that are checked for the oldest unapplied event.
+const PARTITIONS_MAX: usize = 16;
 
 impl Views {
     /// The views that have stopped, with the reasons.
@@ -25,7 +25,7 @@ impl Views {
             .collect()
     }
 
-    /// What operators see of all views.
+    /// The status of all views.
     pub async fn status(&self) -> Result<Vec<ViewStatus>, StoreError> {
         let mut found = Vec::new();
         for view in self.live().values() {
@@ -37,7 +37,7 @@ impl Views {
                 let lag = self.lag(&view.name, next.number, &next.definition, &*sink).await;
                 building = lag.ok().map(|(events, _)| events);
             }
-            // A sink that cannot be reached is reported before why the updates have stopped.
+            // An unreachable sink takes precedence over the stored reason.
             let unread = lag.as_ref().err().map(ToString::to_string);
             let status = if unread.is_some() || view.reason.is_some() {
                 "stopped"
@@ -71,7 +71,8 @@ impl Views {
         Ok(found)
     }
 
-    /// How many events a generation does not hold yet, and how old the oldest of them is.
+    /// The number of events that a generation has not applied, and the age of the oldest in
+    /// seconds.
     pub(super) async fn lag(
         &self,
         view: &EntityType,
@@ -97,7 +98,7 @@ impl Views {
     /// The age in seconds of the oldest event after these offsets.
     async fn age_of_oldest(&self, offsets: &[(Partition, u64)]) -> Result<f64, SinkError> {
         let tail = &self.0.parts.tail;
-        let offsets = offsets.iter().take(OLDEST_OF);
+        let offsets = offsets.iter().take(PARTITIONS_MAX);
         let reads = offsets.map(|(partition, from)| tail.read(partition, (*from, from + 1), 1, 1));
         let mut times = Vec::new();
         for entries in join_all(reads).await {

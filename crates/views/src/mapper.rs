@@ -1,5 +1,5 @@
-//! What events make of a view. Its function meets every state in the newest shape of its type, and
-//! no deletion: that takes back all that its entity had made.
+//! Maps events to row changes. The view's function sees every state in the newest schema version of
+//! its type. It never sees a deletion, which instead removes all contributions of the entity.
 
 use super::change::Change;
 use super::document::{Document, Sourced};
@@ -12,7 +12,7 @@ use quokka_storage::store::{Content, StoreError};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
-/// How many events of a history are mapped at first and at most, and of how many bytes.
+/// The initial and maximum number of events in a page of history, and its maximum size in bytes.
 const EVENTS_MIN: usize = 8;
 const EVENTS_MAX: usize = 500;
 const BYTES_MAX: usize = 8 << 20;
@@ -22,18 +22,18 @@ const BYTES_MAX: usize = 8 << 20;
 pub(super) struct Mapper<'m> {
     pub module: &'m Module,
     pub partitions: &'m Partitions,
-    /// Events that histories are gone through without.
+    /// Events to omit from histories.
     pub skipped: Option<&'m HashSet<(EntityKey, Version)>>,
 }
 
-/// How far back the history of an entity is gone through.
+/// How far back to read the history of an entity.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Since {
     Ever,
     LastDeletion,
 }
 
-/// The accepted events of an entity, page by page from the newest down.
+/// Pages through the accepted events of an entity, newest first.
 struct History<'h> {
     mapper: Mapper<'h>,
     entity: &'h EntityKey,
@@ -73,13 +73,13 @@ fn unavailable(error: HandlersUnavailable) -> StoreError {
 }
 
 impl Mapper<'_> {
-    /// What the first of these accepted events change: at least one, and all of them unless their
-    /// changes take much memory.
+    /// Maps a prefix of these accepted events: at least one, and all of them unless their changes
+    /// use too much memory.
     pub async fn map(&self, entries: &[Arc<Entry>]) -> Result<Mapped, StoreError> {
         self.map_up_to(entries, u32::MAX).await
     }
 
-    /// The same as it was while their types had no later shape than this.
+    /// Like `map`, but migrates states only up to this schema version.
     async fn map_up_to(
         &self,
         entries: &[Arc<Entry>],
@@ -137,8 +137,9 @@ impl Mapper<'_> {
         History { mapper: *self, entity, since, next: last, limit: EVENTS_MIN }
     }
 
-    /// The keys of all documents that an entity may have changed, up to a version. Nothing tells in
-    /// which shape the view has met an event, so it is mapped in each since its own.
+    /// The keys of all rows that an entity may have changed, up to a version. It is unknown in
+    /// which schema version the view saw an event, so the event is mapped in each one since its
+    /// own.
     pub async fn keys(
         &self,
         entity: &EntityKey,
@@ -161,7 +162,7 @@ impl Mapper<'_> {
         Ok(keys)
     }
 
-    /// The next revision of a document, made anew from these sources, each up to its version.
+    /// The next revision of a row, rebuilt from these sources, each up to its version.
     pub async fn rebuild(
         &self,
         before: &Document,
@@ -174,7 +175,7 @@ impl Mapper<'_> {
                 entity_type: EntityType::trusted(entity_type),
                 entity_id: EntityId::trusted(id),
             };
-            // One that has no time has left nothing.
+            // A source with time 0 has contributed nothing.
             let mut history =
                 self.history(&entity, Since::LastDeletion, if time == 0 { 0 } else { version });
             let mut changes = Vec::new();
@@ -190,7 +191,7 @@ impl Mapper<'_> {
             }
             changes.sort_by_key(|change| change.version);
             rebuilt.apply(&changes.iter().collect::<Vec<_>>());
-            // So that its events change nothing when they come again.
+            // Record the version, so that applying its events again changes nothing.
             rebuilt.origin.sources.entry(source).or_default().0 = version;
         }
         rebuilt.revision = before.revision + 1;
@@ -198,10 +199,10 @@ impl Mapper<'_> {
     }
 }
 
-/// A change that an event of this source makes.
+/// Attaches the source event to a change.
 pub(super) fn sourced(source: &str, entry: &Entry, change: Change) -> Sourced {
     let event = entry.event();
-    // Those of a bundle were committed at the same time, and happened in the order of its commands.
+    // The events of a bundle share a commit time, and are ordered by their index.
     let place = event.bundle.as_ref().map_or(0, |part| i64::from(part.index).min(999));
     Sourced {
         source: source.to_owned(),

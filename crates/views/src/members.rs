@@ -1,7 +1,7 @@
-//! Finds members of `set` in the source of a view that no column has.
+//! Statically finds fields of `set` in a view's source that are not columns.
 //!
-//! Events whose changes hold one are put aside once they come. Where its name stands in the source,
-//! it can be told before: in an object such as `{ key, set: { owner: … } }`.
+//! At run time, such a field turns the event into a dead letter. If its name appears in an object
+//! literal such as `{ key, set: { owner: … } }`, it can be reported earlier.
 
 use super::definition::Definition;
 use oxc_allocator::Allocator;
@@ -12,13 +12,13 @@ use oxc_parser::{ParseOptions, Parser};
 use oxc_span::SourceType;
 use quokka_handler::js::{Problem, locate};
 
-/// One problem for each such name. Members that are spread or computed are not known here.
+/// Returns one problem for each unknown name. Spread and computed fields are not checked.
 pub fn check(file: &str, source: &str, definition: &Definition) -> Vec<Problem> {
     let allocator = Allocator::default();
     let options = ParseOptions { preserve_parens: false, ..ParseOptions::default() };
     let language = SourceType::mjs().with_typescript(file.ends_with(".ts"));
     let module = Parser::new(&allocator, source, language).with_options(options).parse();
-    let mut members = Members::default();
+    let mut members = SetFields::default();
     members.visit_program(&module.program);
     let mut unknown = members.0;
     unknown.retain(|name| definition.column(name).is_none());
@@ -32,21 +32,21 @@ pub fn check(file: &str, source: &str, definition: &Definition) -> Vec<Problem> 
     unknown.into_iter().map(problem).collect()
 }
 
-/// The names of all members that changes set.
+/// The names of all fields that changes set.
 #[derive(Default)]
-struct Members(Vec<String>);
+struct SetFields(Vec<String>);
 
-impl<'a> Visit<'a> for Members {
+impl<'a> Visit<'a> for SetFields {
     fn visit_object_expression(&mut self, object: &ObjectExpression<'a>) {
         let Some(set) = set_of_change(object) else {
             return walk_object_expression(self, object);
         };
-        // What stands deeper are the values of columns.
+        // Anything nested deeper is the value of a column.
         self.0.extend(named(set).filter_map(|(name, _)| name));
     }
 }
 
-/// The object `set` of a change; none where an object has other members than changes have.
+/// The `set` object of a change, or `None` if the object has fields that a change cannot have.
 fn set_of_change<'o, 'a>(object: &'o ObjectExpression<'a>) -> Option<&'o ObjectExpression<'a>> {
     let (mut has_key, mut set) = (false, None);
     for (name, value) in named(object) {
@@ -59,7 +59,7 @@ fn set_of_change<'o, 'a>(object: &'o ObjectExpression<'a>) -> Option<&'o ObjectE
     set.filter(|_| has_key)
 }
 
-/// The members of an object, with their names where these are known.
+/// The fields of an object, with their names if these are static.
 fn named<'o, 'a>(
     object: &'o ObjectExpression<'a>,
 ) -> impl Iterator<Item = (Option<String>, Option<&'o Expression<'a>>)> {
@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn misspelt_members_are_found_in_the_source() {
+    fn misspelt_columns_are_found_in_the_source() {
         let text = r#"{"from":["a"],"columns":{"owner":"string","last":"json"}}"#;
         let definition: Definition = serde_json::from_str(text).unwrap();
         for (returned, expected) in [
@@ -86,7 +86,7 @@ mod tests {
                 "{ return [{ key, set: ({ owner, 'lsat': 1 }) }, make({ key, set: { b } })]; }",
                 &["b", "lsat"],
             ),
-            // These are no changes.
+            // These are not changes.
             ("({ key: id, set: { owner: { key: 1, set: { x: 1 } } } })", &[]),
             ("{ use({ key: 1, set: { x: 1 }, more: 1 }, { set: { x: 1 } }); }", &[]),
             ("({ key: id, set: state })", &[]),

@@ -1,10 +1,10 @@
-//! A folder of view modules. Their functions run as handlers do: in handler processes, and under
-//! the same limits.
+//! Loads a directory of view modules. Their functions run like handlers: in handler processes, and
+//! under the same limits.
 //!
-//! Each module is wrapped into one that offers its definition and its function as commands, so that
-//! all that is true of handlers is true of views. One command maps many events, which costs far
-//! less than one for each. Only where it fails are they mapped one by one, to find the one at
-//! fault.
+//! Each module is wrapped in one that exposes its definition and its function as commands, so
+//! everything that holds for handlers holds for views. One command maps many events, which is much
+//! cheaper than one command each. Only if it fails are the events mapped one by one, to find the
+//! cause.
 
 use super::catalog::Code;
 use super::change::{self, Change};
@@ -25,16 +25,16 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// The folder in which wrappers find the modules.
+/// The directory from which wrappers import the modules.
 const FOLDER: &str = "views/";
-/// How many events one command maps, and of about how many bytes.
+/// The most events that one command maps, and their approximate maximum size in bytes.
 const EVENTS_MAX: usize = 100;
 const EVENTS_BYTES_MAX: usize = 1 << 20;
 /// How many commands run at once.
 const COMMANDS_MAX: usize = 4;
-/// The most bytes of what one command returns.
+/// The most bytes that one command may return.
 const BYTES_MAX: usize = 8 << 20;
-/// After about how many bytes of changes no further event is mapped until those are applied.
+/// Mapping stops at about this many bytes of changes, until those are applied.
 const CHANGES_BYTES_MAX: usize = 8 << 20;
 /// About how many bytes a change takes in memory in addition to its JSON.
 const CHANGE_OVERHEAD: usize = 256;
@@ -42,26 +42,26 @@ const CHANGE_OVERHEAD: usize = 256;
 /// What each event changes in a view, or why its function failed.
 pub type Mapped = Vec<Result<Vec<Change>, String>>;
 
-/// Makes changes of documents from events.
+/// Maps events to row changes.
 #[async_trait]
 pub trait Map: Send + Sync + 'static {
-    /// For each event, in their order.
+    /// Returns one result for each event, in order.
     async fn map(&self, entries: &[Arc<Entry>]) -> Result<Mapped, HandlersUnavailable>;
 
-    /// As [`Map::map`], but it may stop after any event once the changes take much memory.
+    /// Like [`Map::map`], but may stop after any event once the changes use too much memory.
     async fn map_prefix(&self, entries: &[Arc<Entry>]) -> Result<Mapped, HandlersUnavailable> {
         let mut mapped = self.map(entries).await?;
         mapped.resize(entries.len(), Ok(Vec::new()));
         Ok(mapped)
     }
 
-    /// What in its code cannot work as intended. The view is served regardless.
+    /// Warnings about its code. The view is served regardless.
     fn warnings(&self) -> &[String] {
         &[]
     }
 }
 
-/// A view as its code describes it.
+/// A loaded view module.
 pub struct Module {
     /// The view's name.
     pub name: EntityType,
@@ -69,14 +69,15 @@ pub struct Module {
     pub definition: Arc<Definition>,
     /// Changes whenever the code does.
     pub version: String,
-    /// Its files; none where it is part of a program.
+    /// Its source files, or `None` for a view written in Rust.
     pub code: Option<Code>,
-    /// Makes changes from events.
+    /// Maps events to changes.
     pub map: Arc<dyn Map>,
 }
 
 impl Module {
-    /// What is wrong in its source and shows only once events come; each problem names its file.
+    /// Errors in its source that would otherwise appear only when events arrive. Each names its
+    /// file.
     pub fn problems(&self) -> Vec<Problem> {
         let Some(files) = &self.code else { return Vec::new() };
         let file = js::module_file(files, self.name.as_str());
@@ -85,7 +86,8 @@ impl Module {
     }
 }
 
-/// A module that offers what the module of a view exports as commands.
+/// The source of a module that exposes a view's exports as commands. It is hashed into the version
+/// of the view, so any edit, even to a comment, rebuilds all views.
 fn wrapper(name: &str) -> String {
     format!(
         "import * as module from \"./{FOLDER}{name}\";
@@ -111,7 +113,7 @@ function copy(value) {{
     )
 }
 
-/// Loads all view modules of a folder; each problem names its file.
+/// Loads all view modules in a directory. Each problem names its file.
 pub async fn load(
     folder: &Path,
     known: &KnownNames,
@@ -120,7 +122,7 @@ pub async fn load(
     load_beside(folder, None, known, options).await
 }
 
-/// As [`load`]; the modules may import from the folder of entity types, too.
+/// Like [`load`], but the modules may also import from the entities directory.
 pub async fn load_beside(
     folder: &Path,
     entities: Option<&Path>,
@@ -141,8 +143,8 @@ pub async fn load_beside(
     load_sources(&sources, &folder.display().to_string(), Some(known), options).await
 }
 
-/// Loads modules that were read before; `label` names their processes. What they refer to is
-/// checked where it is `known`.
+/// Loads modules from their sources. `label` names their processes. The entity types and sinks that
+/// they refer to are checked if `known` is given.
 pub async fn load_sources(
     own: &Sources,
     label: &str,
@@ -191,7 +193,7 @@ pub async fn load_sources(
     if problems.is_empty() { Ok(modules) } else { Err(LoadError::Sources(problems)) }
 }
 
-/// The modules with their wrappers, which stand in the place of the modules themselves.
+/// Moves the modules into a subdirectory, and puts their wrappers at the top level.
 fn wrapped(own: &Sources) -> Sources {
     let in_folder =
         own.files.iter().map(|(name, text)| (js::beside(FOLDER, name), text.clone())).collect();
@@ -203,10 +205,10 @@ fn wrapped(own: &Sources) -> Sources {
     sources
 }
 
-/// What is wrong, with the words that lead to its place in the module.
+/// An error message, with the tokens that locate it in the module's source.
 type Fault = (Vec<String>, String);
 
-/// What a module declares, or all that is wrong with it.
+/// Returns a module's definition, or all of its errors.
 async fn define(
     handlers: &dyn Handlers,
     known: Option<&KnownNames>,
@@ -214,7 +216,7 @@ async fn define(
     let defined = match run(handlers, "define", Json::null()).await? {
         Ok(returned) => read_definition(&returned),
         Err(message) => {
-            // What the wrapper throws names its own lines, which nobody knows.
+            // Drop the location: it refers to the wrapper, which users never see.
             let text = message.split_once("TypeError: ").map_or(&*message, |(_, text)| text);
             Err((vec!["default".to_owned()], text.to_owned()))
         }
@@ -252,7 +254,7 @@ fn in_folder(own: &Sources, problem: Problem) -> Problem {
     let file = own.files.keys().find(|name| js::beside(FOLDER, name) == problem.file);
     let mut message = problem.message.replace(FOLDER, "");
     if message.contains("cannot import \"../") {
-        message.push_str(" (views import from their own folder, and from that of --entities)");
+        message.push_str(" (views can import only from their own directory and from --entities)");
     }
     Problem { file: file.unwrap_or(&problem.file).clone(), message, ..problem }
 }
@@ -261,7 +263,7 @@ struct JsMap {
     handlers: Arc<dyn Handlers>,
     definition: Arc<Definition>,
     warnings: Vec<String>,
-    /// Lowered while changes are large, so that few events are mapped in vain.
+    /// Lowered while changes are large, so that little mapping work is discarded.
     chunk_events_max: AtomicUsize,
 }
 
@@ -317,7 +319,7 @@ fn split(result: &Result<Json, String>, count: usize) -> Result<Vec<&RawValue>, 
     if texts.len() == count { Ok(texts) } else { Err("map returned no result".into()) }
 }
 
-/// Cuts events into as many as one command maps.
+/// Splits events into chunks, one for each command.
 fn chunks(entries: &[Arc<Entry>], events_max: usize) -> Vec<&[Arc<Entry>]> {
     let (mut chunks, mut rest) = (Vec::new(), entries);
     while !rest.is_empty() {
@@ -373,7 +375,9 @@ async fn run(
     };
     Ok(match handlers.run(work).await?.outcomes.pop() {
         Some(Outcome::Accepted { response, .. }) => Ok(response),
-        Some(Outcome::Rejected { rejection }) => Err(format!("it threw the rejection {rejection}")),
+        Some(Outcome::Rejected { rejection }) => {
+            Err(format!("map threw the rejection {rejection}"))
+        }
         Some(Outcome::Failed(Failure::HandlerFailed(fault))) => {
             Err(fault.message.replace(FOLDER, ""))
         }
@@ -382,6 +386,6 @@ async fn run(
             .map(|error| format!("{} {}", error.message, error.pointer))
             .collect::<Vec<_>>()
             .join("; ")),
-        outcome => Err(format!("it could not be run: {outcome:?}")),
+        outcome => Err(format!("map could not be run: {outcome:?}")),
     })
 }

@@ -1,5 +1,5 @@
-//! Views whose function is written in Rust. It runs in the server, on threads where it may take its
-//! time; a panic is a failure of that event alone.
+//! Views whose function is written in Rust. It runs in the server process, on blocking threads. A
+//! panic fails only that event.
 
 use super::change::{self, Change};
 use super::definition::{Definition, KnownNames};
@@ -33,12 +33,12 @@ impl RecordedEvent<'_> {
         self.0.event().version
     }
 
-    /// The command that made the event.
+    /// The command that produced the event.
     pub fn command(&self) -> &CommandName {
         &self.0.event().command
     }
 
-    /// Who sent the command; none where the server asked nobody who they are.
+    /// Who sent the command, or `None` if the server did not authenticate callers.
     pub fn caller<T: DeserializeOwned>(&self) -> Result<Option<T>, String> {
         let caller = self.0.event().caller.as_ref();
         caller.map(Json::parse).transpose().map_err(|error| error.to_string())
@@ -49,12 +49,12 @@ impl RecordedEvent<'_> {
         self.0.stored.committed_at / 1000
     }
 
-    /// What the command was asked.
+    /// The request of the command.
     pub fn request<T: DeserializeOwned>(&self) -> Result<T, String> {
         self.0.event().request.parse().map_err(|error| error.to_string())
     }
 
-    /// What it was answered.
+    /// The response of the command.
     pub fn response<T: DeserializeOwned>(&self) -> Result<T, String> {
         self.0.event().response.parse().map_err(|error| error.to_string())
     }
@@ -75,8 +75,9 @@ type Function = dyn Fn(&RecordedEvent<'_>) -> Result<String, String> + Send + Sy
 
 /// A view whose function is written in Rust.
 ///
-/// The definition has the members that a JavaScript module has, and the function returns what `map`
-/// returns there. Change the version whenever the function changes: the view is rebuilt then.
+/// The definition has the same fields as a JavaScript view module, and the function returns what
+/// `map` returns there. Change the version whenever the function changes, so that the view is
+/// rebuilt.
 ///
 /// ```
 /// # mod quokka { pub use quokka_views as view; }
@@ -102,18 +103,18 @@ pub struct View {
     function: Arc<Function>,
 }
 
-/// What is wrong with a [`View`].
+/// Why a [`View`] is invalid.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("view {view}: {}", .errors.join("; "))]
 pub struct ViewError {
     /// The view's name.
     pub view: String,
-    /// All that is wrong.
+    /// All errors.
     pub errors: Vec<String>,
 }
 
 impl View {
-    /// A view. What is wrong with it is reported when it is served.
+    /// Creates a view. It is validated when it is served.
     pub fn new<T: Serialize>(
         name: impl Into<String>,
         version: impl Into<String>,
@@ -131,7 +132,7 @@ impl View {
         }
     }
 
-    /// The view, ready to be served.
+    /// Validates the view and prepares it for serving.
     pub fn build(self, known: &KnownNames) -> Result<Module, ViewError> {
         let View { name: view, version, definition, function } = self;
         let failed = |errors| ViewError { view: view.clone(), errors };
@@ -143,8 +144,8 @@ impl View {
         if !errors.is_empty() {
             return Err(failed(errors));
         }
-        // Columns have places by the definition, so another one is another version, whatever the
-        // author calls it.
+        // Column positions depend on the definition, so a changed definition is a new version even
+        // if the author's version string is the same.
         let text =
             serde_json::to_string(&definition).map_err(|error| failed(vec![error.to_string()]))?;
         let mut version =
@@ -183,7 +184,7 @@ fn map_one(
     definition: &Definition,
     entry: &Entry,
 ) -> Result<Vec<Change>, String> {
-    // What a panic leaves behind is the function's own; it gets a new event the next time.
+    // A panic can corrupt only the function's own state. The next call gets a new event.
     let returned = catch_unwind(AssertUnwindSafe(|| function(&RecordedEvent(entry))))
         .map_err(|_| "the view's function panicked".to_owned())?;
     change::read(&returned?, definition)
@@ -197,7 +198,7 @@ mod tests {
     use serde_json::json;
 
     #[tokio::test]
-    async fn events_are_mapped_each_for_itself() {
+    async fn events_are_mapped_independently() {
         #[derive(serde::Deserialize)]
         struct State {
             version: i64,
@@ -236,9 +237,9 @@ mod tests {
         assert!(wrong.to_string().contains("no entity type \"acount\""), "{wrong}");
     }
 
-    /// In Rust, and in the document that functions in JavaScript get.
+    /// Both in Rust and in the JSON that JavaScript functions receive.
     #[test]
-    fn an_event_says_who_sent_its_command() {
+    fn event_includes_its_caller() {
         for caller in [Some(json!({ "subject": "alice" })), None] {
             let told = Event {
                 caller: caller.as_ref().map(|caller| Json::from_serialize(caller).unwrap()),

@@ -1,4 +1,4 @@
-//! Which node updates a view: a hint, as with shards.
+//! Which node updates a view. As with shards, ownership is only a hint.
 
 use async_trait::async_trait;
 use quokka_core::EntityType;
@@ -7,21 +7,21 @@ use serde::{Deserialize, Serialize};
 /// Knows which node updates a view.
 #[async_trait]
 pub trait Owners: Send + Sync + 'static {
-    /// Whether this node does.
+    /// Whether this node owns the view.
     fn is_own(&self, view: &EntityType) -> bool;
 
-    /// Asks the node that does; none where it gives no answer.
+    /// Queries the owner. Returns `None` if it does not respond.
     async fn ask(&self, question: &Question) -> Option<bool>;
 }
 
-/// Whether a generation of a view holds events up to these places, or will within a time.
+/// Asks whether a generation has applied events up to these positions, or does so within a timeout.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Question {
     /// The view's name.
     pub view: EntityType,
-    /// Which of its generations.
+    /// The generation.
     pub generation: u32,
-    /// The last event that is asked for of each partition.
+    /// The entity type, shard and last required event id of each partition.
     pub places: Vec<(EntityType, u16, u64)>,
     /// How long to wait, in milliseconds.
     pub wait_ms: u64,

@@ -1,32 +1,32 @@
-//! Places for queries. Those that may read many documents take half of them at most, so that the
-//! others always get through.
+//! Limits concurrent queries. Queries that may read many rows get at most half of the slots, so
+//! that they cannot starve the others.
 
 use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
-/// How many queries are answered at once; others wait for them.
+/// The most queries that run concurrently. Others wait.
 const QUERIES_MAX: usize = 4;
 const LARGE_MAX: usize = QUERIES_MAX / 2;
-/// How long a query waits for its turn.
+/// How long a query waits for a slot.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// How much a query may read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Reads {
-    /// What an index finds, up to its limit.
+    /// One page of an index.
     Page,
-    /// All documents that it compares: figures, searches, and what no index answers.
+    /// All candidate rows: for aggregates, searches and scans.
     Many,
 }
 
-/// The places of a node.
+/// The query slots of a node.
 pub struct QueryPlaces {
     all: Semaphore,
     large: Semaphore,
 }
 
-/// A place, until it is dropped.
+/// A query slot, held until it is dropped.
 pub struct QueryPlace<'p> {
     _place: SemaphorePermit<'p>,
     _among_large: Option<SemaphorePermit<'p>>,
@@ -39,7 +39,7 @@ impl Default for QueryPlaces {
 }
 
 impl QueryPlaces {
-    /// Waits for a place; none where there is none in time.
+    /// Waits for a slot. Returns `None` on timeout.
     pub async fn take(&self, reads: Reads) -> Option<QueryPlace<'_>> {
         let take = async {
             let among_large = match reads {
@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn large_queries_leave_half_of_the_places_to_others() {
+    async fn large_queries_leave_half_of_the_slots_to_others() {
         let places = QueryPlaces::default();
         let mut taken = Vec::new();
         for (reads, has_place) in [
@@ -69,7 +69,7 @@ mod tests {
             (Reads::Page, false),
         ] {
             let place = places.take(reads).await;
-            assert_eq!(place.is_some(), has_place, "{reads:?} beside {}", taken.len());
+            assert_eq!(place.is_some(), has_place, "{reads:?} with {} taken", taken.len());
             taken.extend(place);
         }
         taken.remove(0);

@@ -1,4 +1,4 @@
-//! Up to which events views have been updated, and waiting for more.
+//! The positions of views in the log, and waiting until a view reaches a position.
 
 use super::catalog::{Generation, GenerationStatus};
 use super::owners::Question;
@@ -12,21 +12,20 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// How often the offsets of a view are read that another node updates, while somebody waits for it.
+/// How often a waiter polls the offsets of a view that another node updates.
 const READ_EVERY: Duration = Duration::from_millis(200);
-/// How often somebody who waits checks whether another generation has replaced the view's current
-/// one.
+/// How often a waiter checks whether the current generation has been replaced.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// After a sync view has timed out, commands do not wait for it for this long.
 const SLOW_FOR: Duration = Duration::from_secs(5);
-/// How long a command waits for views that are to hold what it did.
+/// How long a command waits for sync views.
 const SYNC_MAX: Duration = Duration::from_secs(1);
-/// The longest that another node is kept waiting for an answer.
-const ANSWER_MAX: Duration = Duration::from_secs(10);
-/// A view that is further behind is not waited for.
+/// The longest that a request from another node is kept waiting.
+const PEER_WAIT_MAX: Duration = Duration::from_secs(10);
+/// Commands do not wait for a sync view that lags by more events.
 const SYNC_EVENTS_MAX: u64 = 10_000;
 
-/// A view does not hold the events yet that were asked for.
+/// A view has not applied the requested events yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Behind {
     /// How many events are missing.
@@ -43,8 +42,8 @@ impl Views {
         self.update_tasks().get(&(view.clone(), generation))?.progress().borrow().reached.clone()
     }
 
-    /// The last event of each partition that a generation holds: as its updater knows where that
-    /// runs here, else as it was last written.
+    /// The last applied event of each partition: from the updater if it runs on this node, and
+    /// otherwise from the stored offsets.
     pub(super) async fn reached(
         &self,
         view: &EntityType,
@@ -58,14 +57,14 @@ impl Views {
         Ok(offsets.map(|(partition, offset)| (partition, offset.event_id)).collect())
     }
 
-    /// Up to which events all views that read a type have consumed its partitions; none where there
-    /// is no such view. An error names a view whose position is unknown.
+    /// For each partition of a type, the last event that all views of that type have consumed.
+    /// Returns `None` if there is no such view. An error names a view whose position is unknown.
     pub async fn consumed_up_to(
         &self,
         entity_type: &EntityType,
     ) -> Result<Option<HashMap<Partition, u64>>, String> {
         let unknown = |view: &EntityType, reason: &dyn std::fmt::Display| {
-            format!("the view {view} does not say how far it is: {reason}")
+            format!("the position of the view {view} is unknown: {reason}")
         };
         if let Some((view, reason)) = self.0.unavailable.load().iter().next() {
             return Err(unknown(view, reason));
@@ -108,7 +107,7 @@ impl Views {
         Ok(least)
     }
 
-    /// The last event of each partition that a view holds.
+    /// The last applied event of each partition.
     pub async fn position(&self, view: &LiveView) -> Result<Vec<Position>, SinkError> {
         let reached = self.reached(&view.name, view.generation, &*view.sink).await?;
         Ok(reached
@@ -117,8 +116,7 @@ impl Views {
             .collect())
     }
 
-    /// Waits until a view holds events of the log up to these places; returns the view as it is
-    /// then.
+    /// Waits until a view has applied the log up to these positions. Returns the view as of then.
     pub async fn wait(
         &self,
         view: &EntityType,
@@ -190,7 +188,7 @@ impl Views {
         }
     }
 
-    /// Answers another node whether a view that this one updates holds events, or will soon.
+    /// Responds to another node's [`Question`] about a view that this node updates.
     pub async fn answer(&self, question: &Question) -> bool {
         let key = (question.view.clone(), question.generation);
         let Some(mut progress) = self.update_tasks().get(&key).map(UpdateTask::progress) else {
@@ -205,7 +203,7 @@ impl Views {
             .iter()
             .map(|(entity_type, shard, event_id)| (partition(entity_type, *shard), *event_id))
             .collect();
-        let until = Instant::now() + Duration::from_millis(question.wait_ms).min(ANSWER_MAX);
+        let until = Instant::now() + Duration::from_millis(question.wait_ms).min(PEER_WAIT_MAX);
         self.refresh_log(&places, until).await;
         let is_there = |progress: &Progress| {
             let reached = progress.reached.as_ref();
@@ -218,11 +216,11 @@ impl Views {
         timeout_at(until, progress.wait_for(is_there)).await.is_ok_and(|waited| waited.is_ok())
     }
 
-    /// Reads the end of the log now, where another node may have committed the events: this one
-    /// would see them a moment later.
+    /// Polls the log immediately if another node may have committed the events, instead of waiting
+    /// for the next regular poll.
     async fn refresh_log(&self, places: &[(Partition, u64)], until: Instant) {
         let tail = &self.0.parts.tail;
-        // What this node has committed reaches the tail by itself.
+        // This node's own commits reach the tail without polling.
         let is_known = places.iter().all(|(partition, event_id)| {
             tail.recent().head(partition) >= *event_id
                 || tail.log().published().is_durable(partition, *event_id)
@@ -232,8 +230,8 @@ impl Views {
         }
     }
 
-    /// Waits until the views that are to hold at once what a command did hold these events, but not
-    /// for long: the commands have happened.
+    /// Waits until the sync views have applied these events. The wait is short and never fails,
+    /// because the commands are already committed.
     pub async fn wait_for_sync_views(&self, positions: &[Position]) {
         let shown = self.0.live.load();
         let are_only_read = positions.iter().all(|position| position.event_id == 0);

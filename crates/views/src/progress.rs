@@ -1,5 +1,4 @@
-//! The tasks that update generations, as others see them: how far they are, and how they are
-//! paused.
+//! Handles to the tasks that update generations, for observing their progress and pausing them.
 
 use super::catalog::GenerationStatus;
 use quokka_core::Partition;
@@ -8,19 +7,19 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tokio_util::sync::DropGuard;
 
-/// How far a generation is.
+/// The progress of a generation.
 #[derive(Debug, Clone, Default)]
 pub struct Progress {
-    /// The last event of each partition that was applied; none before that is known.
+    /// The last applied event of each partition, or `None` until that is known.
     pub reached: Option<Arc<HashMap<Partition, u64>>>,
-    /// Whether it stays there for now.
+    /// Whether it is paused at those offsets.
     pub(super) is_paused: bool,
 }
 
-/// The task of a generation. Dropping it ends it, with its offsets written.
+/// A handle to the task of a generation. When it is dropped, the task saves its offsets and ends.
 pub struct UpdateTask {
     pub(super) status: watch::Sender<GenerationStatus>,
-    /// The reason that the catalog holds; sent each time it is read.
+    /// The reason in the catalog, sent each time it is read.
     pub(super) reason: watch::Sender<Option<String>>,
     pub(super) progress: watch::Receiver<Progress>,
     /// Whether another generation wants it to pause.
@@ -38,12 +37,12 @@ impl Drop for PauseGuard {
 }
 
 impl UpdateTask {
-    /// Has the task notice what has become of the generation.
+    /// Passes the generation's status to the task.
     pub fn set_status(&self, status: GenerationStatus) {
         self.status.send_if_modified(|known| std::mem::replace(known, status) != status);
     }
 
-    /// How far it is, now and later.
+    /// Subscribes to its progress.
     pub fn progress(&self) -> watch::Receiver<Progress> {
         self.progress.clone()
     }

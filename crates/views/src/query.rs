@@ -1,92 +1,92 @@
-//! Questions about the documents of a view, and whether an index answers them.
+//! Queries on the rows of a view, and the planner that chooses an index.
 
 use super::definition::{Definition, INDEX_COLUMNS_MAX, INDEXES_MAX, KEY};
 use super::search;
 use super::value::{Kind, Value};
 
-/// What a document is asked for.
+/// A field of a row that a query refers to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Field {
     /// Its key.
     Key,
-    /// One of its columns, by its place.
+    /// One of its columns, by position.
     Column(usize),
 }
 
-/// What a field is compared with.
+/// A comparison of a field.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Test {
-    /// It is this.
+    /// Equal to this value.
     Equal(Value),
-    /// It is one of these.
+    /// Equal to one of these values.
     OneOf(Vec<Value>),
-    /// It is larger, or the same where `is_included`.
+    /// Greater than a bound.
     Above {
-        /// What it is compared with.
+        /// The lower bound.
         bound: Value,
-        /// Whether the bound itself is found.
+        /// Whether the bound is inclusive.
         is_included: bool,
     },
-    /// It is smaller, or the same where `is_included`.
+    /// Less than a bound.
     Below {
-        /// What it is compared with.
+        /// The upper bound.
         bound: Value,
-        /// Whether the bound itself is found.
+        /// Whether the bound is inclusive.
         is_included: bool,
     },
 }
 
-/// A field in an order.
+/// One sort key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ordering {
-    /// What it orders by.
+    /// The field to sort by.
     pub field: Field,
-    /// Whether the largest comes first. Nothing (`null`) counts as the smallest.
+    /// Whether the largest comes first. `null` sorts as the smallest value.
     pub is_descending: bool,
 }
 
-/// Which documents are meant.
+/// Selects rows.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Filter {
-    /// What holds for all of them.
+    /// The comparisons that a row must all pass.
     pub tests: Vec<(Field, Test)>,
-    /// The words that they all hold, as [`search::wanted`] gives them; none where nothing is
-    /// searched for.
+    /// The search terms that a row must all contain, from [`search::wanted`], or `None` without a
+    /// search.
     pub words: Option<Vec<String>>,
 }
 
-/// What holds documents in an order.
+/// An index of a view.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Index {
-    /// That of their keys.
+    /// The primary key.
     Key,
-    /// One of the definition's, by its place.
+    /// A declared index, by position.
     Declared(usize),
 }
 
-/// How a question is answered.
+/// How a query is executed.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Plan {
-    /// In which order; the key is among its fields, so that no two documents are equal in it.
+    /// The sort order. It includes the key, so that it is total.
     pub order: Vec<Ordering>,
-    /// What serves it; none where documents are looked at and sorted.
+    /// The index to use, or `None` to scan and sort.
     pub index: Option<Index>,
 }
 
-/// A question for documents.
+/// A query for rows.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Query {
-    /// Which documents.
+    /// Which rows.
     pub filter: Filter,
     /// In which order, and by which index.
     pub plan: Plan,
-    /// What the fields of the order held in the document before the first one that is wanted.
+    /// The cursor: the values of the sort keys in the last row of the previous page.
     pub after: Option<Vec<Value>>,
-    /// The most documents that are returned.
+    /// The most rows to return.
     pub limit: usize,
 }
 
-/// A figure of several documents.
+/// An aggregate function.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Figure {
     /// The sum of a column.
@@ -99,21 +99,20 @@ pub enum Figure {
     Largest,
 }
 
-/// A question for figures.
+/// A query for aggregates.
 #[derive(Debug, Clone, PartialEq)]
 pub struct GroupQuery {
-    /// Of which documents.
+    /// Which rows.
     pub filter: Filter,
-    /// What finds them; none where documents are looked at.
+    /// The index to use, or `None` to scan.
     pub index: Option<Index>,
-    /// Those that are equal in these columns form a group, in their order; none: all documents are
-    /// one group.
+    /// The columns to group by. If it is empty, all rows form one group.
     pub by: Vec<usize>,
-    /// What is returned of each group, besides its size.
+    /// The aggregates to return for each group, in addition to its count.
     pub figures: Vec<(Figure, usize)>,
-    /// What comes first; all columns of `by` are in it, so that no two groups are equal in it.
+    /// The sort order. It includes all columns of `by`, so that it is total.
     pub order: Vec<GroupOrdering>,
-    /// What the group before the first one that is wanted held there.
+    /// The cursor: the values of the sort keys in the last group of the previous page.
     pub after: Option<Vec<Value>>,
     /// The most groups that are returned.
     pub limit: usize,
@@ -122,25 +121,25 @@ pub struct GroupQuery {
 /// What groups are ordered by.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GroupField {
-    /// A column that their documents have in common, by its place in [`GroupQuery::by`].
+    /// A grouping column, by position in [`GroupQuery::by`].
     Common(usize),
-    /// How many documents they have.
+    /// The number of rows.
     Count,
-    /// A figure, by its place in [`GroupQuery::figures`].
+    /// An aggregate, by position in [`GroupQuery::figures`].
     Figure(usize),
 }
 
-/// A field in an order of groups.
+/// One sort key for groups.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GroupOrdering {
-    /// What it orders by.
+    /// The field to sort by.
     pub field: GroupField,
-    /// Whether the largest comes first. Nothing (`null`) counts as the smallest.
+    /// Whether the largest comes first. `null` sorts as the smallest value.
     pub is_descending: bool,
 }
 
 impl GroupOrdering {
-    /// The order of groups where none is asked for: that of the columns that they have in common.
+    /// The default order of groups: ascending by the grouping columns.
     pub fn by_columns(count: usize) -> Vec<GroupOrdering> {
         let ordering =
             |place| GroupOrdering { field: GroupField::Common(place), is_descending: false };
@@ -148,19 +147,19 @@ impl GroupOrdering {
     }
 }
 
-/// An answer to [`GroupQuery`].
+/// One result of a [`GroupQuery`].
 #[derive(Debug, Clone, PartialEq)]
 pub struct Group {
-    /// What its documents have in common, by the columns of the question.
+    /// The values of the grouping columns.
     pub by: Vec<Value>,
-    /// How many they are.
+    /// The number of rows.
     pub count: u64,
-    /// The figures that were asked for, in their order.
+    /// The requested aggregates, in order.
     pub figures: Vec<Value>,
 }
 
 impl Group {
-    /// What it holds in an order of groups.
+    /// The values of its sort keys, for use as a cursor.
     pub fn place(&self, order: &[GroupOrdering]) -> Vec<Value> {
         let value = |ordering: &GroupOrdering| match ordering.field {
             GroupField::Common(place) => self.by[place].clone(),
@@ -180,7 +179,7 @@ impl Field {
         definition.column(name).map(|(column, kind)| (Field::Column(column), kind))
     }
 
-    /// The name by which queries and documents know it.
+    /// Its name in queries and rows.
     pub fn name(self, definition: &Definition) -> &str {
         match self {
             Field::Key => KEY,
@@ -191,11 +190,11 @@ impl Field {
     }
 }
 
-/// The text after all those that start with `prefix`; none where there is no such text.
+/// The first string after all those that start with `prefix`, or `None` if there is none.
 pub fn after_prefix(prefix: &str) -> Option<String> {
     let mut characters: Vec<char> = prefix.chars().collect();
     while let Some(last) = characters.pop() {
-        // Between the two lie numbers that stand for no character.
+        // Skip the surrogate code points.
         let next =
             if last == '\u{d7ff}' { Some('\u{e000}') } else { char::from_u32(last as u32 + 1) };
         if let Some(next) = next {
@@ -206,12 +205,11 @@ pub fn after_prefix(prefix: &str) -> Option<String> {
     None
 }
 
-/// Which index answers a question, and the order in which it holds the documents: `wanted` first,
-/// where that is given, then what makes it total.
+/// Chooses the index and the sort order of a query. The order starts with `wanted`, followed by the
+/// fields that make it total.
 ///
-/// An index answers it where the fields that are compared for equality are its first ones, and the
-/// others that are compared, and those of the order, follow. Else the error names the index that
-/// would.
+/// An index is usable if the fields compared for equality are its first columns, followed by the
+/// range and sort fields. Otherwise, the error names the index that is needed.
 pub fn plan(definition: &Definition, filter: &Filter, wanted: &[Ordering]) -> Result<Plan, String> {
     let compared = ComparedFields::of(filter);
     let mut wanted: Vec<Ordering> = wanted
@@ -219,7 +217,7 @@ pub fn plan(definition: &Definition, filter: &Filter, wanted: &[Ordering]) -> Re
         .copied()
         .filter(|ordering| !compared.equal.contains(&ordering.field))
         .collect();
-    // No two documents have the same key, so nothing is ordered by what comes after it.
+    // Keys are unique, so sort fields after the key have no effect.
     if let Some(at) = wanted.iter().position(|ordering| ordering.field == Field::Key) {
         wanted.truncate(at + 1);
     }
@@ -227,17 +225,17 @@ pub fn plan(definition: &Definition, filter: &Filter, wanted: &[Ordering]) -> Re
     if !has_words && let Some(plan) = by_index(definition, &compared, &wanted) {
         return Ok(plan);
     }
-    // What words were found for is few; it is sorted.
+    // A search is expected to match few rows, which are then sorted.
     if has_words || definition.scans {
         return check_order(definition, &wanted).map(|()| sorted(wanted));
     }
     Err(missing_index(definition, compared, &wanted))
 }
 
-/// The fields that a question compares, each once.
+/// The distinct fields that a query compares.
 struct ComparedFields {
     equal: Vec<Field>,
-    /// Those that are compared in any other way only.
+    /// The fields that have no equality comparison.
     ranges: Vec<Field>,
 }
 
@@ -255,20 +253,21 @@ impl ComparedFields {
     }
 }
 
-/// Fails where documents cannot be put into an order.
+/// Fails if rows cannot be sorted by these fields.
 fn check_order(definition: &Definition, wanted: &[Ordering]) -> Result<(), String> {
     for ordering in wanted {
         let name = ordering.field.name(definition);
         if definition.columns.get(name) == Some(&Kind::String) && !definition.is_indexed(name) {
             return Err(format!(
-                "documents cannot be ordered or grouped by {name}: it stands in no index, and may hold long texts"
+                "rows cannot be ordered or grouped by {name}: it is not indexed, so it may \
+                 contain long strings"
             ));
         }
     }
     Ok(())
 }
 
-/// Looks at documents and sorts them.
+/// A plan that scans and sorts.
 fn sorted(mut order: Vec<Ordering>) -> Plan {
     let is_descending = order.first().is_some_and(|first| first.is_descending);
     if order.iter().all(|ordering| ordering.field != Field::Key) {
@@ -277,21 +276,21 @@ fn sorted(mut order: Vec<Ordering>) -> Plan {
     Plan { order, index: None }
 }
 
-fn is_one_way(wanted: &[Ordering]) -> bool {
+fn has_one_direction(wanted: &[Ordering]) -> bool {
     wanted.iter().all(|ordering| ordering.is_descending == wanted[0].is_descending)
 }
 
-/// Has the first index answer that can.
+/// A plan with the first usable index.
 fn by_index(
     definition: &Definition,
     compared: &ComparedFields,
     wanted: &[Ordering],
 ) -> Option<Plan> {
-    // There is one such document at most, whatever else is asked of it.
+    // At most one row matches, whatever the other conditions are.
     if compared.equal.contains(&Field::Key) {
         return Some(Plan { order: Vec::new(), index: Some(Index::Key) });
     }
-    if !is_one_way(wanted) {
+    if !has_one_direction(wanted) {
         return None;
     }
     let is_descending = wanted.first().is_some_and(|first| first.is_descending);
@@ -315,15 +314,16 @@ fn by_index(
     None
 }
 
-/// Says which index would answer a question, or that none could.
+/// The error message that names the required index, or explains why no index would work.
 fn missing_index(definition: &Definition, compared: ComparedFields, wanted: &[Ordering]) -> String {
     let ComparedFields { equal: mut needed, ranges } = compared;
     let is_sortable = check_order(definition, wanted);
     let begins_elsewhere =
         ranges.iter().any(|range| wanted.first().is_some_and(|first| first.field != *range));
-    if !is_one_way(wanted) || ranges.len() > 1 || begins_elsewhere {
-        let reason = "no index serves this query: it compares several columns with ranges, orders them in different directions, or compares one with a range and \
-                      orders or groups by another one first. Ask for less, or allow the view to look at all of its documents (scans: true)";
+    if !has_one_direction(wanted) || ranges.len() > 1 || begins_elsewhere {
+        let reason = "no index serves this query: it has ranges on several columns, mixes sort \
+            directions, or has a range on one column and orders or groups by another one first. \
+            Simplify the query, or allow full scans (scans: true)";
         return is_sortable.err().unwrap_or_else(|| reason.into());
     }
     for field in ranges.into_iter().chain(wanted.iter().map(|ordering| ordering.field)) {
@@ -335,8 +335,9 @@ fn missing_index(definition: &Definition, compared: ComparedFields, wanted: &[Or
     let listed = serde_json::to_string(&names).unwrap_or_default();
     if names.len() > INDEX_COLUMNS_MAX {
         let reason = format!(
-            "no index serves this query: it would have to hold {listed}, and an index has at most {INDEX_COLUMNS_MAX} columns. Ask for less, have map set one column \
-             to what several of them hold, or allow the view to look at all of its documents (scans: true)"
+            "no index serves this query: it would need {listed}, but an index has at most \
+             {INDEX_COLUMNS_MAX} columns. Simplify the query, combine several values into one \
+             column in map, or allow full scans (scans: true)"
         );
         return is_sortable.err().unwrap_or(reason);
     }
@@ -348,7 +349,7 @@ fn missing_index(definition: &Definition, compared: ComparedFields, wanted: &[Or
     )
 }
 
-/// The words that a text is searched for.
+/// The search terms in a string, or `None` if it has none.
 pub fn words(text: &str, definition: &Definition) -> Option<Vec<String>> {
     let words = search::wanted(text, definition.matching());
     (!words.is_empty()).then_some(words)
@@ -396,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn queries_are_answered_by_an_index_or_refused() {
+    fn queries_use_an_index_or_fail() {
         for (equal, range, order, expected) in [
             (&[][..], &[][..], &[][..], Ok("key")),
             (&["a"], &[], &[], Ok("b,key")),
@@ -428,7 +429,7 @@ mod tests {
         }
     }
 
-    /// Whatever is asked for: where an index is named, a view with that index answers.
+    /// For any query, following the advice in the error message makes the query work.
     #[test]
     fn advice_about_a_missing_index_can_be_followed() {
         let columns = ["key", "a", "b", "c", "d", "s"];
@@ -452,7 +453,7 @@ mod tests {
             } else if advice.contains("scans: true") {
                 definition.scans = true;
             } else {
-                assert!(advice.contains("s: it stands in no index"), "{advice}");
+                assert!(advice.contains("s: it is not indexed"), "{advice}");
                 continue;
             }
             let known = ["a"].map(quokka_core::EntityType::trusted).into();
@@ -465,7 +466,7 @@ mod tests {
     }
 
     #[test]
-    fn what_starts_with_a_text_ends_before_another() {
+    fn prefix_has_an_exclusive_upper_bound() {
         for (prefix, expected) in [
             ("bo", Some("bp")),
             ("b\u{10ffff}", Some("c")),

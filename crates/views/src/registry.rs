@@ -1,4 +1,4 @@
-//! Which generations of views there are, which of them readers see, and which this node updates.
+//! Tracks the generations of views: which exist, which are current, and which this node updates.
 
 use super::build;
 use super::catalog::{Catalog, Generation, GenerationStatus};
@@ -20,15 +20,15 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// How often a node reads which generations there are.
+/// How often a node reloads the generations from the catalog.
 const REFRESH_EVERY: Duration = Duration::from_secs(1);
-/// How long the owner of a view is given to say that it updates it, and after how many such
-/// questions in a row others do.
+/// How long the owner of a view has to confirm that it updates the view, and after how many
+/// consecutive failures other nodes take over.
 const ASK_MAX: Duration = Duration::from_millis(500);
 const UNANSWERED_MIN: u32 = 3;
 
 impl Views {
-    /// Begins to update the views that this node owns.
+    /// Starts updating the views that this node owns.
     pub fn start(parts: Parts, modules: Vec<Module>) -> Views {
         let inner = Inner {
             catalog: Catalog::new(parts.store.clone()),
@@ -53,7 +53,7 @@ impl Views {
         views
     }
 
-    /// Loads other code: views whose code has changed are rebuilt, beside those that readers see.
+    /// Replaces the code. Changed views are rebuilt while their current generations serve reads.
     pub fn replace(&self, modules: Vec<Module>) {
         self.0.modules.store(Arc::new(
             modules.into_iter().map(|module| (module.name.clone(), Arc::new(module))).collect(),
@@ -68,44 +68,44 @@ impl Views {
         self.0.refresh_now.notify_one();
     }
 
-    /// Returns once views can be asked, as far as they can, or after `patience`: the database may
-    /// hang, and commands do not wait for views.
-    pub async fn wait_until_ready(&self, patience: Duration) {
+    /// Waits for the first refresh of the views, but at most for `wait_max`: the database may hang,
+    /// and commands do not depend on views.
+    pub async fn wait_until_ready(&self, wait_max: Duration) {
         if !self.0.modules.load().is_empty() {
             let mut refreshes = self.0.refreshes.subscribe();
-            let _ = timeout(patience, refreshes.wait_for(|count| *count > 0)).await;
+            let _ = timeout(wait_max, refreshes.wait_for(|count| *count > 0)).await;
         }
     }
 
-    /// Whether there is code for a view, be it shown yet or not.
+    /// Whether this node has code for a view, even if the view is not live yet.
     pub fn has_code(&self, view: &str) -> bool {
         self.0.modules.load().contains_key(view)
     }
 
-    /// Waits until a view is shown whose code has just come.
-    pub async fn wait_for_view(&self, view: &str, patience: Duration) {
+    /// Waits until a newly loaded view is live, but at most for `wait_max`.
+    pub async fn wait_for_view(&self, view: &str, wait_max: Duration) {
         let mut refreshes = self.0.refreshes.subscribe();
         let shown =
             async { while !self.live().contains_key(view) && refreshes.changed().await.is_ok() {} };
-        let _ = timeout(patience, shown).await;
+        let _ = timeout(wait_max, shown).await;
     }
 
-    /// Ends all updates, with their offsets written.
+    /// Stops all updaters, which save their offsets.
     pub async fn stop(&self) {
         self.0.stop.cancel();
         self.0.tasks.close();
         self.0.tasks.wait().await;
     }
 
-    /// Refreshes the generations again and again.
+    /// Refreshes the generations periodically.
     async fn run(self) {
         let inner = &self.0;
-        let (mut is_prepared, mut is_failing, mut entered) = (false, false, Arc::default());
+        let (mut is_prepared, mut is_failing, mut inserted) = (false, false, Arc::default());
         let mut pin = ServerPin::now();
         while !inner.stop.is_cancelled() {
             let restarts = inner.restarts.swap(false, Ordering::AcqRel);
             if restarts || inner.parts.store.has_server_changed(pin) {
-                // Documents, offsets, generations and even tables may be lost.
+                // Rows, offsets, generations and even tables may be lost.
                 (pin, is_prepared) = (ServerPin::now(), false);
                 self.update_tasks().clear();
             }
@@ -115,22 +115,22 @@ impl Views {
                     if !std::mem::replace(&mut is_prepared, true) {
                         inner.catalog.prepare().await.inspect_err(|_| is_prepared = false)?;
                     }
-                    let is_entered = if Arc::ptr_eq(&entered, &modules) {
+                    let is_inserted = if Arc::ptr_eq(&inserted, &modules) {
                         Ok(())
                     } else {
                         self.insert_changed(&modules).await
                     };
-                    if is_entered.is_ok() {
-                        entered = modules.clone();
+                    if is_inserted.is_ok() {
+                        inserted = modules.clone();
                     }
-                    self.refresh(&modules).await.and(is_entered)
+                    self.refresh(&modules).await.and(is_inserted)
                 };
                 let refreshed = pin.scope(refreshed).await;
                 inner.refreshes.send_modify(|count| *count += 1);
                 match refreshed {
                     Ok(()) => is_failing = false,
                     Err(error) if !std::mem::replace(&mut is_failing, true) => {
-                        tracing::warn!(%error, "the views cannot be read; retrying")
+                        tracing::warn!(%error, "cannot load the views; retrying")
                     }
                     Err(_) => {}
                 }
@@ -143,25 +143,26 @@ impl Views {
         }
     }
 
-    /// Enters a generation for each view whose newest one was made by other code. Only where code
-    /// was loaded: nodes of two versions would replace each other's views for ever.
+    /// Inserts a generation for each view whose newest one has different code. This runs only after
+    /// code is loaded, because otherwise nodes of two versions would replace each other's views
+    /// forever.
     async fn insert_changed(
         &self,
         modules: &BTreeMap<EntityType, Arc<Module>>,
     ) -> Result<(), StoreError> {
         let generations = self.0.catalog.generations().await?;
-        let mut entered = Ok(());
+        let mut inserted = Ok(());
         for (view, module) in modules {
             let newest = generations.get(view).and_then(|generations| generations.first());
             if newest.is_none_or(|newest| newest.version != module.version) {
-                // One that cannot be entered does not hold up the others.
-                entered = self.insert_next(module, newest).await.and(entered);
+                // A failure for one view does not block the others.
+                inserted = self.insert_next(module, newest).await.and(inserted);
             }
         }
-        entered
+        inserted
     }
 
-    /// Enters the generation after the newest one, made by this code.
+    /// Inserts the next generation, with this code.
     async fn insert_next(
         &self,
         module: &Module,
@@ -182,8 +183,8 @@ impl Views {
         Ok(())
     }
 
-    /// Reads which generations there are. Shows readers the current ones, and has tasks update
-    /// those that this node is to update.
+    /// Reloads the generations, publishes the current ones to readers, and runs tasks for those
+    /// that this node should update.
     async fn refresh(&self, modules: &BTreeMap<EntityType, Arc<Module>>) -> Result<(), StoreError> {
         let mut generations = self.0.catalog.generations().await?;
         for (view, module) in modules {
@@ -202,7 +203,7 @@ impl Views {
                 generations.iter().find(|generation: &&Generation| generation.status == status)
             };
             let Some(current) = newest_with(GenerationStatus::Current) else {
-                // Or which one readers see.
+                // A failover may also have lost which generation is current.
                 if let Some(newest) = generations.first() {
                     self.0.catalog.make_current(&view, newest.number).await?;
                 }
@@ -210,7 +211,7 @@ impl Views {
             };
             let building = newest_with(GenerationStatus::Building);
             if self.0.parts.owners.is_own(&view) || without_updater.contains(&view) {
-                // Of several that are being built, only the newest will ever be seen.
+                // If several are being built, only the newest will ever become current.
                 let is_wanted = |generation: &&Generation| {
                     generation.status != GenerationStatus::Building
                         || building.is_some_and(|newest| newest.number == generation.number)
@@ -243,7 +244,7 @@ impl Views {
         false
     }
 
-    /// A view as readers see it from now on; `before` is how they have seen it so far.
+    /// Builds the readers' handle to a view. `before` is the previous handle.
     async fn live_view(
         &self,
         view: &EntityType,
@@ -258,8 +259,8 @@ impl Views {
             Some(before) => before.sink.clone(),
             None => {
                 let sink = self.sink(view, current)?;
-                // Whoever updates the view does the same, and says why it cannot. One that hangs
-                // holds up no other view.
+                // The updater also prepares the sink, and reports any error. The timeout keeps a
+                // hanging sink from blocking other views.
                 let prepared = sink.clone();
                 let preparing = tokio::spawn(async move { prepared.prepare().await });
                 let _ = timeout(ASK_MAX, preparing).await;
@@ -276,7 +277,7 @@ impl Views {
         })
     }
 
-    /// Has exactly these generations updated by this node: starts and ends tasks.
+    /// Starts and stops tasks so that this node updates exactly these generations.
     fn run_update_tasks(&self, to_update: Vec<(EntityType, Generation)>) {
         let mut tasks = self.update_tasks();
         tasks.retain(|(view, number), task| {
@@ -297,8 +298,8 @@ impl Views {
         }
     }
 
-    /// The views of other nodes that those do not update: they may be gone, or lack the code. This
-    /// node has it, so it does.
+    /// The views that their owners do not update, because the owner is down or lacks the code. This
+    /// node has the code, so it takes over.
     async fn without_updater(
         &self,
         views: impl Iterator<Item = &Arc<LiveView>>,
@@ -329,8 +330,8 @@ impl Views {
             .collect()
     }
 
-    /// Rebuilds a view, beside the one that readers see; returns the number of the new generation.
-    /// One that is being built already is used, unless it has stopped.
+    /// Rebuilds a view alongside its current generation, and returns the number of the new one. A
+    /// build in progress is reused, unless it has stopped.
     pub async fn rebuild(&self, view: &LiveView) -> Result<u32, StoreError> {
         match &view.building {
             Some(building) if building.reason.is_none() => Ok(building.number),
@@ -339,8 +340,7 @@ impl Views {
         }
     }
 
-    /// Enters a generation after this one, where there is none yet; returns the number of the
-    /// newest.
+    /// Inserts a generation after this one if there is none yet. Returns the number of the newest.
     pub(super) async fn replace_generation(
         &self,
         view: &EntityType,

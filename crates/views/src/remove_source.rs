@@ -9,10 +9,10 @@ use quokka_core::EntityKey;
 use quokka_storage::store::SqlStore;
 use std::collections::BTreeSet;
 
-/// How often a row is rebuilt because another writer has changed it.
-const TRIES_MAX: usize = 20;
+/// The most attempts to rebuild a row after write conflicts.
+const ATTEMPTS_MAX: usize = 20;
 
-/// Rebuilds the documents with these keys without one of their sources.
+/// Rebuilds the rows with these keys without one of their sources.
 pub(super) async fn remove_source(
     store: &dyn SqlStore,
     mapper: Mapper<'_>,
@@ -22,7 +22,7 @@ pub(super) async fn remove_source(
 ) -> Result<(), Stopped> {
     let mut fence = Fence::load(store).await?;
     for key in keys {
-        let mut tries = 0;
+        let mut attempts = 0;
         loop {
             let fenced = sink.fenced(fence.number);
             let sink = fenced.as_deref().unwrap_or(sink);
@@ -34,10 +34,10 @@ pub(super) async fn remove_source(
             if before.number == fence.number {
                 outcome?;
             }
-            tries += 1;
-            if tries == TRIES_MAX {
+            attempts += 1;
+            if attempts == ATTEMPTS_MAX {
                 return Err(Stopped::Unavailable(format!(
-                    "a document of the view {} is changed by others again and again",
+                    "too many write conflicts on a row of the view {}",
                     mapper.module.name
                 )));
             }
@@ -46,7 +46,7 @@ pub(super) async fn remove_source(
     Ok(sink.refresh().await?)
 }
 
-/// Returns false if somebody else has changed the document meanwhile.
+/// Returns false if another writer has changed the row concurrently.
 async fn rebuild_document(
     mapper: Mapper<'_>,
     sink: &dyn Sink,
@@ -62,14 +62,14 @@ async fn rebuild_document(
         sources.remove(&entity.to_string());
     }
     let rebuilt = mapper.rebuild(&before, sources).await?;
-    // Its key may tell of the entity, and stays only for somebody who has left something.
+    // The key may reveal data of the entity, so keep the row only if another source contributed.
     if rebuilt.origin.sources.values().all(|(_, time)| *time == 0) {
         return Ok(sink.forget(&before).await?);
     }
     let written = sink.write(&[rebuilt]).await?;
     match written.refused.into_iter().next() {
         Some((_, reason)) => {
-            Err(Stopped::Unavailable(format!("a document without the entity is refused: {reason}")))
+            Err(Stopped::Unavailable(format!("the sink rejected a rebuilt row: {reason}")))
         }
         None => Ok(!written.has_conflicts),
     }

@@ -1,10 +1,9 @@
-//! The words of texts, cut in the same way for every sink.
+//! The tokenizer for full-text search, shared by all sinks.
 //!
-//! Scripts that are written with spaces are cut at the ends of words. Others, such as Chinese and
-//! Japanese, are cut into each character and each pair of neighbours, so that a word is found by
-//! the pairs that it is made of. Engines have rules of their own for what counts as a word (its
-//! length, its letters, a list of words that are too common), so they are given words of one plain
-//! form that all of them keep.
+//! Scripts written with spaces are split at word boundaries. Others, such as Chinese and Japanese,
+//! are split into single characters and bigrams, so that a word is found by its bigrams. Each
+//! search engine has its own rules for words (length, alphabet, stop words), so tokens are encoded
+//! in a plain form that all of them index.
 
 use icu_normalizer::{ComposingNormalizerBorrowed, DecomposingNormalizerBorrowed};
 use icu_properties::CodePointMapData;
@@ -13,25 +12,25 @@ use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
 use unicode_segmentation::UnicodeSegmentation;
 
-/// The longest word that is kept as it is, in bytes; engines know none of more than 84 letters.
+/// The longest word, in bytes, that is not hashed or cut. Engines index at most 84 characters.
 const BYTES_MAX: usize = 41;
 
-/// Which words are found.
+/// How search terms match.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Matching {
-    /// The whole ones that are wanted, with their accents.
+    /// Whole words, with their accents.
     Whole,
-    /// All that begin with a wanted one, whatever their accents.
+    /// Prefixes of words, ignoring accents.
     Beginnings,
 }
 
 enum Piece<'t> {
     Word(&'t str),
-    /// Characters next to each other that are written without spaces.
+    /// Adjacent characters of a script that is written without spaces.
     Run(Vec<char>),
 }
 
-/// What some texts are found by.
+/// The tokens under which these strings are indexed.
 pub fn kept<'t>(texts: impl Iterator<Item = &'t str>, matching: Matching) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     for text in texts.map(|text| folded(text, matching)) {
@@ -39,7 +38,7 @@ pub fn kept<'t>(texts: impl Iterator<Item = &'t str>, matching: Matching) -> BTr
             match piece {
                 Piece::Word(word) if matching == Matching::Whole => drop(found.insert(plain(word))),
                 Piece::Word(word) => {
-                    // Whoever looks for Artagnan finds d'Artagnan.
+                    // A search for Artagnan finds d'Artagnan.
                     let parts = word.match_indices('\'').map(|(at, _)| &word[at + 1..]);
                     found.extend(std::iter::once(word).chain(parts).map(beginning));
                 }
@@ -53,8 +52,7 @@ pub fn kept<'t>(texts: impl Iterator<Item = &'t str>, matching: Matching) -> BTr
     found
 }
 
-/// What a text is found by that holds all words of this one. A `*` at the end stands for whatever
-/// follows.
+/// The tokens that a row must have to match this search. A trailing `*` marks a prefix.
 pub fn wanted(text: &str, matching: Matching) -> Vec<String> {
     let text = folded(text, matching);
     let words = pieces(&text).into_iter().flat_map(|piece| match piece {
@@ -66,7 +64,7 @@ pub fn wanted(text: &str, matching: Matching) -> Vec<String> {
     words.collect::<BTreeSet<String>>().into_iter().collect()
 }
 
-/// Wide and narrow forms, ligatures, composed letters and capitals become one.
+/// Normalizes wide and narrow forms, ligatures, composed letters and case.
 fn folded(text: &str, matching: Matching) -> String {
     let text = ComposingNormalizerBorrowed::new_nfkc().normalize(text).to_lowercase();
     match matching {
@@ -75,12 +73,12 @@ fn folded(text: &str, matching: Matching) -> String {
     }
 }
 
-/// Letters as they are written where there are no accents.
+/// Removes accents, and transliterates special letters.
 fn without_accents(text: &str) -> String {
     let mut plain = String::with_capacity(text.len());
     for letter in DecomposingNormalizerBorrowed::new_nfkd().normalize(text).chars() {
         match letter {
-            // The accents of Latin, Greek and Cyrillic. Marks of other scripts make other letters.
+            // The accents of Latin, Greek and Cyrillic. In other scripts, marks change the letter.
             '\u{300}'..='\u{36f}' => {}
             'ß' => plain.push_str("ss"),
             'æ' => plain.push_str("ae"),
@@ -91,13 +89,13 @@ fn without_accents(text: &str) -> String {
             'đ' | 'ð' => plain.push('d'),
             'ħ' => plain.push('h'),
             'ı' => plain.push('i'),
-            // It has this form at the end of a word only.
+            // Final sigma occurs only at the end of a word.
             'ς' => plain.push('σ'),
             '’' => plain.push('\''),
             letter => plain.push(letter),
         }
     }
-    // Puts those together again that were taken apart and have no accents, such as Korean ones.
+    // Recompose characters that were decomposed but have no accents, such as Hangul.
     ComposingNormalizerBorrowed::new_nfkc().normalize(&plain).into_owned()
 }
 
@@ -105,19 +103,20 @@ fn pieces(text: &str) -> Vec<Piece<'_>> {
     let (mut pieces, mut rest) = (Vec::new(), text);
     while !rest.is_empty() {
         let run: Vec<char> =
-            rest.chars().take_while(|character| stands_without_spaces(*character)).collect();
+            rest.chars().take_while(|character| is_written_without_spaces(*character)).collect();
         rest = &rest[run.iter().map(|character| character.len_utf8()).sum()..];
         if !run.is_empty() {
             pieces.push(Piece::Run(run));
         }
-        let (spaced, after) = rest.split_at(rest.find(stands_without_spaces).unwrap_or(rest.len()));
+        let (spaced, after) =
+            rest.split_at(rest.find(is_written_without_spaces).unwrap_or(rest.len()));
         pieces.extend(spaced.unicode_words().map(Piece::Word));
         rest = after;
     }
     pieces
 }
 
-fn stands_without_spaces(character: char) -> bool {
+fn is_written_without_spaces(character: char) -> bool {
     let is_of = |script: Script| {
         [
             Script::Han,
@@ -131,7 +130,7 @@ fn stands_without_spaces(character: char) -> bool {
         ]
         .contains(&script)
     };
-    // The sign that makes a vowel long belongs to two scripts, and so to none.
+    // The long vowel mark is shared by two scripts, so Unicode assigns it to neither.
     character == 'ー'
         || (!character.is_ascii()
             && character.is_alphanumeric()
@@ -142,7 +141,7 @@ fn pairs(run: &[char]) -> impl Iterator<Item = String> {
     run.windows(2).map(|pair| plain(&pair.iter().collect::<String>()))
 }
 
-/// A word as letters and digits that every engine keeps.
+/// Encodes a word in letters and digits that every engine indexes.
 fn plain(word: &str) -> String {
     let hex = &data_encoding::HEXLOWER;
     if word.len() <= BYTES_MAX {
@@ -152,7 +151,7 @@ fn plain(word: &str) -> String {
     }
 }
 
-/// The same for words that are found by their beginnings. Of long ones only the first bytes count.
+/// Encodes a word for prefix matching. Long words are truncated.
 fn beginning(word: &str) -> String {
     let ends = word.char_indices().map(|(at, character)| at + character.len_utf8());
     let end = ends.take_while(|end| *end <= BYTES_MAX).last().unwrap_or(0);
@@ -187,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_are_found_by_their_words() {
+    fn strings_match_whole_words() {
         let long = "x".repeat(50);
         for (text, found, not_found) in [
             (
@@ -210,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_are_found_by_the_beginnings_of_their_words() {
+    fn strings_match_word_prefixes() {
         let long = "x".repeat(50);
         for (text, found, not_found) in [
             (

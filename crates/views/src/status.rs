@@ -1,4 +1,4 @@
-//! What operators see of views, as JSON and as a table.
+//! The status of views for operators, as JSON and as a table.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -15,31 +15,31 @@ pub struct ViewsStatus {
 pub struct ViewStatus {
     /// The view's name.
     pub view: String,
-    /// Where its documents are.
+    /// The sink that stores its rows.
     pub sink: String,
-    /// `running`, `building` (a new version of it, beside the one that readers see) or `stopped`.
+    /// `running`, `building` (a new generation, alongside the current one) or `stopped`.
     pub status: String,
-    /// How often it was built.
+    /// The number of the current generation.
     pub generation: u32,
-    /// How many events it does not hold yet.
+    /// How many events it has not applied yet.
     pub lag_events: u64,
-    /// How old the oldest of them is.
+    /// The age of the oldest of those events.
     pub lag_seconds: f64,
-    /// How many events it could not take, or that wait for one that it could not.
+    /// How many events failed, or are blocked by one that failed.
     pub dead_letters: u64,
-    /// How many events the new version does not hold yet.
+    /// How many events the new generation has not applied yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub building_lag_events: Option<u64>,
-    /// Why it, or its new version, has stopped.
+    /// Why it, or its new generation, has stopped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }
 
-/// A table for people.
+/// Formats a human-readable table.
 impl fmt::Display for ViewsStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.views.is_empty() {
-            return writeln!(f, "no views: serve a folder of view modules with --views DIR");
+            return writeln!(f, "no views: serve a directory of view modules with --views DIR");
         }
         let widest = |length: fn(&ViewStatus) -> usize, title: usize| {
             self.views.iter().map(length).max().unwrap_or(0).max(title)
@@ -60,10 +60,10 @@ impl fmt::Display for ViewsStatus {
         }
         for view in &self.views {
             if let Some(left) = view.building_lag_events {
-                writeln!(f, "\n{} is built anew: {left} events are left", view.view)?;
+                writeln!(f, "\n{} is being rebuilt: {left} events left", view.view)?;
             }
             if let Some(reason) = &view.reason {
-                writeln!(f, "\n{} does not go on: {reason}", view.view)?;
+                writeln!(f, "\n{} has stopped: {reason}", view.view)?;
             }
         }
         Ok(())
@@ -84,9 +84,9 @@ VIEW              SINK      STATUS    EVENTS LEFT     BEHIND  DEAD LETTERS
 account_by_owner  database  stopped          1200     61.2 s             3
 share             cache     building            0      0.0 s             0
 
-account_by_owner does not go on: no disk
+account_by_owner has stopped: no disk
 
-share is built anew: 77 events are left
+share is being rebuilt: 77 events left
 ";
         assert_eq!(serde_json::from_str::<ViewsStatus>(text).unwrap().to_string(), expected);
     }

@@ -1,10 +1,10 @@
-//! Brings one generation of a view up to date by reading the log from where it is.
+//! Brings one generation of a view up to date by reading the log from its offsets.
 //!
-//! Events are applied at least once: offsets are written after what they stand for, and what is
-//! applied again changes nothing ([`super::document`]). An event that the view cannot take becomes
-//! a dead letter, together with all later events of its entity, before the offset passes it. So
-//! every event is in the view, a dead letter, or above the offset. Nothing here depends on being
-//! the only one: a second updater costs work.
+//! Events are applied at least once: offsets are saved after the rows that they cover, and applying
+//! an event is idempotent ([`super::document`]). An event that fails becomes a dead letter,
+//! together with all later events of its entity, before the offset passes it. Every event is
+//! therefore applied, a dead letter, or beyond the offset. Correctness does not depend on a single
+//! updater: a second one only duplicates work.
 
 mod erasures;
 mod retries;
@@ -30,18 +30,18 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How many events are applied at once, and of how many bytes.
+/// The most events, and bytes of events, that are applied at once.
 const EVENTS_MAX: usize = 1000;
 const BYTES_MAX: usize = 8 << 20;
-/// How often offsets are written at most, and dead letters tried again.
+/// The minimum interval between saves of the offsets, and between retries of dead letters.
 const SAVE_EVERY: Duration = Duration::from_secs(1);
-/// The same with those whose only fault is that their document has no room for them. All of them
-/// are read at once when a server starts.
+/// Like `STUCK_MAX`, but including entities whose only problem is a row with too many sources. All
+/// of them are loaded at once when a server starts.
 const WAITING_MAX: usize = 250_000;
-/// A statement that meets a failover takes longer than this.
+/// A statement that runs into a failover takes longer than this.
 const FAILOVER_MIN: Duration = Duration::from_millis(100);
 
-/// What is updated, and from where.
+/// The dependencies of an updater.
 pub struct Parts {
     pub module: Arc<Module>,
     pub generation: u32,
@@ -57,32 +57,32 @@ pub struct Updater {
     parts: Parts,
     types: Vec<EntityType>,
     offsets: HashMap<Partition, Offset>,
-    /// Those whose offsets were not written yet.
+    /// The partitions whose offsets are not saved yet.
     unsaved: HashSet<Partition>,
     /// Entities with dead letters.
     waiting: HashSet<EntityKey>,
-    /// How many of them found no room in a document.
+    /// How many of them are blocked by a row with too many sources.
     crowded: usize,
     saved_at: Instant,
-    /// When the newest event of the last step was committed, in microseconds since 1970; where
-    /// there was none, when it began.
+    /// The commit time of the newest event of the last step, in microseconds since 1970. Without
+    /// such an event, the start time of the updater.
     newest_at: i64,
     dead_letters: u64,
-    /// The offsets that the sink has to have at least.
+    /// The saved offsets. If the sink has lower ones, it has lost writes.
     saved: HashMap<Partition, Offset>,
     fence: Fence,
     /// The sink under that fence, if it can check one.
     fenced: Option<Arc<dyn Sink>>,
     /// Partitions that cannot be read.
     unreadable: HashSet<Partition>,
-    /// When dead letters are tried again.
+    /// When dead letters are retried next.
     retry_at: Instant,
     retries: RetryScan,
-    /// Events that an operator has skipped for good.
+    /// Events that an operator has permanently skipped.
     skipped: HashSet<(EntityKey, Version)>,
-    /// Dead letters that were retried with success, and that the sink may still lose.
+    /// Dead letters that were retried successfully, but whose writes the sink may still lose.
     applied: HashMap<(EntityKey, Version), Instant>,
-    /// With which partition the next step begins, so that none waits behind a busy one.
+    /// The partition at which the next step starts, so that a busy one cannot starve the others.
     turn: usize,
     /// Taken before anything was compared with the log.
     read_start: log::ReadStart,
@@ -90,12 +90,12 @@ pub struct Updater {
     restored: u64,
 }
 
-/// Identifies an event, so that another log is noticed; stays the same once the event is erased.
+/// Identifies an event, to detect that the log was replaced. Erasing the event does not change it.
 ///
-/// A sink outside of the database may hold documents that were made of events behind its offsets.
-/// Where the log has lost such events, nothing there shows it. So the fingerprint changes with
-/// every loss (`restored`), and the view is rebuilt. What is on the same database server went
-/// back together with the log.
+/// An external sink may hold rows derived from events beyond its offsets. If the log loses those
+/// events, nothing in the sink reveals it. The fingerprint therefore changes with every loss
+/// (`restored`), which causes a rebuild. Rows on the same database server are rolled back together
+/// with the log.
 fn fingerprint(StoredEvent { event, committed_at }: &StoredEvent, restored: u64) -> String {
     let mut hash = Sha256::new();
     if restored > 0 {
@@ -110,7 +110,7 @@ fn fingerprint(StoredEvent { event, committed_at }: &StoredEvent, restored: u64)
 }
 
 impl Updater {
-    /// Goes on from the offsets that are written. The tail has to follow the types by then.
+    /// Resumes from the saved offsets. The tail must already follow the source types.
     pub async fn new(parts: Parts) -> Result<Updater, Stopped> {
         parts.sink.prepare().await?;
         let fence = Fence::load(&*parts.store).await?;
@@ -119,7 +119,7 @@ impl Updater {
             // The tail may still hold events that a failover has lost.
             parts.tail.log().look().await?;
         }
-        // Its code may have come together with a new shape.
+        // Its code may have been deployed together with a new schema version.
         parts.tail.log().refresh_catalog().await?;
         parts.tail.refresh().await?;
         let read_start = parts.tail.log().read_start();
@@ -151,7 +151,7 @@ impl Updater {
             }
         }
         let (view, generation, catalog) = (&parts.module.name, parts.generation, &parts.catalog);
-        // They stay skipped, however often the view is rebuilt.
+        // Skipped events stay skipped across rebuilds.
         let skipped = catalog.inherit_skipped(view, generation).await?;
         let waiting = catalog.waiting_entities(view, generation).await?;
         let crowded = catalog.count_crowded(view, generation).await?;
@@ -182,7 +182,7 @@ impl Updater {
         })
     }
 
-    /// How many events it does not hold yet, and how old they are about.
+    /// The number of unapplied events, and their approximate age.
     pub fn lag(&self) -> (u64, Duration) {
         let events = self.behind().iter().map(|(_, after, head)| head - after).sum();
         let age =
@@ -190,7 +190,7 @@ impl Updater {
         (events, if events > 0 { age } else { Duration::ZERO })
     }
 
-    /// How many events it could not take, or wait for one that it could not.
+    /// How many events failed, or are blocked by one that failed.
     pub fn dead_letters(&self) -> u64 {
         self.dead_letters
     }
@@ -200,7 +200,7 @@ impl Updater {
         &self.waiting
     }
 
-    /// Up to which events the partitions were applied.
+    /// The last applied event of each partition.
     pub fn reached(&self) -> HashMap<Partition, u64> {
         self.offsets
             .iter()
@@ -208,8 +208,8 @@ impl Updater {
             .collect()
     }
 
-    /// Applies the next events; how many they were. Fails where the log has lost events: a new
-    /// updater finds out what is still true.
+    /// Applies the next events, and returns their number. Fails if the log has lost events, so that
+    /// a new updater can revalidate the offsets.
     pub async fn step(&mut self) -> Result<usize, Stopped> {
         let mut stepped = self.apply_next().await;
         while stepped.is_err() && matches!(self.reload_fence().await, Ok(true)) {
@@ -218,7 +218,7 @@ impl Updater {
         if self.parts.tail.log().no_rollback_since(self.read_start) {
             stepped
         } else {
-            Err(Stopped::Unavailable("the log went back".into()))
+            Err(Stopped::Unavailable("the log was rolled back".into()))
         }
     }
 
@@ -252,17 +252,16 @@ impl Updater {
                 self.check_log(&entries).await?;
             }
             if self.parts.sink.can_lose_writes() && self.offsets.len() > self.saved.len() {
-                // By its offsets it shows whether the sink still has what it was
-                // given.
+                // Save now, because only saved offsets reveal that the sink has lost writes.
                 self.save().await?;
             }
         }
         Ok(entries.len())
     }
 
-    /// The database may have failed over between the read of events and the write of documents, and
-    /// lack the events. Then the offsets that name them are written, so that the next updater
-    /// notices.
+    /// The database may have failed over between reading events and writing rows, and lost those
+    /// events. In that case, saves the offsets that refer to them, so that the next updater detects
+    /// it.
     async fn check_log(&mut self, entries: &[Arc<Entry>]) -> Result<(), Stopped> {
         let partitions: BTreeSet<Partition> =
             entries.iter().map(|entry| entry.partition.clone()).collect();
@@ -271,8 +270,8 @@ impl Updater {
         if log.no_rollback_since(self.read_start) { Ok(()) } else { self.save().await }
     }
 
-    /// Writes the offsets. Not into a sink that has lost earlier ones: they would stand for
-    /// documents that are gone.
+    /// Saves the offsets. Fails if the sink has lost earlier offsets, because the new ones would
+    /// cover rows that are gone.
     pub async fn save(&mut self) -> Result<(), Stopped> {
         if self.parts.sink.can_lose_writes() {
             let stored = self.parts.sink.offsets().await?;
@@ -281,7 +280,7 @@ impl Updater {
             };
             if self.saved.iter().any(is_lost) {
                 return Err(Stopped::Unavailable(
-                    "the sink has lost what was written to it, which is written again".into(),
+                    "the sink has lost writes; they are being applied again".into(),
                 ));
             }
         }
@@ -300,8 +299,8 @@ impl Updater {
         Ok(())
     }
 
-    /// The next events. Those that happened together in a bundle are read together where readers
-    /// are to see them so, as long as they are the log's newest.
+    /// Reads the next events. For a sync view, the events of a bundle are read together, provided
+    /// that they are at the end of the log.
     async fn read(&mut self) -> Result<Vec<Arc<Entry>>, Stopped> {
         let entries = self.read_next().await?;
         if !self.parts.module.definition.sync
@@ -310,13 +309,13 @@ impl Updater {
         {
             return Ok(entries);
         }
-        // The rest may have been committed after this node last looked at its partition.
+        // The rest may have been committed after this node last polled its partition.
         self.parts.tail.refresh().await?;
         self.read_next().await
     }
 
-    /// The next events of all partitions, each partition's in their order. One that cannot be read
-    /// does not hold up the others.
+    /// Reads the next events of all partitions, in order within each. An unreadable partition does
+    /// not block the others.
     async fn read_next(&mut self) -> Result<Vec<Arc<Entry>>, Stopped> {
         check_length(&self.parts.tail, &self.offsets)?;
         let mut behind = self.behind();
@@ -352,8 +351,7 @@ impl Updater {
         Ok(entries)
     }
 
-    /// The partitions that have more events: up to where they were applied, and up to where they
-    /// go.
+    /// The partitions with unapplied events, each with its offset and its last event id.
     fn behind(&self) -> Vec<(Partition, u64, u64)> {
         let tail = &self.parts.tail;
         let shards = usize::from(tail.log().shards().get());
@@ -397,8 +395,8 @@ impl Updater {
         Ok(letters)
     }
 
-    /// Applies as many events as [`Mapper::map`] maps, up to the first one of each entity that the
-    /// view cannot take; returns what was wrong with each.
+    /// Applies as many events as [`Mapper::map`] maps, stopping for each entity at its first
+    /// failure. Returns the error, if any, for each event.
     async fn apply_each(&self, entries: &[Arc<Entry>]) -> Result<Vec<Option<String>>, Stopped> {
         let mut failures = self.apply_changes(entries).await?;
         let entries = &entries[..failures.len()];
@@ -421,7 +419,7 @@ impl Updater {
         Ok(failures)
     }
 
-    /// The sink to write documents to.
+    /// The sink to write rows to.
     fn sink(&self) -> &dyn Sink {
         &**self.fenced.as_ref().unwrap_or(&self.parts.sink)
     }
@@ -431,7 +429,7 @@ impl Updater {
         Mapper { module, partitions, skipped: Some(&self.skipped) }
     }
 
-    /// The same for all but deletions.
+    /// Like `apply_each`, but ignores deletions.
     async fn apply_changes(&self, entries: &[Arc<Entry>]) -> Result<Vec<Option<String>>, Stopped> {
         let mapped = self.mapper().map(entries).await?;
         let (entries, mut failures) = (&entries[..mapped.len()], vec![None; mapped.len()]);
@@ -455,14 +453,13 @@ impl Updater {
             }
         }
         let refused = sink::apply(self.sink(), definition.columns.len(), &changes).await;
-        // Also after an error: a part may have been written.
+        // Check even after an error, because some rows may have been written.
         self.check_fence(entries, &changes, &causes).await?;
         let refused = refused?;
         if refused.is_empty() {
             return Ok(failures);
         }
-        // Of each entity the first event that the view cannot take: later ones wait for it, and
-        // earlier ones do not.
+        // Find the first failed event of each entity. It blocks later events, but not earlier ones.
         let mut failed: HashMap<EntityKey, usize> = HashMap::new();
         for (Sourced { source, change, .. }, at) in changes.iter().zip(&causes) {
             let is_crowded = refused.crowded.contains(&(change.key.clone(), source.clone()));
@@ -475,7 +472,7 @@ impl Updater {
         if refused.documents.is_empty() {
             return Ok(failures);
         }
-        // Only those are at fault that are refused by themselves.
+        // Only events that are also rejected on their own become dead letters.
         for (at, entry) in entries.iter().enumerate() {
             let own: Vec<Sourced> = changes
                 .iter()
@@ -499,7 +496,7 @@ impl Updater {
         Ok(failures)
     }
 
-    /// Records dead letters. Stops the view where they are too many.
+    /// Records dead letters. Stops the view if there are too many.
     async fn add_dead_letters(&mut self, letters: &[DeadLetter]) -> Result<(), Stopped> {
         if letters.is_empty() {
             return Ok(());
@@ -510,7 +507,7 @@ impl Updater {
             .map(|letter| &letter.entity)
             .filter(|entity| !self.waiting.contains(entity))
             .collect();
-        // Whoever may make entities can make too many for one document: that stops no other.
+        // Any caller who can create entities can overfill one row. That must not stop other rows.
         let is_crowded = |letter: &&DeadLetter| letter.reason.as_deref() == Some(CROWDED);
         let crowded = self.crowded + letters.iter().filter(is_crowded).count();
         let waiting = self.waiting.len() + stuck.len();
@@ -521,7 +518,7 @@ impl Updater {
         for DeadLetter { entity, version, reason } in
             letters.iter().filter(|letter| letter.reason.is_some())
         {
-            tracing::warn!(view = %module.name, %entity, version, reason, "a view cannot take an event");
+            tracing::warn!(view = %module.name, %entity, version, reason, "a view failed to apply an event");
         }
         catalog.put_dead_letters(&module.name, *generation, letters).await?;
         self.dead_letters += letters.len() as u64;
@@ -531,7 +528,7 @@ impl Updater {
     }
 }
 
-/// Whether some events of a bundle are there, and others are not.
+/// Whether the entries contain only part of some bundle.
 fn has_part_of_bundle(entries: &[Arc<Entry>]) -> bool {
     let mut counts: HashMap<&str, (u32, u32)> = HashMap::new();
     for part in entries.iter().filter_map(|entry| entry.event().bundle.as_ref()) {
@@ -542,7 +539,7 @@ fn has_part_of_bundle(entries: &[Arc<Entry>]) -> bool {
     counts.values().any(|(count, size)| count < size)
 }
 
-/// The entity types that a view is made of.
+/// The source types of a view.
 pub fn types_of(definition: &Definition) -> Vec<EntityType> {
     definition
         .from
@@ -553,7 +550,7 @@ pub fn types_of(definition: &Definition) -> Vec<EntityType> {
         .collect()
 }
 
-/// A log that ends before an offset is another one.
+/// Fails if the log ends before an offset, which means that it was replaced.
 fn check_length(tail: &Tail, offsets: &HashMap<Partition, Offset>) -> Result<(), Stopped> {
     let recent = tail.recent();
     match offsets.iter().find(|(partition, offset)| recent.head(partition) < offset.event_id) {

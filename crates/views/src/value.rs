@@ -1,10 +1,10 @@
-//! Values in the columns of documents: as JSON, and as texts that people and other programs write.
+//! Column types and values, with their JSON and plain string forms.
 //!
-//! A new kind of column begins at [`Kind`]. From there the compiler leads to the tables and indexes
-//! of the sinks. It does not find what is for some kinds only: what an index holds (`definition`),
-//! how long an indexed text may be (`change`), how the sinks compare and sum up, and which
-//! comparisons and figures a query may ask for (`http::endpoints::views`). `docs/guides/views.md` lists
-//! the kinds for users.
+//! To add a column type, start at [`Kind`]. Compiler errors then lead to the tables and indexes of
+//! the sinks. They do not reveal code that handles only some types: what can be indexed
+//! (`definition`), the length limit of indexed strings (`change`), how the sinks compare and sum,
+//! and which comparisons and aggregates a query may use (`http::endpoints::views`).
+//! `docs/guides/views.md` lists the types for users.
 
 use jiff::Timestamp;
 use jiff::civil::DateTime;
@@ -13,49 +13,49 @@ use quokka_core::event_json::write_time;
 use quokka_core::json::write_string;
 use serde::{Deserialize, Serialize};
 
-/// What a column holds; each may hold nothing (`null`) as well.
+/// The type of a column. Every column is nullable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Kind {
-    /// A text.
+    /// A string.
     String,
-    /// A whole number of up to 64 bits.
+    /// An integer of up to 64 bits.
     Integer,
-    /// A number with a fraction.
+    /// A floating-point number.
     Number,
     /// `true` or `false`.
     Boolean,
-    /// A moment.
+    /// A timestamp.
     Time,
-    /// Any document. Nothing can be found by it.
+    /// Any JSON value. It cannot be used in filters.
     Json,
 }
 
-/// What a document holds in a column.
+/// The value of a column in a row.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Value {
-    /// Nothing.
+    /// `null`.
     Null,
-    /// A text.
+    /// A string.
     Text(String),
-    /// A whole number.
+    /// An integer.
     Integer(i64),
-    /// A number with a fraction.
+    /// A floating-point number.
     Number(f64),
-    /// A truth value.
+    /// A boolean.
     Boolean(bool),
-    /// A moment, in microseconds since 1970.
+    /// A timestamp, in microseconds since 1970.
     Time(i64),
-    /// A JSON document, as text.
+    /// A serialized JSON value.
     Json(String),
 }
 
-/// The times that all engines can keep: the years 1000 to 9999.
+/// The range of times that all databases can store: the years 1000 to 9999.
 const TIME_MIN: i64 = -30_610_224_000_000_000;
 const TIME_MAX: i64 = 253_402_300_799_999_999;
 
 impl Kind {
-    /// A JSON value as the column keeps it; else what the column takes.
+    /// Converts a JSON value to this type. The error describes what the type expects.
     pub fn from_json(self, json: &str) -> Result<Value, &'static str> {
         if json == "null" {
             return Ok(Value::Null);
@@ -64,12 +64,12 @@ impl Kind {
             Kind::String => Value::Text(serde_json::from_str(json).map_err(|_| self.expected())?),
             Kind::Time => {
                 let text: Option<String> = serde_json::from_str(json).ok();
-                // Without an offset it would be another moment everywhere.
+                // Require an offset, because otherwise the time would depend on the time zone.
                 let time = text.map_or_else(
                     || milliseconds(json),
                     |text| text.parse::<Timestamp>().ok().map(Timestamp::as_microsecond),
                 );
-                Value::Time(time.and_then(kept).ok_or(self.expected())?)
+                Value::Time(time.and_then(in_range).ok_or(self.expected())?)
             }
             Kind::Json => Value::Json(json.to_owned()),
             Kind::Boolean => Value::Boolean(json.parse().map_err(|_| self.expected())?),
@@ -77,8 +77,8 @@ impl Kind {
         })
     }
 
-    /// Reads what [`Value::text`] wrote, and what people write in a query. A time without an offset
-    /// is in UTC there.
+    /// Parses the output of [`Value::text`], or a value in a query. A time without an offset is
+    /// UTC.
     pub fn from_text(self, text: &str) -> Option<Value> {
         Some(match self {
             Kind::String => Value::Text(text.to_owned()),
@@ -98,23 +98,24 @@ impl Kind {
                 let in_utc = || Offset::UTC.to_timestamp(text.parse::<DateTime>().ok()?).ok();
                 let time = milliseconds(text)
                     .or_else(|| moment().or_else(in_utc).map(Timestamp::as_microsecond));
-                Value::Time(time.and_then(kept)?)
+                Value::Time(time.and_then(in_range)?)
             }
             Kind::Json => Value::Json(text.to_owned()),
         })
     }
 
-    /// What the column takes, for people.
+    /// Describes the valid values, for error messages.
     pub fn expected(self) -> &'static str {
         match self {
-            Kind::String => "a text",
-            Kind::Integer => "a whole number of up to 64 bits",
+            Kind::String => "a string",
+            Kind::Integer => "an integer of up to 64 bits",
             Kind::Number => "a number",
             Kind::Boolean => "true or false",
             Kind::Time => {
-                "a time of RFC 3339 such as 2026-12-17T18:00:00Z, or milliseconds since 1970, from the year 1000 to 9999-12-30T22:00:00Z"
+                "an RFC 3339 time such as 2026-12-17T18:00:00Z, or milliseconds since 1970, from \
+                 the year 1000 to 9999-12-30T22:00:00Z"
             }
-            Kind::Json => "a document",
+            Kind::Json => "a JSON value",
         }
     }
 }
@@ -123,7 +124,7 @@ fn milliseconds(text: &str) -> Option<i64> {
     text.parse::<i64>().ok()?.checked_mul(1000)
 }
 
-fn kept(time: i64) -> Option<i64> {
+fn in_range(time: i64) -> Option<i64> {
     (TIME_MIN..=TIME_MAX).contains(&time).then_some(time)
 }
 
@@ -145,7 +146,7 @@ impl Value {
         }
     }
 
-    /// As a text that programs without JSON read; none for null.
+    /// The plain string form, for readers that do not parse JSON, or `None` for null.
     pub fn text(&self) -> Option<String> {
         Some(match self {
             Value::Null => return None,
@@ -170,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_kept_and_shown_again() {
+    fn values_round_trip() {
         for (kind, json, shown) in [
             (Kind::String, r#""a\"b""#, r#""a\"b""#),
             (Kind::Integer, "-9223372036854775808", "-9223372036854775808"),
@@ -195,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_is_refused() {
+    fn invalid_values_are_rejected() {
         for (kind, json) in [
             (Kind::String, "5"),
             (Kind::Integer, "1.5"),

@@ -1,4 +1,4 @@
-//! The views of a node: what they stand on, and which generation readers see.
+//! The views of a node: their dependencies, their shared state, and their current generations.
 
 use super::catalog::{Catalog, Generation};
 use super::definition::{DATABASE, Definition};
@@ -23,26 +23,26 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// Places for documents by the names that views use.
+/// The configured sinks, by the names that views use.
 pub type Sinks = BTreeMap<String, Arc<dyn SinkFactory>>;
 
-/// What views stand on.
+/// The dependencies of views.
 pub struct Parts {
-    /// Keeps generations, dead letters and documents.
+    /// Stores generations, dead letters and rows.
     pub store: Arc<dyn Store>,
     /// Where the newest events come from.
     pub tail: Arc<Tail>,
-    /// Has the code that brings their states into the newest shape.
+    /// Provides the code that migrates states to the newest schema version.
     pub partitions: Partitions,
     /// Which node updates which view.
     pub owners: Arc<dyn Owners>,
-    /// The places for documents besides the database, by name.
+    /// The sinks other than the database, by name.
     pub sinks: Sinks,
-    /// How the functions of view modules are run that other nodes brought.
+    /// Options for running view modules that other nodes have stored.
     pub js: js::Options,
 }
 
-/// The views of a node; a clone shares them.
+/// The views of a node. Clones share the same state.
 #[derive(Clone)]
 pub struct Views(pub(super) Arc<Inner>);
 
@@ -53,24 +53,23 @@ pub(super) struct Inner {
     pub modules: ArcSwap<BTreeMap<EntityType, Arc<Module>>>,
     /// The views that readers see.
     pub live: ArcSwap<BTreeMap<EntityType, Arc<LiveView>>>,
-    /// Those that cannot be shown, with the reasons.
+    /// The views that cannot be served, with the reasons.
     pub unavailable: ArcSwap<BTreeMap<EntityType, String>>,
     /// By view and generation.
     pub update_tasks: Mutex<HashMap<(EntityType, u32), UpdateTask>>,
-    /// How often the owner of a view was asked in a row whether it updates it, and did not say so.
+    /// For each view, how many consecutive times its owner failed to confirm that it updates it.
     pub without_updater: Mutex<HashMap<EntityType, u32>>,
-    /// Views that commands have waited for in vain, and until when none waits for them again.
+    /// Sync views that have timed out, and until when commands do not wait for them.
     pub slow: Mutex<HashMap<EntityType, Instant>>,
-    /// Places for queries, which may look at many documents: they leave connections to the
-    /// commands.
+    /// Limits concurrent queries, which may read many rows, to leave connections for commands.
     pub queries: QueryPlaces,
-    /// The generation that this node's code has, for the views where that is the newest one.
+    /// The generation of this node's code, for the views in which that is the newest one.
     pub own_generations: Mutex<HashMap<EntityType, u32>>,
     /// Whether all update tasks are to be restarted.
     pub restarts: AtomicBool,
-    /// Has the generations read again at once.
+    /// Triggers an immediate reload of the generations.
     pub refresh_now: Notify,
-    /// How often they were read.
+    /// Counts the reloads.
     pub refreshes: watch::Sender<u64>,
     pub stop: CancellationToken,
     pub tasks: TaskTracker,
@@ -82,23 +81,23 @@ pub struct LiveView {
     pub name: EntityType,
     /// Which of its generations readers see.
     pub generation: u32,
-    /// What that holds.
+    /// The definition of that generation.
     pub definition: Arc<Definition>,
-    /// Where its documents are.
+    /// The sink that stores its rows.
     pub sink: Arc<dyn Sink>,
-    /// Why its updates have stopped; none while they run.
+    /// Why its updates have stopped, or `None` while they run.
     pub reason: Option<String>,
     /// The generation that will replace it.
     pub building: Option<Generation>,
 }
 
 impl LiveView {
-    /// Why the updates of it, or of the generation that will replace it, have stopped.
+    /// Why this generation, or its replacement, has stopped.
     pub(super) fn stopped_reason(&self) -> Option<&str> {
         self.reason.as_deref().or_else(|| self.building.as_ref()?.reason.as_deref())
     }
 
-    /// Asks its owner whether it holds these events, or will before the time is up.
+    /// Builds the request that asks the owner whether it applies these events before the deadline.
     pub(super) fn question(&self, wanted: &[(Partition, u64)], until: Instant) -> Question {
         let of_view =
             wanted.iter().filter(|(partition, _)| self.definition.is_from(&partition.entity_type));
@@ -143,7 +142,7 @@ impl Views {
         self.0.live.load_full()
     }
 
-    /// Waits for a place among the queries; none where there is none in time.
+    /// Waits for a query slot. Returns `None` on timeout.
     pub async fn query_place(&self, reads: Reads) -> Option<QueryPlace<'_>> {
         self.0.queries.take(reads).await
     }

@@ -33,7 +33,7 @@ pub struct Audit<'a> {
     pub reshapers: HandlerSet,
 }
 
-/// What an audit has found, as lines for the operator.
+/// The findings of an audit, as lines for the operator.
 #[derive(Default)]
 pub struct Outcome {
     /// Differences between the view and the log.
@@ -55,7 +55,8 @@ impl Audit<'_> {
         for (partition, end) in &mut ends {
             let offset = progress.offset(partition);
             if offset > *end {
-                let fault = format!("it is at event {offset} of {partition}, which ends at {end}");
+                let fault =
+                    format!("its offset in {partition} is {offset}, but the log ends at {end}");
                 outcome.faults.push(fault);
             }
             behind += end.saturating_sub(offset);
@@ -132,7 +133,7 @@ impl Audit<'_> {
         Ok(suspects)
     }
 
-    /// Reads the suspect rows before the log, so that the log has every event that they hold.
+    /// Reads the suspect rows before the log, so that the log has every event applied to them.
     async fn confirm(&self, keys: &BTreeSet<String>, outcome: &mut Outcome) -> Result<(), Stopped> {
         let progress = self.progress().await?;
         let stored = self.read(keys.iter()).await?;
@@ -152,7 +153,8 @@ impl Audit<'_> {
         }
         let now = self.read(differences.iter().map(|(key, ..)| *key)).await?;
         for (key, row, difference) in differences {
-            // An erasure may have emptied events after the row was read. It changes the row first.
+            // An erasure may have emptied events after the row was read, but it changes the row
+            // first.
             let now = contributors(now.get(key).and_then(Option::as_ref));
             if contributors(row).is_subset(&now) {
                 outcome.faults.push(format!("row {key:?} {difference}"));
@@ -163,14 +165,14 @@ impl Audit<'_> {
         for (source, (version, reason)) in &expected.failures {
             if !expected.ambiguous_sources.contains(source) {
                 outcome.faults.push(format!(
-                    "{source} version {version} is no dead letter, but cannot be mapped: {reason}"
+                    "{source} version {version} is not a dead letter, but cannot be mapped: {reason}"
                 ));
             }
         }
         if ambiguous > 0 {
             outcome.notes.push(format!(
                 "rows that were not checked because they depend on a skipped event, an earlier \
-                 shape, or a deletion or erasure in progress: {ambiguous}"
+                 schema version, or a deletion or erasure in progress: {ambiguous}"
             ));
         }
         Ok(())
@@ -190,7 +192,8 @@ impl Audit<'_> {
         Ok(stored)
     }
 
-    /// How a row differs, as far as readers can see. Values are left out: they may be personal data.
+    /// Describes how a row differs for readers. Values are omitted, because they may be personal
+    /// data.
     fn difference(&self, row: Option<&Document>, expected: Option<&Document>) -> Option<String> {
         match (row.filter(|row| row.exists()), expected.filter(|row| row.exists())) {
             (None, None) => None,

@@ -13,19 +13,20 @@ use quokka_storage::log::{Entry, Log, Sequence};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
-/// How many events are mapped at once, and of how many bytes.
+/// The most events, and bytes of events, that are mapped at once.
 const EVENTS_MAX: usize = 1000;
 const BYTES_MAX: usize = 8 << 20;
 
-/// Rows as the sink has them, by key; none if it has no such row.
+/// The rows in the sink by key, with `None` for a missing row.
 pub type Stored = BTreeMap<String, Option<Document>>;
 
-/// What the log makes of a view.
+/// The rows that follow from the log.
 #[derive(Default)]
 pub struct Expected {
     pub rows: BTreeMap<String, Document>,
-    /// The keys and the sources whose rows may rightly differ: the log does not record whether the
-    /// view applied a skipped event, in which shape it met an event, or how far an erasure is.
+    /// The keys and sources whose rows may legitimately differ. The log does not record whether the
+    /// view applied a skipped event, in which schema version it saw an event, or how far an erasure
+    /// has progressed.
     pub ambiguous_keys: HashSet<String>,
     pub ambiguous_sources: HashSet<String>,
     /// The first event of each source that the updater has passed although `map` fails on it.
@@ -37,11 +38,12 @@ pub struct Replay<'r> {
     pub module: &'r Module,
     pub reshapers: &'r HandlerSet,
     pub progress: &'r Progress,
-    /// If given, only these rows are computed, with the events beyond the offsets that they hold.
+    /// If given, only these rows are computed, including the events beyond the offsets that were
+    /// applied to them.
     pub only: Option<&'r Stored>,
 }
 
-/// What later events of one partition take back.
+/// The deletions and erasures in one partition, which undo earlier events.
 #[derive(Default)]
 struct Removals {
     /// By source: the versions that delete it, each with whether the updater has passed it.
@@ -99,7 +101,8 @@ impl Replay<'_> {
         Ok(removals)
     }
 
-    /// Maps events in the newest shape, and notes those that an earlier shape maps differently.
+    /// Maps events in the newest schema version, and notes those that map differently in an earlier
+    /// one.
     async fn map(
         &self,
         partition: &Partition,
@@ -186,7 +189,7 @@ impl Replay<'_> {
                 Some(Some(None)) | None => 0,
             };
             let is_deleted = deletion.is_some_and(|(at, has_passed)| *has_passed || *at <= held);
-            // The updater applies the events of a batch before it takes back what was deleted.
+            // The updater applies the events of a batch before it removes deleted entities.
             if is_excluded || deletion.is_some_and(|(at, has_passed)| !has_passed && *at < held) {
                 expected.ambiguous_keys.insert(key.clone());
             }
@@ -200,7 +203,7 @@ impl Replay<'_> {
     }
 }
 
-/// The sources that have left something in a row.
+/// The sources that have contributed to a row.
 pub fn contributors(row: Option<&Document>) -> BTreeSet<&String> {
     let sources = row.into_iter().flat_map(|row| &row.origin.sources);
     sources.filter(|(_, (_, time))| *time > 0).map(|(source, _)| source).collect()

@@ -1,34 +1,34 @@
-//! Has a sink take changes, by the one rule of all sinks.
+//! Applies changes to any sink: read the rows, merge, and write them back with optimistic locking.
 
 use super::contract::{Read, Sink, SinkError, Written};
 use crate::document::{Document, Origin, Sourced};
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-/// How many documents are written at once.
+/// The most rows that are written at once.
 const DOCUMENTS_MAX: usize = 1000;
-/// About how many bytes the names of the entities take that a document is made of: each change
-/// reads and writes them all.
+/// The approximate limit on the size of a row's source list, in bytes. Every change reads and
+/// writes the whole list.
 const ORIGIN_MAX: usize = 1 << 20;
-/// How often documents are read again because somebody else changed them.
-const TRIES_MAX: usize = 100;
+/// The most attempts after write conflicts.
+const ATTEMPTS_MAX: usize = 100;
 
-/// What a sink refuses, and always will.
+/// What a sink rejects permanently.
 #[derive(Debug, Default)]
 pub struct Refused {
-    /// Documents by their keys, with the reasons.
+    /// The keys of rejected rows, with the reasons.
     pub documents: BTreeMap<String, String>,
-    /// Keys of documents that have no room for another entity, each with such an entity.
+    /// The keys of rows that have too many source entities, each with an entity that did not fit.
     pub crowded: HashSet<(String, String)>,
 }
 
 impl Refused {
-    /// Whether all was taken.
+    /// Whether everything was accepted.
     pub fn is_empty(&self) -> bool {
         self.documents.is_empty() && self.crowded.is_empty()
     }
 }
 
-/// The changes that a document has room for: the entities that it has go on changing it.
+/// The changes that fit within a row's source limit. Existing sources can always change the row.
 fn fitting<'c>(
     document: &Document,
     changes: &[&'c Sourced],
@@ -52,8 +52,8 @@ fn fitting<'c>(
     changes.iter().copied().filter(has_room).collect()
 }
 
-/// Applies changes in their order; those whose source was applied up to their version or beyond
-/// change nothing.
+/// Applies changes in order. A change is ignored if its source has already been applied up to its
+/// version.
 pub async fn apply(
     sink: &dyn Sink,
     columns: usize,
@@ -64,7 +64,7 @@ pub async fn apply(
         by_key.entry(&change.change.key).or_default().push(change);
     }
     let mut refused = Refused::default();
-    let mut tries = 0;
+    let mut attempts = 0;
     while !by_key.is_empty() {
         let keys: Vec<&str> = by_key.keys().copied().take(DOCUMENTS_MAX).collect();
         let Read { documents, asked } = sink.read(&keys).await?;
@@ -83,18 +83,15 @@ pub async fn apply(
             if changed.is_empty() { Written::default() } else { sink.write(&changed).await? };
         refused.documents.extend(written.refused);
         if written.has_conflicts {
-            // Somebody else was faster: what is there now is read again, and what is new to it
-            // applied.
-            tries += 1;
-            if tries == TRIES_MAX {
-                return Err(SinkError::new(
-                    "documents of a view are changed by others again and again",
-                ));
+            // Another writer was faster. Read the rows again, and apply what is still new.
+            attempts += 1;
+            if attempts == ATTEMPTS_MAX {
+                return Err(SinkError::new("too many write conflicts on rows of a view"));
             }
             by_key.retain(|key, _| !refused.documents.contains_key(*key));
             continue;
         }
-        tries = 0;
+        attempts = 0;
         keys.iter().for_each(|key| drop(by_key.remove(key)));
     }
     Ok(refused)

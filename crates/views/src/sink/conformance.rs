@@ -1,7 +1,7 @@
-//! The suite that every sink passes. Each test takes something that makes a sink for a definition,
-//! on its own and empty, and fails by panicking.
+//! The conformance suite for sinks. Each test takes a factory that creates an isolated, empty sink
+//! for a definition, and fails by panicking.
 //!
-//! [`sink_conformance!`](crate::sink_conformance) makes one `#[test]` of each.
+//! [`sink_conformance!`](crate::sink_conformance) generates one `#[test]` for each.
 
 #![allow(
     clippy::unwrap_used,
@@ -37,12 +37,12 @@ use sha2::{Digest, Sha256};
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-/// Makes a sink.
+/// Creates a sink.
 pub type Make = Arc<dyn Fn(Arc<Definition>) -> BoxFuture<'static, Arc<dyn Sink>> + Send + Sync>;
 
-/// Makes one test of each case of the suite; `$make` is an expression of type `Option<(Make, _)>`
-/// that is evaluated in each test, and whose second part is dropped after it. `documents` are for
-/// every sink, `queries` for those that answer them.
+/// Generates one test for each case of the suite. `$make` is an expression of type `Option<(Make,
+/// _)>` that is evaluated in each test, and whose second part is dropped afterwards. `documents`
+/// applies to every sink, and `queries` to those that support queries.
 #[macro_export]
 macro_rules! sink_conformance {
     ($make:expr; $($case:ident)*) => {
@@ -90,7 +90,7 @@ macro_rules! sink_conformance {
     };
 }
 
-/// Sinks at a place that several tests share.
+/// Creates sinks on a server that several tests share.
 pub fn at(place: Arc<dyn SinkFactory>) -> Make {
     Arc::new(move |definition| {
         let sink =
@@ -105,14 +105,14 @@ pub fn at(place: Arc<dyn SinkFactory>) -> Make {
     })
 }
 
-/// Sinks in a database.
+/// Creates sinks in a database.
 pub fn in_database(store: Arc<dyn Store>) -> Make {
     Arc::new(move |definition| {
         let store = store.clone();
         Box::pin(async move {
             Catalog::new(store.clone()).prepare().await.unwrap();
             let sink = Database::new(store, &EntityType::trusted("things"), 1, definition);
-            // Twice: a node that starts finds the tables of the one before.
+            // Twice, because a restarted node finds existing tables.
             sink.prepare().await.unwrap();
             sink.prepare().await.unwrap();
             sink.show().await.unwrap();
@@ -167,14 +167,14 @@ async fn read(sink: &dyn Sink, key: &str) -> Option<Document> {
     sink.read(&[key]).await.unwrap().documents.pop()
 }
 
-/// Its key may be used again, from the first revision on.
+/// The key of a removed row can be reused, starting at the first revision.
 pub async fn a_forgotten_document_is_as_if_it_never_was(make: Make) {
     let sink = make(definition()).await;
     let thing = |version| set("1", version, &[("name", text("bob")), ("note", text("blue"))]);
     applied(&*sink, &[thing(1), set("2", 1, &[("name", text("eve"))])]).await;
     let known = read(&*sink, "1").await.unwrap();
     applied(&*sink, &[set("1", 2, &[("note", text("green"))])]).await;
-    assert!(!sink.forget(&known).await.unwrap(), "somebody else has changed it");
+    assert!(!sink.forget(&known).await.unwrap(), "another writer has changed it");
     assert!(sink.forget(&read(&*sink, "1").await.unwrap()).await.unwrap());
     assert_eq!(read(&*sink, "1").await, None);
     assert!(read(&*sink, "2").await.is_some());
@@ -191,7 +191,7 @@ fn document_of(set: &[(usize, Value)]) -> Vec<Value> {
     values
 }
 
-/// Whatever a document holds comes back as it was, and keys that nearly agree are different.
+/// All values round-trip, and similar keys stay distinct.
 pub async fn documents_are_read_back(make: Make) {
     let sink = make(definition()).await;
     let odd = "'\"`\\ \n\t%_? \u{1f363} ü ";
@@ -246,8 +246,8 @@ pub async fn documents_are_read_back(make: Make) {
     );
 }
 
-/// Nor the place of what the sink keeps for itself, whoever chooses the keys: such a document is
-/// refused, and nothing else suffers.
+/// A key cannot overwrite another row or the sink's own metadata, even if it is chosen to collide.
+/// Such a row is rejected without affecting anything else.
 pub async fn no_key_takes_the_place_of_another(make: Make) {
     let sink = make(definition()).await;
     let long = "ü".repeat(300);
@@ -271,7 +271,7 @@ pub async fn no_key_takes_the_place_of_another(make: Make) {
     assert_eq!(sink.offsets().await.unwrap(), HashMap::from([(partition, offset)]));
 }
 
-/// A document takes no more entities than its limit; those that it has go on changing it.
+/// A row accepts no source entities beyond its limit, but existing sources can still change it.
 pub async fn documents_have_room_for_many_entities_only(make: Make) {
     let sink = make(definition()).await;
     let from = |entity: usize, version| {
@@ -289,7 +289,7 @@ pub async fn documents_have_room_for_many_entities_only(make: Make) {
     assert_eq!(read(&*sink, "crowd").await.unwrap().values[5], Value::Integer(room as i64 - 1));
 }
 
-/// Whoever read an older revision meets a conflict, and changes nothing.
+/// A write based on a stale revision gets a conflict and changes nothing.
 pub async fn only_the_revision_that_was_read_is_changed(make: Make) {
     let sink = make(definition()).await;
     applied(&*sink, &[set("a", 1, &[("size", Value::Integer(1))]), set("b", 1, &[])]).await;
@@ -308,7 +308,8 @@ pub async fn only_the_revision_that_was_read_is_changed(make: Make) {
     }
 }
 
-/// Two nodes apply the same events, each with repetitions: the outcome is that of the events once.
+/// Several nodes apply the same events with repetitions, and the result is as if they were applied
+/// once.
 pub async fn racing_appliers_come_to_the_same_end(make: Make) {
     let sink = make(definition()).await;
     let event = |version: u64| {
@@ -344,7 +345,7 @@ pub async fn racing_appliers_come_to_the_same_end(make: Make) {
     }
 }
 
-/// Offsets come back, the newest of each partition.
+/// The newest offset of each partition is read back.
 pub async fn offsets_are_kept(make: Make) {
     let sink = make(definition()).await;
     let partition =
@@ -423,7 +424,7 @@ fn keys(found: &Documents) -> String {
     found.documents.iter().map(|document| document.key.as_str()).collect::<Vec<_>>().join(" ")
 }
 
-/// Each comparison and order, with nothing (`null`) as the smallest value.
+/// Covers each comparison and order, with `null` as the smallest value.
 pub async fn documents_are_found_by_what_they_hold(make: Make) {
     let sink = make(definition()).await;
     applied(&*sink, &things()).await;
@@ -467,7 +468,7 @@ pub async fn documents_are_found_by_what_they_hold(make: Make) {
     }
 }
 
-/// Whatever the order, pages hold each document once, also while others change.
+/// In any order, pagination returns each row once, even while other rows change.
 pub async fn pages_hold_each_document_once(make: Make) {
     let sink = make(definition()).await;
     applied(&*sink, &things()).await;
@@ -478,7 +479,7 @@ pub async fn pages_hold_each_document_once(make: Make) {
         loop {
             let found = sink.find(&query).await.unwrap();
             seen.extend(found.documents.iter().map(|document| document.key.clone()));
-            // What comes before the place, or is deleted behind it, changes nothing.
+            // Changes before the cursor and deleted rows after it have no effect.
             let number = seen.len() as u64 + 10;
             applied(
                 &*sink,
@@ -503,7 +504,7 @@ pub async fn pages_hold_each_document_once(make: Make) {
     }
 }
 
-/// All words have to be there, in whatever script.
+/// All search terms must match, in any script.
 pub async fn documents_are_found_by_their_words(make: Make) {
     let sink = make(definition()).await;
     let thing = |key: &str, name: &str, note: &str| {
@@ -522,7 +523,7 @@ pub async fn documents_are_found_by_their_words(make: Make) {
     )
     .await;
     applied(&*sink, &[set("4", 2, &[("note", text("green"))])]).await;
-    // New ones and changed ones beside others whose words stay.
+    // Write new and changed rows together with rows whose words stay the same.
     let sized = |version, size| set("1", version, &[("size", Value::Integer(size))]);
     applied(&*sink, &[thing("0", "ann", "yellow"), thing("01", "ann", "orange"), sized(2, 5)])
         .await;
@@ -542,7 +543,7 @@ pub async fn documents_are_found_by_their_words(make: Make) {
         ("orange", "01"),
         ("purple", "0"),
         ("yellow", ""),
-        // What means something to engines is text like any other.
+        // The operators of search engines are treated as plain text.
         ("+blue -", "1"),
         ("\"blue* (boat", "1"),
     ] {
@@ -553,7 +554,7 @@ pub async fn documents_are_found_by_their_words(make: Make) {
     }
 }
 
-/// Where the view asks for it, and only there.
+/// Prefix matching applies only to views with `loose`.
 pub async fn documents_are_found_by_the_beginnings_of_words(make: Make) {
     let loose = Arc::new(Definition { loose: true, ..(*definition()).clone() });
     let sink = make(loose.clone()).await;

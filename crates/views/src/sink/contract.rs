@@ -1,4 +1,4 @@
-//! What a sink promises.
+//! The `Sink` trait and its contract.
 
 use crate::definition::Definition;
 use crate::document::Document;
@@ -8,25 +8,25 @@ use quokka_core::{EntityType, Partition, ShardId};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-/// What the names of keys and indices begin with, where the configuration does not say.
+/// The default prefix of key and index names.
 pub const PREFIX: &str = "quokka";
 
-/// Why a sink did not do what it was asked.
+/// Why a sink operation failed.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum SinkError {
-    /// It is away, or refuses; trying again later may help.
+    /// The sink is unreachable or returned an error. A retry may succeed.
     #[error("{0}")]
     Unavailable(String),
-    /// It cannot answer this.
+    /// The sink cannot execute this query.
     #[error("{0}")]
     Refused(String),
-    /// The answer takes more bytes than may be read at once.
-    #[error("the documents take too much together: ask for fewer at once")]
+    /// The result exceeds the size limit for one read.
+    #[error("the result is too large: request fewer rows at once")]
     TooLarge,
 }
 
 impl SinkError {
-    /// It is away, or refuses.
+    /// Creates a [`SinkError::Unavailable`].
     pub fn new(reason: impl Into<String>) -> SinkError {
         SinkError::Unavailable(reason.into())
     }
@@ -37,7 +37,7 @@ impl SinkError {
 pub struct Offset {
     /// The last event that was applied.
     pub event_id: u64,
-    /// A hash of that event: another log has another one there.
+    /// A hash of that event, for detecting that the log was replaced.
     pub fingerprint: String,
 }
 
@@ -48,44 +48,44 @@ pub(super) fn parse_partition(name: &str) -> Option<Partition> {
     Some(Partition { entity_type: EntityType::trusted(entity_type), shard })
 }
 
-/// What became of documents that were to be written.
+/// The result of writing rows.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Written {
-    /// Whether some were changed by somebody else since they were read, and so not written.
+    /// Whether some rows were not written because another writer had changed them since the read.
     pub has_conflicts: bool,
-    /// The keys of those that the sink will never take, each with the reason.
+    /// The keys of the rows that the sink rejects permanently, each with the reason.
     pub refused: BTreeMap<String, String>,
 }
 
-/// A page of documents.
+/// A page of rows.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Documents {
     /// In the order of the query.
     pub documents: Vec<Document>,
-    /// Whether there is more behind the last one.
+    /// Whether more rows follow.
     pub has_more: bool,
 }
 
-/// Documents that were looked up.
+/// Rows that were looked up by key.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Read {
-    /// Those that were ever written, deleted ones too, in any order.
+    /// The rows that were ever written, including deleted ones, in any order.
     pub documents: Vec<Document>,
-    /// How many of the keys were looked up, from the first on; at least one. The others would have
-    /// taken too much.
+    /// How many of the keys, counted from the first, were looked up: at least one. The rest would
+    /// have exceeded the size limit.
     pub asked: usize,
 }
 
 /// A page of groups.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Groups {
-    /// In the order of what they have in common.
+    /// In the order of the query.
     pub groups: Vec<Group>,
-    /// Whether there are more behind the last one.
+    /// Whether more groups follow.
     pub has_more: bool,
 }
 
-/// Makes sinks in one place, such as a server.
+/// Creates sinks in one store, such as a server.
 pub trait SinkFactory: Send + Sync + 'static {
     /// A sink for a generation of a view.
     fn sink(
@@ -96,67 +96,65 @@ pub trait SinkFactory: Send + Sync + 'static {
     ) -> Arc<dyn Sink>;
 }
 
-/// Keeps the documents of one generation of a view.
+/// Stores the rows of one generation of a view.
 #[async_trait]
 pub trait Sink: Send + Sync + 'static {
-    /// Makes the tables, or whatever holds the documents, where they are missing; safe to repeat.
+    /// Creates the tables or other storage if they are missing. Idempotent.
     async fn prepare(&self) -> Result<(), SinkError>;
 
-    /// The documents with these keys, which are sorted.
+    /// Reads the rows with these keys, which must be sorted.
     async fn read(&self, keys: &[&str]) -> Result<Read, SinkError>;
 
-    /// Writes documents, each only where the one before its revision is still there. Those that are
-    /// written become visible together, as far as the sink can.
+    /// Writes each row only if its previous revision is the stored one. The written rows become
+    /// visible atomically, as far as the sink supports that.
     async fn write(&self, documents: &[Document]) -> Result<Written, SinkError>;
 
-    /// The same sink, whose writes fail once an erasure has raised `quokka_views_fence` above
-    /// `number`. None if it cannot check that atomically.
+    /// Returns a copy of the sink whose writes fail once an erasure has raised `quokka_views_fence`
+    /// above `number`, or `None` if the sink cannot check that atomically.
     fn fenced(&self, _number: u64) -> Option<Arc<dyn Sink>> {
         None
     }
 
-    /// Removes a document, with all that is known of it, where it is still at its revision; whether
-    /// it was.
+    /// Removes a row and its metadata if it is still at this revision. Returns whether it was.
     async fn forget(&self, document: &Document) -> Result<bool, SinkError>;
 
-    /// How far the partitions were applied.
+    /// Reads the offsets of all partitions.
     async fn offsets(&self) -> Result<HashMap<Partition, Offset>, SinkError>;
 
-    /// Writes how far partitions were applied, after the documents that this stands for.
+    /// Saves offsets. The rows that they cover must have been written before.
     async fn save(&self, offsets: &[(Partition, Offset)]) -> Result<(), SinkError>;
 
-    /// Whether a crash of the sink may take back its newest writes, the documents and the offsets
-    /// that stand for them.
+    /// Whether a crash of the sink may lose its newest writes, both rows and their offsets.
     fn can_lose_writes(&self) -> bool {
         true
     }
 
-    /// Returns once queries find all that was written before. Documents that are read by their keys
-    /// are the newest in any case.
+    /// Waits until queries see all earlier writes. Reads by key are always up to date.
     async fn refresh(&self) -> Result<(), SinkError> {
         Ok(())
     }
 
-    /// Whether it can look for documents by anything but their keys.
+    /// Whether it supports queries other than reads by key.
     fn answers_queries(&self) -> bool {
         true
     }
 
-    /// The same sink, whose `find` and `group` see only documents that pass all tests of at least
-    /// one of the alternatives. None if it cannot do that; callers who need it then get 403.
+    /// Returns a copy of the sink whose `find` and `group` see only the rows that pass all tests of
+    /// at least one alternative. Returns `None` if that is unsupported; callers who need it get
+    /// 403.
     fn restricted(&self, _alternatives: Vec<Vec<(Field, Test)>>) -> Option<Arc<dyn Sink>> {
         None
     }
 
-    /// The documents that a query finds, in its order.
+    /// Returns the rows that match a query, in its order.
     async fn find(&self, query: &Query) -> Result<Documents, SinkError>;
 
-    /// Figures of the documents that a query finds.
+    /// Aggregates the rows that match a query.
     async fn group(&self, query: &GroupQuery) -> Result<Groups, SinkError>;
 
-    /// Makes this generation the one that other programs see under the view's name.
+    /// Publishes this generation to external readers under the view's name.
     async fn show(&self) -> Result<(), SinkError>;
 
-    /// Removes all documents of this generation.
+    /// Removes all rows of this generation.
     async fn remove(&self) -> Result<(), SinkError>;
 }

@@ -1,8 +1,8 @@
-//! Documents in tables of the database that holds the log.
+//! The sink that stores rows in the same database as the log.
 //!
-//! Any program may read them through the SQL view `quokka_view_NAME`. The table behind it also
-//! holds where the documents come from, and deleted ones. A row is changed only where it still is
-//! at the revision that was read, and each statement changes all of its rows or none.
+//! Any application may read them through the SQL view `quokka_view_NAME`. The underlying table also
+//! holds the origin of each row, and deleted rows. A row is changed only if it is still at the
+//! revision that was read, and each statement is atomic.
 
 mod groups;
 mod place;
@@ -17,7 +17,7 @@ use crate::search;
 use crate::value::{Kind, Value};
 use async_trait::async_trait;
 use futures_util::future::try_join_all;
-use place::Passed;
+use place::CursorKey;
 use quokka_core::{EntityType, Partition, ShardId};
 use quokka_storage::store::table::{name, number, text};
 use quokka_storage::store::{Cells, Dialect, Sql, SqlStore, StoreError};
@@ -29,16 +29,16 @@ use sea_query::{
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// The most bytes of documents that are read at once.
+/// The most bytes of rows that are read at once.
 const READ_BYTES_MAX: usize = 16 << 20;
-/// The most bytes and values of documents in one statement.
+/// The most bytes and values in one write statement.
 const WRITE_BYTES_MAX: usize = 4 << 20;
 const WRITE_VALUES_MAX: usize = 30_000;
-/// How many documents are written at once, where each takes a statement of its own.
+/// How many rows are written concurrently when each needs its own statement.
 const WRITES: usize = 4;
 /// How many offsets one statement writes.
 const OFFSETS_MAX: usize = 500;
-/// The columns that every table has besides the key.
+/// The internal columns of a table.
 const ROW: &str = "_row";
 const DELETED: &str = "_deleted";
 const REVISION: &str = "_revision";
@@ -47,7 +47,7 @@ const WORDS: &str = "_words";
 const OFFSETS: &str = "quokka_views_offsets";
 const OFFSET_KEY: [&str; 4] = ["view", "generation", "entity_type", "shard"];
 
-/// The documents of one generation of a view.
+/// The rows of one generation of a view.
 #[derive(Clone)]
 pub struct Database {
     store: Arc<dyn SqlStore>,
@@ -68,14 +68,14 @@ impl From<StoreError> for SinkError {
 }
 
 impl Database {
-    /// For a generation of a view; makes nothing yet.
+    /// The sink for a generation of a view. Creates no tables yet.
     pub fn new(
         store: Arc<dyn SqlStore>,
         view: &EntityType,
         generation: u32,
         definition: Arc<Definition>,
     ) -> Database {
-        // Engines know no names of more than 64 characters.
+        // Databases limit names to 64 characters.
         Database {
             store,
             view: view.clone(),
@@ -87,9 +87,8 @@ impl Database {
         }
     }
 
-    /// Has MySQL and MariaDB find documents by an index that serves the question. What they know of
-    /// a table that has just grown is old, and by that they would choose another one and look at
-    /// every document.
+    /// Forces MySQL and MariaDB to use the planned index. Their statistics for a table that has
+    /// just grown are stale, so they might choose another index and scan every row.
     fn force(&self, select: &mut SelectStatement, index: Option<Index>) {
         let index = match index {
             Some(Index::Key) => "PRIMARY".to_owned(),
@@ -124,7 +123,7 @@ impl Database {
         all
     }
 
-    /// What a question finds, deleted documents left out.
+    /// The condition for a filter, excluding deleted rows.
     fn condition(&self, filter: &Filter) -> Condition {
         let any = |alternatives: &Vec<Vec<_>>| {
             alternatives.iter().fold(Condition::any(), |any, tests| any.add(self.passes(tests)))
@@ -150,17 +149,17 @@ impl Database {
         }
     }
 
-    /// What comes after a place in an order.
+    /// The condition for the rows after a cursor.
     fn after(&self, order: &[Ordering], place: &[Value]) -> Condition {
-        let passed = order.iter().zip(place).map(|(ordering, value)| Passed {
+        let cursor_keys = order.iter().zip(place).map(|(ordering, value)| CursorKey {
             of: self.column(ordering.field),
             is_descending: ordering.is_descending,
             value: place::value(value),
         });
-        place::beyond(&passed.collect::<Vec<_>>())
+        place::beyond(&cursor_keys.collect::<Vec<_>>())
     }
 
-    /// Rows, and whether there may be more, since they take as many bytes as are read at once.
+    /// Returns the result rows, and whether they reached the size limit, so that there may be more.
     async fn select(&self, statement: &SelectStatement) -> Result<(Vec<Cells>, bool), SinkError> {
         let rows = self.store.select(self.store.dialect().query(statement), READ_BYTES_MAX).await?;
         let is_cut =
@@ -168,7 +167,7 @@ impl Database {
         Ok((rows, is_cut))
     }
 
-    /// Documents, and whether there may be more.
+    /// Returns the matching rows, and whether there may be more.
     async fn documents(
         &self,
         condition: Condition,
@@ -212,11 +211,11 @@ impl Database {
     /// The columns of the table that are written.
     fn written(&self) -> Vec<&str> {
         let own = [KEY, ORIGIN, DELETED].into_iter().chain(self.has_words().then_some(WORDS));
-        // The revision stands last: what is assigned before it sees the old one.
+        // The revision comes last, so that the earlier assignments see its old value.
         own.chain(self.definition.columns.keys().map(String::as_str)).chain([REVISION]).collect()
     }
 
-    /// What they hold of a document.
+    /// The values of those columns for a row.
     fn row(&self, document: &Document) -> Result<Vec<SqlValue>, SinkError> {
         let origin = serde_json::to_string(&document.origin)
             .map_err(|error| SinkError::new(error.to_string()))?;
@@ -230,7 +229,7 @@ impl Database {
             .collect())
     }
 
-    /// The same with its size, where the database takes so much.
+    /// The values and their size, or `None` if the row is too large for the database.
     fn fitting_row(
         &self,
         document: &Document,
@@ -241,22 +240,22 @@ impl Database {
         if size > bytes_max {
             written.refused.insert(
                 document.key.clone(),
-                format!("the document takes {size} bytes, and the database takes {bytes_max}"),
+                format!("the row is {size} bytes, over the database's limit of {bytes_max}"),
             );
         }
         Ok((size <= bytes_max).then_some((row, size)))
     }
 
-    /// As [`Sink::write`], for documents with words in MySQL. Where a row of an INSERT is there
-    /// already, MySQL 9 drops what the statement has put into the index of words for the rows
-    /// before it, and these are never found by their words. So new rows go together in a statement
-    /// that fails where one of them is there, and all others alone.
-    async fn write_apart(&self, documents: &[Document]) -> Result<Written, SinkError> {
+    /// [`Sink::write`] for searchable views in MySQL. If a row of an INSERT already exists, MySQL 9
+    /// drops the full-text index entries of the statement's earlier rows, so searches never find
+    /// them. New rows are therefore batched in a statement that fails on a duplicate, and all other
+    /// rows are written one by one.
+    async fn write_separately(&self, documents: &[Document]) -> Result<Written, SinkError> {
         let mut written = Written::default();
         let (mut new, mut alone, mut expected, mut touched) = (Vec::new(), Vec::new(), 0, 0);
         for document in documents {
             let Some((row, size)) = self.fitting_row(document, &mut written)? else { continue };
-            // A row that was there counts twice.
+            // An updated row counts as two affected rows.
             expected += if document.revision > 1 { 2 } else { 1 };
             if document.revision > 1 { alone.push(row) } else { new.push((row, size)) }
         }
@@ -264,8 +263,8 @@ impl Database {
             let insert = self.store.dialect().query(&self.insert_new(rows.clone()));
             match self.store.execute(vec![insert]).await {
                 Ok(count) => touched += count,
-                // Somebody else has written one of them, or the database is away: written one by
-                // one, they show which.
+                // Either another writer has inserted one of them or the database is unavailable.
+                // Writing them one by one shows which.
                 Err(_) => alone.extend(rows),
             }
         }
@@ -280,7 +279,7 @@ impl Database {
         Ok(written)
     }
 
-    /// Rows with their sizes, as many together as one statement takes.
+    /// Splits rows, given with their sizes, into batches that each fit in one statement.
     fn for_statements(&self, rows: Vec<(Vec<SqlValue>, usize)>) -> Vec<Vec<Vec<SqlValue>>> {
         let bytes_max = self.store.write_bytes_max().min(WRITE_BYTES_MAX);
         let (mut statements, mut bytes, mut values) = (Vec::<Vec<_>>::new(), 0, 0);
@@ -297,13 +296,13 @@ impl Database {
         statements
     }
 
-    /// Writes rows that are new.
+    /// The statement that inserts new rows.
     fn insert_new(&self, rows: Vec<Vec<SqlValue>>) -> InsertStatement {
         let mut insert = Statement::insert();
         insert.into_table(name(&self.table)).columns(self.written().into_iter().map(name));
         let mut unchecked = self.fence;
         for mut row in rows {
-            // The revision comes last and takes no NULL, so one row can fail the whole statement.
+            // The revision comes last and is NOT NULL, so one row can fail the whole statement.
             let revision = match (row.pop(), unchecked.take()) {
                 (Some(SqlValue::BigUnsigned(Some(revision))), Some(number)) => {
                     Some(Expr::cust(fence::value_if_at(self.store.dialect(), number, revision)))
@@ -315,7 +314,7 @@ impl Database {
         insert
     }
 
-    /// Writes rows that are new, or still at the revision before.
+    /// The statement that upserts rows that are new or still at their previous revision.
     fn insert(&self, rows: Vec<Vec<SqlValue>>) -> Sql {
         let dialect = self.store.dialect();
         let columns = self.written();
@@ -366,7 +365,7 @@ fn sql(value: &Value) -> SqlValue {
         Value::Integer(value) => SqlValue::BigInt(Some(*value)),
         Value::Number(value) => SqlValue::Double(Some(*value)),
         Value::Boolean(value) => SqlValue::Bool(Some(*value)),
-        // The form of MySQL; as a text it sorts by time, too.
+        // MySQL's format, which also sorts chronologically as a string.
         Value::Time(_) => {
             text(value.text().unwrap_or_default().replace('T', " ").trim_end_matches('Z'))
         }
@@ -405,7 +404,7 @@ impl Sink for Database {
 
     async fn write(&self, documents: &[Document]) -> Result<Written, SinkError> {
         if self.has_words() && self.store.dialect() == Dialect::MySql {
-            return self.write_apart(documents).await;
+            return self.write_separately(documents).await;
         }
         let mut written = Written::default();
         let (mut rows, mut expected) = (Vec::new(), 0);
@@ -432,7 +431,7 @@ impl Sink for Database {
     }
 
     fn can_lose_writes(&self) -> bool {
-        // Only together with the offsets, and then the updater's next write fails (`ServerPin`).
+        // Rows are lost only with their offsets, and then the next write fails (`ServerPin`).
         false
     }
 
@@ -461,7 +460,7 @@ impl Sink for Database {
     }
 
     async fn save(&self, offsets: &[(Partition, Offset)]) -> Result<(), SinkError> {
-        // Offsets never move back: a statement may arrive long after its sender gave up on it.
+        // Offsets never move back, because a statement may arrive long after it timed out.
         let mut if_later = OnConflict::columns(OFFSET_KEY);
         match self.store.dialect() {
             Dialect::Sqlite => if_later

@@ -1,10 +1,9 @@
-//! Documents in Elasticsearch or OpenSearch.
+//! The sink for Elasticsearch and OpenSearch.
 //!
-//! Each generation is an index `quokka-VIEW-N` of its own, which also holds how far it is, and the
-//! alias `quokka-VIEW` leads other programs to the documents that readers see, deleted ones left
-//! out. The version of a document in the index is its revision, so that the server itself refuses a
-//! change of another one than was read. Words are cut as in every other sink, so that the same
-//! questions have the same answers.
+//! Each generation has its own index `quokka-VIEW-N`, which also holds its offsets. The alias
+//! `quokka-VIEW` gives external readers the current rows, excluding deleted ones. A row's revision
+//! is its version in the index, so the server itself rejects stale writes. Words are tokenized as
+//! in every other sink, so that a query has the same results everywhere.
 
 mod documents;
 mod groups;
@@ -24,26 +23,26 @@ use quokka_core::{EntityType, Partition};
 use reqwest::{Method, StatusCode};
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
-use server::{Answer, BYTES_MAX, Body, Server, parse, reason, unreadable};
+use server::{BYTES_MAX, Body, Response, Server, parse, reason, unreadable};
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
-/// About the most bytes of one request with documents, where it has several.
+/// The approximate size limit of a bulk request with several rows.
 const WRITE_BYTES_MAX: usize = 4 << 20;
-/// The longest id that servers take, in bytes.
+/// The longest id that servers accept, in bytes.
 const ID_MAX: usize = 512;
-/// Fields besides the columns, whose names begin with a letter.
+/// Internal fields. They cannot collide with columns, whose names begin with a letter.
 const DELETED: &str = "_deleted";
 const ORIGIN: &str = "_origin";
 const WORDS: &str = "_words";
 /// Times as microseconds, since the server's own have milliseconds.
 const EXACT: &str = "_exact";
-/// How far the index is, in a document of its own. No document of a view may have this id.
+/// The offsets are stored in a separate document. No row may have its id.
 const OFFSETS: &str = "_offsets";
 const OFFSETS_ID: &str = "f1a4e1c8-0d5b-4a57-9f0a-5b1f3a6f2c11-offsets";
 
-/// A search server, for the documents of any number of views.
+/// A search server, which can hold any number of views.
 pub struct Elasticsearch {
     server: Server,
     prefix: String,
@@ -55,7 +54,7 @@ impl Elasticsearch {
         Ok(Elasticsearch { server: Server::new(url)?, prefix: PREFIX.to_owned() })
     }
 
-    /// Has the names of indices and aliases begin with this in place of `quokka`.
+    /// Sets the prefix of index and alias names, which is `quokka` by default.
     #[must_use]
     pub fn with_prefix(self, prefix: &str) -> Elasticsearch {
         Elasticsearch { prefix: prefix.to_owned(), ..self }
@@ -87,11 +86,11 @@ struct SearchSink {
     server: Server,
     alias: String,
     index: String,
-    /// Another name of the index. What is written to it fails where the index is gone, which would
-    /// be made again by what is written to the index itself.
+    /// An alias for writes. A write to it fails if the index is gone, whereas a write to the index
+    /// name would recreate the index.
     own: String,
     definition: Arc<Definition>,
-    /// Keys that were asked for and whose id another document has.
+    /// Keys that were read and whose id belongs to another row.
     taken: Arc<Mutex<HashSet<String>>>,
     /// See [`Sink::restricted`].
     restriction: Option<Vec<Vec<(Field, Test)>>>,
@@ -103,27 +102,26 @@ struct Hits<'a> {
     hits: Vec<Hit<'a>>,
 }
 
-/// A document, with the lines of a request that write it.
+/// A row's key, with the lines of a bulk request that write the row.
 struct Action<'d> {
     key: &'d str,
     lines: String,
 }
 
 impl SearchSink {
-    /// An answer that lacks some documents is none.
+    /// The search path. Partial results count as an error.
     fn search_path(&self) -> String {
         format!("/{}/_search?allow_partial_search_results=false", self.index)
     }
 
-    async fn bulk(&self, lines: String) -> Result<Answer, SinkError> {
+    async fn bulk(&self, lines: String) -> Result<Response, SinkError> {
         let path = format!("/{}/_bulk?require_alias=true", self.own);
         self.server.send(Method::POST, &path, Body::Lines(lines)).await
     }
 
     fn action<'d>(&self, document: &'d Document) -> Result<Action<'d>, SinkError> {
         let (id, version) = (id(&document.key), document.revision);
-        // For a moment, servers remember the version of a document that was removed, and take no
-        // lower one.
+        // Servers briefly keep the version of a removed document, and reject lower versions.
         let action = if version == 1 {
             json!({ "create": { "_id": id } })
         } else {
@@ -135,19 +133,18 @@ impl SearchSink {
         Ok(Action { key: &document.key, lines })
     }
 
-    /// Why a document will never be written.
+    /// Why a row can never be written, if that is the case.
     fn refusal(&self, Action { key, lines }: &Action<'_>) -> Option<String> {
         if *key == OFFSETS_ID || self.taken.lock().contains(*key) {
-            return Some("something else has the id of this key in the search server".into());
+            return Some("the id of this key is already in use on the search server".into());
         }
         let bytes = lines.len();
         (bytes > BYTES_MAX).then(|| {
-            format!("the document takes {bytes} bytes with its words, and may take {BYTES_MAX}")
+            format!("the row is {bytes} bytes with its search terms, over the limit of {BYTES_MAX}")
         })
     }
 
-    /// Writes documents by one request, or by several where the server, or a proxy before it, takes
-    /// none so large.
+    /// Writes rows in one request, and splits it if the server or a proxy rejects it as too large.
     async fn write_some(
         &self,
         actions: &[Action<'_>],
@@ -155,12 +152,13 @@ impl SearchSink {
     ) -> Result<(), SinkError> {
         let mut parts = vec![actions];
         while let Some(part) = parts.pop().filter(|part| !part.is_empty()) {
-            let answer =
+            let response =
                 self.bulk(part.iter().map(|action| action.lines.as_str()).collect()).await?;
-            if answer.status != StatusCode::PAYLOAD_TOO_LARGE {
-                read_outcomes(&answer.success()?, part, written)?;
+            if response.status != StatusCode::PAYLOAD_TOO_LARGE {
+                read_outcomes(&response.success()?, part, written)?;
             } else if let [Action { key, lines }] = part {
-                let reason = format!("the search server takes no request of {} bytes", lines.len());
+                let reason =
+                    format!("the search server rejects a request of {} bytes", lines.len());
                 written.refused.insert((*key).to_owned(), reason);
             } else {
                 parts.extend(part.chunks(part.len().div_ceil(2)).rev());
@@ -170,26 +168,27 @@ impl SearchSink {
     }
 }
 
-/// Notes what became of each document of a request.
+/// Records the outcome for each row of a bulk request.
 fn read_outcomes(
-    answer: &str,
+    response: &str,
     actions: &[Action<'_>],
     written: &mut Written,
 ) -> Result<(), SinkError> {
-    let answer: Json = parse(answer)?;
-    let items = answer["items"].as_array().filter(|items| items.len() == actions.len());
+    let response: Json = parse(response)?;
+    let items = response["items"].as_array().filter(|items| items.len() == actions.len());
     for (action, item) in actions.iter().zip(items.ok_or_else(unreadable)?) {
         let outcome = item.get("create").unwrap_or(&item["index"]);
         let error = &outcome["error"];
         match outcome["status"].as_u64() {
             Some(200 | 201) => {}
             Some(409) => written.has_conflicts = true,
-            // What the document holds is refused; all else is a fault of the server, and passes.
+            // The row's content is invalid. All other errors are temporary server faults.
             Some(400) if error["type"] != "index_closed_exception" => {
                 written.refused.insert(action.key.to_owned(), reason(error));
             }
             _ => {
-                let reason = format!("the search server takes no documents now: {}", reason(error));
+                let reason =
+                    format!("the search server is not accepting writes: {}", reason(error));
                 return Err(SinkError::new(reason));
             }
         }
@@ -197,7 +196,7 @@ fn read_outcomes(
     Ok(())
 }
 
-/// The id of a document: its key, or a hash where the server takes none so long.
+/// The document id of a row: its key, or a hash of the key if that is too long.
 fn id(key: &str) -> String {
     if key.len() <= ID_MAX {
         key.to_owned()
@@ -210,14 +209,14 @@ fn id(key: &str) -> String {
 impl Sink for SearchSink {
     async fn prepare(&self) -> Result<(), SinkError> {
         let index = json!({
-            // A document that was removed leaves no version behind.
+            // Do not keep the versions of removed documents.
             "settings": { "index.gc_deletes": "0s" },
             "aliases": { &self.own: {} },
             "mappings": self.mappings(),
         });
         let path = format!("/{}", self.index);
-        let answer = self.server.send(Method::PUT, &path, Body::Json(&index)).await?;
-        answer.success_or("resource_already_exists_exception")
+        let response = self.server.send(Method::PUT, &path, Body::Json(&index)).await?;
+        response.success_or("resource_already_exists_exception")
     }
 
     async fn read(&self, keys: &[&str]) -> Result<Read, SinkError> {
@@ -227,18 +226,16 @@ impl Sink for SearchSink {
             docs: Vec<Hit<'a>>,
         }
         let ids: Vec<String> = keys.iter().map(|key| id(key)).collect();
-        let (path, question) =
+        let (path, request_body) =
             (format!("/{}/_mget", self.index), |count| json!({ "ids": ids[..count] }));
-        let (answer, asked) = self.server.ask_for_documents(&path, ids.len(), question).await?;
-        let text = answer.success()?;
-        let answer: Found<'_> = parse(&text)?;
-        if answer.docs.len() != asked || answer.docs.iter().any(|hit| hit.error.is_some()) {
-            return Err(SinkError::new(
-                "the search server cannot tell now whether all documents are there",
-            ));
+        let (response, asked) = self.server.fetch_documents(&path, ids.len(), request_body).await?;
+        let text = response.success()?;
+        let response: Found<'_> = parse(&text)?;
+        if response.docs.len() != asked || response.docs.iter().any(|hit| hit.error.is_some()) {
+            return Err(SinkError::new("the search server could not read all requested rows"));
         }
         let mut documents = Vec::with_capacity(asked);
-        for (hit, key) in answer
+        for (hit, key) in response
             .docs
             .iter()
             .zip(keys)
@@ -280,19 +277,20 @@ impl Sink for SearchSink {
         match parse::<Json>(&text)?["items"][0]["delete"]["status"].as_u64() {
             Some(200 | 404) => Ok(true),
             Some(409) => Ok(false),
-            _ => Err(SinkError::new("the search server removes no documents now")),
+            _ => Err(SinkError::new("the search server is not accepting deletions")),
         }
     }
 
     async fn offsets(&self) -> Result<HashMap<Partition, Offset>, SinkError> {
         let path = format!("/{}/_doc/{OFFSETS_ID}", self.index);
-        let answer = self.server.send(Method::GET, &path, Body::None).await?;
-        if parse::<Json>(&answer.text).is_ok_and(|answer| answer["found"] == false) {
+        let response = self.server.send(Method::GET, &path, Body::None).await?;
+        if parse::<Json>(&response.text).is_ok_and(|response| response["found"] == false) {
             return Ok(HashMap::new());
         }
-        let answer: Json = parse(&answer.success()?)?;
+        let response: Json = parse(&response.success()?)?;
         let kept: BTreeMap<String, (u64, String)> =
-            serde_json::from_value(answer["_source"][OFFSETS].clone()).map_err(|_| unreadable())?;
+            serde_json::from_value(response["_source"][OFFSETS].clone())
+                .map_err(|_| unreadable())?;
         let read = |(place, (event_id, fingerprint)): (String, (u64, String))| {
             Some((parse_partition(&place)?, Offset { event_id, fingerprint }))
         };
@@ -338,13 +336,13 @@ impl Sink for SearchSink {
         };
         let sort: Vec<Json> = query.plan.order.iter().map(sort).collect();
         let wanted = json!({ "bool": { "filter": filter } });
-        let question =
+        let request_body =
             |size| json!({ "query": wanted, "sort": sort, "size": size, "version": true });
-        let (answer, asked) =
-            self.server.ask_for_documents(&self.search_path(), query.limit + 1, question).await?;
-        let text = answer.found()?;
-        let answer: Found<'_> = parse(&text)?;
-        let documents = answer
+        let (response, asked) =
+            self.server.fetch_documents(&self.search_path(), query.limit + 1, request_body).await?;
+        let text = response.found()?;
+        let response: Found<'_> = parse(&text)?;
+        let documents = response
             .hits
             .hits
             .iter()
@@ -352,7 +350,7 @@ impl Sink for SearchSink {
             .map(|hit| self.read_document(hit).ok_or_else(unreadable));
         Ok(Documents {
             documents: documents.collect::<Result<_, _>>()?,
-            has_more: answer.hits.hits.len() == asked,
+            has_more: response.hits.hits.len() == asked,
         })
     }
 
@@ -362,10 +360,10 @@ impl Sink for SearchSink {
 
     async fn show(&self) -> Result<(), SinkError> {
         let path = format!("/_alias/{}", self.alias);
-        let answer = self.server.send(Method::GET, &path, Body::None).await?;
-        let before: BTreeMap<String, Json> = match answer.status {
+        let response = self.server.send(Method::GET, &path, Body::None).await?;
+        let before: BTreeMap<String, Json> = match response.status {
             StatusCode::NOT_FOUND => BTreeMap::new(),
-            _ => parse(&answer.success()?)?,
+            _ => parse(&response.success()?)?,
         };
         let removed =
             before.keys().map(|index| json!({ "remove": { "index": index, "alias": self.alias } }));
@@ -377,7 +375,7 @@ impl Sink for SearchSink {
 
     async fn remove(&self) -> Result<(), SinkError> {
         let path = format!("/{}", self.index);
-        let answer = self.server.send(Method::DELETE, &path, Body::None).await?;
-        answer.success_or("index_not_found_exception")
+        let response = self.server.send(Method::DELETE, &path, Body::None).await?;
+        response.success_or("index_not_found_exception")
     }
 }

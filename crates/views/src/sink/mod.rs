@@ -1,10 +1,9 @@
-//! Where documents are kept: the trait, its contract, and its implementations.
+//! Sinks, which store the rows of views: the trait, its contract, and its implementations.
 //!
-//! A sink keeps documents with their sources and revisions, and takes a change only of the revision
-//! that was read. [`apply`] does the rest, so the rule by which events change documents
-//! ([`super::document`]) stands once, for all sinks. It also keeps how far a view is, next to the
-//! documents: a sink that loses its newest writes in a crash loses the offsets that stand for them,
-//! too.
+//! A sink stores rows with their sources and revisions, and accepts a write only if the revision
+//! that was read is current. [`apply`] does the rest, so all sinks share one merge rule
+//! ([`super::document`]). A sink also stores the view's offsets next to the rows, so if it loses
+//! its newest writes in a crash, it loses the offsets that cover them too.
 
 mod apply;
 pub mod conformance;

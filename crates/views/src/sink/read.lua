@@ -1,5 +1,5 @@
--- Reads documents, up to the one with which they take so many bytes.
--- KEYS: for each document its hash, and the hash of where it comes from. ARGV: the number of bytes.
+-- Reads rows until their total size reaches a limit.
+-- KEYS: for each row, its hash and its origin hash. ARGV: the limit in bytes.
 local found, bytes, bytes_max = {}, 0, tonumber(ARGV[1])
 for i = 1, #KEYS do
   found[i] = redis.call('HGETALL', KEYS[i])

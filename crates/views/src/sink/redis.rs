@@ -1,15 +1,15 @@
-//! Documents in Redis or Valkey, where other programs read them without asking quokka.
+//! The sink for Redis and Valkey, where applications can read rows without going through quokka.
 //!
 //! | key | holds |
 //! |---|---|
 //! | `quokka:{VIEW}:current` | the number of the generation that readers see |
-//! | `quokka:{VIEW}:N:document:KEY` | a hash: `key`, and each column that holds something, as text |
-//! | `quokka:{VIEW}:N:origin:KEY` | a hash: the revision of the document, and where it comes from |
-//! | `quokka:{VIEW}:N:offsets` | a hash: how far each partition was applied |
+//! | `quokka:{VIEW}:N:document:KEY` | a hash: `key`, and each non-null column, as strings |
+//! | `quokka:{VIEW}:N:origin:KEY` | a hash: the revision and the origin of the row |
+//! | `quokka:{VIEW}:N:offsets` | a hash: the offset of each partition |
 //!
-//! The server is one primary: keys are not looked for on other nodes of a Redis Cluster. One that
-//! loses its newest writes in a crash loses the offsets that stand for them as well; the connection
-//! breaks then, and the updater goes on from the offsets that are there.
+//! The server must be a single primary: Redis Cluster is not supported. If it loses its newest
+//! writes in a crash, it also loses the offsets that cover them. The connection then breaks, and
+//! the updater resumes from the remaining offsets.
 
 use super::contract::parse_partition;
 use super::{Documents, Groups, Offset, PREFIX, Read, Sink, SinkError, SinkFactory, Written};
@@ -26,14 +26,14 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use tokio::sync::Mutex;
 
-/// How long connecting may take, and one answer.
+/// The connect and response timeouts.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
-const ANSWER_MAX: Duration = Duration::from_secs(5);
-/// How many documents are read at once, and about how many bytes are read and written at once: the
-/// server does nothing else meanwhile.
+const RESPONSE_MAX: Duration = Duration::from_secs(5);
+/// The most rows in one read, and the approximate size limit of one read or write. The server is
+/// blocked while a script runs.
 const READ_MAX: usize = 250;
 const BYTES_MAX: usize = 8 << 20;
-/// How many keys are looked at in one step while a generation is removed.
+/// How many keys one `SCAN` examines while a generation is removed.
 const KEYS_MAX: usize = 1000;
 
 static FORGET: LazyLock<Script> = LazyLock::new(|| {
@@ -44,7 +44,7 @@ static FORGET: LazyLock<Script> = LazyLock::new(|| {
 static READ: LazyLock<Script> = LazyLock::new(|| Script::new(include_str!("read.lua")));
 static WRITE: LazyLock<Script> = LazyLock::new(|| Script::new(include_str!("write.lua")));
 
-/// A Redis or Valkey server, for the documents of any number of views.
+/// A Redis or Valkey server, which can hold any number of views.
 pub struct Redis {
     client: Client,
     prefix: String,
@@ -57,8 +57,8 @@ impl Redis {
         Ok(Redis { client, prefix: PREFIX.to_owned() })
     }
 
-    /// Has the names of keys begin with this in place of `quokka`. It must hold nothing that means
-    /// something in a pattern.
+    /// Sets the prefix of key names, which is `quokka` by default. It must not contain glob
+    /// characters.
     #[must_use]
     pub fn with_prefix(self, prefix: &str) -> Redis {
         Redis { prefix: prefix.to_owned(), ..self }
@@ -86,7 +86,7 @@ impl SinkFactory for Redis {
 
 struct RedisSink {
     client: Client,
-    /// Made when it is first needed, and again after every error.
+    /// Opened on first use, and again after every error.
     connection: Mutex<Option<MultiplexedConnection>>,
     names: String,
     prefix: String,
@@ -98,7 +98,7 @@ impl From<RedisError> for SinkError {
     fn from(error: RedisError) -> SinkError {
         if matches!(error.code(), Some("MOVED" | "ASK" | "CLUSTERDOWN")) {
             return SinkError::new(
-                "Redis: this is a node of a cluster, and views need one primary",
+                "Redis: the server is a cluster node, but views require a single primary",
             );
         }
         SinkError::new(format!("Redis: {error}"))
@@ -113,7 +113,7 @@ impl RedisSink {
         }
         let config = AsyncConnectionConfig::new()
             .set_connection_timeout(Some(CONNECT_MAX))
-            .set_response_timeout(Some(ANSWER_MAX));
+            .set_response_timeout(Some(RESPONSE_MAX));
         let connection = self
             .client
             .get_multiplexed_async_connection_with_config(&config)
@@ -122,7 +122,7 @@ impl RedisSink {
         Ok(kept.insert(connection).clone())
     }
 
-    /// Some servers repeat what they refuse: a connection begins with the password.
+    /// Redacts the password. Some servers echo a rejected command, and the first one contains it.
     fn without_password(&self, error: &RedisError) -> SinkError {
         let text = format!("Redis: {error}");
         let password = self
@@ -134,7 +134,7 @@ impl RedisSink {
         SinkError::new(password.map_or(text.clone(), |password| text.replace(password, "***")))
     }
 
-    /// Runs something on the connection; after an error the next one gets a new connection.
+    /// Runs an operation on the connection. After an error, the next operation reconnects.
     async fn run<T>(
         &self,
         run: impl AsyncFnOnce(MultiplexedConnection) -> Result<T, RedisError>,
@@ -146,7 +146,7 @@ impl RedisSink {
         Ok(done?)
     }
 
-    async fn ask<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, SinkError> {
+    async fn execute<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, SinkError> {
         self.run(async |mut connection| command.query_async(&mut connection).await).await
     }
 
@@ -158,7 +158,7 @@ impl RedisSink {
         format!("{}:origin:{key}", self.prefix)
     }
 
-    /// Writes documents in one step; whether some were changed by somebody else since they were
+    /// Writes rows atomically. Returns whether another writer had changed any of them since the
     /// read.
     async fn write_some(&self, documents: &[Document]) -> Result<bool, SinkError> {
         let mut call = WRITE.prepare_invoke();
@@ -190,7 +190,7 @@ impl RedisSink {
         Ok(conflicts > 0)
     }
 
-    /// A document, from both of its hashes.
+    /// Decodes a row from its two hashes.
     fn read_hashes(
         &self,
         key: &str,
@@ -216,12 +216,12 @@ impl RedisSink {
 #[async_trait]
 impl Sink for RedisSink {
     async fn prepare(&self) -> Result<(), SinkError> {
-        self.ask(&cmd("PING")).await
+        self.execute(&cmd("PING")).await
     }
 
     async fn read(&self, keys: &[&str]) -> Result<Read, SinkError> {
-        // By one script, so that nobody writes between a document and its origin. A server whose
-        // memory is full runs that, and no MULTI.
+        // A script reads a row and its origin atomically. Unlike MULTI, it also runs when the
+        // server is out of memory.
         let mut call = READ.prepare_invoke();
         for key in keys.iter().take(READ_MAX) {
             call.key(self.document(key)).key(self.origin(key));
@@ -239,14 +239,14 @@ impl Sink for RedisSink {
                 let document = self.read_hashes(key, fields, &origin).ok_or_else(|| {
                     SinkError::new(format!("{} cannot be read", self.document(key)))
                 })?;
-                // One that ended by itself, or that the server has evicted, may leave its origin.
-                // It begins anew, at the revision that is there.
+                // An expired or evicted row may leave its origin behind. It then starts empty, at
+                // the stored revision.
                 let is_whole = is_there || !document.exists();
-                let anew = || Document {
+                let empty_row = || Document {
                     revision: document.revision,
                     ..Document::new(key, self.definition.columns.len())
                 };
-                documents.push(if is_whole { document } else { anew() });
+                documents.push(if is_whole { document } else { empty_row() });
             }
         }
         Ok(Read { documents, asked: keys.len() })
@@ -279,7 +279,7 @@ impl Sink for RedisSink {
 
     async fn offsets(&self) -> Result<HashMap<Partition, Offset>, SinkError> {
         let kept: HashMap<String, String> =
-            self.ask(cmd("HGETALL").arg(format!("{}:offsets", self.prefix))).await?;
+            self.execute(cmd("HGETALL").arg(format!("{}:offsets", self.prefix))).await?;
         let read = |(place, offset): (String, String)| {
             let (event_id, fingerprint) = offset.split_once(' ')?;
             let offset =
@@ -298,7 +298,7 @@ impl Sink for RedisSink {
                 .arg(partition.to_string())
                 .arg(format!("{} {}", offset.event_id, offset.fingerprint));
         }
-        self.ask(&command).await
+        self.execute(&command).await
     }
 
     fn answers_queries(&self) -> bool {
@@ -306,27 +306,27 @@ impl Sink for RedisSink {
     }
 
     async fn find(&self, _: &Query) -> Result<Documents, SinkError> {
-        Err(SinkError::new("documents in Redis are read by their keys"))
+        Err(SinkError::new("rows in Redis can only be read by key"))
     }
 
     async fn group(&self, _: &GroupQuery) -> Result<Groups, SinkError> {
-        Err(SinkError::new("documents in Redis are read by their keys"))
+        Err(SinkError::new("rows in Redis can only be read by key"))
     }
 
     async fn show(&self) -> Result<(), SinkError> {
-        self.ask(cmd("SET").arg(format!("{}:current", self.names)).arg(self.generation)).await
+        self.execute(cmd("SET").arg(format!("{}:current", self.names)).arg(self.generation)).await
     }
 
     async fn remove(&self) -> Result<(), SinkError> {
-        // No name of a view holds what means something in a pattern.
+        // View names contain no glob characters.
         let pattern = format!("{}:*", self.prefix);
         let mut cursor = 0;
         loop {
             let mut scan = cmd("SCAN");
             scan.arg(cursor).arg("MATCH").arg(&pattern).arg("COUNT").arg(KEYS_MAX);
-            let (next, keys): (u64, Vec<String>) = self.ask(&scan).await?;
+            let (next, keys): (u64, Vec<String>) = self.execute(&scan).await?;
             if !keys.is_empty() {
-                self.ask::<()>(cmd("UNLINK").arg(keys)).await?;
+                self.execute::<()>(cmd("UNLINK").arg(keys)).await?;
             }
             if next == 0 {
                 return Ok(());

@@ -1,6 +1,7 @@
--- Writes documents, each only where the one before its revision is still there; returns how many were not written.
--- KEYS: for each document its hash, and the hash of where it comes from. ARGV: for each its revision, its origin, the number of its fields, then names
--- and values. A deleted one has no fields. Last comes after how many seconds without a change documents end; 0 for never.
+-- Writes each row only if its previous revision is the stored one. Returns the number of conflicts.
+-- KEYS: for each row, its hash and its origin hash.
+-- ARGV: for each row, its revision, its origin, its number of fields, then the names and values. A
+-- deleted row has no fields. The last argument is the TTL in seconds, or 0 for no expiry.
 local conflicts, at, ttl = 0, 1, tonumber(ARGV[#ARGV])
 for i = 1, #KEYS, 2 do
   local document, origin = KEYS[i], KEYS[i + 1]

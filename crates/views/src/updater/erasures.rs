@@ -14,7 +14,7 @@ use std::sync::Arc;
 const ENTITIES_MAX: usize = 200;
 
 impl Updater {
-    /// Loads the fence again; returns whether an erasure has raised it.
+    /// Reloads the fence. Returns whether an erasure has raised it.
     pub(super) async fn reload_fence(&mut self) -> Result<bool, Stopped> {
         let Parts { store, sink, tail, .. } = &self.parts;
         let fence = Fence::load(&**store).await?;
@@ -27,16 +27,16 @@ impl Updater {
         let own = |partition| self.offsets.get(partition).map_or(0, |offset| offset.event_id);
         let stored = sink.offsets().await?;
         if stored.iter().any(|(partition, stored)| stored.event_id > own(partition)) {
-            return Err(Stopped::Unavailable("another node has updated the view meanwhile".into()));
+            return Err(Stopped::Unavailable("another node updated the view concurrently".into()));
         }
         self.fenced = sink.fenced(fence.number);
         self.fence = fence;
         Ok(true)
     }
 
-    /// After a write to a sink without a fence: if an erasure has raised the fence, removes what the
-    /// changes of closed entities have made, and fails as a fenced write would have. `causes` has
-    /// the place in `entries` of each change.
+    /// Runs after a write to a sink without a fence. If an erasure has raised the fence, removes
+    /// the changes of closed entities, and fails as a fenced write would have. `causes` holds the
+    /// index in `entries` of each change.
     pub(super) async fn check_fence(
         &self,
         entries: &[Arc<Entry>],
@@ -66,6 +66,6 @@ impl Updater {
                 }
             }
         }
-        Err(Stopped::Unavailable("an entity was erased while the view was written".into()))
+        Err(Stopped::Unavailable("an entity was erased during a write to the view".into()))
     }
 }

@@ -1,5 +1,5 @@
-//! Dead letters are tried again: those that an operator wants retried, and those whose entity has
-//! no earlier one any more.
+//! Retries the dead letters that an operator has marked for retry, and those that are no longer
+//! blocked by an earlier one.
 
 use super::{Parts, SAVE_EVERY, Stopped, Updater};
 use crate::catalog::DeadLetter;
@@ -12,30 +12,30 @@ use tokio::time::Instant;
 
 /// How many dead letters are read at once.
 const READ_MAX: usize = 500;
-/// Above all versions.
+/// Greater than any version.
 const VERSION_MAX: Version = i64::MAX as Version;
 /// How long a step may take for retries.
 const RETRY_MAX: Duration = Duration::from_millis(200);
-/// Counting dead letters takes this part of the time at most.
+/// Counting dead letters takes at most one part in this many of the updater's time.
 const COUNT_PART: u32 = 20;
-/// After this a sink that may lose its newest writes has surely written.
-const SURE_AFTER: Duration = Duration::from_secs(10);
+/// After this long, a write is assumed to be durable even in a sink that can lose writes.
+const DURABLE_AFTER: Duration = Duration::from_secs(10);
 
-/// One way through all dead letters.
+/// The state of one pass over all dead letters.
 #[derive(Default)]
 pub(super) struct RetryScan {
-    /// The last one that was looked at.
+    /// The last dead letter that was visited.
     cursor: Option<DeadLetter>,
     /// The entity whose later events have to wait.
     blocked: Option<EntityKey>,
-    /// The entities whose dead letters go on waiting.
+    /// The entities whose dead letters are still pending.
     still_waiting: HashSet<EntityKey>,
-    /// The entities that got dead letters meanwhile.
+    /// The entities that got dead letters during the pass.
     pub newly_waiting: HashSet<EntityKey>,
 }
 
 impl RetryScan {
-    /// Has all later events of an entity wait.
+    /// Blocks all later events of an entity.
     fn block(&mut self, entity: &EntityKey) {
         self.blocked = Some(entity.clone());
         self.still_waiting.insert(entity.clone());
@@ -43,12 +43,12 @@ impl RetryScan {
 }
 
 impl Updater {
-    /// Applies the events that may be tried now: those of each entity in their order, up to one
-    /// that fails. Takes a moment at most, and goes on from there in the next step.
+    /// Applies the events that can be retried now, in order for each entity, up to its first
+    /// failure. Stops after `RETRY_MAX`, and resumes in the next step.
     pub(super) async fn retry_dead_letters(&mut self) -> Result<(), Stopped> {
         let started = Instant::now();
         if self.retries.cursor.is_none() {
-            // Dead letters from before are found on the way.
+            // Earlier dead letters are found during the pass.
             self.retries = RetryScan::default();
         }
         loop {
@@ -76,7 +76,7 @@ impl Updater {
         }
     }
 
-    /// Counts what is left after one way through all dead letters.
+    /// Counts the remaining dead letters at the end of a pass.
     async fn end_retries(&mut self) -> Result<(), Stopped> {
         let RetryScan { still_waiting, newly_waiting, .. } = std::mem::take(&mut self.retries);
         self.waiting = still_waiting.into_iter().chain(newly_waiting).collect();
@@ -98,7 +98,7 @@ impl Updater {
         }
         let event = (letter.entity.clone(), letter.version);
         if let Some(applied_at) = self.applied.get(&event) {
-            if applied_at.elapsed() >= SURE_AFTER {
+            if applied_at.elapsed() >= DURABLE_AFTER {
                 catalog.delete_dead_letter(&module.name, *generation, letter).await?;
                 self.applied.remove(&event);
             }
@@ -108,8 +108,8 @@ impl Updater {
         let entries =
             tail.log().entries_after(&sequence, letter.version - 1, letter.version, 1, 1).await?;
         match self.apply_each(&entries).await?.into_iter().flatten().next() {
-            // The offset that would stand for it has passed it long ago. So the dead letter stays
-            // until the sink has surely written what the event changed.
+            // The offset passed this event long ago, so it cannot reveal a lost write. Keep the
+            // dead letter until the write is durable.
             None if sink.can_lose_writes() => {
                 self.applied.insert(event, Instant::now());
             }

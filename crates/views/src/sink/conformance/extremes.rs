@@ -1,4 +1,4 @@
-//! Values at the limits of what servers take: an answer is right or refused, and nothing stops.
+//! Values at the limits of the servers. A query is correct or fails, and the view never stops.
 
 use super::{Make, applied, definition, filter, keys, question, read, set, text};
 use crate::definition::Definition;
@@ -11,7 +11,7 @@ fn json_of(bytes: usize) -> Value {
     Value::Json(format!("[\"{}\"]", "x".repeat(bytes)))
 }
 
-/// A figure of all documents; none where the sink refuses it.
+/// An aggregate over all rows, or `None` if the sink rejects the query.
 async fn figure(sink: &dyn Sink, figure: Figure, column: &str) -> Option<Value> {
     let query = GroupQuery {
         filter: filter(&[]),
@@ -28,7 +28,8 @@ async fn figure(sink: &dyn Sink, figure: Figure, column: &str) -> Option<Value> 
     }
 }
 
-/// Whatever a sink takes, it reads back: else the next change of that document would stop the view.
+/// A sink must be able to read any row that it accepts, or the row's next change would stop the
+/// view.
 pub async fn a_document_that_grows_stops_nothing(make: Make) {
     let sink = make(definition()).await;
     let changes = [set("large", 1, &[("json", json_of(17 << 20))]), set("small", 1, &[])];
@@ -39,7 +40,7 @@ pub async fn a_document_that_grows_stops_nothing(make: Make) {
     assert_eq!(read(&*sink, "large").await.unwrap().values[1], json_of(1));
 }
 
-/// The next page goes on behind them.
+/// The next page continues after a page that was cut short.
 pub async fn pages_of_large_documents_are_shorter(make: Make) {
     let sink = make(definition()).await;
     let large = |key: usize| set(&key.to_string(), 1, &[("json", json_of(1 << 20))]);
@@ -51,7 +52,7 @@ pub async fn pages_of_large_documents_are_shorter(make: Make) {
     assert_eq!(first.documents.len() + rest.documents.len(), 18);
 }
 
-/// Also where the sum is small, and only its parts are large.
+/// This also holds if the sum is small and only its terms are large.
 pub async fn sums_are_exact_or_refused(make: Make) {
     let sink = make(definition()).await;
     let cases: [([i64; 3], bool); 4] = [
@@ -71,7 +72,7 @@ pub async fn sums_are_exact_or_refused(make: Make) {
     }
 }
 
-/// Search servers sort what holds nothing as if it held the smallest or the largest number.
+/// Search servers sort a missing value as the smallest or largest number.
 pub async fn the_smallest_number_is_not_nothing(make: Make) {
     let sink = make(definition()).await;
     let smallest = |key| set(key, 1, &[("size", Value::Integer(i64::MIN))]);
@@ -81,7 +82,7 @@ pub async fn the_smallest_number_is_not_nothing(make: Make) {
     assert_eq!(keys(&sink.find(&nothing).await.unwrap()), "a c");
 }
 
-/// A text is one, however long it is.
+/// Strings of any length can be compared.
 pub async fn long_texts_are_compared(make: Make) {
     let scanned = Arc::new(Definition { scans: true, ..(*definition()).clone() });
     let sink = make(scanned.clone()).await;

@@ -1,4 +1,4 @@
-//! What sinks promise of groups of documents, and of their figures.
+//! Conformance tests for groups and aggregates.
 
 use super::{Make, applied, definition, filter, keys, question, set, text, things};
 use crate::document::Sourced;
@@ -6,7 +6,7 @@ use crate::query::{Figure, Filter, Group, GroupField, GroupOrdering, GroupQuery,
 use crate::sink::Groups;
 use crate::value::Value;
 
-/// Sums of whole numbers have as many digits as they need; not every server can do that.
+/// Sums of integers have arbitrary precision. Not every sink supports this.
 pub async fn sums_do_not_overflow(make: Make) {
     let sink = make(definition()).await;
     let sizes = [i64::MAX, i64::MAX, -5, i64::MIN, i64::MIN, -1];
@@ -36,8 +36,8 @@ pub async fn sums_do_not_overflow(make: Make) {
     }
 }
 
-/// A restricted sink finds and counts only what one of the alternatives allows. A sink need not
-/// support restrictions.
+/// A restricted sink finds and counts only the rows that one of the alternatives allows. A sink
+/// need not support restrictions.
 pub async fn a_restriction_hides_other_documents(make: Make) {
     let sink = make(definition()).await;
     applied(&*sink, &things()).await;
@@ -66,7 +66,7 @@ pub async fn a_restriction_hides_other_documents(make: Make) {
     }
 }
 
-/// Sums are exact, averages the same everywhere, and nothing counts for neither.
+/// Sums are exact, averages are the same in all sinks, and both ignore `null`.
 pub async fn groups_have_figures(make: Make) {
     let sink = make(definition()).await;
     applied(&*sink, &things()).await;
@@ -131,8 +131,8 @@ pub async fn groups_have_figures(make: Make) {
     assert_eq!((none[0].count, &none[0].figures), (0, &vec![Value::Null]));
 }
 
-/// Whatever groups are ordered by, its largest or smallest comes first, and pages hold each group
-/// once, also where many are equal in it; not every server can do that.
+/// Groups can be sorted by any field in either direction, and pagination returns each group once,
+/// even with ties. Not every sink supports this.
 pub async fn groups_are_ordered_by_their_figures(make: Make) {
     let sink = make(definition()).await;
     applied(&*sink, &things()).await;
@@ -140,7 +140,7 @@ pub async fn groups_are_ordered_by_their_figures(make: Make) {
         let (size, number) = (Value::Integer(size), Value::Number(number));
         set(key, 1, &[("name", text(name)), ("size", size), ("number", number)])
     };
-    // Groups whose sums have more digits than their numbers, differ in the last one, or are equal.
+    // Groups whose sums exceed 64 bits, differ only in the last digit, or are equal.
     let more = [
         thing("a1", "most", i64::MAX, 0.1),
         thing("a2", "most", i64::MAX, 0.2),

@@ -1,6 +1,6 @@
-//! Figures of groups of documents, which the database works out.
+//! Groups and aggregates, computed by the database.
 
-use super::place::{self, Passed, beyond};
+use super::place::{self, CursorKey, beyond};
 use super::{Database, read_cell};
 use crate::query::{Field, Figure, Group, GroupField, GroupOrdering, GroupQuery};
 use crate::sink::{Groups, SinkError};
@@ -11,7 +11,7 @@ use sea_query::{Expr, ExprTrait, Func, Order, Query as Statement, SelectStatemen
 
 impl Database {
     pub(super) async fn find_groups(&self, query: &GroupQuery) -> Result<Groups, SinkError> {
-        let unreadable = || SinkError::new(format!("figures of {} cannot be read", self.table));
+        let unreadable = || SinkError::new(format!("aggregates of {} cannot be read", self.table));
         let (rows, is_cut) = self.select(&self.select_groups(query)?).await?;
         let mut groups: Vec<Group> = rows
             .into_iter()
@@ -22,24 +22,25 @@ impl Database {
         Ok(Groups { groups, has_more })
     }
 
-    /// A row a group: what its documents have in common, how many they are, and its figures.
+    /// Selects one row for each group: its grouping columns, its count and its aggregates.
     fn select_groups(&self, query: &GroupQuery) -> Result<SelectStatement, SinkError> {
         let mut select = Statement::select();
         select.from(name(&self.table)).limit(query.limit as u64 + 1);
         let mut condition = self.condition(&query.filter);
-        let place = query.after.as_deref().map(|place| self.passed(query, place)).transpose()?;
-        if let Some(after) = place.map(|passed| beyond(&passed)) {
+        let place =
+            query.after.as_deref().map(|place| self.cursor_keys(query, place)).transpose()?;
+        if let Some(after) = place.map(|cursor_keys| beyond(&cursor_keys)) {
             let is_common =
                 |ordering: &GroupOrdering| matches!(ordering.field, GroupField::Common(_));
             if query.order.iter().all(is_common) {
-                // The documents of groups that were passed need not be looked at.
+                // The rows of earlier groups need not be read.
                 condition = condition.add(after);
             } else {
                 select.cond_having(after);
             }
         }
         select.cond_where(condition);
-        // Where all documents are wanted, looking at them in the order of the table may be faster.
+        // Without a filter, a table scan may be faster than the index.
         self.force(&mut select, query.index.filter(|_| !query.filter.tests.is_empty()));
         for column in &query.by {
             let column = self.column(Field::Column(*column));
@@ -58,7 +59,7 @@ impl Database {
         Ok(select)
     }
 
-    /// What groups are compared by, in the order of the expressions: most have one.
+    /// The expressions that a sort key of groups consists of. Most have only one.
     fn compared(&self, query: &GroupQuery, field: GroupField) -> Vec<Expr> {
         let (figure, column) = match field {
             GroupField::Common(place) => return vec![self.column(Field::Column(query.by[place]))],
@@ -73,7 +74,7 @@ impl Database {
             (Figure::Largest, _) => vec![format!("MAX({values})")],
             (Figure::Sum, false) => vec![format!("SUM({values})")],
             (Figure::Sum, true) => vec![high, low],
-            // The same number that is made of sum and count where the figure is read, bit for bit.
+            // Bit for bit the number that `read_figure` computes from the sum and the count.
             (Figure::Average, false) => vec![format!("SUM({values}) * 1e0 / COUNT({values})")],
             (Figure::Average, true) => {
                 vec![format!("(({high}) * 4294967296.0 + ({low})) / COUNT({values})")]
@@ -82,30 +83,34 @@ impl Database {
         expressions.into_iter().map(|text| Expr::cust(format!("({text})"))).collect()
     }
 
-    /// What the last group before a page held in the order.
-    fn passed(&self, query: &GroupQuery, place: &[Value]) -> Result<Vec<Passed>, SinkError> {
-        let mut passed = Vec::new();
+    /// The sort keys, with their values in the last group of the previous page.
+    fn cursor_keys(
+        &self,
+        query: &GroupQuery,
+        place: &[Value],
+    ) -> Result<Vec<CursorKey>, SinkError> {
+        let mut cursor_keys = Vec::new();
         for (GroupOrdering { field, is_descending }, value) in query.order.iter().zip(place) {
             let compared = self.compared(query, *field);
             let values = match value {
                 Value::Json(sum) => sum_as_compared(sum, compared.len())
-                    .ok_or_else(|| SinkError::Refused("the cursor holds no sum".into()))?,
+                    .ok_or_else(|| SinkError::Refused("the cursor has an invalid sum".into()))?,
                 value => vec![place::value(value); compared.len()],
             };
-            passed.extend(compared.into_iter().zip(values).map(|(of, value)| Passed {
+            cursor_keys.extend(compared.into_iter().zip(values).map(|(of, value)| CursorKey {
                 of,
                 is_descending: *is_descending,
                 value,
             }));
         }
-        Ok(passed)
+        Ok(cursor_keys)
     }
 
     fn select_figure(&self, select: &mut SelectStatement, figure: Figure, column: usize) {
         let values = self.column(Field::Column(column));
         match figure {
             Figure::Sum => self.select_sum(select, column),
-            // Engines round averages in ways of their own, so it is made of sum and count.
+            // Databases round averages differently, so compute it from the sum and the count.
             Figure::Average => {
                 self.select_sum(select, column);
                 select.expr(Func::count(values));
@@ -126,8 +131,8 @@ impl Database {
         }
     }
 
-    /// SQLite adds whole numbers up in 64 bits and gives up where that is too little: so it adds up
-    /// two halves.
+    /// SQLite fails if an integer sum overflows 64 bits, so the high and low halves are summed
+    /// separately.
     fn has_halves(&self, column: usize) -> bool {
         self.store.dialect() == Dialect::Sqlite && self.kind(column) == Some(Kind::Integer)
     }
@@ -161,7 +166,7 @@ impl Database {
             Figure::Smallest | Figure::Largest => read_cell(cells.next()?, kind),
             Figure::Sum => Some(match self.read_sum(column, cells)? {
                 None => Value::Null,
-                // A sum of whole numbers may have more digits than any of them.
+                // A sum of integers may exceed 64 bits.
                 Some(sum) if kind == Kind::Integer => Value::Json(sum),
                 Some(sum) => Value::Number(sum.parse().ok()?),
             }),
@@ -176,7 +181,7 @@ impl Database {
         }
     }
 
-    /// A sum as a text; the inner option is none where there was nothing to add up.
+    /// Reads a sum as a string. The inner option is `None` if there was nothing to sum.
     fn read_sum(
         &self,
         column: usize,
@@ -192,11 +197,11 @@ impl Database {
     }
 }
 
-/// A sum of whole numbers as [`Database::compared`] has it: whole, or in two halves.
+/// An integer sum in the form of [`Database::compared`]: whole, or in two halves.
 fn sum_as_compared(sum: &str, parts: usize) -> Option<Vec<Option<Expr>>> {
     let sum: i128 = sum.parse().ok()?;
     if parts == 1 {
-        // As digits, since a text would be compared as a number with a fraction.
+        // Use a literal, because a string would be compared as a float.
         return Some(vec![Some(Expr::cust(sum.to_string()))]);
     }
     let half = |half: i128| Some(Some(Expr::val(i64::try_from(half).ok()?)));

@@ -1,29 +1,29 @@
-//! Places in an order, after which a page begins.
+//! Keyset pagination: the SQL condition for the rows after a cursor.
 
 use super::sql;
 use crate::value::Value;
 use sea_query::{Condition, Expr, ExprTrait};
 
-/// One of the things that rows are ordered by, with what the last row of the page before held there.
-pub struct Passed {
-    /// What is compared.
+/// One sort key, with its value in the last row of the previous page.
+pub struct CursorKey {
+    /// The expression to sort by.
     pub of: Expr,
     /// Whether the largest comes first.
     pub is_descending: bool,
-    /// None for NULL, which counts as the smallest value.
+    /// `None` for NULL, which sorts as the smallest value.
     pub value: Option<Expr>,
 }
 
-/// A value as [`Passed`] has it.
+/// Converts a value for [`CursorKey`].
 pub fn value(value: &Value) -> Option<Expr> {
     (*value != Value::Null).then(|| Expr::val(sql(value)))
 }
 
-/// What comes after a place: what is larger in the first thing that differs, or smaller where the
-/// largest comes first.
-pub fn beyond(order: &[Passed]) -> Condition {
+/// The condition for the rows after a cursor: those that are greater in the first sort key that
+/// differs, or less if it is descending.
+pub fn beyond(order: &[CursorKey]) -> Condition {
     let mut any = Condition::any();
-    for (at, Passed { of, is_descending, value }) in order.iter().enumerate() {
+    for (at, CursorKey { of, is_descending, value }) in order.iter().enumerate() {
         let mut all = Condition::all();
         for same in &order[..at] {
             all = all.add(match &same.value {

@@ -8,7 +8,7 @@ use quokka_storage::store::table::name;
 use quokka_storage::store::{Dialect, Sql};
 use sea_query::{ColumnDef, DynIden, Table, TableCreateStatement};
 
-/// The type of a column for texts of up to so many characters, or of any length.
+/// The column type for strings of at most `length` characters, or of any length.
 fn text_type(dialect: Dialect, length: Option<usize>) -> DynIden {
     match dialect.text_collation() {
         None => name("TEXT"),
@@ -20,14 +20,14 @@ fn text_type(dialect: Dialect, length: Option<usize>) -> DynIden {
 }
 
 impl Database {
-    /// The statements that make the table and its indexes where they are missing.
+    /// The statements that create the table and its indexes if they are missing.
     pub(super) fn create(&self) -> Vec<Sql> {
         let dialect = self.store.dialect();
         let mut table = self.table_with_columns();
         let mut further = Vec::new();
         for (number, columns) in self.definition.indexes.iter().enumerate() {
             let mut index = sea_query::Index::create();
-            // In SQLite, the key is not in them by itself.
+            // SQLite does not append the key to an index implicitly.
             index.name(self.index_name(number)).col(name(DELETED));
             let key = (dialect == Dialect::Sqlite).then_some(KEY);
             columns
@@ -57,7 +57,7 @@ impl Database {
         let mut key = ColumnDef::new(name(KEY));
         key.custom(text_type(dialect, Some(KEY_MAX))).not_null();
         if dialect == Dialect::Sqlite {
-            // The index of words refers to rows by their numbers, which have to stay.
+            // The full-text index refers to rows by rowid, which must be stable.
             table.col(ColumnDef::new(name(ROW)).integer().primary_key());
             key.unique_key();
         } else {
@@ -97,8 +97,7 @@ impl Database {
         format!("quokka_i{number}_{}_{}", self.generation, self.view)
     }
 
-    /// The index of words, which SQLite keeps in a table of its own, and what keeps it in step with
-    /// the documents.
+    /// The statements for SQLite's full-text table and the triggers that keep it in sync.
     pub(super) fn words_in_sqlite(&self) -> [Sql; 5] {
         let Database { table, view, generation, .. } = self;
         let index = self.words_index();
@@ -108,7 +107,7 @@ impl Database {
         );
         [
             format!("CREATE VIRTUAL TABLE IF NOT EXISTS {index} USING fts5({WORDS}, content = '{table}', content_rowid = '{ROW}', tokenize = 'ascii')"),
-            // Words that are gone are to be gone from the index, too.
+            // Deleted words must be physically removed from the index.
             format!("INSERT INTO {index} ({index}, rank) VALUES ('secure-delete', 1)"),
             format!("CREATE TRIGGER IF NOT EXISTS quokka_a{generation}_{view} AFTER INSERT ON {table} BEGIN {add}; END"),
             format!(

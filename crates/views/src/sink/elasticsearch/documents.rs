@@ -1,4 +1,4 @@
-//! Documents as an index holds them.
+//! The index mappings, and the encoding of rows as documents.
 
 use super::long_texts::{self, COMPARED_MAX};
 use super::{DELETED, EXACT, OFFSETS, ORIGIN, SearchSink, WORDS};
@@ -13,14 +13,14 @@ use serde_json::value::RawValue;
 use serde_json::{Value as Json, json};
 use std::collections::{BTreeMap, HashMap};
 
-/// A document in an answer.
+/// A document in a response.
 #[derive(Deserialize)]
 pub struct Hit<'a> {
     #[serde(default, rename = "_version")]
     version: u64,
     #[serde(borrow, default, rename = "_source")]
     pub source: Option<&'a RawValue>,
-    /// Why the server does not know whether the document is there.
+    /// Why the server could not determine whether the document exists.
     #[serde(borrow, default)]
     pub error: Option<&'a RawValue>,
 }

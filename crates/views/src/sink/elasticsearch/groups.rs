@@ -1,5 +1,5 @@
-//! Groups of documents and their figures. Servers compute with 64-bit floats, so a figure is taken
-//! from them only where that loses nothing.
+//! Groups and aggregates. Servers compute with 64-bit floats, so their result is used only if no
+//! precision is lost.
 
 use super::SearchSink;
 use super::long_texts::COMPARED_MAX;
@@ -12,35 +12,37 @@ use reqwest::Method;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 
-/// Below this, every whole number is exact as a float.
+/// Below this, every integer is exact as a float.
 const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
 
 impl SearchSink {
     pub(super) async fn find_groups(&self, query: &GroupQuery) -> Result<Groups, SinkError> {
         if query.order != GroupOrdering::by_columns(query.by.len()) {
-            // What the server orders by figures is neither exact nor in pages.
+            // The server's ordering by aggregates is inexact and cannot be paginated.
             return Err(SinkError::Refused(
-                "a search server has groups in the order of the columns of by only, ascending; a view in the database orders them by figures, too".into(),
+                "a search server can order groups only by the columns of by, ascending; use a \
+                 view in the database to order by aggregates"
+                    .into(),
             ));
         }
-        let body = self.question(query);
+        let body = self.request_body(query);
         let path = self.search_path();
         let asked = self.server.send(Method::POST, &path, Body::Json(&body));
-        let answer: Json = parse(&asked.await?.found()?)?;
-        let figures = |answer: &Json| {
+        let response: Json = parse(&asked.await?.found()?)?;
+        let figures = |response: &Json| {
             let read = |(number, (figure, column)): (usize, &(Figure, usize))| {
-                self.read_figure(*figure, *column, &answer[format!("f{number}")])
+                self.read_figure(*figure, *column, &response[format!("f{number}")])
             };
             query.figures.iter().enumerate().map(read).collect::<Result<Vec<Value>, SinkError>>()
         };
         if query.by.is_empty() {
-            let count = answer["hits"]["total"]["value"].as_u64().ok_or_else(unreadable)?;
-            let all = Group { by: Vec::new(), count, figures: figures(&answer["aggregations"])? };
+            let count = response["hits"]["total"]["value"].as_u64().ok_or_else(unreadable)?;
+            let all = Group { by: Vec::new(), count, figures: figures(&response["aggregations"])? };
             return Ok(Groups { groups: vec![all], has_more: false });
         }
         let kinds: Vec<Kind> = self.definition.columns.values().copied().collect();
         let buckets =
-            answer["aggregations"]["groups"]["buckets"].as_array().ok_or_else(unreadable)?;
+            response["aggregations"]["groups"]["buckets"].as_array().ok_or_else(unreadable)?;
         let group = |bucket: &Json| {
             let value = |(number, column): (usize, &usize)| match (
                 &bucket["key"][format!("b{number}")],
@@ -62,7 +64,7 @@ impl SearchSink {
         Ok(Groups { groups, has_more: buckets.len() > query.limit })
     }
 
-    fn question(&self, query: &GroupQuery) -> Json {
+    fn request_body(&self, query: &GroupQuery) -> Json {
         let figures: BTreeMap<String, Json> = query
             .figures
             .iter()
@@ -91,7 +93,7 @@ impl SearchSink {
         body
     }
 
-    /// How a figure is asked for, of those documents that hold something in its column.
+    /// The aggregation for one aggregate, over the rows in which its column is not null.
     fn figure(&self, figure: Figure, column: usize) -> Json {
         let (name, field) =
             (Field::Column(column).name(&self.definition), self.field(Field::Column(column)));
@@ -101,13 +103,13 @@ impl SearchSink {
                 "aggs": { "sum": { "sum": { "field": field } } },
             })
         };
-        // As documents hold it, since the server's own would not be exact.
+        // Read the value from the document, because the server's min and max are inexact.
         let first = |order: &str| {
             let sort = json!([{ &field: { "order": order } }]);
             json!({ "first": { "top_hits": { "size": 1, "sort": sort, "_source": [name] } } })
         };
         let mut parts = match figure {
-            // Each of the two only grows, so its end shows whether it was ever rounded.
+            // Both partial sums are monotonic, so their results show whether they were rounded.
             Figure::Sum if self.definition.columns[name] == Kind::Integer => {
                 json!({ "positive": sum_of("gt"), "negative": sum_of("lt") })
             }
@@ -128,24 +130,25 @@ impl SearchSink {
         &self,
         figure: Figure,
         column: usize,
-        answer: &Json,
+        response: &Json,
     ) -> Result<Value, SinkError> {
         let name = Field::Column(column).name(&self.definition);
         let kind = self.definition.columns[name];
-        if answer["doc_count"].as_u64().ok_or_else(unreadable)? == 0 {
+        if response["doc_count"].as_u64().ok_or_else(unreadable)? == 0 {
             return Ok(Value::Null);
         }
-        if answer["too_long"]["doc_count"].as_u64().is_some_and(|count| count > 0) {
+        if response["too_long"]["doc_count"].as_u64().is_some_and(|count| count > 0) {
             return Err(SinkError::Refused(format!(
-                "{name} holds texts of more than {COMPARED_MAX} characters, which the search server cannot order"
+                "{name} contains strings of more than {COMPARED_MAX} characters, which the \
+                 search server cannot order"
             )));
         }
         match figure {
             Figure::Sum if kind == Kind::Integer => {
-                let sum = whole_sum(&answer["positive"])? + whole_sum(&answer["negative"])?;
+                let sum = whole_sum(&response["positive"])? + whole_sum(&response["negative"])?;
                 Ok(Value::Json(sum.to_string()))
             }
-            Figure::Sum | Figure::Average => match &answer["number"]["value"] {
+            Figure::Sum | Figure::Average => match &response["number"]["value"] {
                 // "Infinity"
                 Json::String(_) => {
                     Err(SinkError::Refused(format!("the sum of {name} is too large for a number")))
@@ -153,20 +156,22 @@ impl SearchSink {
                 number => number.as_f64().map(Value::Number).ok_or_else(unreadable),
             },
             Figure::Smallest | Figure::Largest => {
-                let value = &answer["first"]["hits"]["hits"][0]["_source"][name];
+                let value = &response["first"]["hits"]["hits"][0]["_source"][name];
                 kind.from_json(&value.to_string()).map_err(|_| unreadable())
             }
         }
     }
 }
 
-/// A sum of whole numbers that have the same sign.
-fn whole_sum(answer: &Json) -> Result<i64, SinkError> {
-    let sum = answer["sum"]["value"].as_f64().ok_or_else(unreadable)?;
+/// Reads a sum of integers that all have the same sign.
+fn whole_sum(response: &Json) -> Result<i64, SinkError> {
+    let sum = response["sum"]["value"].as_f64().ok_or_else(unreadable)?;
     if sum.abs() < EXACT_MAX {
         return Ok(sum as i64);
     }
     Err(SinkError::Refused(
-        "a sum is beyond 2^53 on its way, which the search server cannot tell exactly; a view in the database can".into(),
+        "a partial sum exceeds 2^53, so the search server cannot compute it exactly; use a view \
+         in the database"
+            .into(),
     ))
 }

@@ -1,19 +1,19 @@
-//! Texts that are too long for a server to compare: to it, their column holds nothing.
+//! Comparisons of strings that are too long for the server to index, which it treats as missing.
 //!
-//! Such a text leaves a mark among the words of its document: the column's name, the text's
-//! beginning, and a hash of all of it. Marks of one column are in the order of the beginnings, so
-//! each comparison with the column has its like among the marks.
+//! Such a string adds a marker to the search terms of its row: the column name, a prefix of the
+//! string, and a hash of the whole string. The markers of a column sort by prefix, so every
+//! comparison on the column has an equivalent on the markers.
 
 use crate::query::Test;
 use crate::value::Value;
 use sha2::{Digest, Sha256};
 
-/// The longest text that servers compare.
+/// The longest string that the server indexes.
 pub const COMPARED_MAX: usize = 8000;
-/// How many characters of a text its mark holds. Servers count some characters as two.
+/// The length of the prefix in a marker, in characters. Servers count some characters as two.
 const BEGINNING_MAX: usize = 3000;
 
-/// The mark of a text; none where it is short, however a server counts.
+/// The marker of a string, or `None` if it is short by any way of counting.
 pub fn mark(column: &str, text: &str) -> Option<String> {
     (text.len() > COMPARED_MAX).then(|| {
         let beginning: String = text.chars().take(BEGINNING_MAX).collect();
@@ -22,12 +22,13 @@ pub fn mark(column: &str, text: &str) -> Option<String> {
     })
 }
 
-/// A word beside every mark of a column. Servers may be set to refuse ranges of words.
+/// A term that accompanies every marker of a column, because servers may forbid range queries on
+/// terms.
 pub fn flag(column: &str) -> String {
     format!("~{column}")
 }
 
-/// What holds for the marks of those long texts that pass a test.
+/// Translates a test on long strings into tests on their markers.
 pub fn marks_that_pass(column: &str, test: &Test) -> Vec<Test> {
     let one_of = |values: &[Value]| {
         let marks = values.iter().filter_map(|value| mark(column, &value.text()?));

@@ -1,11 +1,11 @@
-//! Questions in the language of search servers.
+//! Translates queries to the Elasticsearch query DSL.
 
 use super::{DELETED, EXACT, SearchSink, WORDS, long_texts};
 use crate::query::{Field, Filter, Ordering, Test};
 use crate::value::{Kind, Value};
 use serde_json::{Value as Json, json};
 
-/// A value as it is compared.
+/// A value in the form used for comparisons.
 pub(super) fn compared(value: &Value) -> Json {
     match value {
         Value::Null => Json::Null,
@@ -24,7 +24,7 @@ pub(super) fn any_of(conditions: &[Json]) -> Json {
     json!({ "bool": { "should": conditions, "minimum_should_match": 1 } })
 }
 
-/// A value of a field passes one test, or both ends of a range.
+/// The condition that a field passes one test, or both ends of a range.
 fn passes(name: &str, tests: &[Test]) -> Json {
     let mut range = json!({});
     for test in tests {
@@ -90,7 +90,7 @@ impl SearchSink {
             all.push(any_of(&any));
         }
         all.extend(filter.words.iter().flatten().map(|word| match word.strip_suffix('*') {
-            // Words are digits up to f.
+            // Tokens are hexadecimal, so `g` sorts after any continuation.
             Some(start) => {
                 json!({ "range": { WORDS: { "gte": start, "lt": format!("{start}g") } } })
             }
@@ -99,7 +99,7 @@ impl SearchSink {
         all
     }
 
-    /// What comes after a place in an order. Nothing counts as the smallest value.
+    /// The condition for the rows after a cursor. `null` sorts as the smallest value.
     pub(super) fn after(&self, order: &[Ordering], place: &[Value]) -> Json {
         let mut any = Vec::new();
         for (at, (ordering, value)) in order.iter().zip(place).enumerate() {

@@ -1,4 +1,4 @@
-//! Requests to a search server, and what its answers mean.
+//! The HTTP client for a search server.
 
 use crate::sink::SinkError;
 use reqwest::{Client, Method, StatusCode};
@@ -7,31 +7,32 @@ use serde_json::Value as Json;
 use std::time::Duration;
 use url::Url;
 
-/// How long connecting may take, and one answer.
+/// The connect and response timeouts.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
-const ANSWER_MAX: Duration = Duration::from_secs(30);
-/// The most bytes of an answer.
+const RESPONSE_MAX: Duration = Duration::from_secs(30);
+/// The size limit of a response.
 pub const BYTES_MAX: usize = 16 << 20;
-/// The same where it holds one document. Earlier versions wrote as large ones as servers take.
+/// The limit for a response with one document. Earlier versions wrote rows up to the server's
+/// limit.
 const ONE_DOCUMENT_BYTES_MAX: usize = 101 << 20;
 
-/// Where requests go.
+/// A client for one server.
 #[derive(Clone)]
 pub struct Server {
     client: Client,
     url: Url,
 }
 
-/// What a request carries.
+/// The body of a request.
 pub enum Body<'b> {
-    /// Elasticsearch refuses even an empty one where it expects none.
+    /// Elasticsearch rejects even an empty body if it expects none.
     None,
     Json(&'b Json),
     Lines(String),
 }
 
-/// What a server said, be it yes or no.
-pub struct Answer {
+/// A response with any status.
+pub struct Response {
     pub status: StatusCode,
     pub text: String,
 }
@@ -39,11 +40,11 @@ pub struct Answer {
 impl Server {
     pub fn new(url: &str) -> Result<Server, String> {
         let mut url = Url::parse(url).map_err(|error| error.to_string())?;
-        // Else what is joined to it takes the place of its last part.
+        // Without a trailing slash, `join` would replace the last segment.
         url.set_path(&format!("{}/", url.path().trim_end_matches('/')));
         let client = quokka_platform::proxy::client_for(&url)
             .connect_timeout(CONNECT_MAX)
-            .timeout(ANSWER_MAX)
+            .timeout(RESPONSE_MAX)
             .build()
             .map_err(|error| error.to_string())?;
         Ok(Server { client, url })
@@ -54,24 +55,24 @@ impl Server {
         method: Method,
         path: &str,
         body: Body<'_>,
-    ) -> Result<Answer, SinkError> {
+    ) -> Result<Response, SinkError> {
         self.send_within(method, path, body, BYTES_MAX).await
     }
 
-    /// Asks for so many documents, or for half as many until they fit into an answer; returns that
-    /// with their number.
-    pub async fn ask_for_documents(
+    /// Requests `count` documents, halving the count until the response fits the size limit.
+    /// Returns the response and the final count.
+    pub async fn fetch_documents(
         &self,
         path: &str,
         mut count: usize,
-        question: impl Fn(usize) -> Json,
-    ) -> Result<(Answer, usize), SinkError> {
+        request_body: impl Fn(usize) -> Json,
+    ) -> Result<(Response, usize), SinkError> {
         loop {
             let bytes_max = if count > 1 { BYTES_MAX } else { ONE_DOCUMENT_BYTES_MAX };
-            let question = question(count);
-            match self.send_within(Method::POST, path, Body::Json(&question), bytes_max).await {
+            let request_body = request_body(count);
+            match self.send_within(Method::POST, path, Body::Json(&request_body), bytes_max).await {
                 Err(SinkError::TooLarge) if count > 1 => count /= 2,
-                answer => return Ok((answer?, count)),
+                response => return Ok((response?, count)),
             }
         }
     }
@@ -82,9 +83,9 @@ impl Server {
         path: &str,
         body: Body<'_>,
         bytes_max: usize,
-    ) -> Result<Answer, SinkError> {
+    ) -> Result<Response, SinkError> {
         let failed = |error: reqwest::Error| {
-            SinkError::new(format!("the search server cannot be asked: {}", error.without_url()))
+            SinkError::new(format!("cannot reach the search server: {}", error.without_url()))
         };
         let url = self
             .url
@@ -103,8 +104,8 @@ impl Server {
         let mut response = request.send().await.map_err(failed)?;
         let status = response.status();
         if status == StatusCode::UNAUTHORIZED {
-            // What it says may repeat the password.
-            return Ok(Answer { status, text: String::new() });
+            // The body may echo the password.
+            return Ok(Response { status, text: String::new() });
         }
         if response.content_length().is_some_and(|length| length > bytes_max as u64) {
             return Err(SinkError::TooLarge);
@@ -116,12 +117,12 @@ impl Server {
                 return Err(SinkError::TooLarge);
             }
         }
-        Ok(Answer { status, text: String::from_utf8(text).map_err(|_| unreadable())? })
+        Ok(Response { status, text: String::from_utf8(text).map_err(|_| unreadable())? })
     }
 }
 
-impl Answer {
-    /// Its text, where it says yes.
+impl Response {
+    /// Returns the body of a successful response.
     pub fn success(self) -> Result<String, SinkError> {
         if self.status.is_success() {
             return Ok(self.text);
@@ -129,42 +130,41 @@ impl Answer {
         let error = self.error();
         let reason =
             if error.is_object() { format!(": {}", reason(&error)) } else { String::new() };
-        Err(SinkError::new(format!("the search server answers {}{reason}", self.status)))
+        Err(SinkError::new(format!("the search server returned {}{reason}", self.status)))
     }
 
-    /// Whether it says yes, or names this error, which means that there was nothing to do.
+    /// Accepts a success, or the error `harmless`, which means that there was nothing to do.
     pub fn success_or(self, harmless: &str) -> Result<(), SinkError> {
         if self.error()["type"] == harmless { Ok(()) } else { self.success().map(drop) }
     }
 
-    /// The text of what a search found. A question that the server refuses is refused every time.
+    /// Returns the body of a search response. A rejected query is a permanent error.
     pub fn found(self) -> Result<String, SinkError> {
         if self.status == StatusCode::BAD_REQUEST
             && self.error()["type"] == "search_phase_execution_exception"
         {
             return Err(SinkError::Refused(
-                "the search server cannot answer this query: compare fewer or shorter values"
-                    .into(),
+                "the search server cannot run this query: compare fewer or shorter values".into(),
             ));
         }
         self.success()
     }
 
-    /// Null where it names none, as a proxy's page does not.
+    /// The `error` field, or null if there is none, as in a proxy's error page.
     fn error(&self) -> Json {
-        parse::<Json>(&self.text).map(|answer| answer["error"].clone()).unwrap_or_default()
+        parse::<Json>(&self.text).map(|response| response["error"].clone()).unwrap_or_default()
     }
 }
 
 pub fn unreadable() -> SinkError {
-    SinkError::new("the search server gave an answer that cannot be read")
+    SinkError::new("the search server returned an unreadable response")
 }
 
 pub fn parse<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T, SinkError> {
     serde_json::from_str(text).map_err(|_| unreadable())
 }
 
-/// What the server says of an error, without what it quotes of documents.
+/// The server's error message, without any quoted document content.
 pub fn reason(error: &Json) -> String {
     let text = |name: &str| error[name].as_str().unwrap_or_default();
     let reason = text("reason").split(" Preview of field's value").next().unwrap_or_default();
