@@ -269,21 +269,24 @@ mod tests {
                 " a",
                 20,
                 Some(
-                    "the entity id may contain only ASCII letters, digits, _ and -; character 1 is invalid",
+                    "the entity id may contain only ASCII letters, digits, _ and -; \
+                     character 1 is invalid",
                 ),
             ),
             (
                 "a\0",
                 20,
                 Some(
-                    "the entity id may contain only ASCII letters, digits, _ and -; character 2 is invalid",
+                    "the entity id may contain only ASCII letters, digits, _ and -; \
+                     character 2 is invalid",
                 ),
             ),
             (
                 "é🍣",
                 20,
                 Some(
-                    "the entity id may contain only ASCII letters, digits, _ and -; character 1 is invalid",
+                    "the entity id may contain only ASCII letters, digits, _ and -; \
+                     character 1 is invalid",
                 ),
             ),
         ] {

@@ -210,7 +210,10 @@ impl Registry {
             let place = format!("auth.tokens.{name}");
             let wrong = |reason: &str| (format!("{place}.sha256"), reason.to_owned());
             let hash = token::read_hash(sha256).ok_or_else(|| {
-                wrong("must be the SHA-256 of a token, as 64 hexadecimal digits; `quokka token new` prints it")
+                wrong(
+                    "must be the SHA-256 of a token, 64 hexadecimal digits; `quokka token new` \
+                     prints it",
+                )
             })?;
             let caller = caller(&roles, &place, name, own, claims)?;
             if named.by_token.insert(hash, caller).is_some() {
