@@ -52,7 +52,10 @@ impl Reloader {
                         tracing::info!("reconnected to the database")
                     }
                     Err(error) => {
-                        tracing::error!(%error, "new storage.url rejected; keeping the previous one")
+                        tracing::error!(
+                            %error,
+                            "new storage.url rejected; keeping the previous one"
+                        )
                     }
                 }
             }

@@ -156,7 +156,8 @@ fn failed(app: &App, access: &Access, entity: &EntityKey, error: CommandError) -
             Problem::entity_type_retired(entity_type).with_text("entity_id", entity_id.as_str())
         }
         CommandError::OutcomeUnknown => {
-            let detail = "the operation may or may not have been applied; check the entity's tasks and history";
+            let detail = "the operation may or may not have been applied; check the entity's \
+                          tasks and history";
             Problem::new(Code::OutcomeUnknown, detail).with_entity(entity_type, entity_id)
         }
         error => Problem::command(error).with_entity(entity_type, entity_id),

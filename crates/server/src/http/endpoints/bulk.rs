@@ -285,7 +285,8 @@ impl Reader<'_> {
             next = wait => next,
             () = self.shared.stop_reading.cancelled() => Next::Early(Problem::shutting_down()),
             () = self.seen.silence(self.shared.app.options.idle_timeout) => {
-                let detail = "timed out waiting for the body; this line and later lines were not run";
+                let detail = "timed out waiting for the body; this line and later lines were \
+                              not run";
                 Next::Early(Problem::new(Code::RequestTimeout, detail))
             }
         }

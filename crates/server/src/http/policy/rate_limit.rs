@@ -93,7 +93,8 @@ impl Rates {
             return Ok(());
         }
         self.wait_for(access, address, count).map_or(Ok(()), |wait| {
-            let detail = "the caller exceeded its rate limit (limits.caller_rate); this attempt changed nothing";
+            let detail = "the caller exceeded its rate limit (limits.caller_rate); this attempt \
+                          changed nothing";
             Err(Problem::new(Code::RateLimited, detail).with_retry_after(wait))
         })
     }

@@ -3,9 +3,9 @@
 //! For a client that sends all its lines first, an [`Outbox`] buffers up to [`MEMORY_MAX`] bytes in
 //! memory and the rest in an unnamed temporary file. The files of all requests share the node's
 //! [`DiskBudget`]. When the budget or the disk is exhausted, the outbox stops accepting results. If
-//! the client then reads nothing for [`STALL_TIMEOUT`], it must be blocked on sending, and the outbox
-//! reports that it is full. For other clients the outbox buffers nothing, and reports that after
-//! `limits.idle_timeout`.
+//! the client then reads nothing for [`STALL_TIMEOUT`], it must be blocked on sending, and the
+//! outbox reports that it is full. For other clients the outbox buffers nothing, and reports that
+//! after `limits.idle_timeout`.
 
 use super::idle::LastSeen;
 use crate::http::protocol::{Chunk, Gone};
@@ -70,7 +70,9 @@ impl Outbox<'_> {
                     Some(text) => backlog.push(text),
                     None => is_open = false,
                 },
-                () = sleep(stall_timeout), if is_open && !has_room && !is_full => self.is_full.cancel(),
+                () = sleep(stall_timeout), if is_open && !has_room && !is_full => {
+                    self.is_full.cancel();
+                }
                 () = self.is_full.cancelled(), if !is_full => {}
                 () = self.seen.silence(self.idle_timeout), if !backlog.is_empty() && (is_full || self.budget.is_some()) => return Err(Gone),
             }
