@@ -364,7 +364,11 @@ impl Builder {
         }
         let Err(error) = sink.show().await else { return Publication::Done };
         if before == Publication::Due {
-            tracing::warn!(view = %self.view, %error, "cannot publish the view to external readers; retrying");
+            tracing::warn!(
+                view = %self.view,
+                %error,
+                "cannot publish the view to external readers; retrying"
+            );
         }
         Publication::Failed(Instant::now())
     }

@@ -205,7 +205,11 @@ impl Views {
             if !known.contains_key(&(view.clone(), generation.number))
                 && self.replace_generation(&view, generation.number).await? == generation.number
             {
-                tracing::warn!(%view, "view was built during an erasure and may contain erased data; rebuild it on a node that has its code");
+                tracing::warn!(
+                    %view,
+                    "view was built during an erasure and may contain erased data; rebuild it on \
+                     a node that has its code"
+                );
             }
         }
         Ok(())

@@ -415,7 +415,7 @@ mod tests {
             (&["a", "b"], &[], &["c", "d"], Err("at most 3 columns")),
             (&[], &["c"], &["d"], Err("another one first")),
             (&[], &["a", "c"], &[], Err("several columns")),
-            (&[], &[], &["a", "-b"], Err("different directions")),
+            (&[], &[], &["a", "-b"], Err("mixes sort directions")),
         ] {
             match (ask(equal, range, order), expected) {
                 (Ok(found), Ok(expected)) => {

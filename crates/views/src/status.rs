@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_shows_views_and_what_is_wrong() {
+    fn table_shows_views_and_their_problems() {
         let text = r#"{"views":[
             {"view":"account_by_owner","sink":"database","status":"stopped","generation":2,"lag_events":1200,"lag_seconds":61.25,"dead_letters":3,"reason":"no disk"},
             {"view":"share","sink":"cache","status":"building","generation":1,"lag_events":0,"lag_seconds":0,"dead_letters":0,"building_lag_events":77}]}"#;

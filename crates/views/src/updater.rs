@@ -518,7 +518,13 @@ impl Updater {
         for DeadLetter { entity, version, reason } in
             letters.iter().filter(|letter| letter.reason.is_some())
         {
-            tracing::warn!(view = %module.name, %entity, version, reason, "a view failed to apply an event");
+            tracing::warn!(
+                view = %module.name,
+                %entity,
+                version,
+                reason,
+                "a view failed to apply an event"
+            );
         }
         catalog.put_dead_letters(&module.name, *generation, letters).await?;
         self.dead_letters += letters.len() as u64;

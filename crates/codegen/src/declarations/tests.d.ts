@@ -83,5 +83,5 @@ declare module "quokka:test" {
   /** Asserts that two values are equal as JSON. */
   export function equal(got: unknown, wanted: unknown): void;
 
-  /** Asserts that a value is truthy. */
+  /** Asserts that a value is truthy and not an empty array. */
   export function ok(value: unknown, message?: string): asserts value;

@@ -165,7 +165,8 @@ impl Audit<'_> {
         for (source, (version, reason)) in &expected.failures {
             if !expected.ambiguous_sources.contains(source) {
                 outcome.faults.push(format!(
-                    "{source} version {version} is not a dead letter, but cannot be mapped: {reason}"
+                    "{source} version {version} cannot be mapped, but is not a dead letter: \
+                     {reason}"
                 ));
             }
         }
