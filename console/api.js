@@ -1,5 +1,5 @@
-// All requests of the console, with the token of whoever looks. Paths are relative to the page, so
-// that a proxy may put the server under a prefix.
+// Sends all of the console's requests, with the signed-in user's token. Paths are relative to the
+// page, so that a proxy can serve it under a prefix.
 
 import { parse } from "./json.js";
 
@@ -10,14 +10,14 @@ export const token = () => sessionStorage.getItem(TOKEN);
 /** @type {(token: string) => void} */
 export const signIn = (token) => sessionStorage.setItem(TOKEN, token);
 
-/** Forgets what was typed into forms, too. */
+/** Also clears the saved form drafts. */
 export const signOut = () => sessionStorage.clear();
 
-/** An answer that is no success. */
+/** An error response. */
 export class Problem extends Error {
   /** @param {Reply} reply */
   constructor({ status, value }) {
-    super(value?.detail ?? `Something answered ${status} in place of the server.`);
+    super(value?.detail ?? `Received HTTP ${status} from something other than quokka.`);
     this.status = status;
     /** @type {any} */
     this.body = value ?? {};
@@ -25,7 +25,7 @@ export class Problem extends Error {
 }
 
 /**
- * Writes a path, with the values as single segments.
+ * Template tag that builds a path, escaping each value as a single segment.
  * @type {(texts: TemplateStringsArray, ...values: string[]) => string}
  */
 export const path = (texts, ...values) =>
@@ -59,24 +59,24 @@ async function read(response) {
 }
 
 /**
- * Any answer; fails only where none came.
+ * Returns the response, whatever its status. Throws only if there is no response.
  * @type {(path: string, options: RequestInit) => Promise<Reply>}
  */
-export const ask = async (path, options) => read(await open(path, options));
+export const fetchReply = async (path, options) => read(await open(path, options));
 
 /**
- * The JSON or text of a success.
+ * Returns the JSON or text of a 200 response. Throws a `Problem` for any other status.
  * @type {(path: string, query: Query, signal: AbortSignal, method?: string) => Promise<any>}
  */
 export async function request(path, query, signal, method = "GET") {
-  const reply = await ask(withQuery(path, query), { signal, method });
+  const reply = await fetchReply(withQuery(path, query), { signal, method });
   if (reply.status !== 200) throw new Problem(reply);
   return reply.value ?? reply.text;
 }
 
 /**
- * The data of server-sent events, as many at a time as came. `EventSource` would send no token.
- * Ends when the tab is hidden: a browser has only six connections to a server for all its tabs.
+ * Yields the data of server-sent events in batches. `EventSource` cannot send a token. Ends when
+ * the tab is hidden, because all tabs share the browser's six connections to a server.
  * @type {(path: string, query: Query, signal: AbortSignal) => AsyncGenerator<string[]>}
  */
 export async function* stream(path, query, signal) {

@@ -1,4 +1,4 @@
-// Places in documents: where two differ, and where one holds some words.
+// Diffs and searches documents.
 
 import { Exact, isNested, isObject, member } from "./json.js";
 
@@ -12,7 +12,7 @@ const isSame = (before, after) => differences(before, after, []).next().done ===
 function* differences(before, after, path) {
   if (before === after) return;
   if (Array.isArray(before) && Array.isArray(after)) {
-    // Without what both end in, so that one item more or less is one change.
+    // Ignore the common suffix, so that inserting or removing one item is one change.
     let [was, is] = [before.length, after.length];
     while (was !== is && was && is && isSame(before[was - 1], after[is - 1])) was--, is--;
     for (let at = 0; at < Math.max(was, is); at++) {
@@ -30,7 +30,7 @@ function* differences(before, after, path) {
 }
 
 /**
- * The places whose names or values hold `words`, which are in lower case.
+ * Yields the paths whose key or value contains `words`, which must be in lower case.
  * @type {(value: any, words: string, path?: string[]) => Generator<string[]>}
  */
 export function* find(value, words, path = []) {

@@ -1,5 +1,5 @@
-// What all screens are made of. Texts become text nodes, never markup: documents are written by
-// others.
+// Shared UI components. Strings always become text nodes, never markup, because documents are
+// untrusted.
 
 import { address, path, Problem, withQuery } from "./api.js";
 import { brief, isNumber } from "./json.js";
@@ -12,7 +12,8 @@ const nodes = (children) =>
     .map((child) => (child instanceof Node ? child : String(child)));
 
 /**
- * An element, such as `h("a.chip", { href }, "text")`. Functions among the attributes listen.
+ * Creates an element, as in `h("a.chip", { href }, "text")`. Attributes that are functions become
+ * event listeners.
  * @type {(name: string, ...children: any[]) => any}
  */
 export function h(name, ...children) {
@@ -32,7 +33,7 @@ export function h(name, ...children) {
 export const fill = (element, ...children) => element.replaceChildren(...nodes(children));
 
 /**
- * As `fill`, but where nothing would change, focus and selection stay.
+ * Like `fill`, but does nothing if the content is unchanged, which preserves focus and selection.
  * @type {(element: Element, ...children: any[]) => void}
  */
 export function renew(element, ...children) {
@@ -73,7 +74,7 @@ export const copier = (text, label = "Copy") =>
     if (navigator.clipboard) {
       await navigator.clipboard.writeText(text());
     } else {
-      // Pages without TLS have only the old way, unless they are of this machine.
+      // The Clipboard API requires TLS or localhost, so fall back to `execCommand`.
       const area = document.body.appendChild(h("textarea.unseen", text()));
       area.select();
       document.execCommand("copy");
@@ -99,7 +100,7 @@ export const badge = (mood, text) => h(`span.badge.${mood}`, text);
 export const empty = (text) => h("p.empty", text);
 
 /**
- * The words of a problem, with a link to what it means.
+ * Renders a problem's message, with a link to the documentation of its code.
  * @type {(problem: Problem) => any[]}
  */
 export function explained({ message, status, body: { code, errors } }) {
@@ -114,16 +115,16 @@ export function explained({ message, status, body: { code, errors } }) {
 
 /** @type {(error: any) => HTMLElement} */
 export function failure(error) {
-  const said = error instanceof Problem
-    ? notice("bad", error.status === 403 ? "You may not do this" : error.body.title ?? "Failed",
+  const element = error instanceof Problem
+    ? notice("bad", error.status === 403 ? "Permission denied" : error.body.title ?? "Failed",
         explained(error))
-    : notice("bad", "No answer from the server", h("p", error.message));
-  said.setAttribute("role", "alert");
-  return said;
+    : notice("bad", "No response from the server", h("p", error.message));
+  element.setAttribute("role", "alert");
+  return element;
 }
 
 /**
- * Cells are `td` elements, or their content. A column of numbers has its head on the right, too.
+ * Cells are `td` elements or their content. The headers of numeric columns are right-aligned.
  * @type {(heads: any[], rows: any[][]) => HTMLElement}
  */
 export function table(heads, rows) {
@@ -137,7 +138,7 @@ export function table(heads, rows) {
 }
 
 /**
- * A value of a document, in a table.
+ * Renders a document value as a table cell.
  * @type {(value: any) => HTMLElement}
  */
 export function cell(value) {
@@ -158,11 +159,11 @@ export function size(bytes) {
 }
 
 /**
- * In the zone of whoever looks, without the day where that is today.
+ * Renders a timestamp in the browser's time zone, omitting the date if it is today.
  * @type {(text: string) => HTMLElement}
  */
 export function time(text) {
-  // Swedish writes dates as ISO 8601 does.
+  // The Swedish locale formats dates as ISO 8601.
   const [day, hour] = new Date(text).toLocaleString("sv").split(" ");
   const isToday = day === new Date().toLocaleDateString("sv");
   return h("time", { datetime: text, title: text }, isToday ? hour : `${day} ${hour}`);
@@ -176,10 +177,10 @@ let shownHash = location.hash;
 addEventListener("hashchange", () => (shownHash = location.hash));
 
 /**
- * Changes the address without making a step of it, unless the screen is just being left.
+ * Updates the URL without adding a history entry, unless the user is navigating away.
  * @param {string} hash
  */
-export function remember(hash) {
+export function replaceHash(hash) {
   if (location.hash !== shownHash) return;
   history.replaceState(null, "", hash);
   shownHash = location.hash;
@@ -197,18 +198,18 @@ export const main = (title, tools, ...content) =>
   h("main", { tabindex: -1 }, h("div.top", h("h1", title), tools), content);
 
 /**
- * Does something at once, and again after each pause while the tab is seen. Failures are shown in
- * `trouble`; after one that trying again does not mend, it ends.
- * @type {(pause: number, signal: AbortSignal, trouble: Element, work: () => any) => Promise<void>}
+ * Runs `work` immediately, then after each pause while the tab is visible. Shows failures in
+ * `errorBox`, and stops after one that is not retryable.
+ * @type {(pause: number, signal: AbortSignal, errorBox: Element, work: () => any) => Promise<void>}
  */
-export async function repeat(pause, signal, trouble, work) {
+export async function repeat(pause, signal, errorBox, work) {
   while (!signal.aborted) {
     try {
       if (!document.hidden) await work();
-      fill(trouble);
+      fill(errorBox);
     } catch (error) {
       if (signal.aborted) return;
-      renew(trouble, failure(error));
+      renew(errorBox, failure(error));
       if (error instanceof Problem && error.status < 500 && error.status !== 429) return;
     }
     await new Promise((resolve) => setTimeout(resolve, pause));
@@ -216,17 +217,17 @@ export async function repeat(pause, signal, trouble, work) {
 }
 
 /**
- * Gives a function that has `work` done: one at a time, and once more where it was called
- * meanwhile. So a slider or a key that is held down sends few requests, and the last one counts.
- * @type {(signal: AbortSignal, trouble: Element, work: () => Promise<any>) => () => Promise<void>}
+ * Returns a function that runs `work`, one run at a time, and once more if it was called during a
+ * run. A slider or a held key therefore sends few requests, and the last value wins.
+ * @type {(signal: AbortSignal, errorBox: Element, work: () => Promise<any>) => () => Promise<void>}
  */
-export function latest(signal, trouble, work) {
+export function latest(signal, errorBox, work) {
   let [isWanted, isBusy] = [false, false];
   return async () => {
     isWanted = true;
     while (isWanted && !isBusy && !signal.aborted) {
       [isWanted, isBusy] = [false, true];
-      await work().then(() => fill(trouble), (error) => renew(trouble, failure(error)));
+      await work().then(() => fill(errorBox), (error) => renew(errorBox, failure(error)));
       isBusy = false;
     }
   };

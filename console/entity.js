@@ -1,19 +1,19 @@
-// One document, with a slider through its versions: what each command asked, changed and was told.
+// One document, with a version slider that shows each command's request, changes and response.
 
-import { ask, path, Problem, request, withQuery } from "./api.js";
+import { fetchReply, path, Problem, request, withQuery } from "./api.js";
 import { changes, find } from "./changes.js";
 import {
   badge, button, card, copier, count, documentHref, empty, failure, fill, h, input, latest, main,
-  remember, repeat, search, size, time,
+  replaceHash, repeat, search, size, time,
 } from "./dom.js";
 import { brief, isObject, keyText, stringify } from "./json.js";
 import { pending } from "./tasks.js";
 import { tree } from "./tree.js";
 
-/** How many versions are listed, and how many changes or finds are shown at first. */
+/** How many versions are listed, and how many changes or matches are shown initially. */
 const [LISTED, SHOWN] = [15, 20];
 
-/** Reads the versions of an entity: as events where the caller may, else as states alone. */
+/** Reads an entity's versions: as events if the caller has permission, otherwise as states. */
 class Versions {
   /**
    * @param {Type} type
@@ -24,7 +24,7 @@ class Versions {
     this.path = path`/v1/entities/${type.name}/${id}`;
     this.hasHistory = type.hasHistory;
     this.signal = signal;
-    /** @type {Map<number, any>} The last few that were read. */
+    /** @type {Map<number, any>} The most recently used versions. */
     this.kept = new Map();
   }
 
@@ -40,7 +40,7 @@ class Versions {
       return (await this.events({ order: "desc", limit: 1 }))[0].version;
     }
     const headers = { "If-None-Match": `"${known}"` };
-    const reply = await ask(this.path, { signal: this.signal, headers });
+    const reply = await fetchReply(this.path, { signal: this.signal, headers });
     if (reply.status !== 200 && reply.status !== 304) throw new Problem(reply);
     return reply.value?.version ?? known;
   }
@@ -83,40 +83,40 @@ export async function entity({ offer, query, signal }, type, id) {
     const isMissing = error instanceof Problem && error.status === 404;
     return main(title, isMissing && senders(false), failure(error));
   }
-  const [trouble, lost, told, changed] = [h("div"), h("div"), h("div"), h("div")];
+  const [errorBox, pollErrorBox, commandBox, changed] = [h("div"), h("div"), h("div"), h("div")];
   const slider = new Slider(newest, Number(query.get("version")) || newest, () => load());
   const [state, list] = [stateCard(), historyCard(versions, slider)];
-  const load = latest(signal, trouble, async () => {
+  const load = latest(signal, errorBox, async () => {
     const { version } = slider;
     const [event, { state: before }] =
       await Promise.all([versions.at(version), versions.at(version - 1), list.load()]);
     const found = changes(orEmpty(before, event.state), orEmpty(event.state, before));
-    fill(told, type.hasHistory
+    fill(commandBox, type.hasHistory
       ? commandCard(event)
-      : offer.refusal("see the commands behind these versions", `history:${type.name}`));
+      : offer.refusal("see the command history", `history:${type.name}`));
     fill(changed, changesCard(found, before, event.state));
     state.show(event.state, found);
     slider.node.dataset.shown = version;
-    // Browsers refuse to change the address as often as a slider moves.
+    // Browsers rate-limit URL changes, and a slider moves faster than that.
     setTimeout(() => {
       if (signal.aborted || version !== slider.version) return;
-      remember(documentHref(type.name, id, version < slider.newest ? version : undefined));
+      replaceHash(documentHref(type.name, id, version < slider.newest ? version : undefined));
     }, 300);
   });
   const [tasks] =
     await Promise.all([type.hasHistory && pending(offer, signal, type.name, id), load()]);
-  repeat(2000, signal, lost, async () => slider.grow(await versions.newest(slider.newest)));
-  return main(title, senders(true), slider.node, trouble, lost, h("div.columns.entity",
-    h("div", told, changed), h("div", state.node, tasks), type.hasHistory && list.node));
+  repeat(2000, signal, pollErrorBox, async () => slider.grow(await versions.newest(slider.newest)));
+  return main(title, senders(true), slider.node, errorBox, pollErrorBox, h("div.columns.entity",
+    h("div", commandBox, changed), h("div", state.node, tasks), type.hasHistory && list.node));
 }
 
 /**
- * So that a document that is made or deleted changes member by member.
+ * Treats a missing state as `{}`, so that a creation or deletion is diffed field by field.
  * @type {(state: any, other: any) => any}
  */
 const orEmpty = (state, other) => state ?? (isObject(other) ? {} : undefined);
 
-/** Chooses a version. At the newest, it moves on with the document. */
+/** Selects a version. At the newest version, it follows the document as it changes. */
 class Slider {
   /**
    * @param {number} newest
@@ -132,9 +132,9 @@ class Slider {
     this.number = input("version", { type: "number", min: 1, onchange: oninput });
     this.total = h("span.dim");
     this.node = h("div.card.slider",
-      button("‹", () => this.go(this.version - 1), { "aria-label": "Earlier" }),
+      button("‹", () => this.go(this.version - 1), { "aria-label": "Previous version" }),
       this.range,
-      button("›", () => this.go(this.version + 1), { "aria-label": "Later" }),
+      button("›", () => this.go(this.version + 1), { "aria-label": "Next version" }),
       h("span.place", "version", this.number, this.total));
     this.#set(version);
   }
@@ -200,12 +200,12 @@ function commandCard(event) {
     time(event.committed_at),
     h("dl",
       fact("command id", h("code", command_id)),
-      fact("sent by", caller?.subject),
+      fact("caller", caller?.subject),
       fact("bundle", bundle && [h("code", bundle.id), `, ${bundle.index + 1} of ${bundle.size}`]),
       fact("request", tree(event.request)),
-      fact(rejected ? "rejection" : "answer", tree(event.response)),
-      fact("sets", set.length > 0 && tree(Object.fromEntries(set))),
-      fact("cancels", cancelled && h("code", cancelled))));
+      fact(rejected ? "rejection" : "response", tree(event.response)),
+      fact("scheduled", set.length > 0 && tree(Object.fromEntries(set))),
+      fact("cancelled", cancelled && h("code", cancelled))));
 }
 
 /** @type {(found: Change[], before: any, after: any) => HTMLElement} */
@@ -224,12 +224,12 @@ function changesCard(found, before, after) {
     button(`… ${count(found.length - shown)} more`, () => show(shown + 200)));
   show(SHOWN);
   const kind = before === null ? after !== null && "created" : after === null && "deleted";
-  return card("Changes", h("span.dim", kind || count(found.length, "place")),
-    found.length ? list : empty("The document stayed as it was."));
+  return card("Changes", h("span.dim", kind || count(found.length, "change")),
+    found.length ? list : empty("The document did not change."));
 }
 
 /**
- * Long texts without what both begin with, which would be all that there is room for.
+ * Trims a long common prefix from two strings, which would otherwise hide their difference.
  * @type {(before: any, after: any) => any[]}
  */
 function fromDifference(before, after) {
@@ -246,12 +246,12 @@ function stateCard() {
   let shown = { state: null, changed: [] };
   function draw() {
     const { state, changed } = shown;
-    if (state === null) return fill(content, empty("There is no document at this version."));
+    if (state === null) return fill(content, empty("The document does not exist at this version."));
     const marked = words.value
       ? [...find(state, words.value.toLowerCase())]
       : changed.map(({ path, after }) => (after === undefined ? path.slice(0, -1) : path));
-    const rest = marked.length > SHOWN ? `; the first ${SHOWN} are shown` : "";
-    fill(content, words.value && h("p.found", `Found in ${count(marked.length, "place")}${rest}`),
+    const rest = marked.length > SHOWN ? `; showing the first ${SHOWN}` : "";
+    fill(content, words.value && h("p.found", `${count(marked.length, "result")}${rest}`),
       tree(state, marked.slice(0, SHOWN), opened));
   }
   /** @type {(state: any, changed: Change[]) => void} */

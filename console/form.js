@@ -1,10 +1,10 @@
-// Fields made from a JSON Schema. What has no field of its own is typed as JSON. Whether a request
-// is right is for the server to say: fields only see to it that it is JSON.
+// Builds form fields from a JSON Schema. Values without a matching control are entered as JSON. The
+// fields only ensure that the request is JSON; the server validates it.
 
 import { button, h, input, select } from "./dom.js";
 import { Exact, isObject, member, NUMBER, parse, stringify } from "./json.js";
 
-/** Schemas may hold themselves. */
+/** Schemas can be recursive. */
 const DEPTH_MAX = 4;
 
 /** @type {(schema: any) => string | undefined} */
@@ -14,7 +14,7 @@ function kindOf(schema) {
 }
 
 /**
- * The fields of a request; none where it is no object of known members.
+ * Returns the fields of a request, or `undefined` unless it is an object with known properties.
  * @type {(offer: Offer, schema: any, value: any) => Field | undefined}
  */
 export function fieldsOf(offer, schema, value) {
@@ -38,12 +38,12 @@ function field(schema, value, within) {
   if (kind === "array" && isObject(schema.items)) return list(schema, value, within);
   if (kind === "string") {
     const node = input(name, { required, value });
-    return { node, read: () => node.value || undefined, hint: schema.format ?? "text" };
+    return { node, read: () => node.value || undefined, hint: schema.format ?? "string" };
   }
   if (kind === "integer" || kind === "number") {
-    // A field of the type `number` would round.
+    // `<input type="number">` would round large integers.
     const pattern = kind === "integer" ? "-?(0|[1-9]\\d*)" : NUMBER.source;
-    const node = input(name, { required, value, pattern, title: `A plain ${kind}` });
+    const node = input(name, { required, value, pattern, title: `Enter a valid ${kind}` });
     const read = () => (NUMBER.test(node.value) ? new Exact(node.value) : node.value || undefined);
     const from = "minimum" in schema ? ` from ${schema.minimum}` : "";
     return { node, read, hint: kind + from + ("maximum" in schema ? ` to ${schema.maximum}` : "") };
@@ -62,7 +62,7 @@ export function readJson(text) {
 }
 
 /**
- * Keeps its form from being sent while it holds something else than JSON.
+ * A text area that blocks submission of its form while it contains invalid JSON.
  * @type {(label: string, text: string, attributes: object) => HTMLTextAreaElement}
  */
 export function jsonArea(label, text, attributes) {
@@ -89,7 +89,7 @@ function record(schema, value, { offer, name, isNeeded, depth }) {
   /** @type {string[]} */
   const required = schema.required ?? [];
   const known = Object.keys(schema.properties ?? {});
-  // Members come in the order of the alphabet; only `required` has that of their author.
+  // Properties arrive in alphabetical order; only `required` keeps the author's order.
   const keys = [...new Set([...required, ...known])];
   const fields = keys.map((key) => {
     const its = offer.resolve(member(schema.properties, key));

@@ -1,56 +1,55 @@
-// Health: whether this node is ready, the nodes, slow and failing commands, views, reshaping and
-// the archive.
+// The Health screen: readiness, nodes, slow and failing commands, views, migrations, the archive.
 
-import { ask, path, Problem, request } from "./api.js";
+import { fetchReply, path, Problem, request } from "./api.js";
 import {
   badge, card, count, empty, failure, h, main, notice, renew, repeat, size, table,
 } from "./dom.js";
-import { standing } from "./views.js";
+import { statusBadges } from "./views.js";
 
-/** Milliseconds between two looks. */
+/** Poll interval in milliseconds. */
 const PAUSE = 3000;
 const SAMPLE = /^(\w+)(?:\{(.*)\})? (\S+)$/gm;
 const OUTCOMES = ["accepted", "rejected", "replayed", "refused"];
 
 /** @param {Place} place */
 export async function health({ offer, signal }) {
-  const [trouble, ready] = [h("div"), h("div")];
-  /** @type {[string, string, string, (answer: any) => any][]} */
+  const [errorBox, ready] = [h("div"), h("div")];
+  /** @type {[string, string, string, (response: any) => any][]} */
   const parts = [
     ["/v1/cluster", "see the nodes", "admin:cluster", nodes],
     ["/metrics", "see the metrics", "metrics", metrics()],
-    ["/v1/views", "see how far views are", "admin:views", views],
-    ["/v1/admin/reshape", "see how far documents are reshaped", "admin:handlers", reshaping],
+    ["/v1/views", "see view status", "admin:views", views],
+    ["/v1/admin/reshape", "see migration progress", "admin:handlers", migrations],
     ["/v1/admin/archive", "see the archive", "admin:archive", archive],
   ];
   const places = parts.map(() => h("div"));
-  // Where the database is away, some parts fail, and the others are needed most.
+  // Each part loads separately: if the database is down, the parts that still work matter most.
   parts.forEach(([path, what, rule, draw], at) => {
     if (!offer.has(path)) return renew(places[at], offer.refusal(what, rule));
     repeat(PAUSE, signal, h("div"), async () => {
       renew(places[at], await request(path, {}, signal).then(draw, failure));
     });
   });
-  repeat(PAUSE, signal, trouble, async () => {
-    const reply = await ask("/health/ready", { signal }).catch((error) => {
+  repeat(PAUSE, signal, errorBox, async () => {
+    const reply = await fetchReply("/health/ready", { signal }).catch((error) => {
       renew(ready);
       throw error;
     });
     if (typeof reply.value?.status !== "string") throw new Problem(reply);
     renew(ready, readiness(reply.value, reply.headers.get("Quokka-Handled-By")));
   });
-  return main("Health", null, trouble, ready, places);
+  return main("Health", null, errorBox, ready, places);
 }
 
-/** @type {(answer: { status: string, reasons?: any[], warnings?: any[] }, node: any) => Node} */
+/** @type {(response: { status: string, reasons?: any[], warnings?: any[] }, node: any) => Node} */
 function readiness({ status, reasons = [], warnings = [] }, node) {
   const mood = reasons.length ? "bad" : warnings.length ? "warn" : "good";
   const why = [...reasons, ...warnings].map(({ detail }) => h("p", detail));
-  return notice(mood, `The node ${node} is ${status}`, why);
+  return notice(mood, `Node ${node} is ${status}`, why);
 }
 
 /** @type {(value: number) => HTMLElement} */
-const figure = (value) => h(value ? "td.number" : "td.number.dim", count(value));
+const countCell = (value) => h(value ? "td.number" : "td.number.dim", count(value));
 
 /** @type {(seconds: number) => string} */
 const span = (seconds) =>
@@ -63,7 +62,7 @@ const samplesOf = (text) => [...text.matchAll(SAMPLE)].map(([, name, labels = ""
   value: Number(value),
 }));
 
-/** Gives what draws the metrics, with the rate since it did so last. */
+/** Returns a function that renders the metrics, with the command rate since its last call. */
 function metrics() {
   /** @type {{ total: number, at: number } | undefined} */
   let last;
@@ -77,11 +76,11 @@ function metrics() {
     /** @type {(name: string) => any[]} */
     const within = (name) => [count(sum(name)), h("small", ` of ${count(sum(`${name}_max`))}`)];
     const tiles = Object.entries({
-      "commands a second": rate === undefined ? "…" : count(+rate.toFixed(rate < 10 ? 1 : 0)),
-      "commands waiting": count(sum("quokka_queue_depth")),
+      "commands per second": rate === undefined ? "…" : count(+rate.toFixed(rate < 10 ? 1 : 0)),
+      "queued commands": count(sum("quokka_queue_depth")),
       "database connections": within("quokka_storage_connections"),
       "client connections": within("quokka_http_connections"),
-      "followers": within("quokka_feed_followers"),
+      "feed followers": within("quokka_feed_followers"),
       "memory": size(sum("process_resident_memory_bytes")),
     }).map(([name, value]) => h("div.card", h("b", value), h("span.dim", name)));
     return [h("div.tiles", tiles), commands(samples)];
@@ -89,7 +88,7 @@ function metrics() {
 }
 
 /**
- * Those that fail come first, then the slow ones.
+ * Lists failing commands first, then the slowest.
  * @param {Sample[]} samples
  */
 function commands(samples) {
@@ -111,52 +110,53 @@ function commands(samples) {
     .sort((one, other) => other.failed - one.failed || other.mean - one.mean)
     .map(({ name, counts, failed, bound, mean }) => [
       h("td.code", name),
-      ...counts.map(figure),
-      failed ? h("td.number", badge("bad", count(failed))) : figure(0),
+      ...counts.map(countCell),
+      failed ? h("td.number", badge("bad", count(failed))) : countCell(0),
       h("td.number", span(mean)),
       h("td.number", bound ? span(bound) : "over 10 s"),
     ]);
-  const heads = ["command", ...OUTCOMES, "failed", "mean", "99% within"];
-  return card("Commands", h("span.dim", "at this node, since it started"),
-    rows.length ? table(heads, rows) : empty("None yet."));
+  const heads = ["command", ...OUTCOMES, "failed", "mean", "p99 (at most)"];
+  return card("Commands", h("span.dim", "on this node, since startup"),
+    rows.length ? table(heads, rows) : empty("No commands yet."));
 }
 
 /** @param {{ node: string, leader: string | null, nodes: any[], shards: any[] }} cluster */
 function nodes({ node, leader, nodes, shards }) {
   const rows = nodes.map(({ id, url, shards, last_heartbeat_ms, is_cut_off, program }) => [
-    [id, " ", id === node && badge("quiet", "this one"), id === leader && badge("good", "leader"),
+    [id, " ", id === node && badge("quiet", "this node"), id === leader && badge("good", "leader"),
       is_cut_off && badge("bad", "cut off")],
     h("td.code", url),
-    figure(shards),
+    countCell(shards),
     last_heartbeat_ms === null ? "–" : `${span(last_heartbeat_ms / 1000)} ago`,
     program && `${program.version} (${program.commit.slice(0, 8)})`,
   ]);
   const unowned = shards.filter((owner) => owner === null).length;
-  const note = unowned > 0 && badge("bad", `${count(unowned, "shard")} without owner`);
-  return card("Nodes", note, table(["node", "address", "shards", "heard", "version"], rows));
+  const note = unowned > 0 && badge("bad", `${count(unowned, "shard")} without an owner`);
+  return card("Nodes", note,
+    table(["node", "address", "shards", "last heartbeat", "version"], rows));
 }
 
-/** @param {{ views: any[] }} answer */
+/** @param {{ views: any[] }} response */
 const views = ({ views }) => views.length > 0 && card("Views", null,
   table(["view", "sink", "state"], views.map((it) => [
     h("a", { href: path`#/views/${it.view}` }, it.view),
     it.sink,
-    h("td.long", standing(it), it.reason && ` ${it.reason}`),
+    h("td.long", statusBadges(it), it.reason && ` ${it.reason}`),
   ])));
 
-/** @param {{ entity_types: any[] }} answer */
-const reshaping = ({ entity_types }) => entity_types.length > 0 && card("Reshaping", null,
-  table(["type", "shape", "reshaped", "do not fit", "state"], entity_types.map((it) => [
-    it.name, figure(it.shape), figure(it.documents), figure(it.misfits),
-    it.done ? badge("good", "done") : badge("warn", "not done"),
+/** @param {{ entity_types: any[] }} response */
+const migrations = ({ entity_types }) => entity_types.length > 0 && card("Migrations", null,
+  table(["type", "schema version", "migrated", "failed", "state"], entity_types.map((it) => [
+    it.name, countCell(it.shape), countCell(it.documents), countCell(it.misfits),
+    it.done ? badge("good", "done") : badge("warn", "incomplete"),
   ])));
 
-/** @param {{ entity_types: any[], job: any }} answer */
+/** @param {{ entity_types: any[], job: any }} response */
 function archive({ entity_types, job }) {
   const rows = entity_types.map(({ entity_type, events, files, bytes }) =>
-    [entity_type, figure(events), figure(files), h("td.number", size(bytes))]);
+    [entity_type, countCell(events), countCell(files), h("td.number", size(bytes))]);
   const faults = [job.error, job.damaged?.length && `${count(job.damaged.length, "file")} damaged`];
   return card("Archive", job.running && badge("warn", `${job.task}: ${count(job.events, "event")}`),
     faults.filter(Boolean).map((fault) => notice("bad", fault)),
-    rows.length ? table(["type", "events", "files", "size"], rows) : empty("Nothing is archived."));
+    rows.length ? table(["type", "events", "files", "size"], rows) : empty("No archived events."));
 }

@@ -1,6 +1,6 @@
-// JSON whose numbers stay as they were written: `JSON.parse` rounds integers beyond 2^53.
+// JSON that preserves numbers as written. `JSON.parse` rounds integers beyond 2^53.
 
-/** A number that JavaScript would round, or write in another way. */
+/** A number that JavaScript would round or format differently. */
 export class Exact {
   /** @param {string} text */
   constructor(text) {
@@ -14,7 +14,7 @@ export class Exact {
 
 export const NUMBER = /^-?(0|[1-9]\d*)(\.\d+)?([eE][+-]?\d+)?$/;
 const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
-/** Begins the texts that stand in for numbers. No document can know it. */
+/** Prefix of the placeholder strings for numbers. It is random, so no document contains it. */
 const MARK = crypto.getRandomValues(new Uint32Array(4)).join("-") + ":";
 
 /** @type {(text: string) => any} */
@@ -34,7 +34,7 @@ export function parse(text) {
 }
 
 /**
- * Whether it is an object or an array.
+ * Whether the value is an object or an array.
  * @type {(value: any) => boolean}
  */
 export const isNested = (value) =>
@@ -47,7 +47,7 @@ export const isObject = (value) => isNested(value) && !Array.isArray(value);
 export const isNumber = (value) => typeof value === "number" || value instanceof Exact;
 
 /**
- * A member, but none that all objects inherit, such as `constructor`.
+ * Returns an own property, never an inherited one such as `constructor`.
  * @type {(value: any, key: string) => any}
  */
 export const member = (value, key) =>
@@ -57,7 +57,7 @@ export const member = (value, key) =>
 const literal = (value) => (value instanceof Exact ? value.text : JSON.stringify(value));
 
 /**
- * On one line; on many where `indent` is given. `plain` writes what is not nested.
+ * Serializes to one line, or to several if `indent` is given. `plain` serializes scalars.
  * @type {(value: any, indent?: string, plain?: (value: any) => string) => string}
  */
 export function stringify(value, indent, plain = literal) {
@@ -77,8 +77,8 @@ export function stringify(value, indent, plain = literal) {
 export const keyText = (key) => (/^[\p{L}\d_-]{1,80}$/u.test(key) ? key : brief(key));
 
 /**
- * For people: about `room` characters, in a time that does not grow with the value. Numbers are
- * never cut.
+ * Returns a preview of about `room` characters, in time independent of the value's size. Numbers
+ * are never truncated.
  * @type {(value: any, room?: number) => string}
  */
 export function brief(value, room = 80) {

@@ -1,4 +1,4 @@
-// Live: the newest events of the feed, as they come.
+// The Live screen: the newest events of the change feed, as they arrive.
 
 import { request, stream, withQuery } from "./api.js";
 import {
@@ -8,9 +8,9 @@ import {
 import { brief, parse } from "./json.js";
 
 const ROWS_MAX = 100;
-/** Events hold whole states, so few are asked for. */
+/** Small, because each event contains a full state. */
 const ROWS_AT_FIRST = 30;
-/** Milliseconds between two drawings. */
+/** Milliseconds between redraws. */
 const FRAME = 200;
 
 /** @param {Place} place */
@@ -21,9 +21,9 @@ export async function live({ offer, query, signal }) {
     ...(type && id ? { entity: `${type}/${id}` } : { types: type }),
     rejected: query.get("rejected") !== "no",
   };
-  const [trouble, state] = [h("div"), h("span", { role: "status" })];
-  const list = table(["time", "entity", "version", "command", "request", "answer"], []);
-  const [rows, none] = [list.getElementsByTagName("tbody")[0], empty("Nothing has happened yet.")];
+  const [errorBox, state] = [h("div"), h("span", { role: "status" })];
+  const list = table(["time", "entity", "version", "command", "request", "response"], []);
+  const [rows, none] = [list.getElementsByTagName("tbody")[0], empty("No events yet.")];
   none.hidden = true;
   let pausing = new AbortController();
 
@@ -36,15 +36,15 @@ export async function live({ offer, query, signal }) {
 
   /** @type {(signal: AbortSignal) => Promise<void>} */
   async function follow(signal) {
-    /** @type {string[]} Not read yet: under load, most are never shown. */
+    /** @type {string[]} Not parsed yet: under load, most events are never shown. */
     let waiting = [];
     const draw = () => add(waiting.splice(0).reverse().map(parse));
     const drawing = setInterval(() => waiting.length && !signal.aborted && draw(), FRAME);
     try {
-      // What came during a pause may be millions, so each beginning is at the newest.
+      // Millions of events may arrive during a pause, so always start from the newest.
       const newest = { ...wanted, order: "desc", limit: ROWS_AT_FIRST };
       const page = await request("/v1/feed", newest, signal);
-      fill(trouble);
+      fill(errorBox);
       fill(rows);
       add(page.events);
       fill(state, badge("good", "following"));
@@ -53,25 +53,25 @@ export async function live({ offer, query, signal }) {
       }
     } finally {
       clearInterval(drawing);
-      if (!signal.aborted) fill(state, badge("warn", "not connected"));
+      if (!signal.aborted) fill(state, badge("warn", "disconnected"));
     }
   }
 
   function start() {
     pausing = new AbortController();
     const both = AbortSignal.any([signal, pausing.signal]);
-    repeat(1000, both, trouble, () => follow(both));
+    repeat(1000, both, errorBox, () => follow(both));
     pause.textContent = "Pause";
   }
   const pause = button("", () => {
     if (pausing.signal.aborted) return start();
     pausing.abort();
-    pause.textContent = "Go on";
+    pause.textContent = "Resume";
     fill(state, badge("quiet", "paused"));
   });
   start();
   const tools = [filter([...offer.types.keys()], query), pause];
-  return main(["Live ", state], tools, trouble, h("div.card.events", list, none));
+  return main(["Live ", state], tools, errorBox, h("div.card.events", list, none));
 }
 
 /** @type {(types: string[], query: URLSearchParams) => HTMLElement} */
@@ -81,8 +81,8 @@ function filter(types, query) {
   const go = (only = id.value.trim()) => (location.hash =
     withQuery("#/live", { type: type.value, id: only, rejected: rejected.checked ? "" : "no" }));
   const type = select("Type", names, query.get("type"), { id: "type", onchange: () => go("") });
-  const id = search("Only this id", { id: "id", value: query.get("id"), disabled: !type.value });
-  const rejected = input("rejected, too", {
+  const id = search("Filter by id", { id: "id", value: query.get("id"), disabled: !type.value });
+  const rejected = input("include rejected", {
     type: "checkbox", id: "rejected", checked: query.get("rejected") !== "no", onchange: () => go(),
   });
   return form("tools", go, type, id, labelled(rejected));

@@ -1,6 +1,6 @@
-// The console: leads from the address to a screen, and asks for a token where the server wants one.
+// Entry point: routes the URL to a screen, and prompts for a token if the server requires one.
 
-import { ask, signIn, signOut, token } from "./api.js";
+import { fetchReply, signIn, signOut, token } from "./api.js";
 import { documents } from "./documents.js";
 import { button, failure, fill, form, h, input, labelled, main, notice } from "./dom.js";
 import { health } from "./health.js";
@@ -18,7 +18,7 @@ const screen = one("#screen");
 let leaving = new AbortController();
 let isKnown = false;
 
-/** Ends all that the screen before was doing. */
+/** Aborts everything that the previous screen was doing. */
 function leave() {
   leaving.abort();
   leaving = new AbortController();
@@ -26,11 +26,11 @@ function leave() {
 }
 
 /**
- * Only callers whom the server knows are told its version.
+ * Checks authentication: the server reports its version only to authenticated callers.
  * @param {AbortSignal} signal
  */
-async function greet(signal) {
-  const { status, value, headers } = await ask("/", { signal });
+async function checkAuthentication(signal) {
+  const { status, value, headers } = await fetchReply("/", { signal });
   if (status !== 200) return;
   isKnown = value.version !== undefined;
   const out = () => (signOut(), location.reload());
@@ -43,11 +43,11 @@ function askForToken() {
   leave();
   isKnown = false;
   const field = input("Token", { type: "password", required: true, pattern: "\\s*[!-~]+\\s*" });
-  const hint = "You see and do what the token allows. It is kept in this tab only, until you " +
-    "close the tab or sign out.";
+  const hint = "The token determines what you can see and do. It is stored only in this tab, " +
+    "until you close the tab or sign out.";
   fill(one("#server"));
-  fill(screen, main("This server asks who you are", null,
-    token() && notice("bad", "The server does not take this token, or no longer."),
+  fill(screen, main("Authentication required", null,
+    token() && notice("bad", "The token is invalid, expired or revoked."),
     form("sign-in", () => (signIn(field.value.trim()), show()),
       labelled(field), h("button.primary", "Sign in"), h("p.dim", hint))));
   screen.removeAttribute("aria-busy");
@@ -65,13 +65,13 @@ async function show() {
   screen.setAttribute("aria-busy", "true");
   let content;
   try {
-    if (!isKnown) await greet(signal);
+    if (!isKnown) await checkAuthentication(signal);
     const offer = await currentOffer(signal);
     const query = new URLSearchParams(search);
     const place = { parts: parts.map(decodeURIComponent), query, offer, signal };
     content = await SCREENS.get(name)?.(place);
   } catch (error) {
-    content = main("That did not work", button("Try again", show), failure(error));
+    content = main("Cannot load this page", button("Try again", show), failure(error));
   }
   if (signal.aborted) return;
   const had = screen.querySelector(":focus-visible");
@@ -80,7 +80,7 @@ async function show() {
   document.title = `${one("h1").textContent} · quokka`;
   scrollTo(0, 0);
   one(".side [aria-current]")?.scrollIntoView({ block: "nearest", inline: "center" });
-  // Who uses the keyboard goes on with the same control, or at the first one that matters.
+  // For keyboard users, keep the focus on the same control, or move it to the primary one.
   const next = document.getElementById(had?.id ?? "") ?? one("[data-first]") ?? one("main");
   if (had) next.focus({ preventScroll: true });
 }

@@ -1,7 +1,7 @@
-// What the server offers whoever looks. Its OpenAPI document holds exactly the requests that the
-// caller is let in to, so the console knows types, commands, views and rights from that alone.
+// What the signed-in user can access. The server's OpenAPI document lists exactly the requests that
+// the caller may make, so the console derives types, commands, views and permissions from it.
 
-import { ask, Problem } from "./api.js";
+import { fetchReply, Problem } from "./api.js";
 import { h, notice } from "./dom.js";
 import { member } from "./json.js";
 
@@ -11,7 +11,7 @@ export class Offer {
     this.openapi = openapi;
     /** @type {Map<string, Type>} */
     this.types = new Map();
-    /** @type {Map<string, Record<string, any>>} The schemas of their columns. */
+    /** @type {Map<string, Record<string, any>>} The column schemas of each view. */
     this.views = new Map();
     for (const [path, { get, post }] of Object.entries(openapi.paths)) {
       const [, , kind, name, id, command] = path.split("/");
@@ -54,11 +54,11 @@ export class Offer {
   }
 
   /**
-   * A schema with what it refers to; one that says nothing where that is not found.
+   * Resolves `$ref`. A reference that is not found resolves to an empty schema.
    * @type {(schema: any) => any}
    */
   resolve(schema) {
-    // References may lead in a circle.
+    // References can be circular.
     for (let steps = 0; schema?.$ref && steps < 10; steps++) {
       const { $ref, ...beside } = schema;
       schema = { ...$ref.split("/").slice(1).reduce(member, this.openapi), ...beside };
@@ -67,30 +67,32 @@ export class Offer {
   }
 
   /**
-   * The same for a type or view, of which nobody is told whether it is missing or forbidden.
+   * Like `refusal`, for a type or view. The server does not reveal whether one is missing or
+   * forbidden.
    * @type {(what: string, right: string, name?: string) => HTMLElement}
    */
   lack(what, right, name) {
     const rule = `${right}:${name ?? "*"}`;
     if (!this.has("/v1/feed")) return this.refusal(what, rule);
-    const none = name ? `There is no ${name} here` : "There are none here";
+    const none = name ? `${name} was not found` : "None found";
     if (!this.openapi.security) return notice("quiet", `${none}.`);
-    const why = [`To ${what}, you need a rule such as `, h("code", rule), "."];
-    return notice("quiet", `${none} that your token allows. `, why);
+    const why = [`To ${what}, you need an access rule such as `, h("code", rule), "."];
+    return notice("quiet", `${none}, or your token lacks permission. `, why);
   }
 
   /**
-   * Says why something is not shown.
+   * Explains why something is not shown.
    * @type {(what: string, rule: string) => HTMLElement}
    */
   refusal(what, rule) {
-    const isOfOperators = /^(admin|metrics)/.test(rule);
-    // Only the address for operators lacks the feed.
-    const isElsewhere = isOfOperators ? !this.openapi.security : !this.has("/v1/feed");
-    const elsewhere = `the server's other address (${isOfOperators ? "admin." : ""}listen)`;
+    const isAdminRule = /^(admin|metrics)/.test(rule);
+    // Only the admin listener lacks the feed.
+    const isElsewhere = isAdminRule ? !this.openapi.security : !this.has("/v1/feed");
+    const elsewhere = `the server's other address (${isAdminRule ? "admin." : ""}listen)`;
     if (isElsewhere) return notice("quiet", `To ${what}, open the console at ${elsewhere}.`);
-    const or = isOfOperators ? ", and the address admin.listen where that is set" : "";
-    return notice("quiet", `You may not ${what}. `, "It takes the rule ", h("code", rule), or, ".");
+    const or = isAdminRule ? " and, if admin.listen is set, that address" : "";
+    return notice("quiet", `You do not have permission to ${what}. `,
+      "This requires the access rule ", h("code", rule), or, ".");
   }
 }
 
@@ -98,12 +100,12 @@ export class Offer {
 let known;
 
 /**
- * Asked at each step, since modules change while the page is open.
+ * Revalidated on each navigation, because modules can be reloaded while the page is open.
  * @type {(signal: AbortSignal) => Promise<Offer>}
  */
 export async function currentOffer(signal) {
   const headers = new Headers(known && { "If-None-Match": known.tag });
-  const reply = await ask("/v1/openapi.json", { signal, headers });
+  const reply = await fetchReply("/v1/openapi.json", { signal, headers });
   if (reply.status === 304 && known) return known.offer;
   if (reply.status !== 200) throw new Problem(reply);
   known = { tag: reply.headers.get("ETag") ?? '""', offer: new Offer(reply.value) };

@@ -1,7 +1,7 @@
-// Send: a form for each command. Its command id stays until a new one is asked for, also over a
-// reload, so that nothing happens twice by a second click.
+// The Send screen: a form for each command. The command id persists, even across reloads, until the
+// user requests a new one, so a second click never runs a command twice.
 
-import { ask, path, Problem, token } from "./api.js";
+import { fetchReply, path, Problem, token } from "./api.js";
 import { changes } from "./changes.js";
 import {
   button, card, copier, documentHref, empty, explained, fill, form, h, input, link, main, notice,
@@ -12,24 +12,24 @@ import { Exact, stringify } from "./json.js";
 import { headersOf, pathOf, SNIPPETS } from "./snippets.js";
 import { tree } from "./tree.js";
 
-/** Milliseconds; longer than a server lets a command wait, unless it is told otherwise. */
-const PATIENCE = 30_000;
-const UNKNOWN = "Nobody knows whether it happened";
-const AGAIN = "Send it again: with the same command id it happens at most once.";
-const ABANDON = "The command may have happened. With a new id, it can happen a second time.";
+/** In milliseconds. Longer than the server's default command timeout. */
+const TIMEOUT = 30_000;
+const UNKNOWN = "Outcome unknown";
+const AGAIN = "It is safe to retry: with the same command id, the command runs at most once.";
+const ABANDON = "The command may have been applied. With a new id, it could run twice. Continue?";
 
 const newId = () => "console-" + [...crypto.getRandomValues(new Uint8Array(8))]
   .map((byte) => byte.toString(16).padStart(2, "0")).join("");
 
-/** What stands in the form of one command. */
+/** The contents of one command's form. */
 class Draft {
   entity = "";
-  /** JSON, or nothing. */
+  /** JSON, or empty. */
   request = "";
   ifVersion = "";
   id = newId();
   isJson = false;
-  /** Whether a try may have happened that got no answer. */
+  /** Whether an attempt with an unknown outcome may have been applied. */
   isInDoubt = false;
 
   /**
@@ -47,8 +47,8 @@ class Draft {
     try {
       sessionStorage.setItem(this.key, JSON.stringify(this));
     } catch {
-      // There is no room for the request. The id must not be lost with it.
-      sessionStorage.setItem(this.key, JSON.stringify({ ...this, request: "(not kept)" }));
+      // The request exceeds the storage quota. Save the rest, so that the id is not lost.
+      sessionStorage.setItem(this.key, JSON.stringify({ ...this, request: "(not saved)" }));
     }
   }
 
@@ -89,17 +89,17 @@ function sender({ offer, query, signal }, type, command) {
   const ifVersion = input("if version", { value: draft.ifVersion, pattern: "0|[1-9]\\d*" });
   const [code, outcome] = [codeCard(draft), h("div.outcome", { "aria-live": "polite" })];
   const fields = h("fieldset",
-    row("entity id", entity, command.makesId && "left empty, the server makes one"),
+    row("entity id", entity, command.makesId && "leave empty to generate an id"),
     requestEditor(offer, command, draft),
-    row("if version", ifVersion, "optional", "only while the entity is at this version"));
+    row("if version", ifVersion, "optional", "run only if the entity is at this version"));
   const submit = h("button.primary");
   let isSending = false;
   function update() {
     Object.assign(draft, { entity: entity.value, id: id.value, ifVersion: ifVersion.value });
     draft.save();
-    // What is sent again has to be the same.
+    // A retry must be identical to the original attempt.
     fields.disabled = id.readOnly = draft.isInDoubt && !isSending;
-    submit.textContent = fields.disabled ? "Send the same again" : "Send";
+    submit.textContent = fields.disabled ? "Retry" : "Send";
     code.draw();
   }
   const renewId = () => {
@@ -111,28 +111,29 @@ function sender({ offer, query, signal }, type, command) {
   async function go() {
     if (isSending) return;
     const [sent, wasInDoubt, had] = [draft.sent(), draft.isInDoubt, document.activeElement];
-    // Noted before: the page may be gone when the answer comes.
+    // Saved before sending, because the page may be closed before the response arrives.
     [isSending, draft.isInDoubt] = [true, !command.reads];
     update();
     fields.disabled = id.readOnly = true;
     fill(outcome, notice("quiet", "Sending…"));
     const options = { method: "POST", headers: headersOf(sent), body: draft.request.trim() };
-    const reply = await ask(pathOf(sent), { ...options, signal: AbortSignal.timeout(PATIENCE) })
+    const timeout = AbortSignal.timeout(TIMEOUT);
+    const reply = await fetchReply(pathOf(sent), { ...options, signal: timeout })
       .catch(() => undefined);
-    // Whoever comes back to the form finds it in doubt, and gets the answer by sending again.
+    // A user who returns to the form sees an unknown outcome, and can retry to get the response.
     if (signal.aborted) return;
-    const { isInDoubt, said } = judge(reply, wasInDoubt, command);
+    const { isInDoubt, view } = classify(reply, wasInDoubt, command);
     [isSending, draft.isInDoubt] = [false, isInDoubt];
     update();
-    fill(outcome, said, reply && leads(reply, type));
+    fill(outcome, view, reply && entityLink(reply, type));
     (isInDoubt || !(had instanceof HTMLElement) ? submit : had).focus({ preventScroll: true });
     outcome.scrollIntoView({ block: "nearest" });
   }
   if (draft.isInDoubt) fill(outcome, notice("warn", UNKNOWN, h("p", AGAIN)));
   update();
   const filled = form("card.sending", go, fields,
-    row("command id", h("div.item", id, button("A new one", renewId)),
-      command.reads ? "this command only reads" : "an entity handles each id once"),
+    row("command id", h("div.item", id, button("New id", renewId)),
+      command.reads ? "this command is read-only" : "idempotency key: runs once per entity"),
     row("", h("div", submit)));
   filled.oninput = update;
   const title = [h("span.dim", type.name, " / "), command.name];
@@ -141,7 +142,7 @@ function sender({ offer, query, signal }, type, command) {
 }
 
 /**
- * Fields or JSON, which keep `draft.request` as it is to be sent.
+ * An editor that shows fields or raw JSON, and keeps `draft.request` ready to send.
  * @type {(offer: Offer, command: Command, draft: Draft) => HTMLElement}
  */
 function requestEditor(offer, command, draft) {
@@ -158,10 +159,10 @@ function requestEditor(offer, command, draft) {
     const holdsAll = fields && value !== undefined &&
       changes(value, readJson(stringify(fields.read()))).every((it) => it.before === undefined);
     draft.isJson = !holdsAll;
-    toggle.textContent = draft.isJson ? "As fields" : "As JSON";
-    note.textContent = fields && !holdsAll ? "The fields cannot hold this." : "";
+    toggle.textContent = draft.isJson ? "Edit as form" : "Edit as JSON";
+    note.textContent = fields && !holdsAll ? "The form cannot represent this JSON." : "";
     if (holdsAll) {
-      fill(content, fields.node.children.length ? fields.node : empty("It needs nothing."));
+      fill(content, fields.node.children.length ? fields.node : empty("No fields."));
       content.oninput = () => (draft.request = stringify(fields.read(), ""));
     } else {
       const area = jsonArea("request", draft.request, { rows: 10 });
@@ -175,43 +176,44 @@ function requestEditor(offer, command, draft) {
 }
 
 /**
- * Says whether a command happened, as docs/reference/http.md has it.
+ * Determines whether a command was applied, as described in docs/reference/http.md.
  * @type {(reply: Reply | undefined, wasInDoubt: boolean, command: Command) => Verdict}
  */
-function judge(reply, wasInDoubt, { reads }) {
+function classify(reply, wasInDoubt, { reads }) {
   const body = reply?.value;
   const isRejected = body?.code === "rejected";
   if (reply && (isRejected || (reply.status === 200 && body?.entity_id))) {
-    const answer = tree(isRejected ? body.rejection : body.response);
-    const at = reads ? "" : `, as version ${body.version}`;
-    const was = isRejected ? "rejected" : "done";
-    let said = notice(isRejected ? "bad" : "good", (isRejected ? "Rejected" : "Done") + at, answer);
+    const result = tree(isRejected ? body.rejection : body.response);
+    const at = reads ? "" : ` at version ${body.version}`;
+    const was = isRejected ? "rejected" : "accepted";
+    const title = (isRejected ? "Rejected" : "Accepted") + at;
+    let view = notice(isRejected ? "bad" : "good", title, result);
     if (reply.headers.has("Idempotency-Mismatch")) {
-      const why = `This id was used for something else, which was ${was}${at}. Take a new one.`;
-      said = notice("warn", "It did not happen", h("p", why));
+      const why = `This id belongs to a different request, which was ${was}${at}. Use a new id.`;
+      view = notice("warn", "Not applied", h("p", why));
     } else if (reply.headers.has("Idempotency-Replayed")) {
-      const why = "It was not run again: this is its first answer. To run it anew, take a new id.";
-      said = notice("quiet", `Already ${was}${at}`, h("p", why), answer);
+      const why = "This is the original response. To run the command again, use a new id.";
+      view = notice("quiet", `Already ${was}${at}`, h("p", why), result);
     }
-    return { isInDoubt: false, said };
+    return { isInDoubt: false, view };
   }
-  // A proxy's error tells nothing of what the server did.
+  // An error from a proxy does not show what the server did.
   const isOurs = reply && body?.type === `/problems/${body?.code}`;
-  const why = reply ? explained(new Problem(reply)) : h("p", "No answer came.");
-  if (reads) return { isInDoubt: false, said: notice("bad", "That did not work", why) };
+  const why = reply ? explained(new Problem(reply)) : h("p", "No response received.");
+  if (reads) return { isInDoubt: false, view: notice("bad", "Request failed", why) };
   if (!isOurs || body.code === "outcome-unknown") {
-    return { isInDoubt: true, said: notice("warn", UNKNOWN, why, h("p", AGAIN)) };
+    return { isInDoubt: true, view: notice("warn", UNKNOWN, why, h("p", AGAIN)) };
   }
   if (wasInDoubt && body.code !== "command-id-reused") {
-    const title = "This try did nothing, but an earlier one may have happened";
-    return { isInDoubt: true, said: notice("warn", title, why, h("p", AGAIN)) };
+    const title = "This attempt failed, but an earlier one may have been applied";
+    return { isInDoubt: true, view: notice("warn", title, why, h("p", AGAIN)) };
   }
   const advice = reply.headers.has("Retry-After") && h("p", AGAIN);
-  return { isInDoubt: false, said: notice("bad", "It did not happen", why, advice) };
+  return { isInDoubt: false, view: notice("bad", "Not applied", why, advice) };
 }
 
 /** @type {(reply: Reply, type: Type) => any} */
-function leads({ value }, { name, mayRead, hasHistory }) {
+function entityLink({ value }, { name, mayRead, hasHistory }) {
   if (!value?.version || !value.entity_id || !(mayRead || hasHistory)) return;
   const href = documentHref(name, value.entity_id, value.version);
   return h("p", h("a", { href }, `Open ${name}/${value.entity_id} at version ${value.version}`));
@@ -227,8 +229,8 @@ function codeCard(draft) {
     for (const tab of tabs) tab.ariaPressed = String(tab.textContent === language);
     text.textContent = draft.entity || language === "curl"
       ? SNIPPETS[language](draft.sent(), token() !== null)
-      : "Clients need the id of the entity.";
+      : "Enter an entity id to see the code for this client.";
   }
   const tools = [h("div.tabs", tabs), copier(() => text.textContent)];
-  return { node: card("As code", tools, text), draw };
+  return { node: card("Code", tools, text), draw };
 }

@@ -1,4 +1,4 @@
-// A command as code. Clients get it by their `send`, which is the same whatever the modules are.
+// Renders a command as code. The client snippets use `send`, which works for any entity type.
 
 import { address, path } from "./api.js";
 import { Exact, stringify } from "./json.js";
@@ -35,7 +35,7 @@ function forPython(value) {
 }
 
 /**
- * By language. Tokens are taken from the environment, so that none gets into a clipboard.
+ * Snippets by language. They read the token from the environment, so it is never copied.
  * @type {Record<string, (sent: Sent, hasToken: boolean) => string>}
  */
 export const SNIPPETS = {
@@ -49,16 +49,16 @@ export const SNIPPETS = {
   TypeScript: (sent, hasToken) => `import { connect } from "./quokka/index.js";
 
 const quokka = connect(${base()}${hasToken ? ", { token: process.env.QUOKKA_TOKEN! }" : ""});
-const answer = await quokka.send(${stringify(sent, "", forTypeScript)});`,
+const result = await quokka.send(${stringify(sent, "", forTypeScript)});`,
 
   Python: (sent, hasToken) => `${hasToken ? "import os\n" : ""}from quokka import connect
 
 quokka = connect(${base()}${hasToken ? ', token=os.environ["QUOKKA_TOKEN"]' : ""})
-answer = quokka.send(${stringify(sent, "", forPython)})`,
+result = quokka.send(${stringify(sent, "", forPython)})`,
 
   Go(sent, hasToken) {
     const request = stringify(sent.request)?.replaceAll("`", "\\u0060");
-    const members = [
+    const fields = [
       `EntityType: ${quoted(sent.entity_type)}`,
       `EntityID:   ${quoted(sent.entity_id)}`,
       `Name:       ${quoted(sent.command)}`,
@@ -71,8 +71,8 @@ answer = quokka.send(${stringify(sent, "", forPython)})`,
 if err != nil {
 \treturn err
 }
-answer, err := q.Send(ctx, quokka.Command{
-${members.filter(Boolean).map((line) => `\t${line},\n`).join("")}})`;
+result, err := q.Send(ctx, quokka.Command{
+${fields.filter(Boolean).map((line) => `\t${line},\n`).join("")}})`;
   },
 
   Rust(sent, hasToken) {
@@ -85,6 +85,6 @@ let client = quokka::connect_with(${base()}, options)?;`
       : `let client = quokka::connect(${base()})?;`;
     return `${client}
 let command: quokka::Command = serde_json::from_str(r${fence}"${text}"${fence})?;
-let answer = client.send(command).await?;`;
+let result = client.send(command).await?;`;
   },
 };

@@ -1,18 +1,18 @@
-// A JSON value as a tree. Only what is opened is built, so a megabyte is shown as fast as a line.
+// Renders a JSON value as a tree. Only expanded nodes are built, so large documents render fast.
 
 import { button, count, fill, h } from "./dom.js";
 import { brief, isNested, keyText } from "./json.js";
 
-/** About how many lines are shown unasked, beside those that are marked. */
+/** Roughly how many lines are expanded by default, in addition to highlighted ones. */
 const LINES = 60;
-/** How many members of one object or array are shown unasked, and how many more at each click. */
+/** How many entries of an object or array are shown by default, and how many each click adds. */
 const [FIRST, MORE] = [30, 200];
 const TEXT_MAX = 160;
 
 /**
  * @param {any} value
- * @param {string[][]} marked Places that are shown and lit.
- * @param {Map<string, boolean>} opened What was opened or closed by hand; kept up to date.
+ * @param {string[][]} marked Paths to reveal and highlight.
+ * @param {Map<string, boolean>} opened Nodes that the user expanded or collapsed. Updated in place.
  */
 export function tree(value, marked = [], opened = new Map()) {
   /** @type {Marks} */
@@ -34,7 +34,8 @@ function leaf(value) {
   if (typeof value !== "string") return h("span.figure", brief(value));
   const text = h("span.text", brief(value, TEXT_MAX));
   const whole = () => fill(text, JSON.stringify(value));
-  if (value.length > TEXT_MAX) text.append(button(`all ${count(value.length)} characters`, whole));
+  const label = `show all ${count(value.length)} characters`;
+  if (value.length > TEXT_MAX) text.append(button(label, whole));
   return text;
 }
 
@@ -55,7 +56,7 @@ function members(value, marks, path, drawing) {
     const more = h("div.line", button(`… ${count(to - from)} more`, show));
     return from < to ? [more] : [];
   };
-  // In a long list, what is marked must not be pushed out of sight.
+  // In a long list, keep highlighted entries in view.
   const first = marks?.size && keys.length > FIRST ? 2 : FIRST;
   drawing.lines += Math.min(keys.length, first);
   const lines = [];
@@ -76,7 +77,7 @@ function branch(key, value, marks, path, drawing) {
     value.every((item) => String(item).length < 20) && brief(value).length < 50;
   const length = isNested(value) ? Object.keys(value).length : 0;
   if (!length || isShort) return h(marks ? "div.line.lit" : "div.line", name, leaf(value));
-  const amount = (isList || length > 9) && h("span.dim", count(length, isList ? "item" : "member"));
+  const amount = (isList || length > 9) && h("span.dim", count(length, isList ? "item" : "field"));
   const summary = h(marks?.size === 0 ? "summary.lit" : "summary",
     name, amount, h("span.preview", " ", brief(value, 60)));
   const details = h("details", summary);

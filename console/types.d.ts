@@ -1,24 +1,24 @@
-// What the modules of the console hand to each other. For editors and `tsc`; it is not served.
+// Types shared by the console's modules. This file is for editors and `tsc`; it is not served.
 
-/** What is null or empty is left out. */
+/** Null and empty values are omitted. */
 type Query = Record<string, any> | URLSearchParams;
 
-/** An answer; `value` where it is JSON. */
+/** A response. `value` is set if the body is JSON. */
 type Reply = { status: number; headers: Headers; text: string; value: any };
 
 type Offer = import("./offer.js").Offer;
 
-/** What a screen is given. */
+/** The arguments of a screen. */
 interface Place {
-  /** Of the address, after the name of the screen. */
+  /** The path segments after the screen's name. */
   parts: string[];
   query: URLSearchParams;
   offer: Offer;
-  /** Aborted when the screen is left. */
+  /** Aborted when the user leaves the screen. */
   signal: AbortSignal;
 }
 
-/** An entity type, as far as whoever looks may use it. */
+/** An entity type, limited to what the signed-in user can access. */
 interface Type {
   name: string;
   idMax: number;
@@ -30,17 +30,17 @@ interface Type {
 interface Command {
   name: string;
   summary: string;
-  /** Of its request. */
+  /** The request schema. */
   schema: any;
-  /** Whether the server can make the id of the entity. */
+  /** Whether the server can generate the entity id. */
   makesId: boolean;
   /** Whether it is for new entities only. */
   isForNew: boolean;
-  /** Whether it only reads. */
+  /** Whether it is read-only. */
   reads: boolean;
 }
 
-/** A command as clients store it. Where `entity_id` is empty, the server makes one. */
+/** A command in the clients' storage format. If `entity_id` is empty, the server generates one. */
 interface Sent {
   entity_type: string;
   entity_id: string;
@@ -50,34 +50,34 @@ interface Sent {
   if_version?: import("./json.js").Exact;
 }
 
-/** What an answer means for a command. */
-type Verdict = { isInDoubt: boolean; said: Node };
+/** The outcome of a command, and the notice that describes it. */
+type Verdict = { isInDoubt: boolean; view: Node };
 
-/** A part of a form. Left empty, it reads `undefined`. */
+/** A form control. `read` returns `undefined` if it is empty. */
 type Field = { node: HTMLElement; read: () => any; hint?: string };
 
-/** Where a field stands. It is needed where it and all that it stands in are required. */
+/** The context of a field. `isNeeded` is true if the field and all its ancestors are required. */
 type Within = { offer: Offer; name: string; isNeeded: boolean; depth: number };
 
-/** What was added has no `before`, what was removed no `after`. */
+/** An addition has no `before`; a removal has no `after`. */
 type Change = { path: string[]; before?: any; after?: any };
 
-/** The ways to the marked places of a tree, at which they end. */
+/** A trie of the highlighted paths of a tree. */
 type Marks = Map<string, Marks>;
 
-/** How many lines a tree has so far, and what was opened or closed by hand. */
+/** How many lines a tree has so far, and which nodes the user expanded or collapsed. */
 type Drawing = { lines: number; opened: Map<string, boolean> };
 
 /** The schemas of a view's columns, `key` first. */
 type Columns = Record<string, any>;
 
-/** Gives what a button of dead letters does; without `entity`, to all. */
+/** Returns the click handler of a dead-letter action. Without `entity`, it applies to all. */
 type Settle = (how: "retry" | "skip", entity?: string) => () => Promise<void>;
 
-/** Gives what a button of tasks does: it asks first, and says in the end what the answer means. */
+/** Returns the click handler of a task action, which confirms, sends and reports the result. */
 type Act = (
-  method: string, target: string, question: string, done: (answer: any) => string,
+  method: string, target: string, question: string, done: (response: any) => string,
 ) => () => Promise<void>;
 
-/** A line of the metrics. */
+/** One Prometheus sample. */
 type Sample = { name: string; labels: Record<string, string>; value: number };

@@ -1,4 +1,4 @@
-// Views: queries by columns, how far a view is behind, and the events that it could not take.
+// The Views screen: queries, lag and dead letters.
 
 import { address, path, request, stream, withQuery } from "./api.js";
 import {
@@ -8,18 +8,18 @@ import {
 import { member, parse } from "./json.js";
 
 const PAGE = 50;
-/** Parameters that are no columns; a column of such a name is compared by `[eq]`. */
+/** Reserved parameter names. A column with such a name is compared using `[eq]`. */
 const RESERVED = /^(limit|cursor|wait|q|min|count|order|by|sum|avg|max)$/;
 const COMPARISONS = [
   ["eq", "="], ["gt", ">"], ["gte", "≥"], ["lt", "<"], ["lte", "≤"],
-  ["prefix", "begins with"], ["in", "one of"], ["is", "is null"],
+  ["prefix", "starts with"], ["in", "one of"], ["is", "is null"],
 ];
 
 /**
- * How a view does, as `GET /v1/views` tells it.
+ * Renders a view's status, as returned by `GET /v1/views`.
  * @type {(status: any) => any[]}
  */
-export const standing = ({ status, lag_events, lag_seconds, dead_letters }) => [
+export const statusBadges = ({ status, lag_events, lag_seconds, dead_letters }) => [
   badge({ running: "good", stopped: "bad" }[String(status)] ?? "warn", status),
   badge(lag_seconds > 5 ? "warn" : "quiet", lag_events > 0
     ? `${count(lag_events, "event")}, ${(+lag_seconds).toFixed(1)} s behind`
@@ -43,34 +43,34 @@ export async function views(place) {
   const list = links.length > 0 && side("Views", links);
   const lack = offer.lack("read views", "view", name);
   if (!names.includes(name)) return [list, main(name ?? "Views", null, lack)];
-  const [state, trouble, reason, letters] = [h("div.tools"), h("div"), h("div"), h("div")];
+  const [state, errorBox, reason, letters] = [h("div.tools"), h("div"), h("div"), h("div")];
   const lettersPath = path`/v1/admin/views/${name}/dead-letters`;
-  const told = h("div", { role: "status" });
+  const resultBox = h("div", { role: "status" });
   /** @type {Settle} */
   const settle = (how, entity) => async () => {
-    const question = `Leave the failed events of ${entity ?? "all"} out of ${name}, for good?`;
+    const question = `Permanently skip failed events of ${entity ?? "all entities"} in ${name}?`;
     if (how === "skip" && !confirm(question)) return;
-    const done = how === "skip" ? "What had failed is skipped." : "What fails again will stay.";
-    fill(told, await request(`${lettersPath}/${how}`, { entity }, signal, "POST")
-      .then(look).then(() => notice("quiet", done), failure));
+    const done = how === "skip" ? "Failed events skipped." : "Retrying. Failures will stay listed.";
+    fill(resultBox, await request(`${lettersPath}/${how}`, { entity }, signal, "POST")
+      .then(refresh).then(() => notice("quiet", done), failure));
   };
-  async function look() {
+  async function refresh() {
     const status = (await statuses()).find(({ view }) => view === name);
     if (!status) return;
-    renew(state, standing(status));
+    renew(state, statusBadges(status));
     renew(reason, status.reason && notice("bad", "The view has stopped", h("p", status.reason)));
     const total = status.dead_letters;
     renew(letters, total > 0 && deadLetters(await request(lettersPath, {}, signal), total, settle));
     if (!total) links[names.indexOf(name)].querySelector(".badge")?.remove();
   }
-  if (isOperator) repeat(2000, signal, trouble, look);
+  if (isOperator) repeat(2000, signal, errorBox, refresh);
   const columns = offer.views.get(name);
-  return [list, main(name, state, trouble, reason, told, letters,
+  return [list, main(name, state, errorBox, reason, resultBox, letters,
     columns ? await results(place, name, columns) : lack,
-    !isOperator && offer.refusal("see how far views are, or their dead letters", "admin:views"))];
+    !isOperator && offer.refusal("see view status or dead letters", "admin:views"))];
 }
 
-/** @type {(answer: { dead_letters: any[] }, total: number, settle: Settle) => HTMLElement} */
+/** @type {(response: { dead_letters: any[] }, total: number, settle: Settle) => HTMLElement} */
 function deadLetters({ dead_letters }, total, settle) {
   const rows = dead_letters.slice(0, PAGE).map(({ entity_type, entity_id, version, reason }) => {
     const entity = `${entity_type}/${entity_id}`;
@@ -84,16 +84,16 @@ function deadLetters({ dead_letters }, total, settle) {
   });
   return card("Dead letters",
     [button("Retry all", settle("retry")), button("Skip all", settle("skip"))],
-    table(["entity", "version", "why the view could not take it", ""], rows),
+    table(["entity", "version", "error", ""], rows),
     total > rows.length && empty(`And ${count(total - rows.length)} more.`));
 }
 
 /**
- * The query in the console's address is the one that the server gets.
+ * Renders query results. The query string in the console's URL is passed to the server.
  * @type {(place: Place, name: string, columns: Columns) => Promise<any[]>}
  */
 async function results({ query, signal }, name, columns) {
-  const [trouble, found] = [h("div"), h("div")];
+  const [errorBox, found] = [h("div"), h("div")];
   const place = path`/v1/views/${name}`;
   const asked = new URLSearchParams([...query]);
   if (!asked.has("limit")) asked.set("limit", String(PAGE));
@@ -118,33 +118,33 @@ async function results({ query, signal }, name, columns) {
     const heads = names.map((it) => head(it, !documents || "type" in columns[it]));
     const cells = rows.map((row) => names.map((it) => cell(member(row, it))));
     renew(found,
-      h("div.card", rows.length ? table(heads, cells) : empty("Nothing is found.")),
+      h("div.card", rows.length ? table(heads, cells) : empty("No results.")),
       h("div.pages",
         query.has("cursor") && h("a.button", { href: href({}) }, "First page"),
         next && h("a.button", { href: href({ cursor: next }) }, "Next page")));
   }
   try {
     draw(await request(place, asked, signal));
-    repeat(1000, signal, trouble, async () => {
+    repeat(1000, signal, errorBox, async () => {
       for await (const pages of stream(place, asked, signal)) {
-        fill(trouble);
+        fill(errorBox);
         draw(parse(pages[pages.length - 1]));
       }
     });
   } catch (error) {
-    fill(trouble, failure(error));
+    fill(errorBox, failure(error));
   }
   const copy = copier(() => address(withQuery(place, asked)), "Copy URL");
-  return [queryForm(name, columns, query, copy), trouble, found];
+  return [queryForm(name, columns, query, copy), errorBox, found];
 }
 
 /**
- * A group with its figures as members, such as `sum.price`.
+ * Flattens a group's aggregates into fields such as `sum.price`.
  * @type {(group: any) => any}
  */
 const flat = (group) => Object.fromEntries(Object.entries(group).flatMap(([key, value]) =>
   ["sum", "avg", "min", "max"].includes(key) && value?.constructor === Object
-    ? Object.entries(value).map(([column, figure]) => [`${key}.${column}`, figure])
+    ? Object.entries(value).map(([column, aggregate]) => [`${key}.${column}`, aggregate])
     : [[key, value]]));
 
 /** @type {(view: string, columns: Columns, query: URLSearchParams, copy: Node) => HTMLElement} */
@@ -166,8 +166,8 @@ function queryForm(view, columns, query, copy) {
     const [column, comparison] = key.split(/[[\]]/);
     if (!RESERVED.test(key)) add(column, comparison, value);
   }
-  const adder = button("Add a condition", () => add().firstChild.focus());
-  const words = search("Words", { id: "words", value: query.get("q") });
+  const adder = button("Add filter", () => add().firstChild.focus());
+  const words = search("Search", { id: "words", value: query.get("q") });
   const by = select("group by", [[""], ...named(/./).slice(1)], query.get("by"));
   const sum = select("sum", [[""], ...named(/integer|number/)], query.get("sum"));
   const find = () => {
@@ -183,6 +183,6 @@ function queryForm(view, columns, query, copy) {
   };
   return form("card.query", find, conditions, h("div.tools",
     adder, words, labelled(by), labelled(sum),
-    h("button.primary", { id: "find" }, "Find"), copy),
-    h("small", "Conditions, orders and groups need an index of the view; words need its search."));
+    h("button.primary", { id: "find" }, "Run query"), copy),
+    h("small", "Filters, sorting and grouping need an index. Search needs search columns."));
 }

@@ -1,4 +1,4 @@
-// Makes docs/images/console.png: an event of the tickets example, some versions ago.
+// Generates docs/images/console.png: an earlier version of an event from the tickets example.
 
 import assert from "node:assert/strict";
 import { statSync } from "node:fs";

@@ -1,4 +1,4 @@
-// The console as people use it. Each test has entities of its own, and a fresh profile.
+// End-to-end tests of the console. Each test uses its own entities and a fresh browser profile.
 
 import assert from "node:assert/strict";
 import { execFileSync, spawnSync } from "node:child_process";
@@ -11,7 +11,7 @@ import { setTimeout } from "node:timers/promises";
 import { binary, newProject, serve } from "./server.mjs";
 import { field, follow, launch, press, sees, seesVersion, undescribed, visit } from "./visit.mjs";
 
-/** Beyond 2^53, and odd: a double makes 9007199254740992 of it. */
+/** Odd and beyond 2^53: a double rounds it to 9007199254740992. */
 const LARGE = "9007199254740993";
 const MARKUP = `<img src=x onerror="document.title='run'">`;
 const [ADMIN, ANN, GONE] = ["admin", "ann", "gone"].map((name) => `qk_${name}${"x".repeat(40)}`);
@@ -44,7 +44,7 @@ writeFileSync(`${project}/views/picky.js`, `
   export default {
     from: ["customer"], columns: { name: "string" },
     map({ entity_id, state: { name } }) {
-      if (name === "Nobody") throw new Error("that is no name");
+      if (name === "Nobody") throw new Error("invalid name");
       return { key: entity_id, set: { name } };
     },
   };`);
@@ -67,7 +67,7 @@ after(() => Promise.all([browser.close(), server.stop()]));
 const versionOf = async (entity) => JSON.parse(await server.ask(`/v1/entities/${entity}`)).version;
 const valueOf = (page, name) => field(page, name).inputValue();
 
-/** A test that begins signed in. `open` goes to another place, and waits for its screen. */
+/** Defines a test that starts signed in. `open` navigates and waits for the new screen. */
 function signedIn(name, { token = ADMIN, ...options }, steps) {
   const visitor = { name, token, ...options };
   test(name, { timeout: 300_000 }, () => visit(browser, server.base, visitor, async (page) => {
@@ -97,7 +97,7 @@ await send("order/o-2/place", { ...order, customer: "bob", total: 700 });
 
 await send("alarm/phone/set", { wake_up_everybody: { in: "9days", request: { text: MARKUP } } });
 
-test("a request that is not described would be noticed", async () => {
+test("requests missing from the OpenAPI document are detected", async () => {
   const openapi = JSON.parse(await server.ask("/v1/openapi.json"));
   const faults = (method, path) =>
     undescribed(openapi, server.base, { method, url: server.base + path }).length;
@@ -107,7 +107,7 @@ test("a request that is not described would be noticed", async () => {
   assert.equal(faults("POST", "/v1/cluster/view"), 1);
 });
 
-test("a token is asked for, kept in the tab alone, and asked for again when it ends", (t) =>
+test("a token is required, stored only in the tab, and requested again when revoked", (t) =>
   visit(browser, server.base, { name: t.name, token: GONE, failures: /401/ }, async (page) => {
     const signIn = async (token) => {
       await field(page, "Token").fill(token);
@@ -115,23 +115,23 @@ test("a token is asked for, kept in the tab alone, and asked for again when it e
     };
     await page.goto(`${server.base}/console#/documents/event/jazz`);
     await signIn("qk_wrong");
-    await sees(page, ".notice", "does not take this token");
+    await sees(page, ".notice", "The token is invalid");
     await signIn(GONE);
     await seesVersion(page, 4);
     const { cookies, origins } = await page.context().storageState();
     assert.deepEqual([cookies, origins], [[], []]);
     await press(page, "Sign out");
-    await sees(page, "h1", "asks who you are");
+    await sees(page, "h1", "Authentication required");
     assert.equal(await page.evaluate(() => sessionStorage.length), 0);
     await signIn(GONE);
     await follow(page, "Live");
     await sees(page, "h1", "following");
     writeFileSync(`${project}/quokka.toml`, settings);
     server.hangUp();
-    await sees(page, ".notice", "does not take this token");
+    await sees(page, ".notice", "The token is invalid");
   }));
 
-signedIn("the slider shows what each command changed and was told", {}, async (page, open) => {
+signedIn("the slider shows each command's changes and response", {}, async (page, open) => {
   await open("");
   await follow(page, "event");
   await follow(page, "jazz");
@@ -142,7 +142,7 @@ signedIn("the slider shows what each command changed and was told", {}, async (p
   await seesVersion(page, 3);
   await sees(page, "h2", "reserve rejected");
   await sees(page, "dl", /order-2.*admin.*count: 3.*sold_out/s);
-  await sees(page, ".empty", "stayed as it was");
+  await sees(page, ".empty", "did not change");
   await page.getByRole("button", { name: /^2\s*reserve/ }).click();
   await sees(page, ".changes", "12 → 2");
   await sees(page, "dl", "total: 25000");
@@ -151,7 +151,7 @@ signedIn("the slider shows what each command changed and was told", {}, async (p
   await seesVersion(page, 2);
 });
 
-signedIn("ids are paged and jumped to", { failures: /404/ }, async (page, open) => {
+signedIn("the list is paginated and jumps to an id", { failures: /404/ }, async (page, open) => {
   const lines = Array.from({ length: 60 }, (_, at) => JSON.stringify({
     entity_type: "payment", entity_id: `p-${100 + at}`, command: "receive",
     request: { order: "o-1", amount: at },
@@ -162,9 +162,9 @@ signedIn("ids are paged and jumped to", { failures: /404/ }, async (page, open) 
   assert.equal(await page.locator("tbody tr").count(), 50);
   await follow(page, "Next page");
   await sees(page, "tbody tr:first-child", "p-150");
-  await field(page, "Go to an id").fill("p-130");
+  await field(page, "Go to id").fill("p-130");
   await sees(page, "tbody tr:first-child", "p-130");
-  await field(page, "Go to an id").fill("nobody");
+  await field(page, "Go to id").fill("nobody");
   await page.keyboard.press("Enter");
   await sees(page, ".notice", "There is no such entity");
 });
@@ -178,7 +178,7 @@ signedIn("numbers are exact, and documents are never markup", {}, async (page, o
     if (!place.startsWith("live")) await sees(page, "main", LARGE);
     assert.equal(await page.locator("main img").count(), 0);
   }
-  // The page follows the document. As doubles, these two would be the same.
+  // The page follows the document. As doubles, these two values would be equal.
   await send("note/odd/put", `{"amount":9007199254740992}`);
   await sees(page, ".changes", `amount${LARGE} → 9007199254740992`);
   await open("live?type=note&id=odd");
@@ -186,7 +186,7 @@ signedIn("numbers are exact, and documents are never markup", {}, async (page, o
   await sees(page, "tbody tr:first-child", `{amount: ${LARGE}}`);
 });
 
-signedIn("of a megabyte, what changed is shown, and the rest is found", {}, async (page, open) => {
+signedIn("a 1 MB document shows its changes and is searchable", {}, async (page, open) => {
   const item = (_, at) => ({ sku: `sku-${at}`, price: 500, text: "long ".repeat(92) });
   await send("note/large/put", { items: Array.from({ length: 2000 }, item) });
   await send("note/large/mark", { at: 1500 });
@@ -201,7 +201,7 @@ signedIn("of a megabyte, what changed is shown, and the rest is found", {}, asyn
   await sees(page, "summary", "sku-201");
 });
 
-signedIn("a command keeps its id until a new one is asked for", { failures: /422|400/ },
+signedIn("a command keeps its id until a new one is requested", { failures: /422|400/ },
   async (page, open) => {
     await send("account/bea/open", { amount: 100 });
     await open("documents/account/bea");
@@ -209,55 +209,55 @@ signedIn("a command keeps its id until a new one is asked for", { failures: /422
     await field(page, "amount").fill("30");
     const id = await valueOf(page, "command id");
     await press(page, "Send");
-    await sees(page, ".outcome", /Done, as version 2.*balance: 70/s);
+    await sees(page, ".outcome", /Accepted at version 2.*balance: 70/s);
     await page.reload();
     await press(page, "Send");
-    await sees(page, ".outcome", /Already done, as version 2.*balance: 70/s);
+    await sees(page, ".outcome", /Already accepted at version 2.*balance: 70/s);
     await field(page, "amount").fill("500");
     await press(page, "Send");
-    await sees(page, ".outcome", "This id was used for something else");
+    await sees(page, ".outcome", "This id belongs to a different request");
     assert.deepEqual([await valueOf(page, "command id"), await versionOf("account/bea")], [id, 2]);
-    await press(page, "A new one");
+    await press(page, "New id");
     await page.getByRole("button", { name: "Send", exact: true }).dblclick();
-    await sees(page, ".outcome", /ejected, as version 3.*insufficient_funds/s);
+    await sees(page, ".outcome", /ejected at version 3.*insufficient_funds/s);
     assert.equal(await versionOf("account/bea"), 3);
-    await press(page, "A new one");
+    await press(page, "New id");
     await field(page, "amount").fill("0");
     await press(page, "Send");
-    await sees(page, ".outcome", /It did not happen.*minimum/s);
+    await sees(page, ".outcome", /Not applied.*minimum/s);
   });
 
-signedIn("an outcome that nobody knows is said to be so", { failures: /ERR_|50[234]/ },
+signedIn("an unknown outcome is reported as unknown", { failures: /ERR_|50[234]/ },
   async (page, open) => {
     await open("send/account/deposit?id=cid");
     await field(page, "amount").fill("7");
-    const answerOnce = (answer) => page.route("**/cid/deposit", answer, { times: 1 });
+    const respondOnce = (answer) => page.route("**/cid/deposit", answer, { times: 1 });
     const problem = (status, code) => (route) =>
-      route.fulfill({ status, json: { type: `/problems/${code}`, code, detail: `told ${code}` } });
-    await answerOnce((route) => route.fetch().then(() => route.abort()));
+      route.fulfill({ status, json: { type: `/problems/${code}`, code, detail: `got ${code}` } });
+    await respondOnce((route) => route.fetch().then(() => route.abort()));
     await press(page, "Send");
-    await sees(page, ".outcome", /Nobody knows whether it happened.*No answer came/s);
+    await sees(page, ".outcome", /Outcome unknown.*No response received/s);
     await open("send/account/deposit?id=another");
     await page.reload();
-    await sees(page, ".outcome", "Nobody knows");
+    await sees(page, ".outcome", "Outcome unknown");
     assert.ok(await field(page, "amount").isDisabled());
-    for (const [answer, said] of [
-      [(route) => route.fulfill({ status: 502, body: "Bad Gateway" }), /Nobody knows.*502/s],
-      [problem(504, "outcome-unknown"), /Nobody knows.*told outcome-unknown/s],
-      [problem(503, "overloaded"), "This try did nothing, but an earlier one may have"],
+    for (const [answer, expected] of [
+      [(route) => route.fulfill({ status: 502, body: "Bad Gateway" }), /Outcome unknown.*502/s],
+      [problem(504, "outcome-unknown"), /Outcome unknown.*got outcome-unknown/s],
+      [problem(503, "overloaded"), "This attempt failed, but an earlier one may have"],
     ]) {
-      await answerOnce(answer);
-      await press(page, "Send the same again");
-      await sees(page, ".outcome", said);
+      await respondOnce(answer);
+      await press(page, "Retry");
+      await sees(page, ".outcome", expected);
     }
     page.once("dialog", (dialog) => dialog.dismiss());
-    await press(page, "A new one");
-    await press(page, "Send the same again");
-    await sees(page, ".outcome", /Already done, as version 1.*balance: 7/s);
+    await press(page, "New id");
+    await press(page, "Retry");
+    await sees(page, ".outcome", /Already accepted at version 1.*balance: 7/s);
     assert.equal(await versionOf("account/cid"), 1);
   });
 
-signedIn("a form follows its schema, or takes JSON", {}, async (page, open) => {
+signedIn("a form follows its schema or accepts JSON", {}, async (page, open) => {
   await open("send/event/announce");
   await field(page, "title").fill("Opera");
   await press(page, "Add to categories");
@@ -266,13 +266,13 @@ signedIn("a form follows its schema, or takes JSON", {}, async (page, open) => {
       await field(page, `categories.${name}`).nth(at).fill(values[place]);
     }
   }
-  await press(page, "As JSON");
+  await press(page, "Edit as JSON");
   const typed = await valueOf(page, "request");
   await field(page, "request").fill(typed.replace("{", '{"extra":1,'));
-  await press(page, "As fields");
-  await sees(page, "small", "The fields cannot hold this");
+  await press(page, "Edit as form");
+  await sees(page, "small", "The form cannot represent this JSON");
   await field(page, "request").fill(typed.replace("5000", "6000"));
-  await press(page, "As fields");
+  await press(page, "Edit as form");
   await page.getByRole("button", { name: "Remove" }).first().click();
   await press(page, "Send");
   await page.getByRole("link", { name: /^Open event\// }).click();
@@ -280,14 +280,14 @@ signedIn("a form follows its schema, or takes JSON", {}, async (page, open) => {
 });
 
 const permissions = ["clipboard-read", "clipboard-write"];
-signedIn("copied code sends the very same command", { permissions },
+signedIn("copied code sends an identical command", { permissions },
   async (page, open) => {
     await open("send/note/pay?id=copied");
     await field(page, "amount").fill(LARGE);
     await field(page, "text").fill(`it's "#1" \\ \`$HOME\` ü`);
     await field(page, "if version").fill("0");
     await press(page, "Send");
-    await sees(page, ".outcome", "Done");
+    await sees(page, ".outcome", "Accepted");
     assert.match(await server.ask("/v1/entities/note/copied"), new RegExp(`"amount":${LARGE},`));
     const codeOf = async (language) => {
       await press(page, language);
@@ -305,7 +305,7 @@ signedIn("copied code sends the very same command", { permissions },
     assert.match(head, /idempotency-replayed: true/i);
     assert.doesNotMatch(head, /idempotency-mismatch/i);
 
-    // On another entity it is handled anew, so that its request can be compared.
+    // On another entity the command is not a replay, so the resulting states can be compared.
     const stateOf = async (id) =>
       (await server.ask(`/v1/entities/note/${id}`)).match(/"state":\{.*\},/)[0];
     run(binary, "client", "typescript", "--to", "quokka");
@@ -321,7 +321,7 @@ signedIn("copied code sends the very same command", { permissions },
       run("python3", "python/sent.py");
       assert.equal(await stateOf("by-py"), await stateOf("copied"));
     } else {
-      console.log("left out: the copy as Python, which needs Python 3.11");
+      console.log("left out: the Python snippet, which needs Python 3.11");
     }
     const { text } = JSON.parse(await server.ask("/v1/entities/note/copied")).state;
     assert.equal(JSON.parse((await codeOf("Go")).split("`")[1]).text, text);
@@ -336,24 +336,24 @@ signedIn("the feed is followed, filtered and paused", {}, async (page, open) => 
   await press(page, "Pause");
   await sees(page, "h1", "paused");
   await send("account/dan/charge", { amount: 12 });
-  // The feed holds the events of all tests before, so only those of this entity are looked at.
+  // The feed contains the events of all earlier tests, so count only this entity's.
   assert.equal(await page.locator("tbody tr", { hasText: "account/dan" }).count(), 1);
-  await press(page, "Go on");
+  await press(page, "Resume");
   await sees(page, "tbody tr:first-child", /account\/dan.*rejected: insufficient_funds/);
-  await field(page, "rejected, too").click();
+  await field(page, "include rejected").click();
   await sees(page, "tbody tr:first-child", /account\/dan.*amount: 11/);
   await field(page, "Type").selectOption("order");
   await page.locator("tbody tr:first-child", { hasText: "order/" }).getByRole("link").click();
   await seesVersion(page, 1);
 });
 
-signedIn("a view is asked, and stays up to date", { failures: /400/ }, async (page, open) => {
+signedIn("view query results stay up to date", { failures: /400/ }, async (page, open) => {
   await open("views/order");
   await sees(page, ".top", /running.*up to date/);
-  await press(page, "Add a condition");
+  await press(page, "Add filter");
   await field(page, "Column").selectOption("customer");
   await field(page, "Value").fill("bob");
-  await press(page, "Find");
+  await press(page, "Run query");
   await sees(page, "tbody tr:only-child", "o-2");
   await send("order/o-2/pay", {});
   await sees(page, "tbody tr:only-child", "paid");
@@ -362,32 +362,32 @@ signedIn("a view is asked, and stays up to date", { failures: /400/ }, async (pa
   await press(page, "Remove");
   await field(page, "group by").selectOption("event");
   await field(page, "sum").selectOption("total");
-  await press(page, "Find");
+  await press(page, "Run query");
   await sees(page, "table", /eventcountsum\.totaljazz23200/);
 });
 
-signedIn("dead letters are tried again and skipped", {}, async (page, open) => {
+signedIn("dead letters are retried and skipped", {}, async (page, open) => {
   await send("customer/nobody/register", { name: "Nobody", email: "no@example.org" });
   await open("views/picky");
-  await sees(page, "tr", /customer\/nobody.*that is no name/s);
+  await sees(page, "tr", /customer\/nobody.*invalid name/s);
   await sees(page, ".top", "1 dead letter");
   await press(page, "Retry");
-  await sees(page, ".notice", "What fails again will stay");
-  // Only what has failed is skipped, not what is about to be tried.
+  await sees(page, ".notice", "Failures will stay listed");
+  // Skip applies only to failed events, not to those waiting for a retry.
   const hasFailed = async () =>
-    /no name/.test(await server.ask("/v1/admin/views/picky/dead-letters"));
+    /invalid name/.test(await server.ask("/v1/admin/views/picky/dead-letters"));
   while (!(await hasFailed())) await setTimeout(50);
   page.once("dialog", (dialog) => dialog.accept());
   await press(page, "Skip");
-  await sees(page, ".notice", "is skipped");
+  await sees(page, ".notice", "events skipped");
   await page.locator("h2", { hasText: "Dead letters" }).waitFor({ state: "detached" });
 });
 
-/** Presses a button of the task that holds this text, and answers its question. */
+/** Clicks a button of the task that contains this text, and handles the confirmation dialog. */
 async function actOn(page, text, name, answer = "accept") {
   page.once("dialog", (dialog) => dialog[answer]());
   const task = page.locator(".task", { hasText: text });
-  // The list may be drawn anew between pressing a mouse button and letting it go.
+  // The list may be redrawn between mouse down and mouse up.
   await task.getByRole("button", { name }).dispatchEvent("click");
 }
 
@@ -399,19 +399,19 @@ signedIn("the tasks of an entity are shown, run and cancelled", {}, async (page,
   await open("documents/alarm/a");
   const commands = await page.locator(".senders a").allInnerTexts();
   assert.deepEqual(commands, ["jam", "ring", "set", "tasks"]);
-  await sees(page, "dl", /sets.*weekly.*every: "7days".*cancelsdaily/s);
+  await sees(page, "dl", /scheduled.*weekly.*every: "7days".*cancelleddaily/s);
   assert.deepEqual(await page.locator(".task b").allInnerTexts(), ["early", "needless", "weekly"]);
   await actOn(page, "weekly", "Cancel", "dismiss");
   await actOn(page, "early", "Run now");
   await sees(page, ".changes", 'rung"early"');
   await actOn(page, "needless", "Cancel");
-  await sees(page, ".notice", "needless of alarm/a is cancelled, by version 5");
-  await sees(page, "dl", /sent byadmin.*cancelsneedless/s);
+  await sees(page, ".notice", "needless of alarm/a was cancelled at version 5");
+  await sees(page, "dl", /calleradmin.*cancelledneedless/s);
   await page.locator(".task", { hasText: "needless" }).waitFor({ state: "detached" });
   assert.deepEqual(await page.locator(".task b").allInnerTexts(), ["weekly"]);
 });
 
-signedIn("tasks are paged, and show why they fail", { failures: /404/ }, async (page, open) => {
+signedIn("tasks are paginated and show why they fail", { failures: /404/ }, async (page, open) => {
   const many = Array.from({ length: 60 }, (_, at) => [`t${100 + at}`, { in: "9days" }]);
   await send("alarm/many/set", Object.fromEntries(many));
   await send("alarm/jammed/set", { bell: { in: 0, run: "jam", request: MARKUP } });
@@ -420,7 +420,7 @@ signedIn("tasks are paged, and show why they fail", { failures: /404/ }, async (
   await follow(page, "Next page");
   await sees(page, ".task:first-child", "t150");
   await follow(page, "stuck");
-  await sees(page, ".empty", "None.");
+  await sees(page, ".empty", "No tasks.");
   await open("tasks");
   await field(page, "type or type/id").fill("nothing");
   await page.keyboard.press("Enter");
@@ -429,10 +429,10 @@ signedIn("tasks are paged, and show why they fail", { failures: /404/ }, async (
   await sees(page, ".reason", /failed attempt.*handler-failed.*<img src=x/);
   assert.equal(await page.locator("main img").count(), 0);
   await actOn(page, "bell", "Cancel");
-  await sees(page, ".empty", "None.");
+  await sees(page, ".empty", "No tasks.");
 });
 
-test("after a restore, calls are said to be held, and released", async (t) => {
+test("after a restore, calls are shown as held and can be released", async (t) => {
   const project = newProject();
   writeFileSync(`${project}/entities/alarm.js`, ALARM);
   const post = createServer((request, response) => response.end()).listen(0, "127.0.0.1");
@@ -456,7 +456,7 @@ test("after a restore, calls are said to be held, and released", async (t) => {
     await sees(page, ".task", /bellstuck.*36 failed attempts\. it broke/);
     await sees(page, ".task", /mailoverduecall.*msg_/);
     await actOn(page, "mail", "Run now");
-    await sees(page, ".notice", "runs once calls are released");
+    await sees(page, ".notice", "will run when calls are released");
     page.once("dialog", (dialog) => dialog.accept());
     await press(page, "Release");
     await page.locator(".notice", { hasText: "Calls are held" }).waitFor({ state: "detached" });
@@ -466,46 +466,46 @@ test("after a restore, calls are said to be held, and released", async (t) => {
 
 signedIn("health shows nodes and commands", {}, async (page, open) => {
   await open("health");
-  await sees(page, ".notice", "The node node-1 is ready");
-  await sees(page, "tr", /node-1.*this one.*64/);
+  await sees(page, ".notice", "Node node-1 is ready");
+  await sees(page, "tr", /node-1.*this node.*64/);
   await sees(page, "tr", /^event\.reserve11000/);
   await sees(page, "tr", /category.*running/);
-  await sees(page, ".empty", "Nothing is archived");
+  await sees(page, ".empty", "No archived events");
 });
 
-signedIn("a customer sees what is hers, and is told what is not", { token: ANN, failures: /403/ },
+signedIn("a customer sees only her own data, and why", { token: ANN, failures: /403/ },
   async (page, open) => {
     await open("documents");
     assert.deepEqual(await page.locator(".side a, tbody a").allInnerTexts(), ["account", "ann"]);
     await follow(page, "ann");
     await sees(page, ".changes", "100 → 105");
-    await sees(page, ".notice", /You may not see the commands.*history:account/);
+    await sees(page, ".notice", /not have permission to see the command history.*history:account/);
     assert.deepEqual(await page.locator(".senders a").allInnerTexts(), ["charge"]);
     await open("send/account/charge?id=bea");
     await field(page, "amount").fill("1");
     await press(page, "Send");
-    await sees(page, ".outcome", /It did not happen.*403 forbidden/s);
-    for (const [place, said] of [
-      ["documents/account/bea", "You may not do this"],
-      ["documents/event", /no event here that your token allows.*read:event/],
-      ["live", "You may not do this"],
-      ["health", /You may not see the nodes.*admin:cluster/],
-      ["tasks", /You may not see the timers and calls.*admin:tasks/],
-      ["views", /You may not see how far views are.*admin:views/],
+    await sees(page, ".outcome", /Not applied.*403 forbidden/s);
+    for (const [place, expected] of [
+      ["documents/account/bea", "Permission denied"],
+      ["documents/event", /event was not found, or your token lacks permission.*read:event/],
+      ["live", "Permission denied"],
+      ["health", /not have permission to see the nodes.*admin:cluster/],
+      ["tasks", /not have permission to list all timers and calls.*admin:tasks/],
+      ["views", /not have permission to see view status.*admin:views/],
     ]) {
       await open(place);
-      await sees(page, ".notice", said);
+      await sees(page, ".notice", expected);
     }
     await sees(page, "tbody tr:only-child", "o-1");
   });
 
-signedIn("the keyboard alone will do", {}, async (page, open) => {
+signedIn("the console works with the keyboard alone", {}, async (page, open) => {
   const { keyboard } = page;
   const focused = () =>
     page.evaluate(() => document.activeElement.ariaLabel ?? document.activeElement.textContent);
   const tabTo = async (name, key = "Tab") => {
     for (let presses = 0; (await focused()) !== name; presses++) {
-      assert.ok(presses < 40, `${key} does not lead to ${name}`);
+      assert.ok(presses < 40, `${key} does not reach ${name}`);
       await keyboard.press(key);
     }
   };
@@ -530,8 +530,8 @@ signedIn("the keyboard alone will do", {}, async (page, open) => {
   await sees(page, "h1", "Health");
 });
 
-/** In the page: the texts that stand out less from what is behind them than WCAG AA asks. */
-function faintTexts() {
+/** Runs in the page. Returns the elements whose text contrast is below WCAG AA. */
+function lowContrastElements() {
   const canvas = new OffscreenCanvas(1, 1).getContext("2d", { willReadFrequently: true });
   const lightOf = (colours) => {
     for (const colour of colours) (canvas.fillStyle = colour), canvas.fillRect(0, 0, 1, 1);
@@ -569,18 +569,18 @@ for (const colorScheme of ["light", "dark"]) {
       await open(place);
       await sees(page, selector, text);
       assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 360, place);
-      assert.deepEqual(await page.evaluate(faintTexts), [], place);
+      assert.deepEqual(await page.evaluate(lowContrastElements), [], place);
     }
   });
 }
 
-test("an open server asks for no token, and one that is gone is missed", async (t) => {
+test("an open server needs no token, and a stopped server is reported", async (t) => {
   const port = execFileSync("tests/tools/free-port").toString().trim();
   const settings = { QUOKKA_ADMIN__LISTEN: `127.0.0.1:${port}` };
   const open = await serve(newProject(), { settings });
   t.after(open.stop);
   const operators = `http://127.0.0.1:${port}`;
-  await visit(browser, operators, { name: "the address of operators" }, async (page) => {
+  await visit(browser, operators, { name: "the admin listener" }, async (page) => {
     await page.goto(`${operators}/console`);
     await sees(page, ".notice", "open the console at the server's other address (listen)");
     await follow(page, "Health");
@@ -588,12 +588,12 @@ test("an open server asks for no token, and one that is gone is missed", async (
   });
   await visit(browser, open.base, { name: t.name, failures: /ERR_/ }, async (page) => {
     await page.goto(`${open.base}/console`);
-    await sees(page, ".empty", "There are none yet");
+    await sees(page, ".empty", "No documents yet");
     await follow(page, "Health");
     await sees(page, ".notice", /To see the nodes.*admin\.listen/);
     await sees(page, ".notice", "is ready");
     await open.stop();
-    await sees(page, ".notice", "No answer from the server");
+    await sees(page, ".notice", "No response from the server");
     assert.doesNotMatch(await page.locator("main").innerText(), /is ready/);
   });
 });

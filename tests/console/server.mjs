@@ -1,4 +1,4 @@
-// A server for the console to show: the tickets example, in a folder of its own.
+// A server for the console tests: the tickets example, in a temporary directory.
 
 import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
@@ -9,19 +9,19 @@ import { createInterface } from "node:readline";
 
 export const binary = process.env.TEST_BINARY;
 
-/** A new project, which is removed when this program ends. */
+/** Creates a project that is removed when this process exits. */
 export function newProject() {
-  const folder = mkdtempSync(join(tmpdir(), "quokka-console-"));
-  process.on("exit", () => rmSync(folder, { recursive: true, force: true, maxRetries: 5 }));
-  execFileSync(binary, ["new", "shop", "--template", "tickets"], { cwd: folder });
-  return join(folder, "shop");
+  const directory = mkdtempSync(join(tmpdir(), "quokka-console-"));
+  process.on("exit", () => rmSync(directory, { recursive: true, force: true, maxRetries: 5 }));
+  execFileSync(binary, ["new", "shop", "--template", "tickets"], { cwd: directory });
+  return join(directory, "shop");
 }
 
-/** Serves a project until `stop`. `settings` are variables, such as `QUOKKA_ADMIN__LISTEN`. */
+/** Serves a project until `stop`. `settings` are environment variables. */
 export async function serve(project, { token, settings } = {}) {
   const env = {
     ...process.env,
-    // An unoptimised program on a busy machine takes its time over a large document.
+    // A debug build on a busy machine is slow with large documents.
     QUOKKA_HANDLERS__TIME_LIMIT: "10s",
     QUOKKA_COMMANDS__TIMEOUT: "25s",
     QUOKKA_CLUSTER__NODE: "node-1",
@@ -38,10 +38,10 @@ export async function serve(project, { token, settings } = {}) {
     createInterface(child.stdout).on("line", (line) => {
       if (line.includes("quokka listens on ")) resolve(line.split(" ").pop());
     });
-    ended.then(() => reject(new Error(`the server has ended:\n${log}`)));
+    ended.then(() => reject(new Error(`the server exited:\n${log}`)));
   });
 
-  /** The text of an answer. A command that is rejected is recorded, and so no failure. */
+  /** Returns the response body. A rejection is a recorded outcome, so it does not throw. */
   async function ask(path, { headers, ...options } = {}) {
     const shown = { ...(token && { Authorization: `Bearer ${token}` }), ...headers };
     const response = await fetch(base + path, { ...options, headers: shown });
@@ -50,7 +50,7 @@ export async function serve(project, { token, settings } = {}) {
     return text;
   }
 
-  /** `request` is a value, or its JSON where numbers have to be exact. */
+  /** `request` is a value, or a JSON string if numbers must be exact. */
   const send = (path, request, id = crypto.randomUUID()) =>
     ask(`/v1/entities/${path}`, {
       method: "POST",

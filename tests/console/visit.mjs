@@ -1,32 +1,32 @@
-// A visit to the console, during which it must make no request that the server does not describe
-// to that visitor, and give the browser nothing to complain of.
+// A browser session. It fails if the console makes a request that is not in the user's OpenAPI
+// document, or if the browser logs an error or a warning.
 
 import assert from "node:assert/strict";
 import { fileURLToPath } from "node:url";
 
 export const { launch } = await import(process.env.BROWSER_MODULE);
 
-const FOLDER = fileURLToPath(new URL("../../console/", import.meta.url));
-/** Only a test that fails waits so long. */
-const PATIENCE = 60_000;
+const DIRECTORY = fileURLToPath(new URL("../../console/", import.meta.url));
+/** Only a failing test waits this long. */
+const TIMEOUT = 60_000;
 
-/** Opens a page in a profile of its own. `options` are those of a context of Playwright. */
+/** Opens a page in a fresh profile. `options` are Playwright context options. */
 export async function openPage(browser, options) {
   const context = await browser.newContext({ viewport: { width: 1200, height: 700 }, ...options });
-  context.setDefaultTimeout(PATIENCE);
+  context.setDefaultTimeout(TIMEOUT);
   if (process.env.TEST_FROM_DISK) {
     await context.route(/\/console(\/|$)/, (route) => {
       const file = new URL(route.request().url()).pathname.split("/")[2] ?? "index.html";
       const headers = { "Content-Security-Policy": "default-src 'self'" };
-      return route.fulfill({ path: FOLDER + file, headers });
+      return route.fulfill({ path: DIRECTORY + file, headers });
     });
   }
   return context.newPage();
 }
 
 /**
- * Has `steps` use a page. `failures` matches what the test makes fail, as the browser logs it: the
- * status of an answer, or the name of an error.
+ * Runs `steps` on a page. `failures` matches the failures that the test expects, as the browser
+ * logs them: a response status or an error name.
  */
 export async function visit(browser, base, { name, token, failures, ...options }, steps) {
   const headers = token ? { Authorization: `Bearer ${token}` } : {};
@@ -51,13 +51,13 @@ export async function visit(browser, base, { name, token, failures, ...options }
     console.log(`${name}:\n${complaints.join("\n")}\nThe page shows:\n${shown.slice(0, 2000)}`);
     throw error;
   } finally {
-    const folder = process.env.TEST_SCREENSHOTS;
-    if (folder) await page.screenshot({ path: `${folder}/${name.replace(/\W+/g, "-")}.png` });
+    const directory = process.env.TEST_SCREENSHOTS;
+    if (directory) await page.screenshot({ path: `${directory}/${name.replace(/\W+/g, "-")}.png` });
     await page.context().close();
   }
 }
 
-/** What of a request an OpenAPI document does not describe. */
+/** Lists the parts of a request that the OpenAPI document does not describe. */
 export function undescribed({ paths, components }, base, { method, url, headers = {} }) {
   const { origin, pathname, searchParams } = new URL(url);
   if (process.env.TEST_FROM_DISK && pathname.startsWith("/console")) return [];
@@ -75,11 +75,11 @@ export function undescribed({ paths, components }, base, { method, url, headers 
     .map((name) => `not described: ${name} of ${method} ${pathname}`);
 }
 
-/** Waits until an element of this selector is seen that holds the text. */
+/** Waits for a visible element that matches the selector and contains the text. */
 export const sees = (page, selector, text) =>
   page.locator(selector, { hasText: text }).first().waitFor();
 
-/** Waits until the screen of one document shows this version. */
+/** Waits until the document screen shows this version. */
 export const seesVersion = (page, version) => page.locator(`[data-shown="${version}"]`).waitFor();
 
 export const press = (page, name) => page.getByRole("button", { name, exact: true }).click();
