@@ -1,8 +1,8 @@
-// Package quokka is a client of quokka, with the types of your entities and views.
+// Package quokka is a quokka client with generated types for your entities and views.
 //
-// A call is tried until there is an answer or its deadline has come, always with the same command
-// ids. Its error is a [*Rejected], [*Refused], [*Unavailable], [*Unknown] or [*Unreadable]; after
-// any other one, nothing has happened.
+// A call is retried, always with the same command ids, until it gets a response or reaches its
+// deadline. Its error is a [*Rejected], [*Refused], [*Unavailable], [*Unknown] or [*Unreadable].
+// Any other error means that nothing was applied.
 package quokka
 
 import (
@@ -29,21 +29,22 @@ const (
 	longestWait = 2 * time.Second
 )
 
-// Options of a client. Each may be left out.
+// Options configures a client. All fields are optional.
 type Options struct {
-	// Deadline bounds a call with all its tries: 30 s. The context may set an earlier one.
+	// Deadline limits a call, including retries. The default is 30 s. The context may set an earlier
+	// deadline.
 	Deadline time.Duration
-	// TryTimeout bounds one try: 15 s.
+	// TryTimeout limits one attempt. The default is 15 s.
 	TryTimeout time.Duration
-	// Token is shown to the server.
+	// Token is the bearer token sent to the server.
 	Token string
-	// TokenFunc takes the place of Token, and is asked before each try. If it fails, the try does.
+	// TokenFunc replaces Token and is called before each attempt. If it fails, the attempt fails.
 	TokenFunc func(context.Context) (string, error)
-	// TLS has authorities of your own (RootCAs) and client certificates.
+	// TLS configures your own CAs (RootCAs) and client certificates.
 	TLS *tls.Config
 }
 
-// A Client keeps connections to the nodes of one database. Goroutines may share it.
+// A Client holds connections to the nodes of one database. It is safe for concurrent use.
 type Client struct {
 	addresses []string
 	options   Options
@@ -52,17 +53,17 @@ type Client struct {
 	preferred atomic.Int32
 }
 
-// Connect makes a client for addresses such as "http://127.0.0.1:9865". It sends nothing yet.
+// Connect creates a client for addresses such as "http://127.0.0.1:9865". It sends no request.
 func Connect(addresses []string, options Options) (*Client, error) {
 	switch {
 	case len(addresses) == 0:
-		return nil, errors.New("quokka: there is no address")
+		return nil, errors.New("quokka: at least one address is required")
 	case options.Deadline < 0 || options.TryTimeout < 0:
 		return nil, errors.New("quokka: Deadline or TryTimeout is negative")
 	case options.Token != "" && options.TokenFunc != nil:
-		return nil, errors.New("quokka: give Token or TokenFunc, not both")
+		return nil, errors.New("quokka: set Token or TokenFunc, not both")
 	case !isPrintable(options.Token):
-		return nil, errors.New("quokka: a token is printable ASCII without spaces")
+		return nil, errors.New("quokka: a token must be printable ASCII without spaces")
 	}
 	if options.Deadline == 0 {
 		options.Deadline = 30 * time.Second
@@ -75,14 +76,14 @@ func Connect(addresses []string, options Options) (*Client, error) {
 		parsed, err := url.Parse(address)
 		isHTTP := err == nil && (parsed.Scheme == "http" || parsed.Scheme == "https")
 		if !isHTTP || parsed.Hostname() == "" || strings.ContainsAny(address, "@?#") {
-			return nil, fmt.Errorf("quokka: %q is no address like http://127.0.0.1:9865", address)
+			return nil, fmt.Errorf("quokka: address %q must look like http://host:9865", address)
 		}
 		client.addresses = append(client.addresses, strings.TrimRight(address, "/"))
 	}
 	return client, nil
 }
 
-// newTransport speaks HTTP/1.1 only: there, a try that times out takes its dead connection with it.
+// newTransport uses only HTTP/1.1, so that an attempt that times out closes its dead connection.
 func newTransport(options Options) *http.Transport {
 	secure := options.TLS.Clone()
 	if secure != nil {
@@ -94,17 +95,17 @@ func newTransport(options Options) *http.Transport {
 		TLSHandshakeTimeout: options.TryTimeout,
 		DisableCompression:  true,
 		MaxIdleConnsPerHost: 1024,
-		// Before the server's 75 s: a command that meets a closing connection is in doubt.
+		// Shorter than the server's 75 s: a command sent on a closing connection is in doubt.
 		IdleConnTimeout: time.Minute,
 	}
 }
 
-// Close closes the connections that are not in use.
+// Close closes idle connections.
 func (c *Client) Close() {
 	c.transport.CloseIdleConnections()
 }
 
-// isPrintable tells whether a header carries the text unchanged.
+// isPrintable reports whether a header can carry the text unchanged.
 func isPrintable(text string) bool {
 	return strings.IndexFunc(text, func(r rune) bool { return r <= ' ' || r > '~' }) < 0
 }
@@ -112,42 +113,42 @@ func isPrintable(text string) bool {
 type request struct {
 	path   string
 	header http.Header
-	// With a body it is a POST, else a GET.
+	// A request with a body is a POST; otherwise it is a GET.
 	body []byte
-	// How long the server is asked to hold the answer back.
+	// The long-poll timeout requested from the server.
 	poll time.Duration
 }
 
-// A reply is what one try brought, or one line of a bulk.
+// A reply is the result of one attempt, or one line of a bulk response.
 type reply struct {
 	status     int
 	body       []byte
 	isReplayed bool
 	isMismatch bool
 	retryAfter time.Duration
-	// Why there is no whole answer, and whether the request may have left all the same.
+	// Why the response is incomplete, and whether the request may have been sent anyway.
 	broken       error
 	wasConnected bool
 }
 
-// run tries a request until the call has its verdict or the deadline has come.
-func (c *Client) run(ctx context.Context, asked request, one *call) error {
+// run retries a request until its outcome is decided or the deadline passes.
+func (c *Client) run(ctx context.Context, req request, one *call) error {
 	ctx, cancel := context.WithTimeout(ctx, c.options.Deadline)
 	defer cancel()
-	c.repeat(ctx, &asked, one.take)
+	c.repeat(ctx, &req, one.take)
 	return one.verdict(ctx)
 }
 
-// repeat tries one address after another, until take has enough or the context has no time left.
-// take may change the request.
-func (c *Client) repeat(ctx context.Context, asked *request, take func(reply) (isDone bool)) {
-	// A try that the deadline cuts off would turn "did not happen" into "nobody knows", so none
-	// begins just before it.
+// repeat sends the request to each address in turn until take returns true or the context runs out
+// of time. take may modify the request.
+func (c *Client) repeat(ctx context.Context, req *request, take func(reply) (isDone bool)) {
+	// An attempt cut off by the deadline would turn "not applied" into "unknown", so none starts just
+	// before it.
 	deadline, hasDeadline := ctx.Deadline()
 	lastTry := deadline.Add(-shorter(time.Until(deadline)/4, time.Second))
 	at := c.preferred.Load()
 	for bound := firstWait; ; bound = shorter(2*bound, longestWait) {
-		got := c.try(ctx, c.addresses[at], asked)
+		got := c.try(ctx, c.addresses[at], req)
 		if take(got) {
 			c.preferred.Store(at)
 			return
@@ -155,7 +156,7 @@ func (c *Client) repeat(ctx context.Context, asked *request, take func(reply) (i
 		if errors.Is(ctx.Err(), context.Canceled) {
 			return
 		}
-		// Calls that have time for one try only must not all spend it on a node that hangs.
+		// Calls with time for only one attempt must not all spend it on a hung node.
 		next := (at + 1) % int32(len(c.addresses))
 		c.preferred.CompareAndSwap(at, next)
 		at = next
@@ -176,14 +177,14 @@ func (c *Client) repeat(ctx context.Context, asked *request, take func(reply) (i
 	}
 }
 
-// try sends a request once. It goes around http.Client, which would follow redirects.
-func (c *Client) try(ctx context.Context, address string, asked *request) reply {
-	ctx, cancel := context.WithTimeout(ctx, c.options.TryTimeout+asked.poll)
+// try sends a request once. It bypasses http.Client, which would follow redirects.
+func (c *Client) try(ctx context.Context, address string, req *request) reply {
+	ctx, cancel := context.WithTimeout(ctx, c.options.TryTimeout+req.poll)
 	defer cancel()
 	var isConnected atomic.Bool
 	trace := &httptrace.ClientTrace{}
 	trace.GotConn = func(httptrace.GotConnInfo) { isConnected.Store(true) }
-	outgoing, err := c.build(ctx, address, asked)
+	outgoing, err := c.build(ctx, address, req)
 	if err != nil {
 		return reply{broken: err}
 	}
@@ -208,28 +209,28 @@ func (c *Client) try(ctx context.Context, address string, asked *request) reply 
 	return got
 }
 
-func (c *Client) build(ctx context.Context, address string, asked *request) (*http.Request, error) {
+func (c *Client) build(ctx context.Context, address string, req *request) (*http.Request, error) {
 	method := http.MethodGet
-	if asked.body != nil {
+	if req.body != nil {
 		method = http.MethodPost
 	}
 	outgoing, err := http.NewRequestWithContext(
-		ctx, method, address+asked.path, bytes.NewReader(asked.body))
+		ctx, method, address+req.path, bytes.NewReader(req.body))
 	if err != nil {
 		return nil, err
 	}
-	// Where a used connection breaks, net/http silently sends a request with an Idempotency-Key
-	// again, and tells of the second try only. It cannot with a body that it cannot get anew; so
-	// no POST has an empty one.
+	// If a reused connection breaks, net/http silently resends a request that has an Idempotency-Key
+	// and reports only the second attempt. It cannot resend a body without GetBody, which is also why
+	// no POST has an empty body.
 	outgoing.GetBody = nil
-	for name, values := range asked.header {
+	for name, values := range req.header {
 		outgoing.Header[name] = values
 	}
 	token := c.options.Token
 	if c.options.TokenFunc != nil {
 		if token, err = c.options.TokenFunc(ctx); err != nil {
-			// Not wrapped: the verdict of a call in there must not pass for that of this one.
-			return nil, fmt.Errorf("no token: %v", err)
+			// Not wrapped: the outcome of a call made by TokenFunc must not be taken for this one's.
+			return nil, fmt.Errorf("cannot get a token: %v", err)
 		}
 	}
 	if token != "" {
@@ -254,7 +255,7 @@ func randomBelow(bound time.Duration) time.Duration {
 	return time.Duration(number.Int64())
 }
 
-// sleep tells whether the context has outlived the wait.
+// sleep waits, and reports whether the context is still active.
 func sleep(ctx context.Context, wait time.Duration) bool {
 	timer := time.NewTimer(wait)
 	defer timer.Stop()

@@ -12,22 +12,22 @@ import (
 	"reflect"
 )
 
-// A Command is as on the wire. As JSON it can be stored, and sent later.
+// A Command is a command in wire format. It can be stored as JSON and sent later.
 type Command struct {
 	EntityType string `json:"entity_type"`
 	EntityID   string `json:"entity_id"`
 	Name       string `json:"command"`
-	// ID is the same in all tries. Where it is empty, a UUID is made.
+	// ID is the idempotency key, the same for all attempts. If it is empty, a UUID is generated.
 	ID        string          `json:"command_id,omitempty"`
 	Request   json.RawMessage `json:"request,omitempty"`
 	IfVersion *int64          `json:"if_version,omitempty"`
-	// From is as [From] sets it.
+	// From is set by [From].
 	From map[string][2]any `json:"from,omitempty"`
-	// What was wrong with the arguments. It is told when the command is sent or stored.
+	// An error in the arguments, reported when the command is sent or marshaled.
 	fault error
 }
 
-// MarshalJSON fails for a command that was made of wrong arguments.
+// MarshalJSON fails if the command was built from invalid arguments.
 func (c Command) MarshalJSON() ([]byte, error) {
 	if c.fault != nil {
 		return nil, c.fault
@@ -36,27 +36,28 @@ func (c Command) MarshalJSON() ([]byte, error) {
 	return json.Marshal(withoutMethods(c))
 }
 
-// An Option says more about a command.
+// An Option configures a command.
 type Option func(*Command)
 
-// ID names what is wanted, such as "pay-31": the entity does that once, however often it is sent.
+// ID sets the idempotency key, such as "pay-31". The entity runs the command once, however often it
+// is sent.
 func ID(id string) Option {
 	return func(command *Command) {
 		command.ID = id
 		if id == "" {
-			// With a UUID in its place, what was meant to happen once could happen twice.
+			// Substituting a UUID could run a command twice that was meant to run once.
 			command.fault = errors.New("the command id is empty")
 		}
 	}
 }
 
-// IfVersion lets the command run only on an entity at this version; 0 is one that has none yet.
+// IfVersion runs the command only if the entity is at this version. 0 means it has no version yet.
 func IfVersion(version int64) Option {
 	return func(command *Command) { command.IfVersion = &version }
 }
 
-// From puts a part of the response of an earlier command of the bundle, counted from 0, into the
-// request. Both places are JSON pointers: From("/amount", 0, "/balance").
+// From copies a value from the response of an earlier command in the bundle (zero-based) into the
+// request. Both locations are JSON pointers: From("/amount", 0, "/balance").
 func From(inRequest string, earlier int, inResponse string) Option {
 	return func(command *Command) {
 		if command.From == nil {
@@ -66,31 +67,31 @@ func From(inRequest string, earlier int, inResponse string) Option {
 	}
 }
 
-// An Answer is all that an accepted command was told.
+// An Answer is the full result of an accepted command.
 type Answer[Response any] struct {
-	// Version is that of the entity after the command.
+	// Version is the entity's version after the command.
 	Version int64 `json:"version,omitempty"`
-	// Token is the command's place in the log, for [Min]. One that only reads has none.
+	// Token is the command's log position, for [Min]. A read-only command has none.
 	Token string `json:"token,omitempty"`
-	// Replayed says that it had happened before.
+	// Replayed reports that the command had already been applied and this is its original response.
 	Replayed bool     `json:"replayed"`
 	Response Response `json:"response,omitempty"`
 }
 
-// An Outcome is what became of one command of a bulk: an answer, unless there is an error.
+// An Outcome is the result of one command of a bulk request. Answer is valid if Err is nil.
 type Outcome struct {
 	Answer Answer[json.RawMessage]
 	Err    error
 }
 
-// A BundleAnswer has a result for each command. That of a condition beside commands that write has
-// neither version nor response.
+// A BundleAnswer has a result for each command. In a bundle that writes, the result of a condition
+// (a read-only command) has no version or response.
 type BundleAnswer struct {
 	Results []Answer[json.RawMessage] `json:"results"`
 	Token   string                    `json:"token,omitempty"`
 }
 
-// An entity is what the printed types of entities hold.
+// An entity is the handle that the generated entity types wrap.
 type entity struct {
 	client         *Client
 	entityType, id string
@@ -109,7 +110,7 @@ func newCommand[Request any](of entity, name string, request Request, options []
 
 func (c Command) withID() Command {
 	if c.onlyReads() {
-		// With an id that the entity has recorded, it would be told that command's answer.
+		// With an id that the entity has recorded, it would get that command's response.
 		c.ID = ""
 	} else if c.ID == "" && c.fault == nil {
 		var id [16]byte
@@ -120,7 +121,7 @@ func (c Command) withID() Command {
 	return c
 }
 
-// check finds what would not reach the server as it was meant.
+// check fails if the command would not reach the server as intended.
 func (c Command) check() error {
 	switch {
 	case c.fault != nil:
@@ -130,41 +131,42 @@ func (c Command) check() error {
 	case !isPrintable(c.ID):
 		return fmt.Errorf("quokka: the command id %q is not printable ASCII without spaces", c.ID)
 	case len(c.Request) > 0 && !json.Valid(c.Request):
-		return errors.New("quokka: the request is no JSON")
+		return errors.New("quokka: the request is not valid JSON")
 	}
 	return nil
 }
 
-// callOf makes the call of a command that stands alone. It is done already if the command is wrong.
+// callOf creates the call for a single command. If the command is invalid, the call is already
+// done.
 func callOf[Response any](command Command, answer *Answer[Response]) *call {
 	command = command.withID()
 	one := &call{sent: Sent{Command: &command, Commands: []Command{command}}}
 	one.read = func(got reply) error {
-		var told Answer[json.RawMessage]
-		if err := json.Unmarshal(got.body, &told); err != nil {
+		var parsed Answer[json.RawMessage]
+		if err := json.Unmarshal(got.body, &parsed); err != nil {
 			return err
 		}
-		if told.Version == 0 && (told.Response == nil || !command.onlyReads()) {
-			return errors.New("it has no version")
+		if parsed.Version == 0 && (parsed.Response == nil || !command.onlyReads()) {
+			return errors.New("missing version")
 		}
 		var response Response
-		if err := decode(told.Response, &response); err != nil && told.Response != nil {
+		if err := decode(parsed.Response, &response); err != nil && parsed.Response != nil {
 			return &Unreadable{Sent: one.sent, Cause: err}
 		} else if err != nil {
 			return err
 		}
-		*answer = Answer[Response]{told.Version, told.Token, got.isReplayed, response}
+		*answer = Answer[Response]{parsed.Version, parsed.Token, got.isReplayed, response}
 		return nil
 	}
 	if err := command.check(); err != nil {
 		one.finish(err)
 	} else if len(command.From) > 0 {
-		one.finish(errors.New("quokka: only a command of a bundle can take something from others"))
+		one.finish(errors.New("quokka: only a command in a bundle can take values from others"))
 	}
 	return one
 }
 
-// Send sends any command, also one that an error held.
+// Send sends any command, such as one taken from an error.
 func (c *Client) Send(ctx context.Context, command Command) (Answer[json.RawMessage], error) {
 	return send[json.RawMessage](ctx, c, command)
 }
@@ -178,17 +180,17 @@ func send[Response any](ctx context.Context, c *Client, command Command) (Answer
 	command = *one.sent.Command
 	path := entityPath(command.EntityType, command.EntityID) + "/" + url.PathEscape(command.Name)
 	header := http.Header{"Content-Type": {"application/json"}}
-	asked := request{path: path, header: header, body: command.Request}
-	if len(asked.body) == 0 {
-		asked.body = []byte("null")
+	req := request{path: path, header: header, body: command.Request}
+	if len(req.body) == 0 {
+		req.body = []byte("null")
 	}
 	if command.ID != "" {
-		asked.header.Set("Idempotency-Key", command.ID)
+		req.header.Set("Idempotency-Key", command.ID)
 	}
 	if command.IfVersion != nil {
-		asked.header.Set("If-Match", fmt.Sprintf(`"%d"`, *command.IfVersion))
+		req.header.Set("If-Match", fmt.Sprintf(`"%d"`, *command.IfVersion))
 	}
-	err := c.run(ctx, asked, one)
+	err := c.run(ctx, req, one)
 	return answer, err
 }
 
@@ -200,7 +202,7 @@ func entityPath(entityType, id string) string {
 	return "/v1/entities/" + url.PathEscape(entityType) + "/" + url.PathEscape(id)
 }
 
-// Bundle sends commands that happen together or not at all.
+// Bundle sends commands as an atomic batch: either all are applied or none is.
 func (c *Client) Bundle(ctx context.Context, commands ...Command) (BundleAnswer, error) {
 	var answer BundleAnswer
 	ready := make([]Command, len(commands))
@@ -215,30 +217,30 @@ func (c *Client) Bundle(ctx context.Context, commands ...Command) (BundleAnswer,
 		return answer, fmt.Errorf("quokka: %w", err)
 	}
 	read := func(got reply) error {
-		var told BundleAnswer
-		if err := json.Unmarshal(got.body, &told); err != nil {
+		var parsed BundleAnswer
+		if err := json.Unmarshal(got.body, &parsed); err != nil {
 			return err
 		}
-		if len(told.Results) != len(ready) {
-			return fmt.Errorf("it has %d results for %d commands", len(told.Results), len(ready))
+		if len(parsed.Results) != len(ready) {
+			return fmt.Errorf("got %d results for %d commands", len(parsed.Results), len(ready))
 		}
-		for index, result := range told.Results {
+		for index, result := range parsed.Results {
 			if result.Version == 0 && !ready[index].onlyReads() {
 				return errors.New("a result has no version")
 			}
-			told.Results[index].Replayed = got.isReplayed
+			parsed.Results[index].Replayed = got.isReplayed
 		}
-		answer = told
+		answer = parsed
 		return nil
 	}
 	header := http.Header{"Content-Type": {"application/json"}}
-	asked := request{path: "/v1/bundles", header: header, body: body}
-	err = c.run(ctx, asked, &call{sent: Sent{Commands: ready}, read: read})
+	req := request{path: "/v1/bundles", header: header, body: body}
+	err = c.run(ctx, req, &call{sent: Sent{Commands: ready}, read: read})
 	return answer, err
 }
 
-// Bulk sends commands in one request, and tells for each what became of it. Those without an
-// answer are sent again, so they may happen after later ones. All share one deadline.
+// Bulk sends commands in one request and returns the outcome of each. Commands without a response
+// are resent, so they may be applied after later ones. All share one deadline.
 func (c *Client) Bulk(ctx context.Context, commands ...Command) []Outcome {
 	outcomes := make([]Outcome, len(commands))
 	calls := make([]*call, len(commands))
@@ -248,12 +250,12 @@ func (c *Client) Bulk(ctx context.Context, commands ...Command) []Outcome {
 	ctx, cancel := context.WithTimeout(ctx, c.options.Deadline)
 	defer cancel()
 	header := http.Header{"Content-Type": {"application/x-ndjson"}}
-	asked := request{path: "/v1/commands", header: header}
+	req := request{path: "/v1/commands", header: header}
 	var open []*call
-	if open, asked.body = stillOpen(calls); len(open) > 0 {
-		c.repeat(ctx, &asked, func(got reply) bool {
+	if open, req.body = stillOpen(calls); len(open) > 0 {
+		c.repeat(ctx, &req, func(got reply) bool {
 			takeLines(open, got)
-			open, asked.body = stillOpen(open)
+			open, req.body = stillOpen(open)
 			return len(open) == 0
 		})
 	}
@@ -263,7 +265,7 @@ func (c *Client) Bulk(ctx context.Context, commands ...Command) []Outcome {
 	return outcomes
 }
 
-// stillOpen gives the calls that are not done, and a line for each.
+// stillOpen returns the calls that are not done, and a request line for each.
 func stillOpen(calls []*call) (open []*call, lines []byte) {
 	for _, one := range calls {
 		if one.isDone {
@@ -279,7 +281,8 @@ func stillOpen(calls []*call) (open []*call, lines []byte) {
 	return open, lines
 }
 
-// takeLines gives each call its line. Whole lines count also where the answer broke off.
+// takeLines matches each response line to its call. Complete lines count even if the response was
+// truncated.
 func takeLines(open []*call, got reply) {
 	rest := got.body
 	for _, one := range open {
@@ -289,20 +292,20 @@ func takeLines(open []*call, got reply) {
 		}
 		line, after, isWhole := bytes.Cut(rest, []byte("\n"))
 		rest = after
-		var told struct {
+		var parsed struct {
 			Status             int
 			Replayed, Mismatch bool
 		}
-		if isWhole && json.Unmarshal(line, &told) == nil && told.Status != 0 {
-			own := reply{status: told.Status, body: line}
-			own.isReplayed, own.isMismatch = told.Replayed, told.Mismatch
+		if isWhole && json.Unmarshal(line, &parsed) == nil && parsed.Status != 0 {
+			own := reply{status: parsed.Status, body: line}
+			own.isReplayed, own.isMismatch = parsed.Replayed, parsed.Mismatch
 			one.take(own)
 			continue
 		}
-		// After a line that is no answer, nothing tells whose the next one is.
+		// After an unreadable line, the remaining lines cannot be matched to commands.
 		rest = nil
 		if got.broken == nil {
-			got.broken = errors.New("the answer has no line for this command")
+			got.broken = errors.New("the response has no line for this command")
 		}
 		one.doubt(got.broken)
 	}

@@ -9,23 +9,23 @@ import (
 	"strings"
 )
 
-// Sent is what a call that failed was to do, with its ids: ready to be stored and sent again.
+// Sent holds the commands of a failed call, with their ids, ready to be stored and resent.
 type Sent struct {
-	// Command is for [Client.Send]. It is nil for reads, and for bundles, of which no part may
-	// be sent alone.
+	// Command is for [Client.Send]. It is nil for reads and for bundles, whose commands must not be
+	// sent separately.
 	Command *Command
-	// Commands are those of a bundle, or that one command.
+	// Commands holds the commands of a bundle, or the single command.
 	Commands []Command
 }
 
-// Rejected says that your own rules said no.
+// Rejected means that a handler rejected the command.
 type Rejected struct {
 	Sent
 	Code    string
 	Message string
-	// Details are read with [As].
+	// Details can be decoded with [As].
 	Details json.RawMessage
-	// Index tells which command of a bundle it was, from 0. It is -1 outside of bundles.
+	// Index is the zero-based index of the command in a bundle, or -1 outside of bundles.
 	Index int
 }
 
@@ -33,18 +33,18 @@ func (e *Rejected) Error() string {
 	return fmt.Sprintf("quokka: rejected: %s: %s", e.Code, e.Message)
 }
 
-// Refused says that it did not happen, and that asking again changes nothing.
+// Refused means that the request was not applied, and retrying will not help.
 type Refused struct {
 	Sent
 	Status int
-	// Code is like "invalid-request". It is empty where the answer had none.
+	// Code is an error code such as "invalid-request". It is empty if the response had none.
 	Code   string
 	Detail string
-	// Index and InnerCode tell of "bundle-rejected" which command it was, from 0, and why, such as
-	// "entity-not-found". Else they are -1 and empty.
+	// For "bundle-rejected", Index is the failed command's zero-based index and InnerCode is its error
+	// code, such as "entity-not-found". Otherwise they are -1 and empty.
 	Index     int
 	InnerCode string
-	// Problem is the whole answer, where that is a JSON object.
+	// Problem is the full response body, if it is a JSON object.
 	Problem json.RawMessage
 }
 
@@ -61,41 +61,41 @@ func (e *Refused) summary() string {
 	return fmt.Sprintf("%s: %s", strings.TrimSpace(fmt.Sprint(e.Status, " ", e.Code)), e.Detail)
 }
 
-// Unavailable says that it did not happen, and that it may work later.
+// Unavailable means that the request was not applied, and may succeed later.
 type Unavailable struct {
 	Sent
-	// Cause is what went wrong last.
+	// Cause is the last attempt's error.
 	Cause error
 }
 
 func (e *Unavailable) Error() string {
-	return fmt.Sprintf("quokka: unavailable, nothing happened: %v", e.Cause)
+	return fmt.Sprintf("quokka: unavailable, not applied: %v", e.Cause)
 }
 
 func (e *Unavailable) Unwrap() error { return e.Cause }
 
-// Unknown says that it may have happened. Send the same again, with the same ids, to learn it.
+// Unknown means that the command may have been applied. Resend it with the same ids to find out.
 type Unknown struct {
 	Sent
-	// Cause is what went wrong last.
+	// Cause is the last attempt's error.
 	Cause error
 }
 
 func (e *Unknown) Error() string {
-	return fmt.Sprintf("quokka: unknown whether it happened: %v", e.Cause)
+	return fmt.Sprintf("quokka: outcome unknown: %v", e.Cause)
 }
 
 func (e *Unknown) Unwrap() error { return e.Cause }
 
-// Unreadable says that it happened, and that the response does not fit the types: write the client
-// anew, or get the response from [Client.Send].
+// Unreadable means that the command was applied, but the response does not match the generated
+// types. Regenerate the client, or get the response with [Client.Send].
 type Unreadable struct {
 	Sent
 	Cause error
 }
 
 func (e *Unreadable) Error() string {
-	return fmt.Sprintf("quokka: it happened, but the response cannot be read: %v", e.Cause)
+	return fmt.Sprintf("quokka: applied, but the response cannot be decoded: %v", e.Cause)
 }
 
 func (e *Unreadable) Unwrap() error { return e.Cause }
@@ -108,13 +108,13 @@ type problem struct {
 		Message string
 		Details json.RawMessage
 	}
-	// Of a bundle: the command that is at fault, and its problem.
+	// For a bundle: the command that failed, and its problem.
 	Index   int
 	Problem *problem
 }
 
-// The problems by which quokka says that a try did nothing, though the status does not. With
-// another code the answer may be a proxy's, which cannot know.
+// The error codes by which quokka reports that an attempt had no effect, which the status alone
+// does not prove. With any other code, the response may come from a proxy that cannot know.
 var statusOfCode = map[string]int{
 	"rate-limited":        429,
 	"handler-failed":      500,
@@ -127,19 +127,19 @@ var statusOfCode = map[string]int{
 	"storage-unavailable": 503,
 }
 
-// A call gathers what the tries of one command, bundle or read have told.
+// A call tracks what the attempts of one command, bundle or read have established.
 type call struct {
 	sent Sent
-	// read takes a 200, and fails where that is no answer.
+	// read parses a 200, and fails if it is not the expected response.
 	read func(reply) error
-	// Whether a try may have changed something.
+	// Whether an attempt may have been applied.
 	isInDoubt bool
 	isDone    bool
-	// The verdict once it is done; until then, why the last try brought none.
+	// The final outcome once done. Until then, the last attempt's error.
 	err error
 }
 
-// take judges a try, and tells whether the call is done.
+// take records an attempt and reports whether the call is done.
 func (c *call) take(got reply) bool {
 	switch {
 	case got.broken != nil && got.wasConnected:
@@ -147,14 +147,14 @@ func (c *call) take(got reply) bool {
 	case got.broken != nil:
 		c.err = got.broken
 	case got.isMismatch && (got.status == 200 || got.status == 422):
-		code, detail := "command-id-reused", "the command id was used for something else"
+		code, detail := "command-id-reused", "the command id was already used for a different request"
 		c.finish(&Refused{Sent: c.sent, Status: 422, Code: code, Detail: detail, Index: -1})
 	case got.status == 200:
 		var unreadable *Unreadable
 		if err := c.read(got); err == nil || errors.As(err, &unreadable) {
 			c.finish(err)
 		} else {
-			c.doubt(fmt.Errorf("the answer cannot be read: %w", err))
+			c.doubt(fmt.Errorf("cannot parse the response: %w", err))
 		}
 	default:
 		c.takeProblem(got)
@@ -163,17 +163,17 @@ func (c *call) take(got reply) bool {
 }
 
 func (c *call) takeProblem(got reply) {
-	var told problem
+	var parsed problem
 	refused := &Refused{Sent: c.sent, Status: got.status, Index: -1}
 	refused.Detail = http.StatusText(got.status)
-	if json.Unmarshal(got.body, &told) == nil {
-		refused.Code, refused.Detail, refused.Problem = told.Code, told.Detail, got.body
+	if json.Unmarshal(got.body, &parsed) == nil {
+		refused.Code, refused.Detail, refused.Problem = parsed.Code, parsed.Detail, got.body
 	}
-	if told.Problem != nil {
-		refused.Index, refused.InnerCode = told.Index, told.Problem.Code
-		refused.Detail = told.Problem.Detail
+	if parsed.Problem != nil {
+		refused.Index, refused.InnerCode = parsed.Index, parsed.Problem.Code
+		refused.Detail = parsed.Problem.Detail
 	}
-	// A mere text, since errors.As must not find a Refused inside an Unknown.
+	// A plain error, because errors.As must not find a Refused inside an Unknown.
 	cause := errors.New(refused.summary())
 	isOurs := statusOfCode[refused.Code] == got.status
 	switch {
@@ -181,22 +181,22 @@ func (c *call) takeProblem(got reply) {
 		c.err = cause
 	case !isOurs && got.status >= 500:
 		c.doubt(cause)
-	case got.status == 422 && told.Code == "rejected" && told.Rejection != nil:
-		c.finish(c.rejected(&told, -1))
-	case got.status == 422 && told.Code == "command-id-reused":
+	case got.status == 422 && parsed.Code == "rejected" && parsed.Rejection != nil:
+		c.finish(c.rejected(&parsed, -1))
+	case got.status == 422 && parsed.Code == "command-id-reused":
 		c.finish(refused)
 	case c.isInDoubt:
-		// This try did nothing, but an earlier one may still be under way.
+		// This attempt had no effect, but an earlier one may still be in flight.
 		c.finish(&Unknown{Sent: c.sent, Cause: cause})
-	case told.Code == "bundle-rejected" && told.Problem != nil && told.Problem.Rejection != nil:
-		c.finish(c.rejected(told.Problem, told.Index))
+	case parsed.Code == "bundle-rejected" && parsed.Problem != nil && parsed.Problem.Rejection != nil:
+		c.finish(c.rejected(parsed.Problem, parsed.Index))
 	default:
 		c.finish(refused)
 	}
 }
 
-func (c *call) rejected(told *problem, index int) *Rejected {
-	no := told.Rejection
+func (c *call) rejected(parsed *problem, index int) *Rejected {
+	no := parsed.Rejection
 	return &Rejected{c.sent, no.Code, no.Message, no.Details, index}
 }
 
@@ -211,7 +211,7 @@ func (c *call) finish(verdict error) {
 	c.isDone, c.err = true, verdict
 }
 
-// verdict is what the caller is told when there are no more tries.
+// verdict returns the caller's error when there are no more attempts.
 func (c *call) verdict(ctx context.Context) error {
 	if c.isDone {
 		return c.err

@@ -5,34 +5,34 @@ import (
 	"strings"
 )
 
-// A ViewGroup has figures of documents. Its parts have just the columns that were asked for.
+// A ViewGroup holds the aggregates of a group of rows. Its parts have only the requested columns.
 type ViewGroup[Document any] struct {
 	By, Sum, Min, Max Document
 	Count             int64
-	// Avg is by the names of columns, since that of integers has a fraction.
+	// Avg is keyed by column name, because the average of integers can be fractional.
 	Avg map[string]*float64
 }
 
-// UnmarshalJSON reads a group as the server writes it.
+// UnmarshalJSON decodes a group in the server's format.
 func (g *ViewGroup[Document]) UnmarshalJSON(text []byte) error {
 	var common map[string]any
 	if err := decode(text, &common); err != nil {
 		return err
 	}
-	figures := map[string]any{}
+	aggregates := map[string]any{}
 	for _, name := range []string{"count", "sum", "avg", "min", "max"} {
-		figures[name] = common[name]
+		aggregates[name] = common[name]
 		delete(common, name)
 	}
-	figures["by"] = common
+	aggregates["by"] = common
 	for _, name := range []string{"by", "sum", "min", "max"} {
-		if columns, isThere := figures[name].(map[string]any); isThere {
-			columns["key"] = "" // No document is without one.
+		if columns, isThere := aggregates[name].(map[string]any); isThere {
+			columns["key"] = "" // The row type requires a key.
 		} else {
-			delete(figures, name)
+			delete(aggregates, name)
 		}
 	}
-	text, err := json.Marshal(figures)
+	text, err := json.Marshal(aggregates)
 	if err != nil {
 		return err
 	}
@@ -41,7 +41,8 @@ func (g *ViewGroup[Document]) UnmarshalJSON(text []byte) error {
 
 type plainGroup[Document any] ViewGroup[Document]
 
-// Groups asks for figures of the documents that fit; without [Column.By], all are one group.
+// Groups builds a query for aggregates of the matching rows. Without [Column.By], all rows form one
+// group.
 func (v view[Document]) Groups(parameters ...Parameter) Query[ViewGroup[Document]] {
 	parameters = append([]Parameter{forGroups("count", "true")}, parameters...)
 	return Query[ViewGroup[Document]]{v.client, v.name, true, parameters}
@@ -51,22 +52,22 @@ func forGroups(name, value string) Parameter {
 	return Parameter{name: name, value: value, isForGroups: true}
 }
 
-// OrderGroups orders by figures such as "-sum.price" and "count"; with "-", the largest first.
-func OrderGroups(figures ...string) Parameter {
-	return forGroups("order", strings.Join(figures, ","))
+// OrderGroups sorts by aggregates such as "-sum.price" and "count". A "-" means descending.
+func OrderGroups(aggregates ...string) Parameter {
+	return forGroups("order", strings.Join(aggregates, ","))
 }
 
-// By makes a group of each value of the column.
+// By groups rows by the column's value.
 func (c Column[Value]) By() Parameter { return forGroups("by", c.name) }
 
-// Sum asks for its sum in each group.
+// Sum requests the column's sum in each group.
 func (c Column[Value]) Sum() Parameter { return forGroups("sum", c.name) }
 
-// Avg asks for its average.
+// Avg requests the column's average in each group.
 func (c Column[Value]) Avg() Parameter { return forGroups("avg", c.name) }
 
-// Min asks for its smallest value.
+// Min requests the column's minimum in each group.
 func (c Column[Value]) Min() Parameter { return forGroups("min", c.name) }
 
-// Max asks for its largest value.
+// Max requests the column's maximum in each group.
 func (c Column[Value]) Max() Parameter { return forGroups("max", c.name) }

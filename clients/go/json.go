@@ -1,7 +1,7 @@
 package quokka
 
-// Records do not leave their members to encoding/json, which takes "Balance" for "balance", a
-// missing amount for 0 and an empty list for none, and whose tags cannot hold every name.
+// Records encode and decode their own fields. encoding/json matches "Balance" to "balance", treats
+// a missing amount as 0 and an empty list as absent, and its tags cannot express every name.
 
 import (
 	"bytes"
@@ -12,8 +12,8 @@ import (
 	"strings"
 )
 
-// As reads JSON as a type: details of a rejection, a response in a bulk, the state of an event, or
-// an any. Numbers that end up in an any are a [json.Number], so integers stay exact.
+// As decodes JSON into a type. Use it for rejection details, a bulk response, an event's state, or
+// an any. Numbers decoded into an any are a [json.Number], so integers stay exact.
 func As[Wanted any](value any) (Wanted, error) {
 	var wanted Wanted
 	text, err := json.Marshal(value)
@@ -23,12 +23,12 @@ func As[Wanted any](value any) (Wanted, error) {
 	return wanted, err
 }
 
-// Ptr gives a pointer to the value, for members that may be left out or null.
+// Ptr returns a pointer to the value, for optional or nullable fields.
 func Ptr[Value any](value Value) *Value {
 	return &value
 }
 
-// decode reads one JSON value into what target points to. No text counts as null.
+// decode decodes one JSON value into target. Empty input counts as null.
 func decode(text []byte, target any) error {
 	if raw, isRaw := target.(*json.RawMessage); isRaw {
 		*raw = text
@@ -47,8 +47,8 @@ func decode(text []byte, target any) error {
 	return decoder.Decode(target)
 }
 
-// The tag of a field is required:"name" or optional:"name". A last field without one is a map of
-// all other members.
+// A field's tag is required:"name" or optional:"name". A final untagged field is a map of all
+// additional properties.
 func memberOf(field reflect.StructField) (name string, isOptional bool) {
 	if name, isOptional = field.Tag.Lookup("optional"); isOptional {
 		return name, true
@@ -96,7 +96,7 @@ func unmarshalRecord(text []byte, record any) error {
 	return nil
 }
 
-// unmarshalOthers passes over members of another kind: a newer schema may have named them.
+// unmarshalOthers skips properties of another type, which a newer schema may have declared.
 func unmarshalOthers(members map[string]json.RawMessage, others reflect.Value) error {
 	others.Set(reflect.MakeMap(others.Type()))
 	for name, member := range members {
@@ -105,7 +105,7 @@ func unmarshalOthers(members map[string]json.RawMessage, others reflect.Value) e
 		if err := decode(member, value.Interface()); err == nil {
 			others.SetMapIndex(reflect.ValueOf(name), value.Elem())
 		} else if errors.As(err, &misfit) && strings.HasPrefix(misfit.Value, "number ") {
-			// It names the number where that is of the right kind, and out of range.
+			// The error includes the number only if it has the right type but is out of range.
 			return fmt.Errorf("%s: %w", name, err)
 		}
 	}

@@ -17,7 +17,7 @@ type Snapshot[State any] struct {
 	State   State `json:"state"`
 }
 
-// find reads what may not be there, which the 404 with this code says.
+// find reads a resource. It returns nil if the server returns 404 with the code codeOfNone.
 func find[Found any](
 	ctx context.Context, c *Client, path, codeOfNone string, read func([]byte) (Found, error),
 ) (*Found, error) {
@@ -41,29 +41,29 @@ func get[State any](ctx context.Context, of entity) (*Snapshot[State], error) {
 		return nil, errors.New("quokka: the entity id is empty")
 	}
 	read := func(body []byte) (found Snapshot[State], err error) {
-		var told Snapshot[json.RawMessage]
-		if err := json.Unmarshal(body, &told); err != nil {
+		var parsed Snapshot[json.RawMessage]
+		if err := json.Unmarshal(body, &parsed); err != nil {
 			return found, err
 		}
-		if told.State == nil {
-			return found, errors.New("it has no state")
+		if parsed.State == nil {
+			return found, errors.New("missing state")
 		}
-		found.Version = told.Version
-		err = decode(told.State, &found.State)
+		found.Version = parsed.Version
+		err = decode(parsed.State, &found.State)
 		return found, err
 	}
 	return find(ctx, of.client, entityPath(of.entityType, of.id), "entity-not-found", read)
 }
 
-// A Parameter says what a view is asked for. Most are made by a [Column].
+// A Parameter is part of a view query. Most are created by a [Column].
 type Parameter struct {
 	name, value string
-	// No document can fit, which the server has no words for.
+	// No row can match, which the server's query syntax cannot express.
 	excludesAll bool
 	isForGroups bool
 }
 
-// Min waits until the view holds what happened up to the token of an answer, a bundle or a page.
+// Min waits until the view has caught up to the token of a command, a bundle or a feed page.
 func Min(token string) Parameter {
 	if token == "" {
 		return Parameter{}
@@ -71,24 +71,24 @@ func Min(token string) Parameter {
 	return Parameter{name: "min", value: token}
 }
 
-// Search finds the documents that have all of these words.
+// Search matches rows that contain all of these words.
 func Search(words string) Parameter {
 	return Parameter{name: "q", value: words}
 }
 
-// PageSize says how many documents are fetched at once: up to 1,000, else 100.
+// PageSize sets how many rows are fetched per request. The default is 100, the maximum 1,000.
 func PageSize(documents int) Parameter {
 	return Parameter{name: "limit", value: strconv.Itoa(documents)}
 }
 
-// A Column of a view makes conditions and orders for queries.
+// A Column of a view builds filters and sort orders for queries.
 type Column[Value any] struct{ name string }
 
 func (c Column[Value]) compared(comparison string, value any) Parameter {
 	return Parameter{name: c.name + "[" + comparison + "]", value: fmt.Sprint(value)}
 }
 
-// Equal finds the documents in which the column has this value.
+// Equal matches rows in which the column has this value.
 func (c Column[Value]) Equal(value Value) Parameter {
 	switch c.name {
 	case "avg", "by", "count", "cursor", "limit", "max", "min", "order", "q", "sum", "wait":
@@ -97,25 +97,25 @@ func (c Column[Value]) Equal(value Value) Parameter {
 	return Parameter{name: c.name, value: fmt.Sprint(value)}
 }
 
-// Above finds those with a larger value.
+// Above matches rows with a greater value.
 func (c Column[Value]) Above(value Value) Parameter { return c.compared("gt", value) }
 
-// AtLeast finds those with this value or a larger one.
+// AtLeast matches rows with this value or a greater one.
 func (c Column[Value]) AtLeast(value Value) Parameter { return c.compared("gte", value) }
 
-// Below finds those with a smaller value.
+// Below matches rows with a smaller value.
 func (c Column[Value]) Below(value Value) Parameter { return c.compared("lt", value) }
 
-// AtMost finds those with this value or a smaller one.
+// AtMost matches rows with this value or a smaller one.
 func (c Column[Value]) AtMost(value Value) Parameter { return c.compared("lte", value) }
 
-// Prefix finds those with a text that begins so.
+// Prefix matches rows with a string that starts with text.
 func (c Column[Value]) Prefix(text string) Parameter { return c.compared("prefix", text) }
 
-// Null finds those without a value.
+// Null matches rows in which the column is null.
 func (c Column[Value]) Null() Parameter { return c.compared("is", "null") }
 
-// In finds those with one of these values.
+// In matches rows with one of these values.
 func (c Column[Value]) In(values ...Value) Parameter {
 	quoted := make([]string, len(values))
 	for index, value := range values {
@@ -126,15 +126,15 @@ func (c Column[Value]) In(values ...Value) Parameter {
 	return parameter
 }
 
-// Ascending orders by the column, the smallest first.
+// Ascending sorts by the column, smallest first.
 func (c Column[Value]) Ascending() Parameter { return Parameter{name: "order", value: c.name} }
 
-// Descending orders by the column, the largest first.
+// Descending sorts by the column, largest first.
 func (c Column[Value]) Descending() Parameter {
 	return Parameter{name: "order", value: "-" + c.name}
 }
 
-// A view is what the printed types of views hold.
+// A view is the handle that the generated view types wrap.
 type view[Document any] struct {
 	client *Client
 	name   string
@@ -153,7 +153,7 @@ func queryOf(parameters []Parameter) string {
 	return "?" + values.Encode()
 }
 
-// Document reads the document with this key; nil where there is none. It takes [Min].
+// Document returns the row with this key, or nil if there is none. It accepts [Min].
 func (v view[Document]) Document(
 	ctx context.Context, key string, parameters ...Parameter,
 ) (*Document, error) {
@@ -161,21 +161,21 @@ func (v view[Document]) Document(
 		return nil, errors.New("quokka: the key is empty")
 	}
 	read := func(body []byte) (found Document, err error) {
-		var told struct{ Document map[string]any }
-		if err := decode(body, &told); err != nil {
+		var parsed struct{ Document map[string]any }
+		if err := decode(body, &parsed); err != nil {
 			return found, err
 		}
-		if told.Document == nil {
-			return found, errors.New("it has no document")
+		if parsed.Document == nil {
+			return found, errors.New("missing document")
 		}
-		told.Document["key"] = key
-		return As[Document](told.Document)
+		parsed.Document["key"] = key
+		return As[Document](parsed.Document)
 	}
 	path := "/v1/views/" + v.name + "/" + url.PathEscape(key) + queryOf(parameters)
 	return find(ctx, v.client, path, "not-in-view", read)
 }
 
-// A Query finds documents or groups. It turns its own pages, each with a deadline of its own.
+// A Query finds rows or groups. It paginates automatically, and each page has its own deadline.
 type Query[Item any] struct {
 	client     *Client
 	view       string
@@ -183,16 +183,16 @@ type Query[Item any] struct {
 	parameters []Parameter
 }
 
-// Query asks for the documents that fit all parameters. It sends nothing yet.
+// Query builds a query for the rows that match all parameters. It sends no request.
 func (v view[Document]) Query(parameters ...Parameter) Query[Document] {
 	return Query[Document]{v.client, v.name, false, parameters}
 }
 
-// Each hands over one after another. It stops at an error of take, and returns that.
+// Each calls take for each item. If take returns an error, Each stops and returns it.
 func (q Query[Item]) Each(ctx context.Context, take func(Item) error) error {
 	for _, parameter := range q.parameters {
 		if parameter.isForGroups && !q.isGrouped {
-			return fmt.Errorf("quokka: %s=%s is for Groups", parameter.name, parameter.value)
+			return fmt.Errorf("quokka: %s=%s requires Groups", parameter.name, parameter.value)
 		}
 		if parameter.excludesAll {
 			return nil
@@ -202,16 +202,16 @@ func (q Query[Item]) Each(ctx context.Context, take func(Item) error) error {
 		var items []json.RawMessage
 		var next string
 		read := func(got reply) error {
-			var told struct {
+			var parsed struct {
 				Documents, Groups []json.RawMessage
 				Next              string
 			}
-			err := decode(got.body, &told)
-			if items, next = told.Documents, told.Next; q.isGrouped {
-				items = told.Groups
+			err := decode(got.body, &parsed)
+			if items, next = parsed.Documents, parsed.Next; q.isGrouped {
+				items = parsed.Groups
 			}
 			if err == nil && items == nil {
-				return errors.New("it is no page")
+				return errors.New("not a page of results")
 			}
 			return err
 		}
@@ -222,7 +222,7 @@ func (q Query[Item]) Each(ctx context.Context, take func(Item) error) error {
 		for _, text := range items {
 			var item Item
 			if err := decode(text, &item); err != nil {
-				return fmt.Errorf("quokka: the answer does not fit the types: %w", err)
+				return fmt.Errorf("quokka: the response does not match the generated types: %w", err)
 			}
 			if err := take(item); err != nil {
 				return err
@@ -235,7 +235,7 @@ func (q Query[Item]) Each(ctx context.Context, take func(Item) error) error {
 	}
 }
 
-// All gives those of all pages.
+// All returns the items of all pages.
 func (q Query[Item]) All(ctx context.Context) ([]Item, error) {
 	all := []Item{}
 	err := q.Each(ctx, func(item Item) error {
@@ -248,27 +248,28 @@ func (q Query[Item]) All(ctx context.Context) ([]Item, error) {
 	return all, nil
 }
 
-// A Feed says which events to follow. Each member may be left out.
+// A Feed selects the events to follow. All fields are optional.
 type Feed struct {
-	// Types are entity types; else all.
+	// Types lists the entity types to follow. The default is all.
 	Types []string
-	// Entity, such as "account/alice", takes the place of Types.
+	// Entity, such as "account/alice", follows one entity instead of Types.
 	Entity string
-	// Since is the Next of a page, or "now"; else it begins with the oldest event.
+	// Since is the Next of a page, or "now". By default the feed starts at the oldest event.
 	Since string
-	// PageSize is the most events of a page: up to 1,000, else 100.
+	// PageSize is the maximum number of events per page. The default is 100, the limit 1,000.
 	PageSize int
-	// Rejected asks for rejected commands, too.
+	// Rejected includes rejected commands.
 	Rejected bool
 }
 
-// A FeedPage of the feed. Store Next together with what you made of the events.
+// A FeedPage is a page of the change feed. Store Next together with the results of processing the
+// events.
 type FeedPage struct {
 	Events []FeedEvent `json:"events"`
 	Next   string      `json:"next_batch"`
 }
 
-// A FeedEvent is a command that an entity has recorded. What is JSON in it is read with [As].
+// A FeedEvent is a command that an entity has recorded. Decode its JSON fields with [As].
 type FeedEvent struct {
 	EntityType string          `json:"entity_type"`
 	EntityID   string          `json:"entity_id"`
@@ -278,14 +279,14 @@ type FeedEvent struct {
 	Request    json.RawMessage `json:"request"`
 	Response   json.RawMessage `json:"response"`
 	Rejected   bool            `json:"rejected"`
-	// State is null where the entity was deleted, and has the Shape in which it was written.
+	// State is null if the entity was deleted. Shape is the schema version it was written with.
 	State       json.RawMessage `json:"state"`
 	Shape       int             `json:"shape,omitempty"`
 	CommittedAt time.Time       `json:"committed_at"`
 	Caller      json.RawMessage `json:"caller,omitempty"`
-	// Tasks has the options of each timer and call that it set, and null for each that it cancelled.
+	// Tasks has the options of each timer and call that was scheduled, and null for each cancelled.
 	Tasks json.RawMessage `json:"tasks,omitempty"`
-	// Bundle is nil for a command that came alone.
+	// Bundle is nil unless the command was part of a bundle.
 	Bundle *struct {
 		ID    string `json:"id"`
 		Size  int    `json:"size"`
@@ -293,8 +294,9 @@ type FeedEvent struct {
 	} `json:"bundle,omitempty"`
 }
 
-// Follow hands over page after page, and waits for more, through all outages. A page has no events
-// where only its token is new. It returns the error of take, that of the context, or a [*Refused].
+// Follow calls take for each page of the change feed and waits for more, retrying through outages.
+// A page is empty if only its token has advanced. Follow returns take's error, the context's error,
+// or a [*Refused].
 func (c *Client) Follow(ctx context.Context, feed Feed, take func(FeedPage) error) error {
 	for {
 		var page FeedPage
@@ -302,13 +304,13 @@ func (c *Client) Follow(ctx context.Context, feed Feed, take func(FeedPage) erro
 			page = FeedPage{}
 			err := json.Unmarshal(got.body, &page)
 			if err == nil && (page.Events == nil || page.Next == "") {
-				return errors.New("it is no page")
+				return errors.New("not a page of events")
 			}
 			return err
 		}}
 		c.repeat(ctx, feed.request(), one.take)
 		if !one.isDone {
-			// Only the end of the context, or a deadline that is near, stops the tries.
+			// Retries stop only when the context ends or its deadline is near.
 			<-ctx.Done()
 			return ctx.Err()
 		}
@@ -325,11 +327,11 @@ func (c *Client) Follow(ctx context.Context, feed Feed, take func(FeedPage) erro
 }
 
 func (f Feed) request() *request {
-	asked, values := &request{}, url.Values{}
-	// "now" becomes a token at once: if a poll for it broke, the next would begin at a later now.
+	req, values := &request{}, url.Values{}
+	// Resolve "now" to a token immediately: retrying a failed long poll would skip events.
 	if f.Since != "now" {
-		asked.poll = 30 * time.Second
-		values.Set("timeout", asked.poll.String())
+		req.poll = 30 * time.Second
+		values.Set("timeout", req.poll.String())
 	}
 	if len(f.Types) > 0 {
 		values.Set("types", strings.Join(f.Types, ","))
@@ -346,6 +348,6 @@ func (f Feed) request() *request {
 	if f.Rejected {
 		values.Set("rejected", "true")
 	}
-	asked.path = "/v1/feed?" + values.Encode()
-	return asked
+	req.path = "/v1/feed?" + values.Encode()
+	return req
 }

@@ -22,7 +22,7 @@ var (
 	textMarshaler = reflect.TypeOf((*encoding.TextMarshaler)(nil)).Elem()
 )
 
-// plain prepares a value of a generated type for encoding/json. Nil lists and maps are empty ones,
+// plain prepares a value of a generated type for encoding/json. Nil slices and maps become empty,
 // except inside an any. If the value cannot be sent unchanged, marshaling the result fails.
 func plain(value reflect.Value) any {
 	var walk preparation
@@ -77,7 +77,7 @@ func (p *preparation) prepare(value reflect.Value, isInAny bool, depth int) any 
 	case kind == reflect.String:
 		p.checkText(value.String())
 	case value.CanFloat() && math.Abs(value.Float()) >= 1<<53 && !math.IsInf(value.Float(), 0):
-		// Written in full, it would be taken for an integer, and refused beyond 64 bits.
+		// Without an exponent, the server would read an integer, which must fit in 64 bits.
 		p.largeFloats++
 		return json.Number(strconv.FormatFloat(value.Float(), 'e', -1, value.Type().Bits()))
 	}
@@ -128,7 +128,7 @@ func (p *preparation) checkParts(value reflect.Value, depth int) {
 	}
 }
 
-// isWritten tells whether a field holds a value of its own, and no tag on its path omits it.
+// isWritten reports whether a field is not embedded, and no tag on its path omits it.
 func isWritten(kind reflect.Type, path []int) bool {
 	for length := range path {
 		if kind.FieldByIndex(path[:length+1]).Tag.Get("json") == "-" {

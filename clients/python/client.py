@@ -1,4 +1,4 @@
-"""The calls that are the same for all entity types and views."""
+"""The parts of the client that do not depend on your entity types and views."""
 
 import json
 import math
@@ -21,41 +21,44 @@ Name = TypeVar("Name")
 Response = TypeVar("Response")
 Filter = TypeVar("Filter", bound=Mapping[str, object])
 
-# How long the server holds a request for the feed: less than proxies put up with.
+# The long-poll timeout for the feed. It is shorter than common proxy timeouts.
 POLL_SECONDS = 25
 JSON_CONTENT = "Content-Type: application/json\r\n"
 MEMBERS = {"entity_type", "entity_id", "command", "command_id", "request", "if_version", "from"}
-# Columns with these names must be told from the parameters of a query.
+# Reserved parameter names. A column with such a name needs `[eq]`.
 PARAMETERS = {"limit", "cursor", "wait", "q", "order", "by", "count", "sum", "avg", "min", "max"}
 
-# The default of an id and a version. A None may be a value that got lost, and must not pass for it.
+# The default for `id` and `if_version`. None may be a value lost by mistake, so it is an error.
 LEFT_OUT: Any = object()
 
-#: For a place in the request, an earlier command of the bundle and a place in its response.
+#: Maps a pointer in the request to an earlier command's index and a pointer in its response.
 Taking = Mapping[str, tuple[int, str]]
 
 encode = json.JSONEncoder(separators=(",", ":"), allow_nan=False).encode
 
 
 class Command(dict[str, Any], Generic[T_co]):
-    """A command that is not sent yet, as JSON. It has its id: sent twice, it happens once."""
+    """An unsent command, as JSON. It already has its id, so sending it twice runs it once."""
 
 
 @dataclass(slots=True)
 class Answer(Generic[T_co]):
-    """What a command was answered. One that only reads has less; beside writes, nothing."""
+    """The full result of an accepted command.
+
+    A read-only command has no token. In a bundle that writes, it has no version or response either.
+    """
 
     response: T_co
     version: int | None
-    #: Its place in the log: the `min` of a view.
+    #: The command's log position, for the `min` argument of views.
     token: str | None
-    #: Whether it had happened before this try.
+    #: Whether the command had already been applied, and this is its original response.
     replayed: bool
 
 
 @dataclass(slots=True)
 class Bundle:
-    """What the commands of a bundle were answered, in their order."""
+    """The results of a bundle's commands, in order."""
 
     results: list[Answer[Any]]
     token: str | None
@@ -63,14 +66,14 @@ class Bundle:
 
 @dataclass(slots=True)
 class Snapshot(Generic[T]):
-    """An entity as it is."""
+    """The current state and version of an entity."""
 
     version: int
     state: T
 
 
 class FeedEvent(TypedDict, Generic[Name, T]):
-    """A command that happened, and the state after it."""
+    """An event of the change feed: a command and the state after it."""
 
     entity_type: Name
     entity_id: str
@@ -80,18 +83,22 @@ class FeedEvent(TypedDict, Generic[Name, T]):
     request: Any
     response: Any
     committed_at: str
-    #: None where the entity was deleted.
+    #: None if the entity was deleted.
     state: T | None
-    #: `id`, `size` and `index`, where it came in a bundle.
+    #: `id`, `size` and `index`, if the command was part of a bundle.
     bundle: NotRequired[dict[str, Any]]
     caller: NotRequired[dict[str, Any]]
-    #: The options of each timer and call that it set, and None for each that it cancelled.
+    #: The options of each timer and call that the command scheduled; None for each it cancelled.
     tasks: NotRequired[dict[str, Any]]
 
 
 @dataclass(slots=True)
 class FeedPage(Generic[T]):
-    """Events of the feed. Store `next` with what you made of them: it is the next `since`."""
+    """A page of the change feed.
+
+    Store `next` together with the results of processing the events, and pass it as `since` to
+    resume.
+    """
 
     events: list[T]
     next: str
@@ -99,7 +106,7 @@ class FeedPage(Generic[T]):
 
 @dataclass(slots=True)
 class ViewGroup(Generic[T]):
-    """Figures of documents. Each part has just the columns that were asked for."""
+    """The aggregates of a group of rows. Each part has only the requested columns."""
 
     by: T
     count: int
@@ -110,7 +117,7 @@ class ViewGroup(Generic[T]):
 
 
 class Comparison(TypedDict, Generic[T], total=False):
-    """What a column is compared with."""
+    """A filter on a column."""
 
     gt: T
     gte: T
@@ -121,9 +128,9 @@ class Comparison(TypedDict, Generic[T], total=False):
 
 
 class BaseClient(Generic[T]):
-    """A client without the names of entity types and views; `T` is an event."""
+    """The base class of the generated client. `T` is the event type."""
 
-    #: The entity types and names of the commands that only read.
+    #: The entity type and name of each read-only command.
     _READS: ClassVar[Sequence[tuple[str, str]]] = ()
 
     def __init__(
@@ -136,23 +143,23 @@ class BaseClient(Generic[T]):
         ca_file: str | os.PathLike[str] | None = None,
         tls: ssl.SSLContext | None = None,
     ) -> None:
-        """Connects when the first call is made. Threads may share the client.
+        """Creates a thread-safe client. It connects on the first call.
 
-        `deadline` is for a call with all its tries, `try_timeout` for one of them, in seconds. A
-        function as `token` is called before each try. `ca_file` has the authorities to trust, as
-        PEM; `tls` takes its place where more is to be set, such as a certificate of the client.
+        `deadline` limits a call including retries, and `try_timeout` limits one attempt, both in
+        seconds. If `token` is a function, it is called before each attempt. `ca_file` is a PEM file
+        of the CAs to trust. For more control, such as a client certificate, pass `tls` instead.
         """
         if not (0 < deadline < math.inf and 0 < try_timeout < math.inf):
-            raise ValueError("deadline and try_timeout are seconds, above 0 and finite")
+            raise ValueError("deadline and try_timeout must be positive, finite numbers of seconds")
         if ca_file is not None and tls is not None:
-            raise ValueError("give ca_file or tls, not both")
+            raise ValueError("pass ca_file or tls, not both")
         if isinstance(token, str):
             header_text(token, "a token")
         tls = tls if ca_file is None else trusting(ca_file)
         addresses = [addresses] if isinstance(addresses, str) else addresses
         nodes = [Node(address, tls) for address in addresses]
         if not nodes:
-            raise ValueError("there must be at least one address")
+            raise ValueError("at least one address is required")
         self._cluster = Cluster(nodes, token, deadline, try_timeout)
 
     @overload
@@ -160,10 +167,10 @@ class BaseClient(Generic[T]):
     @overload
     def send(self, command: Mapping[str, Any]) -> Answer[Any]: ...
     def send(self, command: Mapping[str, Any]) -> Answer[Any]:
-        """Runs a command, also one that an error held, and gives its whole answer."""
+        """Sends a command, such as one taken from an error, and returns its full result."""
         ready = self._ready(command)
         if "from" in ready:
-            raise ValueError("only in a bundle can a command take something from another")
+            raise ValueError("only a command in a bundle can take values from another command")
         entity = entity_path(ready["entity_type"], ready["entity_id"])
         headers = JSON_CONTENT
         if "command_id" in ready:
@@ -181,7 +188,7 @@ class BaseClient(Generic[T]):
     @overload
     def bulk(self, commands: Iterable[Mapping[str, Any]]) -> list[Answer[Any] | QuokkaError]: ...
     def bulk(self, commands: Iterable[Mapping[str, Any]]) -> list[Answer[Any] | QuokkaError]:
-        """Runs commands that stand alone. Each has its answer or its error in the list."""
+        """Sends independent commands in bulk. Returns a result or an error for each."""
         lines = []
         for command in commands:
             ready = self._ready(command)
@@ -191,7 +198,7 @@ class BaseClient(Generic[T]):
         return [one if isinstance(one, QuokkaError) else answer_of(one) for one in outcomes]
 
     def bundle(self, commands: Iterable[Mapping[str, Any]]) -> Bundle:
-        """Runs commands that happen together or not at all."""
+        """Sends commands as an atomic batch: either all are applied or none is."""
         ready = [self._ready(command) for command in commands]
 
         def is_answer(body: Object) -> bool:
@@ -210,22 +217,22 @@ class BaseClient(Generic[T]):
         since: str | None = None,
         limit: int | None = None,
     ) -> Iterator[FeedPage[T]]:
-        """The feed, for ever: of some types, of one entity (`account/alice`), or of all.
+        """Follows the change feed indefinitely, for some types, one entity, or everything.
 
-        It starts after the token `since`, at `"now"`, or else at the oldest event. A page has no
-        events where only its token has moved on.
+        `entity` looks like `account/alice`. The feed starts after the token `since`, at `"now"`, or
+        by default at the oldest event. A page is empty if only its token has advanced.
         """
         if types is not None and not isinstance(types, str):
             types = ",".join(types)
         if types == "":
-            raise ValueError("types is empty: leave it out to follow all")
+            raise ValueError("types is empty: omit it to follow all types")
 
         def is_page(body: Object) -> bool:
             has_token = isinstance(body.get("next_batch"), str)
             return has_token and is_list_of_objects(body.get("events"))
 
         while True:
-            # "Now" is made a token at once: a long poll that broke off would begin at a later now.
+            # Resolve "now" to a token immediately: retrying a failed long poll would skip events.
             timeout = None if since == "now" else f"{POLL_SECONDS}s"
             query = query_of(types=types, entity=entity, since=since, limit=limit, timeout=timeout)
             tries = Tries(self._cluster, math.inf, POLL_SECONDS + self._cluster.try_timeout)
@@ -234,11 +241,11 @@ class BaseClient(Generic[T]):
                 since = body["next_batch"]
                 yield FeedPage(body["events"], body["next_batch"])
             else:
-                # A node that is stopping answers so without waiting.
+                # A node that is shutting down returns an empty page without waiting.
                 time.sleep(FIRST_WAIT)
 
     def close(self) -> None:
-        """Closes the connections that are idle."""
+        """Closes idle connections."""
         for node in self._cluster.nodes:
             node.close()
 
@@ -252,10 +259,10 @@ class BaseClient(Generic[T]):
         return Tries(self._cluster, self._cluster.deadline, self._cluster.try_timeout)
 
     def _ready(self, command: Mapping[str, Any]) -> Object:
-        """A copy as it is sent: with an id, unless it only reads."""
+        """Returns a copy in wire format, with an id unless the command is read-only."""
         # A misspelt `command_id` would get a new id each time.
         if not command.keys() <= MEMBERS:
-            raise ValueError(f"a command has no member {min(command.keys() - MEMBERS)!r}")
+            raise ValueError(f"unknown command field {min(command.keys() - MEMBERS)!r}")
         ready = {name: value for name, value in command.items() if value is not None}
         if (ready["entity_type"], ready["command"]) in self._READS:
             ready.pop("command_id", None)
@@ -276,7 +283,7 @@ class BaseClient(Generic[T]):
 
 
 class BaseCommands:
-    """Makes the commands of one entity."""
+    """Builds the commands of one entity."""
 
     def __init__(self, client: BaseClient[Any], entity_type: str, entity_id: str) -> None:
         self._client, self._type, self._id = client, entity_type, entity_id
@@ -294,22 +301,22 @@ class BaseCommands:
         return Command(self._client._ready({**command, "request": request}))
 
     def _check(self, method: str, request: object, id: str) -> None:
-        """Where any request will do, no type tells that options stand in its place."""
+        """Detects options passed as the request, which the types allow if it has no schema."""
         if id is LEFT_OUT and isinstance(request, Mapping) and request:
             if request.keys() <= {"id", "if_version"}:
                 options = ", ".join(f"{name}=..." for name in request)
-                raise TypeError(f"write {method}({options}); where this is the request, add id=")
+                raise TypeError(f"write {method}({options}); if this is the request, add id=")
 
 
 class BaseEntity(Generic[T]):
-    """One entity, which need not exist; `T` is its state."""
+    """A handle to an entity, which need not exist. `T` is its state type."""
 
     def __init__(self, client: BaseClient[Any], entity_type: str, entity_id: str) -> None:
         self._client, self._type = client, entity_type
         self._id = checked(entity_id, str, f"the id of {entity_type}")
 
     def get(self) -> Snapshot[T] | None:
-        """Its newest state; None where it does not exist."""
+        """Returns the entity's state and version, or None if it does not exist."""
 
         def is_answer(body: Object) -> bool:
             return "version" in body and "state" in body
@@ -322,13 +329,16 @@ class BaseEntity(Generic[T]):
 
 
 class BaseView(Generic[T, Filter]):
-    """A view whose documents are `T`. With a token as `min`, it answers once it is that far."""
+    """A view with rows of type `T`.
+
+    If a command's token is passed as `min`, a read waits until the view includes that command.
+    """
 
     def __init__(self, client: BaseClient[Any], name: str) -> None:
         self._client, self._path = client, f"/v1/views/{segment(name)}"
 
     def document(self, key: str, *, min: str | None = None) -> T | None:
-        """The document of this key; None where there is none."""
+        """Returns the row with this key, or None."""
 
         def is_answer(body: Object) -> bool:
             return isinstance(body.get("document"), dict)
@@ -346,9 +356,10 @@ class BaseView(Generic[T, Filter]):
         limit: int | None = None,
         min: str | None = None,
     ) -> Iterator[T]:
-        """All documents that fit and have the words `q`, read in pages of `limit` as they are used.
+        """Yields the rows that match `where` and contain the words `q`, in pages of `limit`.
 
-        `order` is like `"owner,-balance"`. Each page has a deadline of its own.
+        Pages are fetched as needed, each with its own deadline. `order` looks like
+        `"owner,-balance"`.
         """
         return self._all("documents", where, {"q": q, "order": order, "limit": limit, "min": min})
 
@@ -366,26 +377,30 @@ class BaseView(Generic[T, Filter]):
         limit: int | None = None,
         min: str | None = None,
     ) -> Iterator[ViewGroup[T]]:
-        """The groups of what `query` finds; without `by`, one. `order` also takes `-sum.price`."""
-        figures = {"sum": sum, "avg": avg, "min": min_of, "max": max_of}
+        """Yields groups of the rows that `query` would return.
+
+        Without `by`, all rows form one group. `order` also accepts an aggregate, such as
+        `-sum.price`.
+        """
+        aggregates = {"sum": sum, "avg": avg, "min": min_of, "max": max_of}
         parameters: Object = {"count": "true", "q": q, "order": order, "limit": limit}
-        for name, columns in {"by": by, **figures}.items():
+        for name, columns in {"by": by, **aggregates}.items():
             parameters[name] = (columns if isinstance(columns, str) else ",".join(columns)) or None
-        # The server tells a token from columns.
+        # `min` carries both columns and a token. The server distinguishes them.
         parameters["min"] = [one for one in (parameters["min"], min) if one is not None] or None
         for group in self._all("groups", where, parameters):
-            parts = {name: group.pop(name, {}) for name in figures}
+            parts = {name: group.pop(name, {}) for name in aggregates}
             yield ViewGroup(count=group.pop("count"), by=group, **parts)
 
-    def _all(self, member: str, where: Filter | None, parameters: Object) -> Iterator[Any]:
+    def _all(self, list_name: str, where: Filter | None, parameters: Object) -> Iterator[Any]:
         def is_page(body: Object) -> bool:
-            return is_list_of_objects(body.get(member))
+            return is_list_of_objects(body.get(list_name))
 
         tests, cursor = dict(comparisons(where or {})), None
         while None not in tests.values():
             query = query_of(**tests, **parameters, cursor=cursor)
             body = self._client._read(self._path + query, is_page)
-            yield from body[member]
+            yield from body[list_name]
             cursor = body.get("next")
             if cursor is None:
                 return
@@ -406,12 +421,12 @@ def answer_of(body: Object) -> Answer[Any]:
 
 def checked(value: object, kind: type[T], what: str) -> T:
     if not isinstance(value, kind):
-        raise TypeError(f"{what} must be of the type {kind.__name__}, and is {value!r}")
+        raise TypeError(f"{what} must be of type {kind.__name__}, got {value!r}")
     return value
 
 
 def segment(name: str) -> str:
-    # Without it, the path would be that of something else.
+    # An empty segment would address a different resource.
     if not checked(name, str, "a name, id or key"):
         raise ValueError("a name, id or key must not be empty")
     return quote(name, safe="")
@@ -427,7 +442,7 @@ def query_of(**parameters: object) -> str:
 
 
 def comparisons(where: Mapping[str, object]) -> Iterator[tuple[str, str | None]]:
-    """The parameters that say a filter. One that nothing can fit has no value."""
+    """Converts a filter to query parameters. The value is None if no row can match."""
     for column, wanted in where.items():
         if wanted is None:
             yield f"{column}[is]", "null"
@@ -438,14 +453,14 @@ def comparisons(where: Mapping[str, object]) -> Iterator[tuple[str, str | None]]
                 if test != "one_of":
                     yield f"{column}[{test}]", text_of(column, value)
                 elif isinstance(value, str) or not isinstance(value, Iterable):
-                    raise TypeError(f"{column}: one_of takes a list, not {value!r}")
+                    raise TypeError(f"{column}: one_of requires a list, not {value!r}")
                 else:
                     texts = (text_of(column, one).replace('"', '""') for one in value)
                     yield f"{column}[in]", ",".join(f'"{text}"' for text in texts) or None
 
 
 def text_of(column: str, value: object) -> str:
-    """Anything but a text, a number or a truth would be compared as its JSON, and find nothing."""
+    """Accepts a string, number or bool. Anything else would be compared as JSON and never match."""
     if isinstance(value, (str, int, float)):
         return value if isinstance(value, str) else encode(value)
     hint = ': write {"one_of": [...]}' if isinstance(value, (list, tuple, set)) else ""

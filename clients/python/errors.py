@@ -1,4 +1,4 @@
-"""The ways in which a call fails. Each says whether its commands happened."""
+"""The errors of a call. Each one shows whether the call's commands were applied."""
 
 from dataclasses import asdict, dataclass, fields
 from typing import Any
@@ -6,22 +6,22 @@ from typing import Any
 
 @dataclass(eq=False)
 class QuokkaError(Exception):
-    """Any of the four. It can be pickled, and stored as JSON."""
+    """The base class of the four errors. It can be pickled or stored as JSON."""
 
     message: str
-    #: As they were sent, with their ids: one, all of a bundle, or none where it was a read.
+    #: The commands as sent, with their ids: one, all commands of a bundle, or none for a read.
     commands: list[dict[str, Any]]
 
     @property
     def command(self) -> dict[str, Any]:
         """The only command, ready for `send`."""
         if len(self.commands) != 1:
-            # Whoever sent one command of a bundle again would break it up.
+            # Resending one command of a bundle would break its atomicity.
             raise AttributeError(f"this error holds {len(self.commands)} commands: use .commands")
         return self.commands[0]
 
     def as_json(self) -> dict[str, Any]:
-        """All of it for `json.dumps`, with the name of its class as `error`."""
+        """Returns all fields for `json.dumps`, with the class name as `error`."""
         return {"error": type(self).__name__, **asdict(self)}
 
     def __str__(self) -> str:
@@ -33,11 +33,11 @@ class QuokkaError(Exception):
 
 @dataclass(eq=False)
 class Rejected(QuokkaError):
-    """A rule of yours said no."""
+    """A handler rejected the command."""
 
     code: str
     details: Any
-    #: Which command of a bundle, counted from 0.
+    #: The zero-based index of the rejected command in a bundle.
     index: int | None = None
 
     def __str__(self) -> str:
@@ -46,21 +46,22 @@ class Rejected(QuokkaError):
 
 @dataclass(eq=False)
 class Refused(QuokkaError):
-    """It did not happen, and asking again changes nothing."""
+    """The request was not applied, and retrying will not help."""
 
     status: int
-    #: None where the answer was not quokka's.
+    #: None if the response was not from quokka.
     code: str | None
-    #: All that the server said.
+    #: The full error response.
     problem: dict[str, Any]
-    #: Of `bundle-rejected`: which command, counted from 0, and why, such as `entity-not-found`.
+    #: For `bundle-rejected`: the failed command's zero-based index and its error code, such as
+    #: `entity-not-found`.
     index: int | None = None
     inner_code: str | None = None
 
 
 class Unavailable(QuokkaError):
-    """It did not happen. It may be sent again later."""
+    """The request was not applied. It can be retried later."""
 
 
 class Unknown(QuokkaError):
-    """It may have happened. Send the same again later, with the same id."""
+    """The outcome is unknown. Resend the same command later, with the same id."""

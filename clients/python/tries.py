@@ -1,7 +1,7 @@
-"""What an answer means, and when and where a request is sent again.
+"""Classifies responses, and decides when and where to retry.
 
-A try is in doubt when it may have happened. From then on only the recorded answer settles the
-question: any other "no" speaks of a later try, while the earlier one may still be under way.
+An attempt is in doubt if it may have been applied. After that, only the recorded response settles
+the outcome: any other error refers to a later attempt, while the earlier one may be in flight.
 """
 
 import json
@@ -23,10 +23,10 @@ Object = dict[str, Any]
 FIRST_WAIT = 0.05
 WAIT_MAX = 2.0
 LAST_TRY_MIN = 0.25
-# So many commands of a bulk go into one request, so that a try can end in its time.
+# Commands per bulk request, limited so that an attempt can finish within its timeout.
 BULK_LINES_MAX = 10_000
 
-# By their codes, quokka's problems are told from a proxy's, which say nothing of what happened.
+# These codes distinguish quokka's errors from a proxy's, which do not reveal the outcome.
 BUSY = ("overloaded", "shutting-down", "bundle-timeout", "storage-unavailable", "rate-limited")
 FAULTS = ("handler-failed", "state-invalid", "response-invalid", "internal")
 
@@ -37,7 +37,7 @@ log = logging.getLogger("quokka")
 
 def header_text(text: str, what: str) -> str:
     if not VISIBLE_ASCII.fullmatch(text):
-        raise ValueError(f"{what} must be printable ASCII without spaces, and not empty")
+        raise ValueError(f"{what} must be non-empty printable ASCII without spaces")
     return text
 
 
@@ -46,7 +46,7 @@ def as_object(value: Any) -> Object:
 
 
 def parse(text: bytes) -> Object:
-    """The JSON object that a text is; an empty one for all else."""
+    """Parses a JSON object. Returns an empty dict for anything else."""
     try:
         return as_object(json.loads(text.decode()))
     except (ValueError, RecursionError):
@@ -55,16 +55,16 @@ def parse(text: bytes) -> Object:
 
 @dataclass(slots=True)
 class Question:
-    """A command, a bundle or a read, with what its tries have shown."""
+    """A command, bundle or read, and what its attempts have established."""
 
     commands: list[Object]
-    #: Whether the body of a 200 is what was asked for.
+    #: Whether the body of a 200 is the expected response.
     is_answer: Callable[[Object], bool]
     is_in_doubt: bool = False
-    #: The answer, with `replayed`, or the error; none while it is open.
+    #: The response (with `replayed`) or the error. None while the outcome is undecided.
     outcome: Object | QuokkaError | None = None
-    #: Why the last try did not settle it.
-    reason: str = "it was not sent"
+    #: Why the last attempt did not decide the outcome.
+    reason: str = "not sent"
     cause: Exception | None = None
 
     def hear_reply(self, reply: Reply) -> None:
@@ -82,7 +82,7 @@ class Question:
         code = body.get("code")
         is_mismatch = body.pop("mismatch", False) and status in (200, 422)
         if is_mismatch:
-            detail = "the command id was used for another request"
+            detail = "the command id was already used for a different request"
             self.refuse(422, {"code": "command-id-reused", "detail": detail})
         elif status == 200 and self.is_answer(body):
             self.outcome = body
@@ -106,7 +106,7 @@ class Question:
                 self.refuse(status, body)
 
     def doubt(self) -> None:
-        # Just the commands that write have ids.
+        # Only commands that write have ids.
         self.is_in_doubt = any("command_id" in command for command in self.commands)
 
     def leave_open(self, reason: str, cause: Exception | None) -> None:
@@ -129,8 +129,8 @@ class Question:
 
     def give_up(self) -> QuokkaError:
         kind = Unknown if self.is_in_doubt else Unavailable
-        verdict = "it may have happened" if self.is_in_doubt else "nothing happened"
-        error = kind(f"{verdict}; the last try: {self.reason}", deepcopy(self.commands))
+        verdict = "outcome unknown" if self.is_in_doubt else "not applied"
+        error = kind(f"{verdict}; last attempt: {self.reason}", deepcopy(self.commands))
         error.__cause__ = self.cause
         self.outcome = error
         return error
@@ -138,36 +138,36 @@ class Question:
 
 def describe(status: int, problem: Object) -> str:
     if "code" not in problem:
-        return f"{status}, with a body that is not quokka's"
+        return f"{status}, with a body that is not from quokka"
     inner = as_object(problem.get("problem")).get("detail")
     return f"{status} {problem['code']}: {inner or problem.get('detail', '')}"
 
 
 @dataclass(slots=True)
 class Cluster:
-    """What the calls of a client share."""
+    """State shared by all calls of a client."""
 
     nodes: list[Node]
     token: str | Callable[[], str] | None
     deadline: float
     try_timeout: float
-    #: The place of the node that worked last.
+    #: The index of the node that last responded.
     preferred: int = 0
 
 
 class Tries:
-    """The tries of one call."""
+    """The attempts of one call."""
 
     def __init__(self, cluster: Cluster, deadline: float, try_timeout: float) -> None:
         self.cluster, self.try_timeout = cluster, try_timeout
         self.end = time.monotonic() + deadline
-        # A try that has no time to be answered would only turn a sure "no" into a doubt.
+        # An attempt with no time left for its response would only make a known outcome unknown.
         self.last_start = self.end - min(LAST_TRY_MIN, deadline / 5)
         self.place = cluster.preferred
         self.wait_max = FIRST_WAIT
 
     def ask(self, request: Request, question: Question) -> Object:
-        """The answer to a request; raises what else is its outcome."""
+        """Returns the response to a request, or raises its error."""
         while question.outcome is None:
             reply = self.send(request)
             question.hear_reply(reply)
@@ -180,7 +180,7 @@ class Tries:
         return question.outcome
 
     def ask_in_bulk(self, waiting: list[tuple[bytes, Question]]) -> None:
-        """Sends the lines, and again those that stay open, for as long as there is time."""
+        """Sends the lines, and resends the undecided ones until the deadline."""
         while waiting:
             sent, later = waiting[:BULK_LINES_MAX], waiting[BULK_LINES_MAX:]
             body = b"".join(line for line, _ in sent)
@@ -202,15 +202,15 @@ class Tries:
             try:
                 text = header_text(token() if callable(token) else token, "a token")
             except Exception as error:
-                # A try that did nothing. Raised as it is, it would hide an earlier try in doubt.
+                # Count it as an unsent attempt. Raising would hide an earlier attempt in doubt.
                 return Reply(failure=error)
             authorization = f"Authorization: Bearer {text}\r\n"
         end = min(self.end, time.monotonic() + self.try_timeout)
         return self.cluster.nodes[self.place].send(request, authorization, end)
 
     def wait_for_next(self, reply: Reply, reason: str) -> bool:
-        """Waits, and turns to the next node. False, at the deadline, where no try is left."""
-        log.info("a try failed: %s: %s", self.cluster.nodes[self.place].address, reason)
+        """Backs off and selects the next node. Returns False, at the deadline, if out of time."""
+        log.info("attempt failed: %s: %s", self.cluster.nodes[self.place].address, reason)
         asked = re.fullmatch(r"[0-9]{1,9}", reply.headers.get("Retry-After", "").strip())
         wait = (int(asked[0]) if asked else 0) + random.uniform(0, self.wait_max)
         self.wait_max = min(2 * self.wait_max, WAIT_MAX)
@@ -223,20 +223,20 @@ class Tries:
 
 
 def hear_lines(reply: Reply, questions: list[Question]) -> None:
-    """Gives each command of a bulk its line of the reply."""
+    """Matches each line of a bulk response to its command."""
     if reply.status != 200:
         for question in questions:
             question.hear_reply(reply)
         return
     answered = 0
-    # What follows the last line break is no whole line.
+    # Anything after the last line break is an incomplete line.
     for question, line in zip(questions, reply.body.split(b"\n")[:-1], strict=False):
         body = parse(line)
-        # Lines are matched by their order, which cannot be trusted after one that is no answer.
+        # Lines are matched by position, which is unreliable after an unreadable line.
         if not isinstance(body.get("status"), int):
             break
         question.hear(body["status"], body)
         answered += 1
     for question in questions[answered:]:
-        question.leave_open("the answer ended before its line", reply.failure)
+        question.leave_open("the response has no line for this command", reply.failure)
         question.doubt()

@@ -1,7 +1,7 @@
-"""One HTTP request to one node, on a kept connection, by a time. It never sends anything twice.
+"""Sends one HTTP request to one node, on a pooled connection, with a deadline. It never retries.
 
-The timeouts of `http.client` count for each read, so a peer that drips bytes could hold it for
-ever. Here it only parses, and reads through a connection that knows when the try ends.
+The timeouts of `http.client` apply to each read, so a peer that drips bytes could block it forever.
+It is used here only as a parser, and reads through a connection that enforces the deadline.
 """
 
 import io
@@ -20,34 +20,34 @@ from typing import Any, cast
 from urllib.parse import quote, urlsplit
 
 KEPT_CONNECTIONS_MAX = 100
-# Seconds. Less than servers and proxies wait, so that they seldom close one as it is being used.
+# In seconds. Shorter than server and proxy idle timeouts, so they rarely close a connection in use.
 IDLE_TIME_MAX = 30.0
-# Under TLS 1.3, a client hears only after it has sent that its certificate failed the handshake.
+# With TLS 1.3, a client learns that its certificate was rejected only after sending its request.
 HANDSHAKE_ALERTS = ("ALERT_UNKNOWN_CA", "ALERT_BAD_CERTIFICATE", "ALERT_CERTIFICATE_")
 
 
 @dataclass(slots=True)
 class Request:
-    """What is sent in a try."""
+    """The request of one attempt."""
 
     method: str
-    #: With its query, escaped.
+    #: Escaped, including the query string.
     path: str
-    #: Whole lines.
+    #: Complete header lines.
     headers: str = ""
     body: bytes = b""
 
 
 @dataclass(slots=True)
 class Reply:
-    """What came back, as far as it came."""
+    """A response, possibly incomplete."""
 
     was_sent: bool = False
-    #: 0 where no whole head came.
+    #: 0 if the headers were not fully received.
     status: int = 0
     headers: Message = field(default_factory=Message)
     body: bytes = b""
-    #: Why it is not whole.
+    #: Why the response is incomplete.
     failure: Exception | None = None
 
 
@@ -59,7 +59,7 @@ def seconds_until(end: float) -> float:
 
 
 def resolve(host: str, port: int, end: float) -> list[Any]:
-    """The addresses of a host. The system's resolver takes no timeout, so it gets a thread."""
+    """Resolves a host name. The system resolver has no timeout, so it runs in a thread."""
     with suppress(socket.gaierror):
         return socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)
     found: Future[list[Any]] = Future()
@@ -78,7 +78,7 @@ def dial(host: str, port: int, end: float) -> socket.socket:
     addresses = resolve(host, port, end)
     failure = OSError(f"{host} has no address")
     for number, (family, kind, protocol, _, address) in enumerate(addresses):
-        # An address that is silent leaves time for those after it.
+        # Split the time, so that an unresponsive address leaves some for the others.
         share = seconds_until(end) / (len(addresses) - number)
         stream = None
         try:
@@ -95,7 +95,7 @@ def dial(host: str, port: int, end: float) -> socket.socket:
 
 
 class Connection:
-    """A socket on which nothing waits beyond `end`."""
+    """A socket whose operations time out at `end`."""
 
     def __init__(self, stream: socket.socket) -> None:
         self.stream = stream
@@ -104,8 +104,8 @@ class Connection:
         self.has_ended = False
 
     def is_usable(self) -> bool:
-        """Whether it is still open. Found out after sending, that would be a try in doubt."""
-        # After a fork, parent and child would read each other's answers.
+        """Whether it is still open. Finding out after sending would leave the attempt in doubt."""
+        # After a fork, parent and child would read each other's responses.
         if self.process != os.getpid() or time.monotonic() - self.idle_since > IDLE_TIME_MAX:
             return False
         try:
@@ -116,9 +116,9 @@ class Connection:
         return False
 
     def exchange(self, message: bytes, reply: Reply) -> bool:
-        """Fills the reply, and tells whether the connection can be kept."""
+        """Sends the request and fills in the reply. Returns whether the connection is reusable."""
         unsent = memoryview(message)
-        # A server may refuse a request and hang up before it has read all: its answer counts.
+        # A server may respond and close before it has read the whole request. Use that response.
         with suppress(ConnectionError, ssl.SSLError):
             while unsent:
                 self.stream.settimeout(seconds_until(self.end))
@@ -127,9 +127,9 @@ class Connection:
         parts = []
         with HTTPResponse(cast(socket.socket, self)) as response:
             response.begin()
-            # The parser takes a head or a body that was cut short for a whole one.
+            # The parser treats truncated headers or a truncated body as complete.
             if self.has_ended or response.status < 200:
-                raise HTTPException("no whole answer came")
+                raise HTTPException("incomplete response")
             reply.status, reply.headers = response.status, response.headers
             try:
                 while part := response.read1(65536):
@@ -137,16 +137,16 @@ class Connection:
             finally:
                 reply.body = b"".join(parts)
             if response.length:
-                raise HTTPException("the answer broke off")
+                raise HTTPException("truncated response body")
             return not (unsent or response.will_close)
 
     def makefile(self, _mode: str) -> io.BufferedReader:
-        """All that `HTTPResponse` wants of a socket."""
+        """The only socket method that `HTTPResponse` needs."""
         return io.BufferedReader(Reader(self))
 
 
 class Reader(io.RawIOBase):
-    """The bytes of one answer."""
+    """The bytes of one response."""
 
     def __init__(self, connection: Connection) -> None:
         self.connection = connection
@@ -162,12 +162,12 @@ class Reader(io.RawIOBase):
 
 
 class Node:
-    """An address with its idle connections. Threads share it: a connection in use is taken out."""
+    """An address and its idle connections. Thread-safe: a connection in use leaves the pool."""
 
     def __init__(self, address: str, tls: ssl.SSLContext | None) -> None:
         url = urlsplit(address)
         if url.scheme not in ("http", "https") or not url.hostname or url.query or url.username:
-            raise ValueError("an address is written like http://127.0.0.1:9865, or with https")
+            raise ValueError("an address must look like http://127.0.0.1:9865 (or https)")
         self.address = address
         self.host = url.hostname.encode("idna").decode()
         self.port = url.port or (443 if url.scheme == "https" else 80)
@@ -177,7 +177,7 @@ class Node:
         self.idle: deque[Connection] = deque()
 
     def send(self, request: Request, authorization: str, end: float) -> Reply:
-        """One try, which is over at `end` of the monotonic clock."""
+        """Makes one attempt, which times out at `end` on the monotonic clock."""
         length = f"Content-Length: {len(request.body)}\r\n" if request.method == "POST" else ""
         head = (
             f"{request.method} {self.prefix}{request.path} HTTP/1.1\r\nHost: {self.authority}\r\n"
@@ -211,7 +211,7 @@ class Node:
         stream = dial(self.host, self.port, end)
         if self.tls is None:
             return Connection(stream)
-        # The socket of TLS takes its place, so this closes it only on a failure.
+        # The TLS socket takes over the descriptor, so this closes it only on failure.
         with stream:
             stream.settimeout(seconds_until(end))
             return Connection(self.tls.wrap_socket(stream, server_hostname=self.host))
@@ -223,7 +223,7 @@ class Node:
 
 
 def trusting(ca_file: str | os.PathLike[str] | None) -> ssl.SSLContext:
-    """TLS that trusts the authorities of this PEM file alone, or else those of the system."""
+    """Returns a TLS context that trusts only the CAs in this PEM file, or the system's if None."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     if ca_file is None:
         context.load_default_certs()

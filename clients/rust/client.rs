@@ -1,9 +1,9 @@
-//! The client: single commands, bulks and bundles.
+//! The client: single commands, bulk requests and bundles.
 
 use super::command::{Answer, BundleAnswer, Command};
 use super::error::{Doubt, Error};
 use super::options::{Addresses, Options};
-use super::transport::{Reply, Request, Transport, invalid, judge, path};
+use super::transport::{Reply, Request, Transport, classify, invalid, path};
 use reqwest::header::{HeaderMap, HeaderValue, IF_MATCH};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -12,17 +12,17 @@ use std::sync::Arc;
 
 const JSON: &str = "application/json";
 
-/// A client with the default [`Options`]. Connections are made when they are needed.
+/// Creates a client with the default [`Options`]. Connections are opened on demand.
 pub fn connect(addresses: impl Addresses) -> Result<Client, Error> {
     connect_with(addresses, Options::default())
 }
 
-/// A client with these options.
+/// Creates a client with these options.
 pub fn connect_with(addresses: impl Addresses, options: Options) -> Result<Client, Error> {
     Ok(Client { transport: Arc::new(Transport::new(addresses.list(), options)?) })
 }
 
-/// Has a method for each entity type. Clones are cheap, and share their connections.
+/// A client with a method for each entity type. Clones are cheap and share their connections.
 #[derive(Clone)]
 pub struct Client {
     pub(super) transport: Arc<Transport>,
@@ -35,17 +35,20 @@ impl fmt::Debug for Client {
 }
 
 impl Client {
-    /// Sends any command, also one that an error held.
+    /// Sends any command, such as one taken from an error.
     pub async fn send(&self, command: impl Into<Command>) -> Result<Answer, Error> {
         self.send_identified(&command.into().identified()).await
     }
 
     pub(super) async fn send_identified(&self, command: &Command) -> Result<Answer, Error> {
         let request = single(command).map_err(|error| error.about(vec![command.clone()]))?;
-        self.transport.tries().settle(&request, std::slice::from_ref(command), Answer::read).await
+        self.transport
+            .attempts()
+            .settle(&request, std::slice::from_ref(command), Answer::read)
+            .await
     }
 
-    /// Sends commands that happen together or not at all.
+    /// Sends commands as an atomic batch: either all are applied or none is.
     pub async fn bundle(
         &self,
         commands: impl IntoIterator<Item = impl Into<Command>>,
@@ -62,37 +65,37 @@ impl Client {
             }
             (answer.results.len() == commands.len()).then_some(answer)
         };
-        self.transport.tries().settle(&request, &commands, read).await
+        self.transport.attempts().settle(&request, &commands, read).await
     }
 
-    /// Sends many commands in one request, and gives what became of each, in their order. Only
-    /// those without an answer are sent again, so they may happen after later ones. The deadline
-    /// is that of the whole.
+    /// Sends many commands in one request and returns their outcomes in order. Only commands
+    /// without a response are resent, so they may be applied after later ones. All share one
+    /// deadline.
     pub async fn bulk(
         &self,
         commands: impl IntoIterator<Item = impl Into<Command>>,
     ) -> Vec<Result<Answer, Error>> {
         let commands = identified(commands);
         let mut doubts: Vec<Doubt> = commands.chunks(1).map(Doubt::new).collect();
-        let unsent = |command: &Command| command.check().and(Err(Error::of_garbled_answer()));
+        let unsent = |command: &Command| command.check().and(Err(Error::of_malformed_response()));
         let mut outcomes: Vec<Result<Answer, Error>> = commands.iter().map(unsent).collect();
         let mut open: Vec<usize> = (0..commands.len()).collect();
         open.retain(|index| commands[*index].check().is_ok());
-        let mut tries = self.transport.tries();
+        let mut attempts = self.transport.attempts();
         while !open.is_empty() {
             let lines = open.iter().map(|index| json!(commands[*index]).to_string() + "\n");
             let body = Some(("application/x-ndjson", lines.collect()));
             let request = Request { path: "/v1/commands".to_owned(), body, ..Request::default() };
-            let answers = bulk_answers(&tries.ask(&request).await, open.len());
+            let answers = bulk_answers(&attempts.ask(&request).await, open.len());
             for (index, answer) in std::mem::take(&mut open).into_iter().zip(answers) {
-                if answer.as_ref().is_err_and(Error::is_worth_another_try) {
+                if answer.as_ref().is_err_and(Error::is_retryable) {
                     open.push(index);
                 }
                 outcomes[index] = answer.map_err(|error| doubts[index].weigh(error));
             }
             if open.is_empty() {
-                tries.stay();
-            } else if !tries.move_on().await {
+                attempts.stay();
+            } else if !attempts.move_on().await {
                 break;
             }
         }
@@ -106,7 +109,10 @@ impl Client {
         parameters: &[(String, String)],
     ) -> Result<T, Error> {
         let request = Request { path: path(parts, parameters)?, ..Request::default() };
-        self.transport.tries().settle(&request, &[], |json| serde_json::from_value(json).ok()).await
+        self.transport
+            .attempts()
+            .settle(&request, &[], |json| serde_json::from_value(json).ok())
+            .await
     }
 }
 
@@ -121,9 +127,9 @@ fn single(command: &Command) -> Result<Request, Error> {
     }
     let mut headers = HeaderMap::new();
     if let Some(id) = &command.command_id {
-        // Spaces at its ends would be lost on the way, which makes it another id.
+        // A header loses leading and trailing spaces, which would change the id.
         let value = HeaderValue::from_str(id).ok().filter(|_| id.trim() == id);
-        let value = value.ok_or_else(|| invalid(format!("{id:?} cannot be a command id")))?;
+        let value = value.ok_or_else(|| invalid(format!("{id:?} is not a valid command id")))?;
         headers.insert("idempotency-key", value);
     }
     if let Some(version) = command.if_version {
@@ -134,23 +140,23 @@ fn single(command: &Command) -> Result<Request, Error> {
     Ok(Request { path: path(&parts, &[])?, headers, body, ..Request::default() })
 }
 
-/// What one try says of each of so many commands.
+/// Splits the reply to one attempt into the outcomes of `count` commands.
 fn bulk_answers(reply: &Reply, count: usize) -> Vec<Result<Answer, Error>> {
     let mut answers = Vec::with_capacity(count);
     let rest = if reply.status == 200 {
         let lines = reply.body.split_inclusive(|byte| *byte == b'\n');
-        // Behind a line that cannot be read, nobody knows which line is whose.
+        // After an unreadable line, the remaining lines cannot be matched to commands.
         answers.extend(lines.map_while(bulk_answer));
         reply.broken.clone()
     } else {
         reply.json().err()
     };
-    answers.resize(count, Err(rest.unwrap_or_else(Error::of_garbled_answer)));
+    answers.resize(count, Err(rest.unwrap_or_else(Error::of_malformed_response)));
     answers
 }
 
 fn bulk_answer(line: &[u8]) -> Option<Result<Answer, Error>> {
     let json: Value = serde_json::from_slice(line.strip_suffix(b"\n")?).ok()?;
     let status = u16::try_from(json["status"].as_u64()?).ok()?;
-    judge(status, json["mismatch"] == true, json).map(Answer::read).transpose()
+    classify(status, json["mismatch"] == true, json).map(Answer::read).transpose()
 }

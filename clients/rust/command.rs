@@ -1,4 +1,4 @@
-//! Commands and their answers.
+//! Commands and their results.
 
 use super::client::Client;
 use super::error::{Error, typed};
@@ -12,23 +12,23 @@ use std::collections::BTreeMap;
 use std::future::IntoFuture;
 use std::marker::PhantomData;
 
-/// Follows the name of a command whose request JSON cannot hold. No server accepts such a name, so
-/// a stored copy is not executed either.
+/// Appended to the name of a command whose request cannot be represented as JSON. No server accepts
+/// such a name, so a stored copy is not executed either.
 const NOT_FINITE: &str = " has NaN or infinity in its request";
 
-/// A command of any type. As JSON it can be stored, and sent again by any client.
+/// An untyped command. It can be stored as JSON and resent by any client.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Command {
-    /// Such as `account`.
+    /// The entity type, such as `account`.
     pub entity_type: String,
-    /// Such as `alice`.
+    /// The entity id, such as `alice`.
     pub entity_id: String,
-    /// Such as `charge`.
+    /// The command name, such as `charge`.
     pub command: String,
-    /// Where there is none, a UUID is made before the first try.
+    /// The idempotency key. If `None`, a UUID is generated before the first attempt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub command_id: Option<String>,
-    /// `null` where there is none.
+    /// The request body, or `null` if there is none.
     #[serde(default, skip_serializing_if = "Value::is_null")]
     pub request: Value,
     /// See [`Call::if_version`].
@@ -44,13 +44,13 @@ impl Command {
         super::types::READING.contains(&(self.entity_type.as_str(), self.command.as_str()))
     }
 
-    /// Fails if the request is not the one that was given.
+    /// Fails if serialization changed the request.
     pub(super) fn check(&self) -> Result<(), Error> {
         if self.command.ends_with(NOT_FINITE) { Err(invalid(&self.command)) } else { Ok(()) }
     }
 
-    /// With the id of all its tries. One that only reads has none: with an id that the entity has
-    /// recorded, it would get the answer of that command.
+    /// Assigns the id that all attempts use. A read-only command has none: with an id that the
+    /// entity has recorded, it would get that command's response.
     pub(super) fn identified(mut self) -> Command {
         if self.only_reads() {
             self.command_id = None;
@@ -71,14 +71,14 @@ fn uuid() -> String {
     text
 }
 
-/// What an accepted command was answered.
+/// The full result of an accepted command.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Answer<Response = Value> {
-    /// That of the entity after it; none for a condition in a bundle.
+    /// The entity's version after the command. `None` for a condition in a bundle.
     pub version: Option<u64>,
-    /// Its place in the log, for `min` of a view; none where it only read.
+    /// The command's log position, for a view's `min`. `None` for a read-only command.
     pub token: Option<String>,
-    /// Whether it had happened before this try.
+    /// Whether the command had already been applied, and this is its original response.
     #[serde(default)]
     pub replayed: bool,
     /// What the handler returned.
@@ -87,7 +87,7 @@ pub struct Answer<Response = Value> {
 }
 
 impl Answer {
-    /// The same with a response of a generated type.
+    /// Converts the response to a generated type.
     pub fn typed<Response: DeserializeOwned>(self) -> Result<Answer<Response>, Error> {
         let Answer { version, token, replayed, response } = self;
         Ok(Answer { version, token, replayed, response: typed(&response)? })
@@ -99,25 +99,25 @@ impl Answer {
     }
 }
 
-/// What a bundle was answered.
+/// The result of a bundle.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct BundleAnswer {
-    /// In the order of its commands.
+    /// The result of each command, in order.
     pub results: Vec<Answer>,
-    /// The place of the whole in the log; none where it only read.
+    /// The bundle's log position. `None` if the bundle is read-only.
     pub token: Option<String>,
 }
 
-/// An entity as it is now.
+/// The current state and version of an entity.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Versioned<State> {
-    /// For [`Call::if_version`].
+    /// The entity's version, for [`Call::if_version`].
     pub version: u64,
     /// The document.
     pub state: State,
 }
 
-/// A command that is not sent yet. Await it for its response, or put it into a bulk or a bundle.
+/// An unsent command. Await it to get its response, or add it to a bulk request or a bundle.
 #[must_use = "a command is sent when it is awaited"]
 pub struct Call<Response> {
     client: Client,
@@ -126,32 +126,33 @@ pub struct Call<Response> {
 }
 
 impl<Response: DeserializeOwned> Call<Response> {
-    /// Names what is wanted, such as `pay-31`: an entity does it once, however often it is asked.
+    /// Sets the idempotency key, such as `pay-31`. The entity runs the command once, however often
+    /// it is sent.
     pub fn id(mut self, command_id: impl Into<String>) -> Self {
         self.command.command_id = Some(command_id.into());
         self
     }
 
-    /// Only if the entity is at this version; 0 is that of one that has none yet.
+    /// Runs the command only if the entity is at this version. 0 means it has no version yet.
     pub fn if_version(mut self, version: u64) -> Self {
         self.command.if_version = Some(version);
         self
     }
 
-    /// In a bundle: puts into `place` of the request what the response of an earlier command has
-    /// at `source`, in place of a member that is there. Commands are counted from 0, and places are
-    /// JSON pointers.
+    /// In a bundle, copies the value at `source` in an earlier command's response to `place` in the
+    /// request, replacing any existing field. `command` is zero-based, and both locations are JSON
+    /// pointers.
     pub fn from(mut self, place: &str, command: usize, source: &str) -> Self {
         self.command.from.insert(place.to_owned(), (command, source.to_owned()));
         self
     }
 
-    /// The command, to be stored or put among those of other types.
+    /// Returns the untyped command, to store it or to combine it with commands of other types.
     pub fn command(self) -> Command {
         self.command
     }
 
-    /// Sends it, and gives version and token beside the response.
+    /// Sends the command and returns the response together with the version and token.
     pub async fn answer(self) -> Result<Answer<Response>, Error> {
         let command = self.command.identified();
         let answer = self.client.send_identified(&command).await?;
@@ -174,7 +175,7 @@ impl<Response> From<Call<Response>> for Command {
     }
 }
 
-/// What the generated type of an entity holds.
+/// The handle that a generated entity type wraps.
 #[derive(Debug, Clone)]
 pub(super) struct Target {
     pub(super) client: Client,
@@ -208,7 +209,7 @@ impl Target {
     }
 }
 
-/// Reads a member for which `null` is something else than being left out.
+/// Deserializes a field for which `null` differs from being absent.
 pub(super) fn present<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<T>, D::Error> {

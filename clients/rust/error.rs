@@ -1,4 +1,4 @@
-//! What can go wrong, by whether it happened.
+//! Errors, classified by whether the command was applied.
 
 use super::command::Command;
 use serde::Deserialize;
@@ -8,73 +8,73 @@ use std::fmt;
 
 const REUSED: &str = "command-id-reused";
 
-/// Why a call gave no result.
+/// Why a call failed.
 #[derive(Debug, Clone)]
 pub enum Error {
-    /// A handler said no.
+    /// A handler rejected the command.
     Rejected(Box<Rejected>),
-    /// The server did not do it, and asking again changes nothing.
+    /// The request was not applied, and retrying will not help.
     Refused(Box<Refused>),
-    /// It did not happen until the deadline.
+    /// The request was not applied before the deadline.
     Unavailable(Failure),
-    /// It may have happened: send [`Error::commands`] again later, as they are.
+    /// The outcome is unknown. Resend [`Error::commands`] later, unchanged.
     Unknown(Failure),
-    /// It happened, but what came back does not fit the types: generate the client anew.
+    /// The request succeeded, but the response does not match the types. Regenerate the client.
     Unreadable(Failure),
-    /// It could not be sent: an argument is wrong, or there is no token to be had.
+    /// The request was not sent: an argument is invalid, or no token is available.
     Invalid(Failure),
 }
 
-/// The no of a handler.
+/// A rejection by a handler.
 #[derive(Debug, Clone, Deserialize)]
 pub struct Rejected {
-    /// Such as `insufficient_funds`.
+    /// The rejection code, such as `insufficient_funds`.
     pub code: String,
-    /// For people.
+    /// A human-readable message.
     #[serde(default)]
     pub message: String,
-    /// `null` where the handler gave none.
+    /// The details, or `null` if the handler gave none.
     #[serde(default)]
     pub details: Value,
-    /// Which command of a bundle it was, from 0.
+    /// The zero-based index of the command in a bundle.
     #[serde(skip)]
     pub index: Option<usize>,
-    /// What was sent.
+    /// The commands that were sent.
     #[serde(skip)]
     pub commands: Vec<Command>,
 }
 
 impl Rejected {
-    /// Code and details as the enum of a command, such as `AccountChargeRejection`; none where the
-    /// command does not declare this rejection.
+    /// Returns the code and details as a command's rejection enum, such as
+    /// `AccountChargeRejection`. Returns `None` if the command does not declare this rejection.
     pub fn reason<Rejection: DeserializeOwned>(&self) -> Option<Rejection> {
         serde_json::from_value(json!({"code": self.code, "details": self.details})).ok()
     }
 }
 
-/// The no of the server.
+/// An error response from the server that is not retryable.
 #[derive(Debug, Clone)]
 pub struct Refused {
-    /// That of HTTP.
+    /// The HTTP status.
     pub status: u16,
-    /// Such as `version-mismatch`; empty where something else than quokka answered.
+    /// The error code, such as `version-mismatch`. Empty if the response was not from quokka.
     pub code: String,
-    /// Of `bundle-rejected`: which command it was, from 0.
+    /// For `bundle-rejected`: the zero-based index of the command that failed.
     pub index: Option<usize>,
-    /// Of `bundle-rejected`: why that command was refused, such as `entity-not-found`.
+    /// For `bundle-rejected`: that command's error code, such as `entity-not-found`.
     pub inner_code: Option<String>,
-    /// The whole answer, with `detail` and the members that help with this code.
+    /// The full response body, with `detail` and any fields specific to the code.
     pub problem: Value,
-    /// What was sent.
+    /// The commands that were sent.
     pub commands: Vec<Command>,
 }
 
-/// What is known where there is no answer to show.
+/// The details of a failure without a usable response.
 #[derive(Debug, Clone)]
 pub struct Failure {
-    /// For people.
+    /// A human-readable description.
     pub cause: String,
-    /// What was to be sent.
+    /// The commands that were to be sent.
     pub commands: Vec<Command>,
 }
 
@@ -85,7 +85,7 @@ impl Failure {
 }
 
 impl Error {
-    /// The command with its id, or all those of a bundle; none for a read.
+    /// Returns the command with its id, all commands of a bundle, or nothing for a read.
     pub fn commands(&self) -> &[Command] {
         match self {
             Error::Rejected(rejected) => &rejected.commands,
@@ -97,7 +97,7 @@ impl Error {
         }
     }
 
-    /// The command with its id, where there is just one.
+    /// Returns the command with its id, if there is exactly one.
     pub fn command(&self) -> Option<&Command> {
         if let [command] = self.commands() { Some(command) } else { None }
     }
@@ -114,7 +114,7 @@ impl Error {
         self
     }
 
-    /// What an answer other than 200 says of its own try.
+    /// Classifies a response other than 200, considering only its own attempt.
     pub(super) fn of_problem(status: u16, problem: Value) -> Error {
         let code = problem["code"].as_str().unwrap_or_default().to_owned();
         let detail = problem["detail"].as_str().unwrap_or_default();
@@ -132,7 +132,7 @@ impl Error {
                 Some(Error::Unavailable(failure))
             }
             (500, "handler-failed" | "state-invalid" | "response-invalid" | "internal") => None,
-            // A proxy cannot know what became of a request that it passed on.
+            // A proxy cannot know the outcome of a request that it forwarded.
             (500.., _) => Some(Error::Unknown(failure)),
             _ => None,
         };
@@ -143,26 +143,26 @@ impl Error {
         })
     }
 
-    /// The answer to another request must never pass for the answer to this one.
+    /// The response to a different request must never be taken for the response to this one.
     pub(super) fn of_mismatch() -> Error {
-        let detail = "the command id was used for another request";
+        let detail = "the command id was already used for a different request";
         Error::of_problem(422, json!({"status": 422, "code": REUSED, "detail": detail}))
     }
 
-    pub(super) fn of_garbled_answer() -> Error {
-        Error::Unknown(Failure::new("what came back is no answer of quokka's"))
+    pub(super) fn of_malformed_response() -> Error {
+        Error::Unknown(Failure::new("the response is not a valid quokka response"))
     }
 
     pub(super) fn is_refused_as(&self, status: u16, code: &str) -> bool {
         matches!(self, Error::Refused(refused) if refused.status == status && refused.code == code)
     }
 
-    pub(super) fn is_worth_another_try(&self) -> bool {
+    pub(super) fn is_retryable(&self) -> bool {
         matches!(self, Error::Unavailable(_) | Error::Unknown(_))
     }
 }
 
-/// Remembers whether one of the tries of a call may have happened.
+/// Tracks whether any attempt of a call may have been applied.
 pub(super) struct Doubt {
     writes: bool,
     cause: Option<String>,
@@ -173,7 +173,7 @@ impl Doubt {
         Doubt { writes: !commands.iter().all(Command::only_reads), cause: None }
     }
 
-    /// What the error of the latest try means for the whole call.
+    /// Converts the latest attempt's error to the error of the whole call.
     pub(super) fn weigh(&mut self, error: Error) -> Error {
         match (error, &self.cause) {
             (Error::Unknown(failure), _) if !self.writes => Error::Unavailable(failure),
@@ -182,7 +182,7 @@ impl Doubt {
                 Error::Unknown(failure)
             }
             (error, None) => error,
-            // Only what is recorded under the id rules out that an earlier try is still under way.
+            // Only a result recorded under the id proves that no earlier attempt is in flight.
             (Error::Rejected(no), _) if no.index.is_none() => Error::Rejected(no),
             (error, _) if error.is_refused_as(422, REUSED) => error,
             (error, Some(cause)) => Error::Unknown(Failure::new(format!("{cause}; then {error}"))),
@@ -207,8 +207,8 @@ impl fmt::Display for Error {
                 write!(out, "refused with {} {}: {detail}", no.status, no.code)
             }
             Error::Unavailable(failure) => write!(out, "unavailable: {}", failure.cause),
-            Error::Unknown(failure) => write!(out, "it may have happened: {}", failure.cause),
-            Error::Unreadable(failure) => write!(out, "answered, but {}", failure.cause),
+            Error::Unknown(failure) => write!(out, "outcome unknown: {}", failure.cause),
+            Error::Unreadable(failure) => write!(out, "unreadable response: {}", failure.cause),
             Error::Invalid(failure) => write!(out, "not sent: {}", failure.cause),
         }?;
         match self.commands().iter().find_map(|command| command.command_id.as_ref()) {
@@ -220,10 +220,10 @@ impl fmt::Display for Error {
 
 impl std::error::Error for Error {}
 
-/// JSON as one of the generated types.
+/// Deserializes JSON into a generated type.
 pub(super) fn typed<T: DeserializeOwned>(json: &Value) -> Result<T, Error> {
     T::deserialize(json).map_err(|error| {
         let name = std::any::type_name::<T>();
-        Error::Unreadable(Failure::new(format!("it does not fit {name}: {error}")))
+        Error::Unreadable(Failure::new(format!("does not match {name}: {error}")))
     })
 }

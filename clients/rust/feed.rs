@@ -1,4 +1,4 @@
-//! Following the feed.
+//! Following the change feed.
 
 use super::client::Client;
 use super::error::{Error, typed};
@@ -9,74 +9,74 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Less than the 30 seconds after which many proxies give up.
+/// The long-poll timeout. It is shorter than the 30-second timeout of many proxies.
 const POLL: Duration = Duration::from_secs(25);
 
-/// What a command did.
+/// An event of the change feed: a command and its effect on an entity.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct FeedEvent {
-    /// Such as `account`.
+    /// The entity type, such as `account`.
     pub entity_type: String,
-    /// Such as `alice`.
+    /// The entity id, such as `alice`.
     pub entity_id: String,
-    /// That of the entity after it.
+    /// The entity's version after the command.
     pub version: u64,
-    /// Such as `charge`.
+    /// The command name, such as `charge`.
     pub command: String,
-    /// Such as `pay-31`.
+    /// The command id, such as `pay-31`.
     pub command_id: String,
-    /// As the handler got it.
+    /// The request, as the handler received it.
     pub request: Value,
     /// What the handler returned, or its rejection.
     pub response: Value,
-    /// Whether the handler said no.
+    /// Whether the handler rejected the command.
     pub rejected: bool,
-    /// The document after it; `null` where the entity was deleted, or its creation refused.
+    /// The state after the command. `null` if the entity was deleted or its creation was rejected.
     pub state: Value,
-    /// The shape in which the state was written.
+    /// The schema version that the state was written with.
     #[serde(default)]
     pub shape: u64,
-    /// In RFC 3339.
+    /// The commit time, in RFC 3339 format.
     pub committed_at: String,
-    /// The bundle in which it came.
+    /// The bundle that the command was part of, if any.
     pub bundle: Option<BundlePart>,
-    /// Who sent it; `null` where that is not known.
+    /// The caller, or `null` if unknown.
     #[serde(default)]
     pub caller: Value,
-    /// The options of each timer and call that it set, and `null` for each that it cancelled.
+    /// The options of each timer and call that the command scheduled; `null` for each it cancelled.
     #[serde(default, skip_serializing_if = "Value::is_null")]
     pub tasks: Value,
 }
 
 impl FeedEvent {
-    /// The state as the generated type of `entity_type`; none where it is `null`.
+    /// Returns the state as the generated type for `entity_type`, or `None` if it is `null`.
     pub fn state<State: DeserializeOwned>(&self) -> Result<Option<State>, Error> {
         typed(&self.state)
     }
 }
 
-/// The place of an event in its bundle.
+/// The position of an event in its bundle.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BundlePart {
-    /// The same for all of its events.
+    /// The bundle id, shared by all its events.
     pub id: String,
-    /// How many events the bundle made.
+    /// The number of events in the bundle.
     pub size: usize,
-    /// From 0.
+    /// The zero-based index of this event.
     pub index: usize,
 }
 
-/// Events, and the place after them.
+/// A page of events and the feed position after them.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct FeedPage {
-    /// There are none where only the place has moved.
+    /// The events. Empty if only the position has advanced.
     pub events: Vec<FeedEvent>,
-    /// Store it together with what you made of the events: it is the next `since`.
+    /// The next `since` token. Store it together with the results of processing the events.
     #[serde(rename = "next_batch")]
     pub next: String,
 }
 
-/// A place in the feed.
+/// A cursor over the change feed.
 #[derive(Debug, Clone)]
 #[must_use]
 pub struct Follower {
@@ -85,7 +85,7 @@ pub struct Follower {
 }
 
 impl Client {
-    /// Follows the events of these entity types from the oldest on; with `&[]`, those of all.
+    /// Follows the events of these entity types, starting with the oldest. `&[]` follows all types.
     pub fn follow(&self, types: &[&str]) -> Follower {
         let follower = Follower { client: self.clone(), parameters: BTreeMap::new() };
         if types.is_empty() { follower } else { follower.with("types", types.join(",")) }
@@ -103,7 +103,7 @@ impl Follower {
         self
     }
 
-    /// Begins after this token, or with `"now"` after the newest event. `None` changes nothing.
+    /// Starts after this token, or after the newest event for `"now"`. `None` has no effect.
     pub fn since<'t>(self, token: impl Into<Option<&'t str>>) -> Follower {
         match token.into() {
             Some(token) => self.with("since", token.to_owned()),
@@ -111,23 +111,23 @@ impl Follower {
         }
     }
 
-    /// The most events of a page, up to 1,000; else 100.
+    /// Sets the maximum number of events per page. The default is 100, the limit 1,000.
     pub fn limit(self, limit: usize) -> Follower {
         self.with("limit", limit.to_string())
     }
 
-    /// Shows rejected commands, too.
+    /// Includes rejected commands.
     pub fn with_rejected(self) -> Follower {
         self.with("rejected", "true".to_owned())
     }
 
-    /// Waits for the next page, however long the servers are away. Nothing is lost where this is
-    /// cancelled, as in `select!`.
+    /// Waits for the next page, retrying through outages. This method is cancel safe, so it can be
+    /// used in `select!`.
     pub async fn next(&mut self) -> Result<FeedPage, Error> {
         let transport = &self.client.transport;
         let since = self.parameters.get("since");
         let mut parameters: Vec<_> = self.parameters.clone().into_iter().collect();
-        // "now" becomes a token at once: after a broken poll it would mean a later place.
+        // Resolve "now" to a token immediately: retrying a failed long poll would skip events.
         if since.is_none_or(|since| since != "now") {
             parameters.push(("timeout".to_owned(), format!("{}s", POLL.as_secs())));
         }
@@ -135,12 +135,12 @@ impl Follower {
             Request { path: path(&["feed"], &parameters)?, poll: POLL, ..Request::default() };
         loop {
             let read = |json| serde_json::from_value::<FeedPage>(json).ok();
-            let page = transport.tries().without_deadline().settle(&request, &[], read).await?;
+            let page = transport.attempts().without_deadline().settle(&request, &[], read).await?;
             if !page.events.is_empty() || since != Some(&page.next) {
                 self.parameters.insert("since".to_owned(), page.next.clone());
                 return Ok(page);
             }
-            // A node that is about to stop answers without waiting.
+            // A node that is shutting down responds without waiting.
             tokio::time::sleep(WAIT_FIRST).await;
         }
     }

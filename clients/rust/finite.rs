@@ -4,7 +4,7 @@ use serde::Serialize;
 use serde::ser::{self, Error as _};
 use serde_json::Error;
 
-/// Whether JSON can hold each number of a value.
+/// Whether JSON can represent every number in the value.
 pub(super) fn is_finite(value: &impl Serialize) -> bool {
     value.serialize(Finite).is_ok()
 }

@@ -1,7 +1,7 @@
-//! A client of quokka. It needs the crates `reqwest` (0.12 or 0.13), `http-body`, `serde` with
+//! A quokka client. It requires the crates `reqwest` (0.12 or 0.13), `http-body`, `serde` with
 //! `derive`, `serde_json`, and `tokio` with `time`.
 
-#![allow(dead_code, unused_imports, reason = "a program uses a part of the client")]
+#![allow(dead_code, unused_imports, reason = "an application uses only part of the client")]
 
 mod client;
 mod command;

@@ -1,4 +1,4 @@
-//! What a client is made with.
+//! Client options and addresses.
 
 use reqwest::ClientBuilder;
 use std::fmt::Display;
@@ -24,30 +24,30 @@ impl Default for Options {
             deadline: Duration::from_secs(30),
             try_timeout: Duration::from_secs(15),
             token: None,
-            // HTTP/2 would keep a connection that has fallen silent, and try on it again and again.
+            // HTTP/2 would keep an unresponsive connection and send every retry on it.
             http: reqwest::Client::builder().no_proxy().http1_only(),
         }
     }
 }
 
 impl Options {
-    /// How long a call may take with all its tries; else 30 seconds.
+    /// Sets the time limit for a call, including retries. The default is 30 seconds.
     pub fn deadline(self, deadline: Duration) -> Options {
         Options { deadline, ..self }
     }
 
-    /// How long one try may take; else 15 seconds.
+    /// Sets the time limit for one attempt. The default is 15 seconds.
     pub fn try_timeout(self, try_timeout: Duration) -> Options {
         Options { try_timeout, ..self }
     }
 
-    /// The token that is shown to the server.
+    /// Sets the bearer token that is sent to the server.
     pub fn token(self, token: impl Into<String>) -> Options {
         let token = token.into();
         self.token_from(move || ready(Ok::<_, String>(token.clone())))
     }
 
-    /// A function that is asked for the token before each try. Its error ends the call.
+    /// Sets a function that provides the token before each attempt. If it fails, the call fails.
     pub fn token_from<Token, Fault>(
         self,
         source: impl Fn() -> Token + Send + Sync + 'static,
@@ -63,7 +63,7 @@ impl Options {
         Options { token: Some(source), ..self }
     }
 
-    /// Sets up `reqwest`: a CA of your own, a client certificate, a proxy.
+    /// Configures `reqwest`, for example with your own CA, a client certificate or a proxy.
     pub fn http(self, change: impl FnOnce(ClientBuilder) -> ClientBuilder) -> Options {
         Options { http: change(self.http), ..self }
     }
@@ -71,7 +71,7 @@ impl Options {
 
 /// One address, such as `"http://127.0.0.1:9865"`, or a list of them.
 pub trait Addresses {
-    /// In the order in which they are tried.
+    /// Returns the addresses in the order in which they are tried.
     fn list(&self) -> Vec<&str>;
 }
 

@@ -1,4 +1,4 @@
-//! Tries: at which address, for how long, when the next one, and whether one has left the program.
+//! Attempts: address selection, timeouts, backoff, and tracking whether a request was sent.
 
 use super::command::Command;
 use super::error::{Doubt, Error, Failure};
@@ -17,12 +17,12 @@ use tokio::time::{Instant, sleep, timeout};
 pub(super) const WAIT_FIRST: Duration = Duration::from_millis(50);
 const WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// What the clones of a client share.
+/// State shared by the clones of a client.
 pub(super) struct Transport {
     http: reqwest::Client,
     token: Option<TokenSource>,
     addresses: Vec<String>,
-    /// The index of the address at which calls begin.
+    /// The index of the address that calls start with.
     preferred: AtomicUsize,
     deadline: Duration,
     try_timeout: Duration,
@@ -30,22 +30,22 @@ pub(super) struct Transport {
 
 #[derive(Default)]
 pub(super) struct Request {
-    /// With the query.
+    /// The path, including the query string.
     pub(super) path: String,
     pub(super) headers: HeaderMap,
-    /// The media type and the text of a POST.
+    /// The media type and body of a POST.
     pub(super) body: Option<(&'static str, String)>,
-    /// How long the server is asked to wait, which a try has on top of its time.
+    /// The long-poll timeout, which is added to the attempt timeout.
     pub(super) poll: Duration,
 }
 
-/// As much of an answer as has come.
+/// A response, possibly incomplete.
 #[derive(Default)]
 pub(super) struct Reply {
     pub(super) status: u16,
     headers: HeaderMap,
     pub(super) body: Vec<u8>,
-    /// Why it is not whole.
+    /// Why the response is incomplete.
     pub(super) broken: Option<Error>,
 }
 
@@ -54,7 +54,7 @@ impl Reply {
         self.headers.get(header).is_some_and(|value| value == "true")
     }
 
-    /// The JSON of a 200, with `replayed` as a line of a bulk has it.
+    /// Returns the JSON of a 200, with a `replayed` field as in a line of a bulk response.
     pub(super) fn json(&self) -> Result<Value, Error> {
         if let Some(error) = &self.broken {
             return Err(error.clone());
@@ -63,16 +63,16 @@ impl Reply {
         if let (true, Some(members)) = (self.says("idempotency-replayed"), json.as_object_mut()) {
             members.insert("replayed".to_owned(), Value::Bool(true));
         }
-        judge(self.status, self.says("idempotency-mismatch"), json)
+        classify(self.status, self.says("idempotency-mismatch"), json)
     }
 }
 
-/// What an answer, or a line of a bulk, says of its own try.
-pub(super) fn judge(status: u16, is_mismatch: bool, json: Value) -> Result<Value, Error> {
+/// Classifies a response or a line of a bulk response, considering only its own attempt.
+pub(super) fn classify(status: u16, is_mismatch: bool, json: Value) -> Result<Value, Error> {
     match status {
         200 | 422 if is_mismatch => Err(Error::of_mismatch()),
         200 if json.is_object() => Ok(json),
-        200 => Err(Error::of_garbled_answer()),
+        200 => Err(Error::of_malformed_response()),
         _ => Err(Error::of_problem(status, json)),
     }
 }
@@ -86,11 +86,15 @@ impl Transport {
                 Ok(url) if ["http", "https"].contains(&url.scheme()) && is_plain(&url) => {
                     addresses.push(url.as_str().trim_end_matches('/').to_owned());
                 }
-                _ => return Err(invalid(format!("{address:?} is not like http://host:9865"))),
+                _ => {
+                    return Err(invalid(format!(
+                        "address {address:?} must look like http://host:9865"
+                    )));
+                }
             }
         }
         if addresses.is_empty() {
-            return Err(invalid("there is no address"));
+            return Err(invalid("at least one address is required"));
         }
         let Options { deadline, try_timeout, token, http } = options;
         let http = http.redirect(reqwest::redirect::Policy::none()).build();
@@ -99,8 +103,8 @@ impl Transport {
         Ok(Transport { http, token, addresses, preferred, deadline, try_timeout })
     }
 
-    pub(super) fn tries(&self) -> Tries<'_> {
-        Tries {
+    pub(super) fn attempts(&self) -> Attempts<'_> {
+        Attempts {
             transport: self,
             began: Instant::now(),
             deadline: self.deadline,
@@ -110,7 +114,7 @@ impl Transport {
         }
     }
 
-    /// One try. What has come is in `reply` also where this is cut short.
+    /// Makes one attempt. `reply` holds whatever was received, even if the future is cancelled.
     async fn exchange(
         &self,
         url: String,
@@ -126,7 +130,7 @@ impl Transport {
             }
         };
         if let Some(source) = &self.token {
-            let token = source().await.map_err(|fault| invalid(format!("no token: {fault}")))?;
+            let token = source().await.map_err(|fault| invalid(format!("token error: {fault}")))?;
             builder = builder.bearer_auth(token);
         }
         let built = builder.headers(request.headers.clone()).build();
@@ -142,8 +146,8 @@ impl Transport {
     }
 }
 
-/// The tries of one call.
-pub(super) struct Tries<'t> {
+/// The attempts of one call.
+pub(super) struct Attempts<'t> {
     transport: &'t Transport,
     began: Instant,
     deadline: Duration,
@@ -152,16 +156,16 @@ pub(super) struct Tries<'t> {
     retry_after: Duration,
 }
 
-impl Tries<'_> {
+impl Attempts<'_> {
     pub(super) fn without_deadline(self) -> Self {
-        Tries { deadline: Duration::MAX, ..self }
+        Attempts { deadline: Duration::MAX, ..self }
     }
 
     fn time_left(&self) -> Duration {
         self.deadline.saturating_sub(self.began.elapsed())
     }
 
-    /// Asks until there is an answer that `read` takes, or an error that stays.
+    /// Retries until `read` accepts a response or an error is final.
     pub(super) async fn settle<T>(
         mut self,
         request: &Request,
@@ -176,10 +180,10 @@ impl Tries<'_> {
                     self.stay();
                     return Ok(answer);
                 }
-                Ok(None) => Error::of_garbled_answer(),
+                Ok(None) => Error::of_malformed_response(),
                 Err(error) => error,
             };
-            let is_final = !error.is_worth_another_try();
+            let is_final = !error.is_retryable();
             let error = doubt.weigh(error);
             if is_final {
                 self.stay();
@@ -196,7 +200,7 @@ impl Tries<'_> {
         let limit = self.transport.try_timeout.saturating_add(request.poll).min(self.time_left());
         let (mut reply, is_held) = (Reply::default(), Arc::new(AtomicBool::new(true)));
         let ended = timeout(limit, self.transport.exchange(url, request, &is_held, &mut reply));
-        let late = || Error::Unknown(Failure::new(format!("no answer within {limit:.1?}")));
+        let late = || Error::Unknown(Failure::new(format!("no response within {limit:.1?}")));
         reply.broken = match ended.await.unwrap_or_else(|_| Err(late())) {
             Err(Error::Unknown(failure)) if is_held.swap(false, Ordering::SeqCst) => {
                 Some(Error::Unavailable(failure))
@@ -209,22 +213,22 @@ impl Tries<'_> {
         reply
     }
 
-    /// Has the next calls begin at this address.
+    /// Makes later calls start with this address.
     pub(super) fn stay(&self) {
         self.transport.preferred.store(self.address, Ordering::Relaxed);
     }
 
-    /// Turns to the next address and waits; false where the deadline has come instead.
+    /// Selects the next address and backs off. Returns false if the deadline is reached instead.
     pub(super) async fn move_on(&mut self) -> bool {
         let failed = self.address;
         self.address = (failed + 1) % self.transport.addresses.len();
-        // Else calls whose deadline allows one try would all wait for the same silent node.
+        // Otherwise, calls with time for only one attempt would all wait for the same hung node.
         let order = Ordering::Relaxed;
         let _ = self.transport.preferred.compare_exchange(failed, self.address, order, order);
         let jitter = self.wait_max * u32::from(random() as u16) / u32::from(u16::MAX);
         let wait = self.retry_after.max(jitter);
         self.wait_max = WAIT_MAX.min(self.wait_max * 2);
-        // A try with no time for its answer would only turn "did not happen" into "may have".
+        // An attempt with no time for its response would only turn "not applied" into "unknown".
         let needed = (self.deadline / 4).min(self.transport.try_timeout).min(WAIT_MAX);
         if wait.saturating_add(needed) < self.time_left() {
             sleep(wait).await;
@@ -237,9 +241,9 @@ impl Tries<'_> {
     }
 }
 
-/// A body that either the connection takes or its caller takes back, whoever clears `is_held`
-/// first. Without its body no command runs, so a try that was taken back has not happened. The
-/// errors of `reqwest` cannot tell that of a try that ran out of time.
+/// A body that is either sent by the connection or withdrawn by the caller, depending on which
+/// clears `is_held` first. No command runs without its body, so a withdrawn attempt was not
+/// applied. The errors of `reqwest` cannot establish that for an attempt that timed out.
 struct HeldBody {
     body: Body,
     is_held: Option<Arc<AtomicBool>>,
@@ -254,7 +258,7 @@ impl http_body::Body for HeldBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<http_body::Frame<Self::Data>, Self::Error>>> {
         if self.is_held.as_ref().is_some_and(|is_held| !is_held.swap(false, Ordering::SeqCst)) {
-            return Poll::Ready(Some(Err("the request was taken back".into())));
+            return Poll::Ready(Some(Err("the request was withdrawn".into())));
         }
         self.is_held = None;
         Pin::new(&mut self.body).poll_frame(context).map_err(Into::into)
@@ -280,8 +284,8 @@ fn causes(error: &dyn std::error::Error) -> String {
     }
 }
 
-/// The hasher has 128 random bits from the system as its key, and another key each time. Process
-/// and time tell apart copies of a program that began with the same memory.
+/// Returns a random number. The hasher is keyed with 128 random bits from the system, and the key
+/// changes on each call. The process id and time distinguish processes forked from the same memory.
 pub(super) fn random() -> u64 {
     RandomState::new().hash_one((std::process::id(), SystemTime::now()))
 }
@@ -296,13 +300,13 @@ fn escape(text: &str, out: &mut String) {
     }
 }
 
-/// `/v1/…?…`.
+/// Builds an escaped `/v1/…?…` path.
 pub(super) fn path(parts: &[&str], parameters: &[(String, String)]) -> Result<String, Error> {
     let mut path = String::from("/v1");
     for part in parts {
-        // However they are escaped, these would lead to another path.
+        // These would resolve to a different path, even if escaped.
         if ["", ".", ".."].contains(part) {
-            return Err(invalid(format!("{part:?} cannot be a part of a path")));
+            return Err(invalid(format!("{part:?} is not a valid path segment")));
         }
         path.push('/');
         escape(part, &mut path);

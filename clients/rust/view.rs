@@ -1,4 +1,4 @@
-//! Documents of views: by key, by what they hold, and in groups.
+//! Views: row lookups, queries and aggregates.
 
 use super::client::Client;
 use super::error::{Error, typed};
@@ -8,17 +8,17 @@ use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, VecDeque};
 use std::marker::PhantomData;
 
-/// Columns of these names need `[eq]`.
+/// Reserved parameter names. A column with such a name needs `[eq]`.
 const PARAMETERS: [&str; 11] =
     ["avg", "by", "count", "cursor", "limit", "max", "min", "order", "q", "sum", "wait"];
 
-/// A column that holds `T`. The type of a view's documents has a constant for each.
+/// A column of type `T`. A view's row type has a constant for each column.
 pub struct Column<Document, T>(&'static str, PhantomData<fn() -> (Document, T)>);
 
-/// What a document has to hold.
+/// A filter on rows.
 pub struct ViewFilter<Document>((String, String), PhantomData<fn() -> Document>);
 
-/// Which documents come first.
+/// A sort order for rows.
 pub struct ViewOrder<Document>(String, PhantomData<fn() -> Document>);
 
 impl<Document, T: ToString> Column<Document, T> {
@@ -32,62 +32,62 @@ impl<Document, T: ToString> Column<Document, T> {
         ViewFilter((name, value), PhantomData)
     }
 
-    /// It is this.
+    /// Matches rows in which the column equals `value`.
     pub fn is(&self, value: impl Into<T>) -> ViewFilter<Document> {
         self.compare("eq", value.into().to_string())
     }
 
-    /// It is greater.
+    /// Matches rows in which the column is greater than `value`.
     pub fn gt(&self, value: impl Into<T>) -> ViewFilter<Document> {
         self.compare("gt", value.into().to_string())
     }
 
-    /// It is this or greater.
+    /// Matches rows in which the column is greater than or equal to `value`.
     pub fn gte(&self, value: impl Into<T>) -> ViewFilter<Document> {
         self.compare("gte", value.into().to_string())
     }
 
-    /// It is less.
+    /// Matches rows in which the column is less than `value`.
     pub fn lt(&self, value: impl Into<T>) -> ViewFilter<Document> {
         self.compare("lt", value.into().to_string())
     }
 
-    /// It is this or less.
+    /// Matches rows in which the column is less than or equal to `value`.
     pub fn lte(&self, value: impl Into<T>) -> ViewFilter<Document> {
         self.compare("lte", value.into().to_string())
     }
 
-    /// It is one of these.
+    /// Matches rows in which the column equals one of `values`.
     pub fn is_in(&self, values: impl IntoIterator<Item = impl Into<T>>) -> ViewFilter<Document> {
         let quoted = |value: T| format!("\"{}\"", value.to_string().replace('"', "\"\""));
         let values: Vec<String> = values.into_iter().map(|value| quoted(value.into())).collect();
         self.compare("in", values.join(","))
     }
 
-    /// It is empty.
+    /// Matches rows in which the column is null.
     pub fn is_null(&self) -> ViewFilter<Document> {
         self.compare("is", "null".to_owned())
     }
 
-    /// The smallest first.
+    /// Sorts by the column, smallest first.
     pub fn ascending(&self) -> ViewOrder<Document> {
         ViewOrder(self.0.to_owned(), PhantomData)
     }
 
-    /// The largest first.
+    /// Sorts by the column, largest first.
     pub fn descending(&self) -> ViewOrder<Document> {
         ViewOrder(format!("-{}", self.0), PhantomData)
     }
 }
 
 impl<Document> Column<Document, String> {
-    /// It begins with this.
+    /// Matches rows in which the column starts with `beginning`.
     pub fn prefix(&self, beginning: impl Into<String>) -> ViewFilter<Document> {
         self.compare("prefix", beginning.into())
     }
 }
 
-/// A view.
+/// Reads a view.
 #[derive(Debug, Clone)]
 #[must_use]
 pub struct ViewReader<Document> {
@@ -114,14 +114,13 @@ impl<Document: DeserializeOwned> ViewReader<Document> {
         ViewReader { client: client.clone(), name, parameters: Vec::new(), document: PhantomData }
     }
 
-    /// Has reads wait until the view holds what this token of an answer stands for. `None` changes
-    /// nothing.
+    /// Makes reads wait until the view has caught up to a command's token. `None` has no effect.
     pub fn min<'t>(mut self, token: impl Into<Option<&'t str>>) -> Self {
         self.parameters.extend(token.into().map(|token| ("min".to_owned(), token.to_owned())));
         self
     }
 
-    /// The document with this key, where there is one.
+    /// Returns the row with this key, if there is one.
     pub async fn document(&self, key: &str) -> Result<Option<Document>, Error> {
         match self.client.read(&["views", self.name, key], &self.parameters).await {
             Ok(Found { mut document }) => {
@@ -133,12 +132,12 @@ impl<Document: DeserializeOwned> ViewReader<Document> {
         }
     }
 
-    /// All documents, until filters narrow it.
+    /// Starts a query for rows. Without filters, it returns all rows.
     pub fn query(self) -> ViewQuery<Document> {
         ViewQuery { view: self, order: Vec::new(), page: None, read: typed }
     }
 
-    /// Figures of all documents, until `by` parts them and filters narrow them.
+    /// Starts a query for aggregates. Without `by` and filters, all rows form one group.
     pub fn groups(self) -> ViewQuery<Document, ViewGroup<Document>>
     where
         Document: Default + Serialize,
@@ -147,16 +146,16 @@ impl<Document: DeserializeOwned> ViewReader<Document> {
     }
 }
 
-/// Figures of documents. Its parts have just the columns that were asked for.
+/// The aggregates of a group of rows. Its parts have only the requested columns.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ViewGroup<Document> {
-    /// What its documents have in common.
+    /// The values of the grouping columns.
     pub by: Document,
-    /// How many they are.
+    /// The number of rows.
     pub count: u64,
     /// The sums.
     pub sum: Document,
-    /// By the names of columns, since the average of integers has a fraction.
+    /// The averages, keyed by column name because the average of integers can be fractional.
     pub avg: BTreeMap<String, Option<f64>>,
     /// The smallest values.
     pub min: Document,
@@ -180,43 +179,43 @@ where
     Ok(ViewGroup { by, count: typed(&count)?, sum, avg: typed(&avg)?, min, max })
 }
 
-/// Documents or groups that are asked for page by page, as they are needed.
+/// A query for rows or groups. Pages are fetched as needed.
 #[must_use]
 pub struct ViewQuery<Document, Item = Document> {
     view: ViewReader<Document>,
     order: Vec<String>,
-    /// What is left of the latest page.
+    /// The rest of the current page.
     page: Option<Page>,
     read: fn(&Value) -> Result<Item, Error>,
 }
 
 impl<Document> ViewQuery<Document, ViewGroup<Document>> {
-    /// A group for each value of this column.
+    /// Groups rows by this column.
     pub fn by<T>(self, column: Column<Document, T>) -> Self {
         self.with("by", column.0)
     }
 
-    /// With the sum of this column.
+    /// Requests the column's sum.
     pub fn sum<T>(self, column: Column<Document, T>) -> Self {
         self.with("sum", column.0)
     }
 
-    /// With its average.
+    /// Requests the column's average.
     pub fn avg<T>(self, column: Column<Document, T>) -> Self {
         self.with("avg", column.0)
     }
 
-    /// With its smallest value.
+    /// Requests the column's minimum.
     pub fn min_of<T>(self, column: Column<Document, T>) -> Self {
         self.with("min", column.0)
     }
 
-    /// With its largest value.
+    /// Requests the column's maximum.
     pub fn max_of<T>(self, column: Column<Document, T>) -> Self {
         self.with("max", column.0)
     }
 
-    /// As `order`, by a figure such as `count` or `-sum.price`; with `-`, the largest first.
+    /// Like `order`, but sorts by an aggregate such as `count` or `-sum.price` (descending).
     pub fn order_by_figure(self, figure: &str) -> Self {
         self.order(ViewOrder(figure.to_owned(), PhantomData))
     }
@@ -228,32 +227,32 @@ impl<Document, Item> ViewQuery<Document, Item> {
         self
     }
 
-    /// Only those of which this is true as well.
+    /// Adds a filter. Rows must match all filters.
     pub fn filter(mut self, ViewFilter((name, value), _): ViewFilter<Document>) -> Self {
-        // Nothing is in an empty list, which the server would take for one of the empty text.
+        // An empty list matches nothing, but the server would read it as one empty string.
         if name.ends_with("[in]") && value.is_empty() {
             self.page = Some(Page::default());
         }
         self.with(&name, value)
     }
 
-    /// Only those that have all of these words in the columns of `search`.
+    /// Matches only rows that contain all of these words in the view's `search` columns.
     pub fn search(self, words: impl Into<String>) -> Self {
         self.with("q", words)
     }
 
-    /// In this order, where earlier ones do not decide.
+    /// Adds a sort order, which breaks ties left by earlier ones.
     pub fn order(mut self, order: ViewOrder<Document>) -> Self {
         self.order.push(order.0);
         self
     }
 
-    /// How many documents one request asks for, up to 1,000; else 100.
+    /// Sets how many rows are fetched per request. The default is 100, the maximum 1,000.
     pub fn page_size(self, limit: usize) -> Self {
         self.with("limit", limit.to_string())
     }
 
-    /// The next one, or none after the last. Each page has a deadline of its own.
+    /// Returns the next item, or `None` after the last. Each page has its own deadline.
     pub async fn next(&mut self) -> Result<Option<Item>, Error> {
         loop {
             let mut cursor = None;
@@ -273,7 +272,7 @@ impl<Document, Item> ViewQuery<Document, Item> {
         }
     }
 
-    /// Those of all pages.
+    /// Returns the items of all pages.
     pub async fn all(mut self) -> Result<Vec<Item>, Error> {
         let mut documents = Vec::new();
         while let Some(document) = self.next().await? {

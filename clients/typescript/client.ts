@@ -1,4 +1,4 @@
-// What every client and every entity has.
+// Base classes of the generated client and entity types.
 
 import { segment, type Answer, type BundleAnswer, type Sender } from "./commands.js";
 import type { Command, QuokkaError } from "./errors.js";
@@ -7,21 +7,24 @@ import { ask, type Heard } from "./outcome.js";
 import { Tries, type CallOptions } from "./transport.js";
 import { unlessMissing, withQuery } from "./views.js";
 
-/** An entity as it is now. */
+/** The current state and version of an entity. */
 export interface EntitySnapshot<Value> {
   readonly version: number;
   readonly state: Value;
   readonly committed_at: string;
 }
 
-/** What a command did to an entity. */
+/** An event of the change feed: a command and its effect on an entity. */
 export interface FeedEvent<Name extends string, Value> {
   readonly entity_type: Name;
   readonly entity_id: string;
   readonly version: number;
-  /** After the command; null where that deleted the entity. */
+  /** The state after the command, or null if the command deleted the entity. */
   readonly state: Value | null;
-  /** How many functions of `reshape` the state has seen. Old events keep their old shape. */
+  /**
+   * The schema version: how many `reshape` migrations the state has been through. Old events keep
+   * their original schema version.
+   */
   readonly shape?: number;
   readonly command: string;
   readonly command_id: string;
@@ -30,46 +33,46 @@ export interface FeedEvent<Name extends string, Value> {
   readonly committed_at: string;
   readonly bundle?: { readonly id: string; readonly size: number; readonly index: number };
   readonly caller?: Table<unknown>;
-  /** The options of each timer and call that it set, and null for each that it cancelled. */
+  /** The options of each timer and call that the command scheduled; null for each it cancelled. */
   readonly tasks?: Table<Table<unknown> | null>;
 }
 
-/** A page of the feed. Store `next` together with what you made of the events. */
+/** A page of the feed. Store `next` together with the results of processing the events. */
 export interface FeedPage<Happened> {
   readonly events: Happened[];
   readonly next: string;
 }
 
-/** What is followed. */
+/** Options for `follow`. */
 export interface FollowOptions<Name> {
-  /** Whose events; all by default. */
+  /** The entity types to follow. Defaults to all. */
   readonly types?: readonly Name[] | undefined;
-  /** A page's `next`, or `"now"`; the oldest event by default. */
+  /** A page's `next` token, or `"now"`. Defaults to the oldest event. */
   readonly since?: string | undefined;
-  /** The most events of a page. */
+  /** The maximum number of events per page. */
   readonly limit?: number | undefined;
-  /** Ends the loop, by throwing its reason. */
+  /** Ends the loop by throwing the signal's reason. */
   readonly signal?: AbortSignal | undefined;
 }
 
 const POLL_SECONDS = 30;
 
-/** A client without its entity types and views. */
+/** The part of the client that does not depend on your entity types and views. */
 export class BaseClient<EventsByType> {
-  /** Names that are not public have a capital, which those of entity types lack. */
+  /** Non-public names contain a capital letter, so they cannot collide with entity type names. */
   protected readonly ownSender: Sender;
 
   constructor(sender: Sender) {
     this.ownSender = sender;
   }
 
-  /** Sends a command, also one that an error held, and gives its whole answer. */
+  /** Sends a command, such as one taken from an error, and returns its full result. */
   send<Result>(command: Command<Result>, options?: CallOptions): Promise<Answer<Result>>;
   send(command: Command, options: CallOptions = {}): Promise<Answer> {
     return this.ownSender.send(command, options);
   }
 
-  /** Sends commands that each stand alone. The list has an answer or an error for each. */
+  /** Sends independent commands in one request. Returns a result or an error for each. */
   bulk<Result>(
     commands: readonly Command<Result>[],
     options?: CallOptions,
@@ -79,7 +82,7 @@ export class BaseClient<EventsByType> {
     return this.ownSender.bulk(commands, options);
   }
 
-  /** Sends commands of which all happen, or none. */
+  /** Sends commands as an atomic batch: either all are applied or none is. */
   bundle<Result>(
     commands: readonly Command<Result>[],
     options?: CallOptions,
@@ -89,15 +92,15 @@ export class BaseClient<EventsByType> {
     return this.ownSender.bundle(commands, options);
   }
 
-  /** The pages of the feed. It outlasts servers that are away, and throws only `Refused`. */
+  /** Yields pages of the change feed. Retries through outages, and throws only `Refused`. */
   async *follow<Name extends keyof EventsByType>(
     options: FollowOptions<Name> = {},
   ): AsyncGenerator<FeedPage<EventsByType[Name]>, void> {
     const { types, limit, signal } = options;
-    if (types?.length === 0) throw new TypeError("types is empty: leave it out to follow all");
+    if (types?.length === 0) throw new TypeError("types is empty: omit it to follow all types");
     const inquiry = { writes: false, read: (heard: Heard) => this.#page(heard) };
     for (let { since } = options; ;) {
-      // "now" is made a token at once: asked again after a break, it would leave events out.
+      // Resolve "now" to a token immediately: retrying it after a failure would skip events.
       const seconds = since === "now" ? 0 : POLL_SECONDS;
       const path = withQuery("/v1/feed", { types, since, limit, timeout: `${seconds}s` });
       const tries = new Tries(this.ownSender.servers, Infinity, signal);
@@ -122,7 +125,7 @@ export class BaseClient<EventsByType> {
   }
 }
 
-/** An entity without its commands. */
+/** The part of an entity that does not depend on its commands. */
 export class BaseEntity<Value> {
   readonly #sender: Sender;
   readonly #type: string;
@@ -134,7 +137,7 @@ export class BaseEntity<Value> {
     this.#id = id;
   }
 
-  /** Its state and version, or null where there is no such entity. */
+  /** Returns the entity's state and version, or null if it does not exist. */
   async get(options: CallOptions = {}): Promise<EntitySnapshot<Value> | null> {
     const { servers, schemas } = this.#sender;
     const path = `/v1/entities/${this.#type}/${segment(this.#id)}`;
@@ -147,7 +150,7 @@ export class BaseEntity<Value> {
     return unlessMissing("entity-not-found", found);
   }
 
-  /** Names that are not public have a capital, which those of commands lack. */
+  /** Non-public names contain a capital letter, so they cannot collide with command names. */
   protected async responseOf<Result>(
     command: Command<Result>,
     options: CallOptions = {},

@@ -1,4 +1,4 @@
-// Commands: one alone, many at once, and bundles.
+// Single commands, bulk requests and bundles.
 
 import type { Command, QuokkaError } from "./errors.js";
 import { lookUp, membersOf, parse, stringify, widen } from "./json.js";
@@ -6,15 +6,15 @@ import type { Contents, Shape, Table } from "./json.js";
 import { ask, bodyOf, Outcome, type Heard, type Inquiry } from "./outcome.js";
 import { forHeader, type CallOptions, type Incoming, type Servers } from "./transport.js";
 
-/** What the client has to know of the schemas while it runs. */
+/** The schema information that the client needs at run time. */
 export interface Schemas {
   readonly records: Table<Contents>;
   readonly states: Table<Shape>;
-  /** By names such as `account/charge`. */
+  /** Keyed by names such as `account/charge`. */
   readonly commands: Table<CommandSchemas>;
 }
 
-/** The same of one command. */
+/** The run-time schema information of one command. */
 export interface CommandSchemas {
   readonly reads?: boolean;
   readonly request?: Shape;
@@ -22,25 +22,28 @@ export interface CommandSchemas {
   readonly rejects?: Table<Shape>;
 }
 
-/** What a command that only reads takes. */
+/** Options of a read-only command. */
 export interface VersionOptions {
-  /** Only if the entity is at this version; 0 is one that has none yet. */
+  /** Runs the command only if the entity is at this version. 0 means it has no version yet. */
   readonly ifVersion?: number | bigint;
 }
 
-/** What any other command takes. */
+/** Options of a command that writes. */
 export interface CommandOptions extends VersionOptions {
-  /** It happens once for each id: name what is wanted, as in `pay-31`. A UUID by default. */
+  /**
+   * The idempotency key: the command runs once per id. Use an id that names the operation, such as
+   * `pay-31`. Defaults to a UUID.
+   */
   readonly id?: string;
 }
 
-/** What a command in a bundle takes besides. */
+/** Additional options of a command in a bundle. */
 export interface BundleOptions<Pointers extends string = string> {
-  /** `{ "/amount": [0, "/balance"] }` puts `balance` of the first response into `amount`. */
+  /** `{ "/amount": [0, "/balance"] }` copies `balance` of the first response into `amount`. */
   readonly from?: { readonly [Pointer in Pointers]: readonly [number, string] };
 }
 
-/** A request that may lack the members which `from` fills in, and no others. */
+/** A request in which only the fields that `from` fills in may be omitted. */
 export type Lacking<Whole, Pointers extends string> = [Pointers] extends [never]
   ? Whole
   : string extends Pointers
@@ -64,27 +67,27 @@ type PointersWithin<Pointers, Outer extends string> = Pointers extends `${Outer}
   ? `/${Inner}`
   : never;
 
-/** All that a command was answered. */
+/** The full result of an accepted command. */
 export interface Answer<Result = unknown> {
   readonly response: Result;
   readonly version: number;
-  /** Its place in the log, for `min` of views. A command that only reads has none. */
+  /** The command's log position, for the `min` option of views. Read-only commands have none. */
   readonly token: string | undefined;
-  /** Whether it had happened before this try. */
+  /** Whether the command had already been applied, and this is its original response. */
   readonly replayed: boolean;
 }
 
-/** What a bundle was answered. Beside commands that write, those that only read tell nothing. */
+/** The result of a bundle. If the bundle writes, read-only commands have no version or response. */
 export interface BundleAnswer<Result = unknown> {
   readonly results: Partial<Answer<Result>>[];
   readonly token: string | undefined;
   readonly replayed: boolean;
 }
 
-/** A text as a part of a path. URLs resolve dots however they are escaped. */
+/** Escapes a path segment. `.` and `..` are invalid: URLs resolve them even if escaped. */
 export function segment(text: string): string {
   if (typeof text === "string" && !/^\.{0,2}$/.test(text)) return encodeURIComponent(text);
-  throw new TypeError(`${JSON.stringify(text)} cannot be an id or a key`);
+  throw new TypeError(`${JSON.stringify(text)} is not a valid id or key`);
 }
 
 function tokenIn(body: Table<unknown>): string | undefined {
@@ -104,7 +107,7 @@ export class Sender {
   async send(given: Command, options: CallOptions): Promise<Answer> {
     const command = this.#complete(given);
     const { entity_type, entity_id, command_id, request, if_version, from } = command;
-    if (Object.keys(from ?? {}).length > 0) throw new TypeError("`from` is for bundles only");
+    if (Object.keys(from ?? {}).length > 0) throw new TypeError("`from` is only valid in bundles");
     const path = `/v1/entities/${[entity_type, entity_id, command.command].map(segment).join("/")}`;
     const body = request === undefined ? "" : stringify(request);
     const headers: { [name: string]: string } = { "content-type": "application/json" };
@@ -153,7 +156,7 @@ export class Sender {
         for (const [index, command] of commands.entries()) {
           const result = membersOf(told[index]);
           const answer = this.#answer(command, { ...heard, body: result });
-          // Of a condition, only the entity is told.
+          // The result of a condition identifies only the entity.
           if (answer === undefined && result["entity_id"] === undefined) return undefined;
           results.push(answer ?? { replayed });
         }
@@ -162,22 +165,22 @@ export class Sender {
     });
   }
 
-  /** Those of a command; none where the client was written without it. */
+  /** Returns a command's schemas, or undefined if the client was generated without it. */
   schemasOf(command: Command): CommandSchemas | undefined {
     return lookUp(this.schemas.commands, `${command.entity_type}/${command.command}`);
   }
 
-  /** With an id unless it only reads, and with no member that the server does not take. */
+  /** Adds an id unless the command is read-only, and drops fields that the server disallows. */
   #complete(given: Command): Command {
     const { entity_type, entity_id, command, request } = given;
     const reads = this.schemasOf(given)?.reads;
     const command_id = given.command_id ?? (reads ? undefined : crypto.randomUUID());
-    // Stores tend to give null for what was left out.
+    // Databases often return null for omitted fields.
     const [if_version, from] = [given.if_version ?? undefined, given.from ?? undefined];
     return { entity_type, entity_id, command, command_id, request, if_version, from };
   }
 
-  /** Errors hold the command as it was sent: its caller may have changed the request since. */
+  /** Errors hold the command as it was sent, because the caller may mutate the request later. */
   #alone(command: Command, asSent: () => Command): Inquiry<Answer> {
     return {
       writes: command.command_id !== undefined,
@@ -199,21 +202,21 @@ export class Sender {
 
   #details(command: Command | undefined, code: string, details: unknown): unknown {
     let shape = command && lookUp(this.schemasOf(command)?.rejects, code);
-    // `Rejected` promises the declared details by the code alone, whichever command it is from.
+    // `Rejected` types its details by code alone, whichever command declares that code.
     for (const other of Object.values(this.schemas.commands)) shape ??= lookUp(other.rejects, code);
     return widen(details, shape, this.schemas.records);
   }
 }
 
-/** Gives each command of a bulk its line. */
+/** Matches each line of a bulk response to its command. */
 function takeLines({ text, failure }: Incoming, outcomes: readonly Outcome<Answer>[]): void {
   const lines = text.split("\n").slice(0, -1);
-  const cause = failure?.cause ?? new Error("the answer has no line for this command");
+  const cause = failure?.cause ?? new Error("the response has no line for this command");
   let isInStep = true;
   for (const [index, outcome] of outcomes.entries()) {
     const body = bodyOf(lines[index] ?? "");
     const { status, replayed, mismatch } = body;
-    // Behind a line that cannot be read, nobody knows which command a line is for.
+    // After an unreadable line, the remaining lines cannot be matched to commands.
     isInStep &&= typeof status === "number";
     const marks = { replayed: replayed === true, mismatch: mismatch === true };
     if (isInStep) outcome.hear({ status: Number(status), body, ...marks });
@@ -221,7 +224,10 @@ function takeLines({ text, failure }: Incoming, outcomes: readonly Outcome<Answe
   }
 }
 
-/** Makes the commands of one entity. Names here have a capital, which those of commands lack. */
+/**
+ * Builds the commands of one entity. Names here contain a capital letter, so they cannot collide
+ * with command names.
+ */
 export class CommandMaker {
   readonly #entity: { entity_type: string; entity_id: string };
 
@@ -229,7 +235,7 @@ export class CommandMaker {
     this.#entity = { entity_type: type, entity_id: id };
   }
 
-  /** Where any request will do, no type tells that options stand in its place. */
+  /** Detects options passed as the request, which the types allow if the request has no schema. */
   protected checkRequest(method: string, request: unknown, options: unknown, reads: boolean): void {
     if (options !== undefined) return;
     const names = Object.keys(membersOf(request));
@@ -238,7 +244,7 @@ export class CommandMaker {
     const given = `{ ${names.join(", ")} }`;
     throw new TypeError(
       `options are the second argument: write ${method}(null, ${given}), ` +
-        `or ${method}(${given}, {}) where this is the request`,
+        `or ${method}(${given}, {}) if this is the request`,
     );
   }
 
@@ -251,7 +257,7 @@ export class CommandMaker {
     return { ...this.#entity, command, request, if_version, from: options.from };
   }
 
-  /** It has its id at once, so that it happens once however often it is sent. */
+  /** Assigns the id immediately, so that the command runs once however often it is sent. */
   protected makeWriting<Result>(
     command: string,
     request: unknown,
@@ -264,9 +270,12 @@ export class CommandMaker {
 
 const OPTIONS = /^(ifVersion|deadline|signal|from)$/;
 
-/** A value that got lost must not pass for none: the command would happen twice, or unchecked. */
+/**
+ * Throws for an explicit null or undefined. Treating it as omitted could run the command twice, or
+ * without its version check.
+ */
 function unlessLost<Name extends keyof CommandOptions>(options: CommandOptions, name: Name) {
   const value = options[name];
   if (!(name in options) || (value !== undefined && value !== null)) return value;
-  throw new TypeError(`${name} is ${value}: give one, or leave it out`);
+  throw new TypeError(`${name} is ${value}: pass a value, or omit the option`);
 }

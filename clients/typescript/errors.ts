@@ -1,8 +1,8 @@
-// Commands as data, and the four ways in which a call ends without an answer.
+// Commands as data, and the four kinds of error.
 
 import { membersOf, type Table } from "./json.js";
 
-/** A command as it is sent. Keep it with `stringify`, and read it again with `parse`. */
+/** A command in wire format. Store it with `stringify` and load it with `parse`. */
 export interface Command<Result = unknown> {
   readonly entity_type: string;
   readonly entity_id: string;
@@ -10,13 +10,13 @@ export interface Command<Result = unknown> {
   readonly command_id?: string | undefined;
   readonly request?: unknown;
   readonly if_version?: number | bigint | undefined;
-  /** In a bundle: for a place in the request, an earlier command and a place in its response. */
+  /** In a bundle: maps a request pointer to an earlier command's index and a response pointer. */
   readonly from?: Table<readonly [number, string]> | undefined;
-  /** Never there: it carries the type of the response. */
+  /** Never set. It only carries the type of the response. */
   readonly responds?: Result;
 }
 
-/** What all errors tell. */
+/** The context that every error carries. */
 export interface Circumstances {
   readonly commands?: readonly Command[] | undefined;
   readonly command?: Command | undefined;
@@ -26,11 +26,11 @@ export interface Circumstances {
 
 /** A `Rejected`, a `Refused`, an `Unavailable` or an `Unknown`. */
 export class QuokkaError extends Error {
-  /** What was to happen, with its ids: one command, all of a bundle, or none for a read. */
+  /** The commands with their ids: one command, all commands of a bundle, or none for a read. */
   readonly commands: readonly Command[];
-  /** The command, unless it is of a bundle: a part of that must not be sent alone. */
+  /** The command. Undefined for a bundle, whose commands must not be sent separately. */
   readonly command: Command | undefined;
-  /** Which command of a bundle is the reason, counted from 0. */
+  /** The zero-based index of the command that made a bundle fail. */
   readonly index: number | undefined;
 
   constructor(message: string, { commands, command, index, cause }: Circumstances = {}) {
@@ -41,7 +41,7 @@ export class QuokkaError extends Error {
   }
 }
 
-/** A rule said no. `Rejected` is this class with the codes that your commands declare. */
+/** A handler rejected the command. `Rejected` is this class with your declared codes. */
 export class RuleError<Code extends string, Details> extends QuokkaError {
   override readonly name = "Rejected";
   readonly code: Code;
@@ -54,15 +54,15 @@ export class RuleError<Code extends string, Details> extends QuokkaError {
   }
 }
 
-/** It did not happen, and asking again changes nothing. */
+/** The request was not applied, and retrying will not help. */
 export class Refused extends QuokkaError {
   override readonly name = "Refused";
   readonly status: number;
-  /** Such as `version-mismatch`; none where something else than quokka answered. */
+  /** The error code, such as `version-mismatch`. Undefined if the response was not from quokka. */
   readonly code: string | undefined;
-  /** Of `bundle-rejected`: why the command at `index` was refused, such as `entity-not-found`. */
+  /** For `bundle-rejected`: why the command at `index` failed, such as `entity-not-found`. */
   readonly innerCode: string | undefined;
-  /** All that the server said. */
+  /** The full error response. */
   readonly problem: Table<unknown>;
 
   constructor(status: number, problem: Table<unknown>, circumstances?: Circumstances) {
@@ -70,7 +70,7 @@ export class Refused extends QuokkaError {
     const inner = membersOf(problem["problem"]);
     const { commands, index = -1 } = circumstances ?? {};
     const culprit = commands?.[index];
-    const { detail = "no reason was given" } = { ...problem, ...inner };
+    const { detail = "no reason given" } = { ...problem, ...inner };
     const what = culprit
       ? `command ${index} of the bundle, ${culprit.entity_type}/${culprit.entity_id} ` +
         `${culprit.command}: ${inner["code"] ?? code}`
@@ -83,12 +83,12 @@ export class Refused extends QuokkaError {
   }
 }
 
-/** It did not happen, and may work later. `cause` is why the last try failed. */
+/** The request was not applied, and may succeed later. `cause` is the last attempt's error. */
 export class Unavailable extends QuokkaError {
   override readonly name = "Unavailable";
 }
 
-/** It may have happened. Send `command`, or the bundle of `commands`, again to find out. */
+/** The outcome is unknown. Resend `command`, or the bundle of `commands`, to find out. */
 export class Unknown extends QuokkaError {
   override readonly name = "Unknown";
 }

@@ -1,38 +1,38 @@
-// JSON in which no integer is rounded.
+// JSON parsing and serialization without rounding integers.
 
-/** Where a value holds `bigint`s. Each option is `"bigint"`, a record's name, or its contents. */
+/** Locates the `bigint`s in a value. Each option is `"bigint"`, a record name, or `Contents`. */
 export type Shape = readonly (string | Contents)[];
 
-/** The shapes of what an array or an object holds. */
+/** The shapes of an array's items or an object's fields. */
 export interface Contents {
   readonly items?: Shape;
   readonly members?: Table<Shape>;
   readonly others?: Shape;
 }
 
-/** Values by their names. */
+/** A map from names to values. */
 export interface Table<Value> {
   readonly [name: string]: Value;
 }
 
-/** The value of this name, and never one that all objects inherit. */
+/** Returns an own property, never an inherited one. */
 export function lookUp<Value>(table: Table<Value> | undefined, name: string): Value | undefined {
   return table !== undefined && Object.hasOwn(table, name) ? table[name] : undefined;
 }
 
-/** The members of an object; none for any other value. */
+/** Returns an object's fields, or `{}` for any other value. */
 export function membersOf(value: unknown): { [name: string]: unknown } {
   return typeof value === "object" && value !== null ? (value as { [name: string]: unknown }) : {};
 }
 
 const JSON_TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|[[\]{}]|[^\s,:[\]{}]+/g;
 
-/** As `JSON.parse`, but integers that a `number` cannot hold are `bigint`s. */
+/** Like `JSON.parse`, but returns a `bigint` for each integer that a `number` cannot hold. */
 export function parse(text: string): unknown {
   const rounded: unknown = JSON.parse(text);
   if (!/\d{16}/.test(text)) return rounded;
 
-  // The text is known to be JSON by now, so commas and colons tell nothing.
+  // The text is known to be valid JSON, so commas and colons can be ignored.
   const tokens = text.match(JSON_TOKEN) ?? [];
   let at = 0;
   function next(): unknown {
@@ -54,7 +54,7 @@ export function parse(text: string): unknown {
 /** No server accepts a tenth of this nesting, so a deeper value probably contains itself. */
 const nestingMax = 1000;
 
-/** As `JSON.stringify`, but it writes `bigint`s, and throws a `TypeError` if data would be lost. */
+/** Like `JSON.stringify`, but supports `bigint` and throws a `TypeError` if data would be lost. */
 export function stringify(value: unknown): string {
   return jsonText(value, 0);
 }
@@ -70,11 +70,11 @@ function jsonText(given: unknown, depth: number): string {
     return JSON.stringify(value);
   }
   if (typeof value === "number" && Number.isFinite(value)) {
-    // Written in full, it would be taken for an integer, and refused beyond 64 bits.
+    // Without an exponent, the server would read an integer, which must fit in 64 bits.
     return Math.abs(value) >= 2 ** 53 ? value.toExponential() : String(value);
   }
   if (typeof value === "bigint" || typeof value === "boolean") return String(value);
-  if (typeof value !== "object") throw new TypeError(`${String(value)} is no value of JSON`);
+  if (typeof value !== "object") throw new TypeError(`${String(value)} is not a JSON value`);
   if (Array.isArray(value)) {
     if (value.includes(undefined))
       throw new TypeError("an array has undefined or a hole: use null");
@@ -87,7 +87,7 @@ function jsonText(given: unknown, depth: number): string {
   return `{${members.join(",")}}`;
 }
 
-/** As `Object.entries`, but it throws if the object keeps its data elsewhere, as a `Set` does. */
+/** Like `Object.entries`, but throws if the object keeps its data elsewhere, as a `Set` does. */
 export function entriesOf(value: object): [string, unknown][] {
   const entries = Object.entries(value);
   const prototype: unknown = Object.getPrototypeOf(value);
@@ -103,16 +103,16 @@ export function entriesOf(value: object): [string, unknown][] {
       : entries.length === 0 || isCollection || (kind === "Error" && !("commands" in value));
   if (!isLossy) return entries;
   const name = kind === "Object" ? value.constructor.name : kind;
-  throw new TypeError(`${name} is no value of JSON: convert it to an array or a plain object`);
+  throw new TypeError(`${name} is not a JSON value: convert it to an array or a plain object`);
 }
 
-/** Makes `bigint`s of the whole numbers that the shape names. Objects are changed in place. */
+/** Converts the integers that the shape marks to `bigint`s. Objects are modified in place. */
 export function widen(value: unknown, shape: Shape | undefined, records: Table<Contents>): unknown {
   if (shape === undefined || shape.length === 0) return value;
   if (typeof value === "number") {
     return shape.includes("bigint") && Number.isSafeInteger(value) ? BigInt(value) : value;
   }
-  // All options go down together: one after another, choices that hold choices would multiply.
+  // Descend into all options together. Trying them in turn is exponential for nested unions.
   const options: Contents[] = [];
   for (const option of shape) {
     const contents = typeof option === "string" ? lookUp(records, option) : option;

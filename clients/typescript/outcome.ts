@@ -1,16 +1,16 @@
-// What answers mean: whether it happened, did not, or may have.
+// Classifies responses: applied, not applied, or unknown.
 
 import { QuokkaError, Refused, RuleError, Unavailable, Unknown } from "./errors.js";
 import type { Circumstances } from "./errors.js";
 import { membersOf, parse, type Table } from "./json.js";
 import type { Incoming, Outgoing, Tries } from "./transport.js";
 
-/** The codes of problems by which quokka says that this try did nothing, and another one may. */
-const PASSING = /^(rate-limited|overloaded|shutting-down|bundle-timeout|storage-unavailable)$/;
-/** Those by which it says that a fault kept it from happening. */
+/** Error codes that mean this attempt had no effect and a retry may succeed. */
+const RETRYABLE = /^(rate-limited|overloaded|shutting-down|bundle-timeout|storage-unavailable)$/;
+/** Error codes that mean a server-side fault prevented the command from being applied. */
 const FAULTS = /^(handler-failed|state-invalid|response-invalid|internal)$/;
 
-/** A whole answer, or a line of a bulk. */
+/** A complete response, or one line of a bulk response. */
 export interface Heard {
   readonly status: number;
   readonly body: Table<unknown>;
@@ -18,19 +18,19 @@ export interface Heard {
   readonly mismatch: boolean;
 }
 
-/** What is asked. */
+/** Describes a request and how to interpret its response. */
 export interface Inquiry<Value> {
-  /** Whether it changes something. */
+  /** Whether the request writes. */
   readonly writes: boolean;
-  /** The value of a 200; none where the body is no such answer. */
+  /** Parses a 200 response. Returns undefined if the body is not the expected response. */
   read(heard: Heard): Value | undefined;
-  /** What its errors hold. */
+  /** The context to attach to errors. */
   circumstances?(): Circumstances;
-  /** Gives the details of a rejection their `bigint`s. `index` is that in a bundle. */
+  /** Converts integers in a rejection's details to `bigint`s. `index` is the bundle position. */
   details?(code: string, details: unknown, index: number): unknown;
 }
 
-/** The members of a text; none where it is no object of JSON. */
+/** Parses a JSON object. Returns `{}` for anything else. */
 export function bodyOf(text: string): Table<unknown> {
   try {
     return membersOf(parse(text));
@@ -39,7 +39,7 @@ export function bodyOf(text: string): Table<unknown> {
   }
 }
 
-/** What is known of one inquiry, over all of its tries. */
+/** What is known about one request across all its attempts. */
 export class Outcome<Value> {
   readonly #inquiry: Inquiry<Value>;
   #isInDoubt = false;
@@ -50,12 +50,12 @@ export class Outcome<Value> {
     this.#inquiry = inquiry;
   }
 
-  /** Whether another try may tell more. */
+  /** Whether the outcome is undecided, so that a retry may resolve it. */
   get isOpen(): boolean {
     return this.#settled === undefined;
   }
 
-  /** Takes what came of a try, as a whole. */
+  /** Records the result of an attempt. */
   take({ wasSent, status, headers, text, failure }: Incoming): void {
     if (failure !== undefined) return this.miss(failure.cause, wasSent);
     const replayed = headers?.get("idempotency-replayed") === "true";
@@ -63,64 +63,65 @@ export class Outcome<Value> {
     this.hear({ status, body: bodyOf(text), replayed, mismatch });
   }
 
-  /** Notes a try that gave no answer. */
+  /** Records an attempt that got no usable response. */
   miss(cause: unknown, mayHaveHappened: boolean): void {
     this.#cause = cause;
     this.#isInDoubt ||= mayHaveHappened && this.#inquiry.writes;
   }
 
-  /** Takes an answer. */
+  /** Records a response. */
   hear(heard: Heard): void {
     const { status, body } = heard;
     const code = String(body["code"]);
     if (heard.mismatch && (status === 200 || status === 422)) {
-      const detail = "this command id was used for another request";
-      this.#settled = new Refused(422, { code: "command-id-reused", detail }, this.#told());
+      const detail = "the command id was already used for a different request";
+      this.#settled = new Refused(422, { code: "command-id-reused", detail }, this.#context());
     } else if (status === 200) {
       this.#settled = this.#inquiry.read(heard);
-      if (this.isOpen) this.miss(new Error("the answer cannot be read"), true);
-    } else if ((status === 503 || status === 429) && PASSING.test(code)) {
+      if (this.isOpen) this.miss(new Error("cannot parse the response"), true);
+    } else if ((status === 503 || status === 429) && RETRYABLE.test(code)) {
       this.miss(new Error(`${status} ${code}: ${body["detail"]}`), false);
     } else if (status >= 500 && !(status === 500 && FAULTS.test(code))) {
-      this.miss(new Error(`${status} ${body["code"] ?? "from something else than quokka"}`), true);
+      this.miss(new Error(`${status} ${body["code"] ?? "from something other than quokka"}`), true);
     } else {
       const error = this.#refusal(heard);
-      // Only these are about the id. Beside any other, an earlier try may still be under way.
+      // Only these refer to the id. After any other error, an earlier attempt may be in flight.
       const endsDoubt = status === 422 && (code === "rejected" || code === "command-id-reused");
       this.#cause = error;
       this.#settled = this.#isInDoubt && !endsDoubt ? this.end() : error;
     }
   }
 
-  /** What it comes to where nothing more is tried. */
+  /** Returns the final outcome when there are no more attempts. */
   end(): Value | QuokkaError {
     if (this.#settled !== undefined) return this.#settled;
-    const told = { ...this.#told(), cause: this.#cause };
+    const context = { ...this.#context(), cause: this.#cause };
     let reason = this.#cause;
     while (reason instanceof Error && reason.cause instanceof Error) reason = reason.cause;
-    if (!this.#isInDoubt) return new Unavailable(`quokka is not available (${reason})`, told);
-    const what = told.command === undefined ? "the bundle" : `command ${told.command.command_id}`;
-    return new Unknown(`${what} may have happened (${reason})`, told);
+    if (!this.#isInDoubt) return new Unavailable(`quokka is unavailable (${reason})`, context);
+    const what =
+      context.command === undefined ? "the bundle" : `command ${context.command.command_id}`;
+    return new Unknown(`${what} may have been applied (${reason})`, context);
   }
 
-  #told(): Circumstances {
+  #context(): Circumstances {
     return this.#inquiry.circumstances?.() ?? {};
   }
 
   #refusal({ status, body }: Heard): QuokkaError {
     const index = typeof body["index"] === "number" ? body["index"] : undefined;
-    const told = { ...this.#told(), index };
+    const context = { ...this.#context(), index };
     const problem = body["code"] === "bundle-rejected" ? membersOf(body["problem"]) : body;
     const { code, message, details = null } = membersOf(problem["rejection"]);
     if (status !== 422 || problem["code"] !== "rejected" || typeof code !== "string") {
-      return new Refused(status, body, told);
+      return new Refused(status, body, context);
     }
     const exact = this.#inquiry.details?.(code, details, index ?? 0) ?? details;
-    return new RuleError(code, String(message ?? code), exact, told);
+    return new RuleError(code, String(message ?? code), exact, context);
   }
 }
 
-/** Tries until there is an answer, and throws where there is none. */
+/** Retries until the outcome is known or the deadline passes. Throws unless it is a success. */
 export async function ask<Value>(
   tries: Tries,
   outgoing: Outgoing,

@@ -1,8 +1,8 @@
-// Tries: to which address, for how long, and with which pauses between them.
+// Attempts: address selection, timeouts and backoff.
 
 import { membersOf, type Table } from "./json.js";
 
-/** What the client needs of `fetch`. */
+/** The subset of `fetch` that the client needs. */
 export type Fetcher = (
   url: string,
   init: {
@@ -18,58 +18,58 @@ export type Fetcher = (
   body: { getReader(): { read(): Promise<{ done: boolean; value?: unknown }> } } | null;
 }>;
 
-/** The settings of a client. Times are milliseconds. */
+/** Client options. Times are in milliseconds. */
 export interface ConnectOptions {
-  /** How long a call goes on trying; 30,000 by default. */
+  /** The time limit for a call, including retries. Defaults to 30,000. */
   readonly deadline?: number | undefined;
-  /** How long one try waits for a word of the server; 15,000 by default. */
+  /** How long one attempt waits for data from the server. Defaults to 15,000. */
   readonly tryTimeout?: number | undefined;
-  /** A function is asked before each try. */
+  /** A bearer token, or a function that is called before each attempt to get one. */
   readonly token?: string | (() => string | Promise<string>) | undefined;
   /**
-   * Instead of the global one, as for a CA of your own. It has to obey `signal` and `redirect`,
-   * and must not try again by itself: that would hide a try that may have happened.
+   * Replaces the global `fetch`, for example to trust your own CA. It must honor `signal` and
+   * `redirect`, and must not retry: that would hide an attempt that may have been applied.
    */
   readonly fetch?: Fetcher | undefined;
 }
 
-/** What every call takes. */
+/** Options of every call. */
 export interface CallOptions {
-  /** Instead of that of the client. */
+  /** Overrides the client's deadline. */
   readonly deadline?: number | undefined;
-  /** Ends the call as its deadline does: a command that is under way is `Unknown`. */
+  /** Ends the call like its deadline: a command in flight fails with `Unknown`. */
   readonly signal?: AbortSignal | undefined;
 }
 
-/** A request; one with a body is a POST. */
+/** A request. It is a POST if it has a body. */
 export interface Outgoing {
   readonly path: string;
   readonly headers?: Table<string>;
   readonly body?: string;
-  /** How long the server may rightly say nothing. */
+  /** How long the server may hold the request before it responds, for long polling. */
   readonly silence?: number;
 }
 
-/** What came of a try. */
+/** The result of an attempt. */
 export interface Incoming {
-  /** False only where it is certain that no server got the request. */
+  /** False only if it is certain that no server received the request. */
   wasSent: boolean;
   status: number;
   headers?: { get(name: string): string | null };
-  /** As much of the body as came. */
+  /** The part of the body that was received. */
   text: string;
-  /** Why there is no whole answer. */
+  /** Why the response is missing or incomplete. */
   failure?: { readonly cause: unknown; readonly isFinal: boolean };
 }
 
 const PAUSE_FIRST = 50;
 const PAUSE_MAX = 2_000;
-/** A retry that the deadline cut off at once would leave a doubt where there was none. */
+/** A retry that the deadline cut off immediately would make a known outcome unknown. */
 const RETRY_TIME_MIN = 250;
-/** Timers take longer times for none. */
+/** `setTimeout` fires immediately for longer delays. */
 const TIMER_MAX = 2 ** 31 - 1;
 
-/** Codes and messages of failures that come before the first byte of a request. */
+/** Codes and messages of failures that occur before the first byte of a request is sent. */
 const BEFORE_SENDING = new RegExp(
   "^(ECONNREFUSED|ENOTFOUND|EAI_AGAIN|UND_ERR_CONNECT_TIMEOUT|bad port|INVALID_(CA|PURPOSE))$" +
     "|^(UNABLE_TO_|CERT_|ERR_TLS_CERT_|(DEPTH_ZERO_)?SELF_SIGNED_CERT)" +
@@ -85,7 +85,7 @@ function isBeforeSending(error: unknown): boolean {
   return cause !== undefined && isBeforeSending(cause);
 }
 
-/** The text, if a header holds it as it is: `fetch` would trim spaces, or fail on each try. */
+/** Checks that a header can carry the text unchanged. `fetch` would trim spaces or always fail. */
 export function forHeader(what: string, text: string): string {
   if (typeof text === "string" && /^[!-~]+$/.test(text)) return text;
   throw new TypeError(`${what} must be printable ASCII characters without spaces`);
@@ -93,12 +93,12 @@ export function forHeader(what: string, text: string): string {
 
 function checkedTime(name: string, time: number): number {
   if (time > 0 && time <= TIMER_MAX) return time;
-  throw new RangeError(`${name} must be more than 0 and at most ${TIMER_MAX} milliseconds`);
+  throw new RangeError(`${name} must be greater than 0 and at most ${TIMER_MAX} milliseconds`);
 }
 
 function checkedAddress(address: string): string {
   const url = /^https?:\/\/[^@?#]+$/i.test(address) ? new URL(address) : undefined;
-  if (url === undefined) throw new TypeError("an address is written like http://10.0.0.1:9865");
+  if (url === undefined) throw new TypeError("an address must look like http://10.0.0.1:9865");
   return url.href.replace(/\/+$/, "");
 }
 
@@ -108,24 +108,24 @@ export class Servers {
   readonly deadline: number;
   readonly tryTimeout: number;
   readonly options: ConnectOptions;
-  /** Where calls begin: it stays at an address until that fails. */
+  /** The index of the address that calls start with. It changes only when that address fails. */
   first = 0;
 
   constructor(addresses: string | readonly string[], options: ConnectOptions) {
     this.addresses = [addresses].flat().map(checkedAddress);
-    if (this.addresses.length === 0) throw new TypeError("at least one address is needed");
+    if (this.addresses.length === 0) throw new TypeError("at least one address is required");
     this.deadline = checkedTime("deadline", options.deadline ?? 30_000);
     this.tryTimeout = checkedTime("tryTimeout", options.tryTimeout ?? 15_000);
     this.options = options;
   }
 
-  /** Begins the tries of a call. */
+  /** Starts a call. */
   begin({ deadline = this.deadline, signal }: CallOptions): Tries {
     return new Tries(this, checkedTime("deadline", deadline), signal);
   }
 }
 
-/** The tries of one call. */
+/** The attempts of one call. */
 export class Tries {
   readonly #servers: Servers;
   readonly #end: number;
@@ -140,17 +140,17 @@ export class Tries {
     this.#place = servers.first;
   }
 
-  /** Makes one try, and never throws. */
+  /** Makes one attempt. Never throws. */
   async send(outgoing: Outgoing): Promise<Incoming> {
     const { addresses, tryTimeout, options } = this.#servers;
     const incoming: Incoming = { wasSent: false, status: 0, text: "" };
     const controller = new AbortController();
     const { signal } = controller;
     const cancel = () => controller.abort(this.#signal?.reason);
-    const expire = () => controller.abort(new Error("no answer came in time"));
+    const expire = () => controller.abort(new Error("timed out waiting for a response"));
     const end = Math.max(this.#end, this.#failures > 0 ? performance.now() + RETRY_TIME_MIN : 0);
-    const patience = Math.min(tryTimeout + (outgoing.silence ?? 0), TIMER_MAX);
-    const startTimer = () => setTimeout(expire, Math.min(patience, end - performance.now()));
+    const timeout = Math.min(tryTimeout + (outgoing.silence ?? 0), TIMER_MAX);
+    const startTimer = () => setTimeout(expire, Math.min(timeout, end - performance.now()));
     let timer = startTimer();
     this.#signal?.addEventListener("abort", cancel);
     try {
@@ -171,12 +171,12 @@ export class Tries {
       const decoder = new TextDecoder();
       for (let part = await reader?.read(); part?.done === false; part = await reader?.read()) {
         incoming.text += decoder.decode(part.value as Uint8Array, { stream: true });
-        // The answers of a large bulk may take longer than one try, as long as they keep coming.
+        // A large bulk response may outlast the attempt timeout, as long as data keeps arriving.
         clearTimeout(timer);
         timer = startTimer();
       }
     } catch (cause) {
-      // Where no token can be had, another address does not help.
+      // If no token is available, another address does not help.
       incoming.failure = { cause, isFinal: !incoming.wasSent && !signal.aborted };
       if (incoming.status === 0 && !signal.aborted && isBeforeSending(cause)) {
         incoming.wasSent = false;
@@ -188,12 +188,12 @@ export class Tries {
     return incoming;
   }
 
-  /** Notes that the last try was answered. */
+  /** Records that the last attempt got a response. */
   succeed(): void {
     this.#servers.first = this.#place;
   }
 
-  /** Notes that the last try failed, and waits for the next one; false where there is none. */
+  /** Records that the last attempt failed, and backs off. Returns false if no retry follows. */
   async pause(incoming: Incoming): Promise<boolean> {
     const next = (this.#place + 1) % this.#servers.addresses.length;
     if (this.#servers.first === this.#place) this.#servers.first = next;

@@ -1,4 +1,4 @@
-// Views: one document, queries, and groups.
+// Views: row lookups, queries and aggregates.
 
 import { segment, type Sender } from "./commands.js";
 import { Refused } from "./errors.js";
@@ -6,7 +6,7 @@ import { entriesOf, membersOf, widen, type Shape, type Table } from "./json.js";
 import { ask } from "./outcome.js";
 import type { CallOptions } from "./transport.js";
 
-/** What a column is compared with. A value alone means `eq`. */
+/** A filter on a column. A plain value means `eq`. */
 export type Comparison<Value> =
   | Value
   | null
@@ -20,35 +20,35 @@ export type Comparison<Value> =
       readonly prefix?: Value & string;
     };
 
-/** What reads of a view take. */
+/** Options of view reads. */
 export interface ViewOptions extends CallOptions {
-  /** The token of an answer: the view has to hold what that command did. */
+  /** A command's `token`. The read waits until the view includes that command. */
   readonly min?: string | undefined;
 }
 
-/** What a query takes. Each page has a deadline of its own. */
+/** Query options. The deadline applies to each page separately. */
 export interface QueryOptions<Columns, Sorting> extends ViewOptions {
   readonly where?: Columns | undefined;
-  /** Words that are searched for. */
+  /** Words for full-text search. */
   readonly q?: string | undefined;
-  /** Columns; with `-`, the largest comes first. */
+  /** The columns to sort by. Prefix a column with `-` for descending order. */
   readonly order?: Sorting | readonly Sorting[] | undefined;
-  /** How many documents are fetched at once. Leave the loop to end early. */
+  /** The page size. Break out of the loop to stop early. */
   readonly limit?: number | undefined;
 }
 
-/** The columns that groups are made by, and those of their figures. */
+/** The columns to group by and to aggregate. */
 export interface GroupOptions<By, Summed, Averaged, Least, Most> {
-  /** Without any, all that is found is one group. */
+  /** If omitted, all matching rows form one group. */
   readonly by?: readonly By[] | undefined;
   readonly sum?: readonly Summed[] | undefined;
   readonly avg?: readonly Averaged[] | undefined;
-  /** Not `min`, which is the token to wait for. */
+  /** Named `minOf` because `min` is the token to wait for. */
   readonly minOf?: readonly Least[] | undefined;
   readonly maxOf?: readonly Most[] | undefined;
 }
 
-/** The figures of a group. One is null where no document has a value. */
+/** The aggregates of a group. An aggregate is null if no row has a value. */
 export interface GroupFigures<Sums, Averaged extends PropertyKey, Least, Most> {
   readonly count: number;
   readonly sum: Sums;
@@ -62,10 +62,10 @@ type NumberColumn<Found> = keyof Found &
 type FigureOrder<Columns> =
   `${"" | "-"}${"count" | `${"sum" | "avg" | "min" | "max"}.${keyof Columns & string}`}`;
 
-/** Columns of these names need `[eq]`. */
+/** Reserved parameter names. A column with such a name needs `[eq]`. */
 const PARAMETERS = /^(limit|cursor|wait|q|order|by|count|sum|avg|min|max)$/;
 
-/** The path with those parameters that have a value. */
+/** Appends the parameters that are not undefined to the path. */
 export function withQuery(path: string, parameters: Table<unknown>, more: string[][] = []): string {
   const pairs: string[] = [];
   for (const [name, value] of [...Object.entries(parameters), ...more]) {
@@ -75,7 +75,7 @@ export function withQuery(path: string, parameters: Table<unknown>, more: string
   return pairs.length === 0 ? path : `${path}?${pairs.join("&")}`;
 }
 
-/** What is found, or null where the server says with this code that it is not there. */
+/** Returns the result, or null if the server returns 404 with this code. */
 export async function unlessMissing<Value>(
   code: string,
   found: Promise<Value>,
@@ -88,25 +88,25 @@ export async function unlessMissing<Value>(
   }
 }
 
-/** Anything else would drop the comparison, or be compared as some text. */
+/** Accepts only scalars. Anything else would drop the filter or be compared as a string. */
 function compared(column: string, value: unknown): string {
   if (/^(string|number|bigint|boolean)$/.test(typeof value)) return String(value);
-  if (value instanceof Date) throw new TypeError(`${column}: write a time with toISOString()`);
-  if (Array.isArray(value)) throw new TypeError(`${column}: for one of several, write { in: […] }`);
-  throw new TypeError(`${column} cannot be compared with ${value}: give a value, or leave it out`);
+  if (value instanceof Date) throw new TypeError(`${column}: convert the date with toISOString()`);
+  if (Array.isArray(value)) throw new TypeError(`${column}: to match a list, use { in: […] }`);
+  throw new TypeError(`${column} cannot be compared with ${value}: pass a value, or omit it`);
 }
 
-/** The parameters for comparisons; none where nothing can fit them. */
+/** Converts filters to query parameters. Returns undefined if no row can match. */
 function comparisons(where: unknown): Table<unknown> | undefined {
   const parameters: [string, string][] = [];
-  let canFit = true;
+  let canMatch = true;
   for (const [column, given] of entriesOf(membersOf(where))) {
     const tests = Array.isArray(given) ? [] : Object.entries(membersOf(given));
     if (tests.length === 0) tests.push(["eq", given]);
     for (const [test, value] of tests) {
       if (test === "in") {
-        if (!Array.isArray(value)) throw new TypeError(`${column}: \`in\` takes a list`);
-        canFit &&= value.length > 0;
+        if (!Array.isArray(value)) throw new TypeError(`${column}: \`in\` requires an array`);
+        canMatch &&= value.length > 0;
         const quoted = value.map((one) => `"${compared(column, one).replaceAll('"', '""')}"`);
         parameters.push([`${column}[in]`, quoted.join(",")]);
       } else if (test === "eq" && value === null) parameters.push([`${column}[is]`, "null"]);
@@ -116,10 +116,10 @@ function comparisons(where: unknown): Table<unknown> | undefined {
       }
     }
   }
-  return canFit ? Object.fromEntries(parameters) : undefined;
+  return canMatch ? Object.fromEntries(parameters) : undefined;
 }
 
-/** A view. */
+/** Reads a view. */
 export class ViewReader<Found, Columns, Sorting extends string> {
   readonly #sender: Sender;
   readonly #path: string;
@@ -131,7 +131,7 @@ export class ViewReader<Found, Columns, Sorting extends string> {
     this.#shape = shape;
   }
 
-  /** The document with this key, or null. */
+  /** Returns the row with this key, or null. */
   async document(key: string, options: ViewOptions = {}): Promise<Found | null> {
     const path = withQuery(`${this.#path}/${segment(key)}`, { min: options.min });
     const found = ask(
@@ -146,12 +146,12 @@ export class ViewReader<Found, Columns, Sorting extends string> {
     return unlessMissing("not-in-view", found);
   }
 
-  /** All documents that fit, over all pages. */
+  /** Yields all matching rows, fetching pages as needed. */
   async *query(options: QueryOptions<Columns, Sorting> = {}): AsyncGenerator<Found, void> {
     for await (const document of this.#all("documents", options, [])) yield this.#exact(document);
   }
 
-  /** The groups of the documents that fit, over all pages. `order` also takes `-sum.price`. */
+  /** Yields the groups of matching rows, across pages. `order` also accepts `-sum.price`. */
   async *groups<
     By extends keyof Found & keyof Columns = never,
     Summed extends NumberColumn<Found> = never,
@@ -167,18 +167,18 @@ export class ViewReader<Found, Columns, Sorting extends string> {
     void
   > {
     const { by, sum, avg, minOf, maxOf } = options;
-    const figures = [["count", "true"]];
+    const aggregates = [["count", "true"]];
     for (const [name, columns] of Object.entries({ by, sum, avg, min: minOf, max: maxOf })) {
-      if (columns?.length) figures.push([name, String(columns)]);
+      if (columns?.length) aggregates.push([name, String(columns)]);
     }
-    for await (const group of this.#all("groups", options, figures)) {
+    for await (const group of this.#all("groups", options, aggregates)) {
       const { count, sum = {}, avg = {}, min = {}, max = {}, ...common } = membersOf(group);
       for (const columns of [common, sum, min, max]) this.#exact(columns);
       yield { ...common, count, sum, avg, min, max } as never;
     }
   }
 
-  async *#all(list: string, options: QueryOptions<Columns, string>, figures: string[][]) {
+  async *#all(list: string, options: QueryOptions<Columns, string>, aggregates: string[][]) {
     const { q, order = [], limit, min } = options;
     const tests = comparisons(options.where);
     if (tests === undefined) return;
@@ -187,7 +187,7 @@ export class ViewReader<Found, Columns, Sorting extends string> {
     do {
       const page = await ask(
         this.#sender.servers.begin(options),
-        { path: withQuery(this.#path, { ...parameters, cursor }, figures) },
+        { path: withQuery(this.#path, { ...parameters, cursor }, aggregates) },
         {
           writes: false,
           read: ({ body: { [list]: items, next } }) =>

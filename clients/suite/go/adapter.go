@@ -1,4 +1,4 @@
-// The adapter of the suite for Go, as ../README.md describes it.
+// The Go adapter of the client test suite. See ../README.md.
 package main
 
 import (

@@ -1,4 +1,4 @@
-// What the scenarios cannot say, since it is about Go alone. `plug check` runs it.
+// Go-specific tests that the scenarios cannot express. `plug check` runs them.
 package main
 
 import (
@@ -17,7 +17,7 @@ import (
 	quokka "suite/clients/suite"
 )
 
-func readAndWritten[Record any](text string) string {
+func roundTrip[Record any](text string) string {
 	var record Record
 	if err := json.Unmarshal([]byte(text), &record); err != nil {
 		return err.Error()
@@ -29,9 +29,9 @@ func readAndWritten[Record any](text string) string {
 	return string(written)
 }
 
-func TestRecordsKeepWhatTheyAreGiven(t *testing.T) {
-	event, view := readAndWritten[awkward.EventState], readAndWritten[awkward.ViewState]
-	account := readAndWritten[quokka.AccountState]
+func TestRecordsRoundTrip(t *testing.T) {
+	event, view := roundTrip[awkward.EventState], roundTrip[awkward.ViewState]
+	account := roundTrip[quokka.AccountState]
 	for _, row := range []struct {
 		through    func(string) string
 		text, want string
@@ -60,7 +60,7 @@ func TestANumberOutOfRangeIsNotDropped(t *testing.T) {
 	}
 }
 
-func TestWhatHappenedIsNotCalledUnknown(t *testing.T) {
+func TestAnAppliedCommandIsNotReportedAsUnknown(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(out http.ResponseWriter, _ *http.Request) {
 		out.Write([]byte(`{"version":2,"response":{"balance":"much"}}`))
 	}))
@@ -69,7 +69,7 @@ func TestWhatHappenedIsNotCalledUnknown(t *testing.T) {
 	_, err := client.Account("a").Charge(context.Background(), quokka.AccountCharge{Amount: 1})
 	var unreadable *quokka.Unreadable
 	if !errors.As(err, &unreadable) || unreadable.Command.ID == "" {
-		t.Errorf("it is told as %v", err)
+		t.Errorf("got %v", err)
 	}
 }
 
@@ -79,7 +79,7 @@ func TestANilListIsAnEmptyOne(t *testing.T) {
 	}
 }
 
-func TestACommandOfWrongArgumentsCannotBeStored(t *testing.T) {
+func TestACommandWithInvalidArgumentsCannotBeStored(t *testing.T) {
 	_, err := json.Marshal(quokka.Account{}.ChargeCommand(quokka.AccountCharge{}, quokka.ID("")))
 	if err == nil || !strings.Contains(err.Error(), "the command id is empty") {
 		t.Errorf("an empty id: %v", err)
@@ -87,7 +87,7 @@ func TestACommandOfWrongArgumentsCannotBeStored(t *testing.T) {
 	var unsupported *json.UnsupportedValueError
 	_, err = json.Marshal(quokka.Account{}.PeekCommand(math.NaN()))
 	if !errors.As(err, &unsupported) {
-		t.Errorf("a request that is no JSON: %v", err)
+		t.Errorf("a request that is not JSON: %v", err)
 	}
 }
 
@@ -134,7 +134,7 @@ func TestAValueIsSentUnchangedOrNotAtAll(t *testing.T) {
 	}
 }
 
-// The client's own types leave these names to entity types.
+// The client's own types must leave these names free for entity types.
 var _ = []any{awkward.Event{}.PutCommand, awkward.Page{}.Touch, awkward.Document{}.Touch}
 
 func TestASumBeyond64BitsIsAnError(t *testing.T) {

@@ -1,4 +1,4 @@
-"""Does the steps of the suite through the typed client, and writes what it saw."""
+"""Runs the suite's steps through the typed client, and prints the results."""
 
 import http.client
 import json
@@ -104,7 +104,9 @@ def do(quokka: Client, step: Object) -> object:
             return quokka.send(step["command"])
         case "bulk":
             results = quokka.bulk(typed(quokka, command) for command in step["commands"])
-            return [{"returns": one} if isinstance(one, Answer) else told(one) for one in results]
+            return [
+                {"returns": one} if isinstance(one, Answer) else reported(one) for one in results
+            ]
         case "bundle":
             return quokka.bundle(typed(quokka, command) for command in step["commands"])
         case "get":
@@ -118,8 +120,8 @@ def do(quokka: Client, step: Object) -> object:
             return steps[other](quokka, step)
 
 
-def told(error: QuokkaError) -> Object:
-    # As it would come out of another process, so that every case shows that nothing is lost.
+def reported(error: QuokkaError) -> Object:
+    # Round-trip through pickle, so that every scenario also checks that pickling loses nothing.
     copy: QuokkaError = pickle.loads(pickle.dumps(error))
     return copy.as_json()
 
@@ -128,7 +130,7 @@ def seen(work: Callable[[], object]) -> Object:
     try:
         return {"returns": work()}
     except QuokkaError as error:
-        return told(error)
+        return reported(error)
     except Exception as error:
         return {"error": "Other", "message": repr(error)}
 

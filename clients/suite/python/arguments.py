@@ -1,4 +1,4 @@
-"""Wrong arguments that no checker saw are told before anything is sent."""
+"""Invalid arguments that were not type-checked raise an error before anything is sent."""
 
 from datetime import date
 from decimal import Decimal
@@ -13,9 +13,9 @@ quokka: Any = connect("http://127.0.0.1:1", deadline=0.1)
 raises = TestCase().assertRaisesRegex
 page = quokka.page("one")
 
-with raises(TypeError, "the id of page must be of the type str, and is 5"):
+with raises(TypeError, "the id of page must be of type str, got 5"):
     quokka.page(5)
-with raises(TypeError, "of the type str"):
+with raises(TypeError, "of type str"):
     quokka.views.event.document(5)
 for touch in (page.touch, page.commands.touch):
     with raises(TypeError, r"touch\(id=\.\.\.\)"):
@@ -35,7 +35,7 @@ for empty in (dict[str, str](), {"gte": None}, {"one_of": [None]}):
 with raises(ValueError, "types is empty"):
     next(quokka.follow(types=[]))
 
-# A float stays a float, and a value is sent whole or not at all.
+# A float stays a float, and a value is either sent unchanged or raises an error.
 assert encode([1e20, 2.0**53, 10**17]) == "[1e+20,9007199254740992.0,100000000000000000]"
 cycle: list[object] = []
 cycle.append(cycle)

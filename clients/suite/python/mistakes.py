@@ -1,4 +1,4 @@
-"""What a type checker must find. It is never run: an `ignore` that is not needed is an error."""
+"""Mistakes that the type checker must find. Never run: an unused `ignore` is an error."""
 
 from typing import assert_type
 

@@ -1,18 +1,18 @@
-"""The runner of the suite.
+"""The runner of the client test suite.
 
 main        arguments, and the order of the parts
-report      what passed and failed
-processes   programs that are started, and surely stopped
-language    a language's folder and its plug
-adapter     steps in, what was seen out
+report      pass and fail results
+processes   child processes and their cleanup
+language    a language's working directory and plugin
+adapter     sends steps to a client and reads the results
 node        a real server
 wire        HTTP/1.1 on 127.0.0.1
 
-scenarios   plays scenarios.json: with `stage` as the server, which words its answers by `replies`,
-            and with `patterns` to compare
-docs        runs the code of a manual
-truth       sends a `workload` through a `proxy`, and has `audit` compare all accounts of it
-measure     what a client adds to a command
+scenarios   runs scenarios.json, with `stage` as the mock server, `replies` to build its responses,
+            and `patterns` to compare
+docs        runs the code in a client's reference page
+truth       sends a `workload` through a faulty `proxy`; `audit` then cross-checks the results
+measure     the latency that a client adds to a command
 """
 
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""A language's adapter: a step goes in, and what the client saw comes out."""
+"""A language's adapter: it takes a step and returns the client's result."""
 
 import asyncio
 import json
@@ -7,21 +7,21 @@ from contextlib import asynccontextmanager, suppress
 from typing import Any
 
 from .language import Language
-from .processes import PATIENCE, Program, started
-from .report import Failure, demand, shown
+from .processes import TIMEOUT, Program, started
+from .report import Failure, expect, shown
 
 
 class Adapter:
     def __init__(self, program: Program) -> None:
         self.program = program
 
-    async def do(self, step: dict[str, Any], patience: int = PATIENCE) -> dict[str, Any]:
+    async def do(self, step: dict[str, Any], timeout: int = TIMEOUT) -> dict[str, Any]:
         steps, lines = self.program.process.stdin, self.program.process.stdout
         assert steps and lines
         line = b""
         try:
-            async with asyncio.timeout(patience):
-                # An adapter that has ended is told by its missing line.
+            async with asyncio.timeout(timeout):
+                # An adapter that has exited is detected by its missing output line.
                 with suppress(ConnectionError):
                     steps.write(json.dumps(step).encode() + b"\n")
                     await steps.drain()
@@ -29,30 +29,30 @@ class Adapter:
             seen = json.loads(line)
             if isinstance(seen, dict):
                 return seen
-            fault = f"wrote {shown(seen)}, which is no object"
+            fault = f"wrote {shown(seen)}, which is not an object"
         except TimeoutError:
-            fault = f"has written nothing after {patience} s"
+            fault = f"wrote nothing within {timeout} s"
         except ValueError:
-            fault = f"wrote {line[:500]!r}, which is no JSON" if line else "has ended"
+            fault = f"wrote {line[:500]!r}, which is not JSON" if line else "exited"
         raise Failure(f"the adapter {fault}, at {shown(step)}\n{self.program.output()}")
 
     async def returns(self, step: dict[str, Any]) -> Any:
-        """Does a step that has to work."""
+        """Runs a step that must succeed."""
         seen = await self.do(step)
         if seen.get("error"):
-            demand(f"the step {shown(step)[:300]}", "no error", seen)
+            expect(f"the step {shown(step)[:300]}", "no error", seen)
         return seen.get("returns")
 
     async def connect(self, addresses: list[str], **options: Any) -> None:
-        """Unless it is told otherwise, the client has more time than a slow machine can use up."""
+        """By default, the client gets timeouts that even a slow machine cannot reach."""
         hour = 3_600_000
-        patient = {"deadline_ms": hour, "try_timeout_ms": hour, **options}
-        given = {name: value for name, value in patient.items() if value is not None}
+        defaults = {"deadline_ms": hour, "try_timeout_ms": hour, **options}
+        given = {name: value for name, value in defaults.items() if value is not None}
         await self.returns({"do": "connect", "addresses": addresses, **given})
 
 
 @asynccontextmanager
 async def adapter_of(language: Language) -> AsyncIterator[Adapter]:
     arguments = [str(language.program), "adapter"]
-    async with started(arguments, language.work, language.settings(), converses=True) as program:
+    async with started(arguments, language.work, language.settings(), interactive=True) as program:
         yield Adapter(program)

@@ -1,4 +1,4 @@
-"""Runs the code of a language's manual against a real server."""
+"""Runs the code in a client's reference page against a real server."""
 
 import re
 import textwrap
@@ -8,7 +8,7 @@ from .language import Language
 from .node import Node
 from .report import Failure
 
-# How the blocks of each language are marked, and how its files end.
+# The code fence tag and file extension of each language.
 BLOCKS = {
     "typescript": ("ts", "ts"),
     "python": ("python", "py"),
@@ -30,10 +30,10 @@ def blocks_of(language: Language) -> list[str]:
 
 
 def write_blocks(language: Language, address: str) -> None:
-    folder = language.work / "docs"
-    folder.mkdir()
+    directory = language.work / "docs"
+    directory.mkdir()
     for number, code in enumerate(blocks_of(language), start=1):
-        file = folder / f"{number:02}.{BLOCKS[language.name][1]}"
+        file = directory / f"{number:02}.{BLOCKS[language.name][1]}"
         file.write_text(code.replace(ADDRESS_IN_DOCS, address), encoding="utf-8")
 
 
@@ -44,5 +44,5 @@ async def run_blocks(language: Language, node: Node) -> str:
     output = await language.plug("docs")
     events = (await node.get("/v1/feed?limit=1000"))["events"]
     if not events:
-        raise Failure(f"the code ran, but no command has reached the server:\n{output}")
-    return f"{blocks} blocks made {len(events)} events"
+        raise Failure(f"the code ran, but no command reached the server:\n{output}")
+    return f"{blocks} blocks produced {len(events)} events"

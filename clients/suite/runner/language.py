@@ -1,4 +1,4 @@
-"""A language's temporary folder, and its plug."""
+"""A language's temporary directory and plugin."""
 
 import os
 import shutil
@@ -13,7 +13,7 @@ LANGUAGES = ["typescript", "python", "go", "rust"]
 
 @dataclass(frozen=True)
 class Modules:
-    """The folders that a server serves, or that a client is printed for."""
+    """The module directories that a server serves or a client is generated from."""
 
     entities: Path
     views: Path | None = None
@@ -29,7 +29,7 @@ class Modules:
 
 
 def modules_of_docs(place: Path) -> Modules:
-    """The bank with the one view that is about it, which is copied to `place`."""
+    """The bank example and its view, which is copied to `place`."""
     views = place / "views-of-docs"
     views.mkdir()
     shutil.copy(REPOSITORY / "examples/views/account_by_owner.js", views)
@@ -51,7 +51,7 @@ class Language:
         cache = Path(os.environ.get("QUOKKA_SUITE_CACHE") or Path.home() / ".cache/quokka-suite")
         cache.mkdir(parents=True, exist_ok=True)
         measure = {"QUOKKA_SUITE_MEASURE": "1"} if self.is_measured else {}
-        # So that a compiler that is stopped leaves nothing behind.
+        # A private TMPDIR, so that a killed compiler leaves nothing behind.
         temporary = self.work.parent / "temporary"
         temporary.mkdir(exist_ok=True)
         return {"QUOKKA_SUITE_CACHE": str(cache.resolve()), "TMPDIR": str(temporary), **measure}
@@ -59,7 +59,7 @@ class Language:
     async def plug(self, call: str) -> str:
         return await run([self.program, call], self.work, self.settings())
 
-    async def print_clients(self, of_docs: Modules) -> None:
+    async def generate_clients(self, of_docs: Modules) -> None:
         projects = {
             "suite": Modules.of(SUITE),
             "awkward": Modules.of(SUITE / "awkward"),
@@ -68,6 +68,6 @@ class Language:
         for entities in sorted(REPOSITORY.glob("examples/*/entities")):
             projects[entities.parent.name] = Modules.of(entities.parent)
         for name, modules in projects.items():
-            folder = self.work / "clients" / name
-            arguments = ["client", self.name, "--to", str(folder), *modules.arguments()]
+            directory = self.work / "clients" / name
+            arguments = ["client", self.name, "--to", str(directory), *modules.arguments()]
             await run([self.binary, *arguments], self.work)

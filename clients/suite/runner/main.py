@@ -14,7 +14,7 @@ from .language import LANGUAGES, Language, Modules, modules_of_docs
 from .measure import measure
 from .node import Node, serving
 from .report import Failure, Report
-from .truth import find_truth
+from .truth import run_fault_test
 from .wire import refusing
 
 PARTS = ["check", "scenarios", "docs", "truth"]
@@ -30,22 +30,22 @@ class Options:
 
 
 def read_options() -> Options:
-    parser = argparse.ArgumentParser(description="Tests the clients that quokka prints.")
+    parser = argparse.ArgumentParser(description="Tests the clients that quokka generates.")
     parser.add_argument("languages", nargs="*", metavar="LANGUAGE", help=", ".join(LANGUAGES))
-    parser.add_argument("--binary", required=True, type=Path, help="the quokka to test")
+    parser.add_argument("--binary", required=True, type=Path, help="the quokka binary to test")
     choice = parser.add_mutually_exclusive_group()
-    choice.add_argument("--only", default="", help="parts or scenarios whose name has this")
-    choice.add_argument("--measure", action="store_true", help="what a client adds to a command")
+    choice.add_argument("--only", default="", help="filter parts and scenarios by name")
+    choice.add_argument("--measure", action="store_true", help="measure each client's overhead")
     given = parser.parse_args()
     for name in given.languages:
         if name not in LANGUAGES:
-            parser.error(f"there is no client for {name}, only for {', '.join(LANGUAGES)}")
+            parser.error(f"unknown language {name}; choose from {', '.join(LANGUAGES)}")
     if not given.binary.is_file():
-        parser.error(f"there is no {given.binary}")
+        parser.error(f"{given.binary} not found")
     parts = [part for part in PARTS if given.only in part]
     chosen = [one for one in scenarios.load() if "scenarios" in parts or given.only in one["name"]]
     if not parts and not chosen:
-        parser.error(f"no part and no scenario has {given.only!r} in its name")
+        parser.error(f"no part or scenario has {given.only!r} in its name")
     if given.measure:
         parts, chosen = [], []
     languages = [name for name in LANGUAGES if name in given.languages or not given.languages]
@@ -53,7 +53,7 @@ def read_options() -> Options:
 
 
 class Run:
-    """All that is done for one language."""
+    """The test run for one language."""
 
     def __init__(self, language: Language, options: Options, report: Report) -> None:
         self.language = language
@@ -73,7 +73,8 @@ class Run:
                 if chosen := self.options.scenarios:
                     group.create_task(scenarios.play_all(self.language, chosen, self.report))
                 if "truth" in self.options.parts:
-                    group.create_task(self.report.test(f"{name} truth", find_truth(self.language)))
+                    test = run_fault_test(self.language)
+                    group.create_task(self.report.test(f"{name} truth", test))
 
     async def build(self, of_docs: Modules, stack: AsyncExitStack) -> str:
         language = self.language
@@ -84,7 +85,7 @@ class Run:
             docs.write_blocks(language, self.server_of_docs.address)
         else:
             docs.write_blocks(language, stack.enter_context(refusing()))
-        await language.print_clients(of_docs)
+        await language.generate_clients(of_docs)
         await language.plug("build")
         self.is_built = True
         return "done"
@@ -106,7 +107,7 @@ async def test_all(options: Options, place: Path, report: Report) -> None:
     assert whole
 
     def interrupt() -> None:
-        # A second signal must not break off the stopping.
+        # A second signal must not interrupt the cleanup.
         if not whole.cancelling():
             whole.cancel()
 
@@ -128,7 +129,7 @@ async def test_all(options: Options, place: Path, report: Report) -> None:
                 continue
             runs.append(Run(language, options, report))
             group.create_task(runs[-1].test(of_docs))
-    # One after another, and when all builds are over.
+    # Measure sequentially, after all builds have finished.
     for run in runs:
         if options.measures and run.is_built:
             await report.test(run.language.name, measure(run.language))

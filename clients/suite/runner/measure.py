@@ -1,7 +1,7 @@
-"""How much longer a command takes through a client than through its HTTP library alone.
+"""Measures how much longer a command takes through a client than through its HTTP library alone.
 
-The server is played, and answers both alike. A real one would commit the client's commands, and
-only replay the bare request, whose id is always the same.
+A mock server treats both the same. A real one would commit the client's commands but only replay
+the bare request, whose id never changes.
 """
 
 from asyncio import StreamReader, StreamWriter
@@ -10,10 +10,10 @@ from statistics import median
 from . import replies
 from .adapter import adapter_of
 from .language import Language
-from .report import demand
+from .report import expect
 from .wire import listening, read_message
 
-# Until connections are open, and compilers at run time have done their work.
+# Enough for connections to open and JIT compilers to warm up.
 WARM_UP = 3000
 COUNT = 10_000
 ANSWER = {
@@ -42,6 +42,6 @@ async def measure(language: Language) -> str:
         await adapter.returns({"do": "measure", "address": address, "count": WARM_UP})
         requests = 0
         times = await adapter.returns({"do": "measure", "address": address, "count": COUNT})
-    demand("the number of requests", 2 * COUNT, requests)
+    expect("the number of requests", 2 * COUNT, requests)
     client, bare = (median(times[name]) / 1000 for name in ("client_ns", "bare_ns"))
     return f"adds {client - bare:.0f} µs (medians of {COUNT}: client {client:.0f}, bare {bare:.0f})"

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from .language import Modules
-from .processes import PATIENCE, Program, started
+from .processes import TIMEOUT, Program, started
 from .report import Failure
 from .wire import HOST, read_message
 
@@ -36,7 +36,7 @@ class Node:
         return f"http://{HOST}:{self.port}"
 
     async def get(self, target: str) -> Any:
-        """Reads without any of the clients that are tested."""
+        """Reads without using any of the clients under test."""
         reader, writer = await asyncio.open_connection(HOST, self.port)
         try:
             writer.write(f"GET {target} HTTP/1.1\r\nhost: {HOST}\r\n\r\n".encode())
@@ -44,7 +44,7 @@ class Node:
         finally:
             writer.close()
         if answer.words[1] != "200":
-            raise Failure(f"GET {target} was answered {answer.body.decode()}")
+            raise Failure(f"GET {target} returned {answer.body.decode()}")
         return json.loads(answer.body)
 
 
@@ -53,12 +53,12 @@ async def serving(binary: Path, database: Path, modules: Modules) -> AsyncIterat
     arguments = ["serve", "--listen", f"{HOST}:0", "--storage", f"sqlite:{database}"]
     command: list[str | Path] = [binary, *arguments, *modules.arguments()]
     async with started(command, database.parent, SETTINGS) as program:
-        for _ in range(PATIENCE * 20):
+        for _ in range(TIMEOUT * 20):
             if found := re.search(r"quokka listens on http://[\d.]+:(\d+)\s", program.output()):
                 break
             if program.process.returncode is not None:
                 break
             await asyncio.sleep(0.05)
         if not found:
-            raise Failure(f"the server does not start:\n{program.output()}")
+            raise Failure(f"the server did not start:\n{program.output()}")
         yield Node(program, int(found[1]))

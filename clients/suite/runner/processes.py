@@ -1,4 +1,4 @@
-"""Programs that are started, and stopped with all their children whatever happens."""
+"""Starts processes, and always stops them together with their children."""
 
 import asyncio
 import os
@@ -14,8 +14,8 @@ from typing import IO
 
 from .report import Failure
 
-# Seconds. Only there to end what hangs: no machine that works at all comes near it.
-PATIENCE = 600
+# In seconds. It only ends hung processes: no working machine comes close to it.
+TIMEOUT = 600
 LINE_BYTES_MAX = 64 << 20
 
 
@@ -25,7 +25,7 @@ class Program:
     log: IO[bytes]
 
     def output(self) -> str:
-        """The end of what it has printed."""
+        """The tail of the process's output."""
         size = os.fstat(self.log.fileno()).st_size
         return os.pread(self.log.fileno(), 8000, max(0, size - 8000)).decode(errors="replace")
 
@@ -33,13 +33,13 @@ class Program:
 @asynccontextmanager
 async def started(
     arguments: Sequence[str | Path],
-    folder: Path,
+    directory: Path,
     settings: Mapping[str, str] | None = None,
     *,
-    converses: bool = False,
+    interactive: bool = False,
 ) -> AsyncIterator[Program]:
-    """Runs a program until the block ends. One that converses has pipes for input and output."""
-    # quokka takes all variables that begin so for its settings.
+    """Runs a process until the block ends. If `interactive`, stdin and stdout are pipes."""
+    # quokka reads every variable with this prefix as a setting.
     environment = {
         name: value for name, value in os.environ.items() if not name.startswith("QUOKKA_")
     }
@@ -47,16 +47,16 @@ async def started(
         try:
             process = await asyncio.create_subprocess_exec(
                 *arguments,
-                cwd=folder,
+                cwd=directory,
                 env={**environment, **(settings or {})},
-                stdin=PIPE if converses else DEVNULL,
-                stdout=PIPE if converses else log,
+                stdin=PIPE if interactive else DEVNULL,
+                stdout=PIPE if interactive else log,
                 stderr=log,
                 limit=LINE_BYTES_MAX,
                 start_new_session=True,
             )
         except OSError as error:
-            raise Failure(f"{arguments[0]} cannot be started: {error.strerror}") from None
+            raise Failure(f"cannot start {arguments[0]}: {error.strerror}") from None
         try:
             yield Program(process, log)
         finally:
@@ -66,16 +66,16 @@ async def started(
 
 
 async def run(
-    arguments: Sequence[str | Path], folder: Path, settings: Mapping[str, str] | None = None
+    arguments: Sequence[str | Path], directory: Path, settings: Mapping[str, str] | None = None
 ) -> str:
-    """Runs a program that has to succeed, and gives what it printed."""
-    async with started(arguments, folder, settings) as program:
+    """Runs a process that must succeed, and returns its output."""
+    async with started(arguments, directory, settings) as program:
         try:
-            async with asyncio.timeout(PATIENCE):
+            async with asyncio.timeout(TIMEOUT):
                 code = await program.process.wait()
             if code == 0:
                 return program.output()
-            ending = f"ended with {code}"
+            ending = f"exited with {code}"
         except TimeoutError:
-            ending = f"has not ended after {PATIENCE} s"
+            ending = f"did not exit within {TIMEOUT} s"
         raise Failure(f"{shlex.join(map(str, arguments))} {ending}:\n{program.output()}")

@@ -1,4 +1,4 @@
-"""Stands before the nodes, cuts every fifth connection, and kills a node midway."""
+"""A proxy in front of the nodes that cuts every fifth connection and kills a node midway."""
 
 import asyncio
 import itertools
@@ -8,28 +8,28 @@ from collections import Counter
 from .node import Node
 from .wire import HOST, read_message
 
-CUTS = ["before the request", "after the request", "in the answer"]
-# Clients keep their connections, and so would hardly meet a fifth one. So the proxy ends each
-# after so many requests at most: most of them politely, and every fifth by a cut.
+CUTS = ["before the request", "after the request", "in the response"]
+# Clients reuse connections and would rarely open a fifth one. The proxy therefore closes each after
+# at most this many requests: usually gracefully, and every fifth by a cut.
 REQUESTS_MAX = 4
 
 
 class Proxy:
     def __init__(self, kill_after: int) -> None:
-        """The node that gets a command after `kill_after` others is killed while it has it."""
+        """Kills the node that receives the command after `kill_after` others, mid-request."""
         self.kill_after = kill_after
         self.killed: Node | None = None
         self.connections = itertools.count(1)
         self.cuts: Counter[str] = Counter()
-        # Requests with commands that were passed on, by the port of their node.
-        self.passed: Counter[int] = Counter()
+        # Forwarded requests that carry commands, counted by node port.
+        self.forwarded: Counter[int] = Counter()
 
     async def serve(self, node: Node, client: StreamReader, to_client: StreamWriter) -> None:
-        # The port of a killed node may be somebody else's by now.
+        # Another process may have taken the port of a killed node.
         if node is self.killed:
             return
         number = next(self.connections)
-        # 3, 4 and 5 have no common divisor, so each cut meets new connections and kept ones.
+        # 3, 4 and 5 are coprime, so each kind of cut hits both new and reused connections.
         cut = CUTS[number % len(CUTS)] if number % 5 == 0 else None
         server, to_server = await asyncio.open_connection(HOST, node.port)
         try:
@@ -43,21 +43,21 @@ class Proxy:
                 to_server.write(request.raw)
                 if request.words[0] == "POST":
                     self.count_command(node)
-                # Half of these leave while the node is still at work, the others when it is done.
+                # Half of these disconnect while the node is working, the rest after it is done.
                 if cut_now == "after the request" and self.cuts[cut_now] % 2:
                     return
-                answer = await read_message(server)
-                if cut_now == "in the answer":
-                    to_client.write(answer.raw[: len(answer.raw) - len(answer.body) // 2])
+                response = await read_message(server)
+                if cut_now == "in the response":
+                    to_client.write(response.raw[: len(response.raw) - len(response.body) // 2])
                 if cut_now:
                     return
                 closing = b"" if left else b"connection: close\r\n"
-                to_client.write(answer.raw.replace(b"\r\n", b"\r\n" + closing, 1))
+                to_client.write(response.raw.replace(b"\r\n", b"\r\n" + closing, 1))
         finally:
             to_server.close()
 
     def count_command(self, node: Node) -> None:
-        self.passed[node.port] += 1
-        if self.killed is None and self.passed.total() > self.kill_after:
+        self.forwarded[node.port] += 1
+        if self.killed is None and self.forwarded.total() > self.kill_after:
             self.killed = node
             node.program.process.kill()

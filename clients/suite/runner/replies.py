@@ -1,4 +1,4 @@
-"""Words the replies of scenarios as the real server does."""
+"""Formats the replies of scenarios as the real server would."""
 
 import json
 import re
@@ -24,7 +24,7 @@ def statuses() -> dict[str, int]:
 
 
 def problem(given: dict[str, Any]) -> dict[str, Any]:
-    """A whole problem, from its code and the members that are its own."""
+    """Builds a full problem from its code and its specific fields."""
     code = given["code"]
     status = statuses()[code]
     words = code.replace("-", " ")
@@ -49,7 +49,7 @@ def head(status: int, headers: dict[str, str]) -> bytes:
 
 
 def answer(reply: dict[str, Any], commands: list[Any]) -> bytes:
-    """All that is written for a reply. `commands` are the lines of the request, if it has any."""
+    """Returns the bytes of a reply. `commands` are the lines of a bulk request, if any."""
     if "lines" in reply:
         return bulk_answer(reply, commands)
     status = reply.get("status", 200)
@@ -70,7 +70,7 @@ def answer(reply: dict[str, Any], commands: list[Any]) -> bytes:
 
 
 def bulk_answer(reply: dict[str, Any], commands: list[Any]) -> bytes:
-    """Ends at the first command for whose entity the reply has no line."""
+    """Stops at the first command whose entity has no line in the reply."""
     lines = []
     for number, command in enumerate(commands, start=1):
         line = reply["lines"].get(command.get("entity_id"))

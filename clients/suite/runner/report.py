@@ -10,7 +10,7 @@ from typing import Any
 
 
 class Failure(Exception):
-    """A test failed. The text says what was wanted and what was seen."""
+    """A test failed. The message gives the expected and the actual value."""
 
 
 def shown(value: Any) -> str:
@@ -19,9 +19,9 @@ def shown(value: Any) -> str:
     return text if len(text) <= 1500 else text[:1500] + "…"
 
 
-def demand(what: str, wanted: Any, seen: Any) -> None:
+def expect(what: str, wanted: Any, seen: Any) -> None:
     if wanted != seen:
-        raise Failure(f"{what}\n  wanted: {shown(wanted)}\n  seen:   {shown(seen)}")
+        raise Failure(f"{what}\n  expected: {shown(wanted)}\n  actual:   {shown(seen)}")
 
 
 class Report:
@@ -38,14 +38,14 @@ class Report:
         self.say(f"FAILED {name}\n{textwrap.indent(reason.rstrip(), ' ' * 8)}")
 
     async def test(self, name: str, test: Awaitable[str | None]) -> bool:
-        """Counts a test, and tells whether it passed. One that gives no remark passes silently."""
+        """Runs a test and returns whether it passed. One that returns no remark passes silently."""
         try:
             remark = await test
         except asyncio.CancelledError:
-            self.say(f"broken off: {name}")
+            self.say(f"interrupted: {name}")
             raise
         except Exception as error:
-            # What is no `Failure` is a fault of the runner, or an output that nobody foresaw.
+            # Anything but a `Failure` is a bug in the runner, or unexpected output.
             reason = str(error) if isinstance(error, Failure) else traceback.format_exc()
             self.fail(name, reason)
             return False

@@ -1,4 +1,4 @@
-"""Plays scenarios.json, many scenarios at once."""
+"""Runs the scenarios in scenarios.json concurrently."""
 
 import asyncio
 import json
@@ -14,17 +14,17 @@ from .report import Failure, Report, shown
 from .stage import Certificates, Stage
 
 ADAPTERS = 10
-# The members of a step that are for the runner, and not for the adapter.
+# The fields of a step that are for the runner, not the adapter.
 SCRIPT = {"asks", "server", "then", "sees", "not_before_ms", "may_be_unsupported"}
-# How much longer the limits of a scenario are made, each time that the machine has stalled.
+# The factors by which a scenario's time limits grow each time the machine stalls.
 STRETCHES = [1, 4, 16]
 
-# Seconds. A step takes 5 at most, and 64 when it is stretched the most.
-STEP_PATIENCE = 180
+# In seconds. A step takes at most 5, or 64 with the largest factor.
+STEP_TIMEOUT = 180
 
 
 class Stalled(Failure):
-    """A short limit was used up before the server had played its part, which proves nothing."""
+    """A short time limit expired before the server had sent its replies, which proves nothing."""
 
 
 def load() -> list[dict[str, Any]]:
@@ -47,7 +47,7 @@ async def play_all(language: Language, scenarios: list[dict[str, Any]], report: 
                 if await report.test(f"{language.name}: {scenario['name']}", player.play(scenario)):
                     passed.append(scenario)
 
-    # Ports are kept until all adapters have ended: no client meets the server of another scenario.
+    # Ports stay bound until all adapters exit, so no client reaches another scenario's server.
     async with AsyncExitStack() as servers, asyncio.TaskGroup() as group:
         for _ in range(ADAPTERS):
             group.create_task(play_with_one_adapter(servers))
@@ -55,7 +55,7 @@ async def play_all(language: Language, scenarios: list[dict[str, Any]], report: 
 
 
 class Player:
-    """Plays one scenario after another, with one adapter for as long as all goes well."""
+    """Runs scenarios in sequence, reusing one adapter until a scenario fails."""
 
     def __init__(
         self,
@@ -79,12 +79,12 @@ class Player:
                 await self.play_once(self.adapter, scenario, stretch)
                 break
             except Exception as error:
-                # It may be in the middle of a step.
+                # The adapter may be in the middle of a step.
                 self.adapter = None
                 await self.stack.aclose()
                 if not isinstance(error, Stalled) or stretch == STRETCHES[-1]:
                     raise
-        return f"the machine stalled; played with {stretch} times the time" if stretch > 1 else None
+        return f"the machine stalled; passed with {stretch}x time limits" if stretch > 1 else None
 
     async def play_once(self, adapter: Adapter, scenario: dict[str, Any], stretch: int) -> None:
         stage = Stage(Matcher())
@@ -110,7 +110,7 @@ def stretched(members: dict[str, Any], stretch: int) -> dict[str, Any]:
 
 
 def was_late(stage: Stage, seconds: float) -> bool:
-    """Whether the server was not asked all of its part in that time, though nothing was wrong."""
+    """Whether the server had not received all expected requests in time, without any fault."""
     played = time.monotonic() if stage.replies_left() else stage.played
     return not stage.fault.done() and played - stage.began > seconds
 
@@ -118,7 +118,7 @@ def was_late(stage: Stage, seconds: float) -> bool:
 async def play_step(adapter: Adapter, stage: Stage, step: dict[str, Any]) -> None:
     stage.begin(step)
     order = {name: value for name, value in step.items() if name not in SCRIPT}
-    doing = asyncio.create_task(adapter.do(stage.matcher.filled(order), STEP_PATIENCE))
+    doing = asyncio.create_task(adapter.do(stage.matcher.filled(order), STEP_TIMEOUT))
     try:
         endings: list[asyncio.Future[Any]] = [doing, stage.fault]
         await asyncio.wait(endings, return_when=asyncio.FIRST_COMPLETED)
@@ -131,9 +131,9 @@ async def play_step(adapter: Adapter, stage: Stage, step: dict[str, Any]) -> Non
         return
     if left := stage.replies_left():
         wanted = stage.tries + left
-        raise Failure(f"wanted {wanted} requests, but after {stage.tries} came {shown(seen)}")
-    # Or an error would pass where nothing is to be returned.
-    stage.matcher.demand("what the caller got", {"error": None, **step["sees"]}, seen)
+        raise Failure(f"expected {wanted} requests, got {stage.tries}, then {shown(seen)}")
+    # Without `"error": None`, an error would pass when no return value is expected.
+    stage.matcher.expect("what the caller got", {"error": None, **step["sees"]}, seen)
     took_ms = (time.monotonic() - stage.began) * 1000
     if took_ms < step.get("not_before_ms", 0):
-        raise Failure(f"it should go on for {step['not_before_ms']} ms, and took {took_ms:.0f}")
+        raise Failure(f"expected at least {step['not_before_ms']} ms, took {took_ms:.0f}")

@@ -1,4 +1,4 @@
-"""The servers of one scenario: they compare each request with the script, and reply by it."""
+"""The mock servers of one scenario. They check each request against the script and reply."""
 
 import asyncio
 import json
@@ -17,7 +17,7 @@ from .processes import run
 from .report import Failure, shown
 from .wire import GONE, HOST, Message, listening, read_message, refusing
 
-# For each kind of server with TLS: who signs its certificate, and for which host.
+# For each kind of TLS server: the CA that signs its certificate, and the host it is valid for.
 CERTIFICATES = {
     "tls": ("ours", HOST),
     "tls of a stranger": ("stranger", HOST),
@@ -26,24 +26,25 @@ CERTIFICATES = {
 
 
 class Certificates:
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
-        self.authority = folder / "ours/ca.pem"
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.authority = directory / "ours/ca.pem"
         self.contexts: dict[str, ssl.SSLContext] = {}
 
     async def make(self, binary: Path) -> None:
         for number, (kind, (signer, host)) in enumerate(CERTIFICATES.items()):
-            folder, name = self.folder / signer, f"node-{number}"
-            if not folder.exists():
-                folder.mkdir(parents=True)
-                await run([binary, "cert", "ca"], folder)
-            await run([binary, "cert", "node", name, "--host", host], folder)
+            directory, name = self.directory / signer, f"node-{number}"
+            if not directory.exists():
+                directory.mkdir(parents=True)
+                await run([binary, "cert", "ca"], directory)
+            await run([binary, "cert", "node", name, "--host", host], directory)
             self.contexts[kind] = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-            self.contexts[kind].load_cert_chain(folder / f"{name}.pem", folder / f"{name}-key.pem")
+            certificate, key = directory / f"{name}.pem", directory / f"{name}-key.pem"
+            self.contexts[kind].load_cert_chain(certificate, key)
 
 
 def described(request: Message, at: int) -> dict[str, Any]:
-    """A request as the `asks` of scenarios see it. All ways to escape the same are alike here."""
+    """Describes a request for the `asks` patterns. Equivalent escapes are normalized."""
     path, _, query = request.words[1].partition("?")
     parameters = parse_qs(query, keep_blank_values=True)
     seen: dict[str, Any] = {
@@ -61,7 +62,7 @@ def described(request: Message, at: int) -> dict[str, Any]:
         elif request.body:
             seen["body" if path == "/v1/bundles" else "request"] = json.loads(request.body)
     except ValueError:
-        raise Failure(f"the client sent {request.body!r}, which is no JSON") from None
+        raise Failure(f"the client sent {request.body!r}, which is not JSON") from None
     return seen
 
 
@@ -72,7 +73,7 @@ async def hold(reader: StreamReader, milliseconds: int) -> None:
                 await reader.read()
     except TimeoutError:
         return
-    raise Failure(f"the client should wait {milliseconds} ms for this answer, and has left")
+    raise Failure(f"the client disconnected instead of waiting {milliseconds} ms for the response")
 
 
 class Stage:
@@ -80,9 +81,9 @@ class Stage:
         self.matcher = matcher
         self.step: dict[str, Any] = {}
         self.tries = 0
-        # When the step began, when the last reply did, and when the last one of `server` did.
+        # The start times of the step, the last reply, and the last reply from `server`.
         self.began = self.replied = self.played = 0.0
-        # Gets the first request that was not as it should be.
+        # Resolves with the error of the first unexpected request.
         self.fault: asyncio.Future[Exception] = asyncio.get_running_loop().create_future()
 
     async def open(
@@ -136,12 +137,12 @@ class Stage:
         self.tries += 1
         what = f"request {self.tries}"
         if reply is None:
-            raise Failure(f"{what} is one too many\n  seen: {shown(seen)}")
+            raise Failure(f"{what} was not expected\n  actual: {shown(seen)}")
         for pattern in (self.step.get("asks", {}), reply.get("asks", {})):
-            self.matcher.demand(what, pattern, seen)
+            self.matcher.expect(what, pattern, seen)
         waited_ms = (now - self.replied) * 1000
         if waited_ms < reply.get("not_before_ms", 0):
             wanted = reply["not_before_ms"]
-            raise Failure(f"{what} should wait for {wanted} ms, and came after {waited_ms:.0f}")
+            raise Failure(f"{what} should wait for {wanted} ms, but came after {waited_ms:.0f}")
         self.replied = now
         return self.matcher.filled(reply)

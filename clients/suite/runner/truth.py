@@ -1,4 +1,4 @@
-"""Real commands to real nodes, while connections are cut and a node is killed."""
+"""Sends real commands to real nodes while connections are cut and a node is killed."""
 
 import asyncio
 from contextlib import AsyncExitStack
@@ -12,22 +12,22 @@ from .language import Language, Modules
 from .node import SETTINGS, Node, serving
 from .processes import run
 from .proxy import CUTS, Proxy
-from .report import Failure, demand
+from .report import Failure, expect
 from .wire import listening
 from .workload import ACCOUNTS, COMMANDS, Workload
 
-# 4,000 single commands take more than 1,000 connections, of which each kind of cut has a 15th.
+# 4,000 single commands use over 1,000 connections, and each kind of cut hits one in 15.
 CUTS_MIN = 60
 
 
-async def find_truth(language: Language) -> str:
+async def run_fault_test(language: Language) -> str:
     database = language.work.parent / f"truth-{language.name}.sqlite"
     modules = Modules.of(SUITE)
     proxy = Proxy(kill_after=COMMANDS // 2)
     async with AsyncExitStack() as stack:
         nodes, addresses = [], []
         for _ in range(2):
-            # The view is built afterwards, at once: that takes a fraction of the time.
+            # The view is built afterwards in one pass, which is much faster.
             server = serving(language.binary, database, Modules(modules.entities))
             nodes.append(await stack.enter_async_context(server))
             entrance = listening(partial(proxy.serve, nodes[-1]))
@@ -40,14 +40,14 @@ async def find_truth(language: Language) -> str:
     await run([language.binary, *replay], language.work, SETTINGS)
     return (
         f"{COMMANDS} commands, {proxy.cuts.total()} connections cut, a node killed, "
-        f"{audit.replayed} answers replayed: all agree"
+        f"{audit.replayed} responses replayed: all consistent"
     )
 
 
 async def send_and_follow(
     language: Language, addresses: list[str], nodes: list[Node], proxy: Proxy
 ) -> tuple[Audit, str]:
-    """Also gives the follower's last token."""
+    """Returns the audit and the follower's last token."""
     steps = Workload().steps
     async with adapter_of(language) as sender, adapter_of(language) as follower:
         await sender.connect(addresses)
@@ -56,11 +56,11 @@ async def send_and_follow(
         follow = {"do": "follow", "types": ["account"], "count": count}
         following = asyncio.create_task(follower.returns(follow))
         try:
-            told = [(step, await sender.do(step.for_adapter())) for step in steps]
+            results = [(step, await sender.do(step.for_adapter())) for step in steps]
             survivor = next(node for node in nodes if node is not proxy.killed)
             audit = Audit({account: await history(survivor, account) for account in ACCOUNTS})
-            # First, since the follower waits for ever where an event is missing.
-            audit.check_steps(told)
+            # Check this first, because the follower waits forever if an event is missing.
+            audit.check_steps(results)
             followed = await following
         finally:
             following.cancel()
@@ -88,11 +88,11 @@ async def history(node: Node, account: str) -> list[Any]:
 
 
 def check_faults(proxy: Proxy, audit: Audit) -> None:
-    """A run in which little went wrong would prove little."""
-    demand("nodes that were sent commands", 2, len(proxy.passed))
-    demand("whether a node was killed", True, proxy.killed is not None)
+    """Checks that enough faults were injected for the run to be meaningful."""
+    expect("nodes that were sent commands", 2, len(proxy.forwarded))
+    expect("whether a node was killed", True, proxy.killed is not None)
     for cut in CUTS:
         if proxy.cuts[cut] < CUTS_MIN:
-            raise Failure(f"wanted {CUTS_MIN} cuts {cut} or more, and made {proxy.cuts[cut]}")
+            raise Failure(f"expected at least {CUTS_MIN} cuts {cut}, got {proxy.cuts[cut]}")
     if not audit.replayed:
-        raise Failure("answers were lost, and yet the client showed none as replayed")
+        raise Failure("responses were lost, but the client reported no replay")

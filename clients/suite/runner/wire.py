@@ -1,4 +1,4 @@
-"""As much of HTTP/1.1 as it takes to play a server and to stand before one, on 127.0.0.1."""
+"""Just enough HTTP/1.1 for a mock server and a proxy on 127.0.0.1."""
 
 import asyncio
 import socket
@@ -9,13 +9,13 @@ from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass
 
 HOST = "127.0.0.1"
-# How a connection ends when the other side has left.
+# The errors raised when the peer has disconnected.
 GONE = (OSError, asyncio.IncompleteReadError)
 
 
 @dataclass
 class Message:
-    """A request or an answer. `words` are those of its first line; `raw` is all of it."""
+    """A request or a response. `words` is its first line, split; `raw` is the whole message."""
 
     words: list[str]
     headers: dict[str, str]
@@ -50,7 +50,7 @@ async def listening(
     serve: Callable[[StreamReader, StreamWriter], Awaitable[None]],
     tls: ssl.SSLContext | None = None,
 ) -> AsyncIterator[str]:
-    """Gives the address. A connection is closed when `serve` returns, or the block ends."""
+    """Yields the address. A connection is closed when `serve` returns or the block ends."""
     tasks: set[asyncio.Task[None]] = set()
 
     async def serve_and_close(reader: StreamReader, writer: StreamWriter) -> None:
@@ -77,7 +77,7 @@ async def listening(
 
 @contextmanager
 def refusing() -> Iterator[str]:
-    """An address that refuses connections. Its port is bound, so nobody else can listen there."""
+    """An address that refuses connections. Its port is bound, so nothing else can listen there."""
     with socket.socket() as held:
         held.bind((HOST, 0))
         yield f"http://{HOST}:{held.getsockname()[1]}"

@@ -1,7 +1,7 @@
 """The commands of `truth`.
 
-Each has an amount of its own, by which it is found in the histories also where the client has
-made its id. Whether it is accepted does not depend on the order in which they arrive.
+Each command has a unique amount, which identifies it in the histories even if the client generated
+its id. Whether a command is accepted does not depend on the order of arrival.
 """
 
 import random
@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Any
 
 ACCOUNTS = [f"a{number}" for number in range(20)]
-# More than a float holds exactly, and than all charges that are to be accepted.
+# Too large for a float to hold exactly, and larger than the sum of all accepted charges.
 OPENING = 2**60
 TOO_MUCH = 2**62
 COMMANDS = 5000

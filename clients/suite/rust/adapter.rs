@@ -1,4 +1,4 @@
-//! Does the steps of the suite through the generated client: see ../README.md.
+//! Runs the suite's steps through the generated client. See ../README.md.
 
 mod quokka;
 
@@ -81,7 +81,7 @@ fn connect(step: &Value) -> Outcome<Client> {
         let asked = AtomicUsize::new(0);
         options = options.token_from(move || {
             let token = tokens.get(asked.fetch_add(1, Ordering::SeqCst)).or(tokens.last());
-            ready(token.cloned().ok_or("there are none"))
+            ready(token.cloned().ok_or("no tokens"))
         });
     }
     Ok(quokka::connect_with(member::<Vec<String>>(step, "addresses")?, options)?)
@@ -95,22 +95,22 @@ macro_rules! with_call {
         let account: Account = $client.account(&command.entity_id);
         match command.command.as_str() {
             "deposit" => {
-                let $call = dressed(account.deposit(from_value(request)?), command);
+                let $call = with_options(account.deposit(from_value(request)?), command);
                 $then
             }
             "charge" => {
-                let $call = dressed(account.charge(from_value(request)?), command);
+                let $call = with_options(account.charge(from_value(request)?), command);
                 $then
             }
             _ => {
-                let $call = dressed(account.peek(()), command);
+                let $call = with_options(account.peek(()), command);
                 $then
             }
         }
     }};
 }
 
-fn dressed<R: DeserializeOwned>(mut call: Call<R>, command: Command) -> Call<R> {
+fn with_options<R: DeserializeOwned>(mut call: Call<R>, command: Command) -> Call<R> {
     if let Some(id) = command.command_id {
         call = call.id(id);
     }
@@ -166,7 +166,7 @@ async fn perform(client: &Client, step: &Value) -> Outcome {
         "follow" => follow(client, step).await?,
         "many" => many(client, member(step, "commands")?, member(step, "workers")?).await?,
         "measure" => measure(client, text("address")?, member(step, "count")?).await?,
-        other => return Err(format!("there is no step {other}").into()),
+        other => return Err(format!("unknown step {other}").into()),
     })
 }
 

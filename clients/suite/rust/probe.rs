@@ -1,4 +1,4 @@
-//! Compiles only with builds of the crates that have the features needed, and that fit each other.
+//! Compiles only if the chosen crate builds have the required features and are compatible.
 
 #[derive(serde::Serialize, serde::Deserialize)]
 struct Derived(serde_json::Value);

@@ -1,4 +1,4 @@
-// Does the suite's steps through the typed client: see ../README.md.
+// Runs the suite's steps through the typed client. See ../README.md.
 
 import { readFileSync } from "node:fs";
 import { createInterface } from "node:readline";
@@ -7,7 +7,7 @@ import { connect, parse, stringify } from "./clients/suite/index.js";
 import { QuokkaError, Refused, Rejected } from "./clients/suite/index.js";
 import type { Answer, Command, Fetcher, Quokka } from "./clients/suite/index.js";
 
-/** What the runner wrote. */
+/** A step from the runner. */
 type Given = { [name: string]: any };
 
 let quokka: Quokka;
@@ -51,9 +51,9 @@ function typed(given: Given): Command<{ balance: bigint }> {
   return commands[command as "deposit" | "charge"](requestOf(given), optionsOf(given));
 }
 
-/** JSON would not show a `number` that stands where the types promise a `bigint`. */
+/** Checks for a `number` where the types promise a `bigint`, which JSON would not reveal. */
 function big<Value extends bigint | null>(value: Value): Value {
-  if (typeof value === "number") throw new TypeError(`${value} is no bigint`);
+  if (typeof value === "number") throw new TypeError(`${value} is not a bigint`);
   return value;
 }
 
@@ -64,13 +64,13 @@ function withBig<Value extends { balance: bigint | null } | null>(value: Value):
 function failure(error: unknown): object {
   if (!(error instanceof QuokkaError)) return { error: "Other", message: String(error) };
   const { name, message, commands, index } = error;
-  const told = { error: name, message, commands, index };
+  const common = { error: name, message, commands, index };
   if (error instanceof Refused) {
-    return { ...told, status: error.status, code: error.code, inner_code: error.innerCode };
+    return { ...common, status: error.status, code: error.code, inner_code: error.innerCode };
   }
-  if (!(error instanceof Rejected)) return told;
+  if (!(error instanceof Rejected)) return common;
   if (error.code === "insufficient_funds") big(error.details?.balance);
-  return { ...told, code: error.code, details: error.details };
+  return { ...common, code: error.code, details: error.details };
 }
 
 function outcome(result: Answer | QuokkaError): object {

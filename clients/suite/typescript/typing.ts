@@ -1,4 +1,4 @@
-// What the types allow and refuse. This is only checked, and never run.
+// What the types allow and disallow. This file is type-checked but never run.
 
 import * as awkward from "./clients/awkward/index.js";
 import { connect, QuokkaError, Rejected } from "./clients/suite/index.js";
@@ -8,9 +8,9 @@ export async function commands(): Promise<bigint[]> {
   const alice = quokka.account("alice");
   // @ts-expect-error: a number may have been rounded.
   await alice.charge({ amount: 30 });
-  // @ts-expect-error: the request is needed.
+  // @ts-expect-error: the request is required.
   await alice.charge();
-  // @ts-expect-error: what only reads has no id.
+  // @ts-expect-error: a read-only command has no id.
   await alice.peek(null, { id: "peek-1" });
   // @ts-expect-error: `from` is for bundles.
   await alice.charge({ amount: 0n }, { from: { "/amount": [0, "/balance"] } });
@@ -24,9 +24,9 @@ export async function commands(): Promise<bigint[]> {
 
 export function details(error: unknown): bigint | undefined {
   if (!(error instanceof Rejected)) return undefined;
-  // @ts-expect-error: nothing is known before the code is compared.
+  // @ts-expect-error: the details are unknown until the code is checked.
   error.details.balance;
-  // @ts-expect-error: nor of a code that is not declared.
+  // @ts-expect-error: they are also unknown for an undeclared code.
   if (error.code === "closed") error.details.balance;
   return error.code === "insufficient_funds" ? error.details.balance : undefined;
 }
@@ -44,30 +44,30 @@ export async function awkwardNames(quokka: awkward.Quokka): Promise<bigint | und
 export function taking(quokka: awkward.Quokka): void {
   const { commands } = connect("http://127.0.0.1:9865").account("alice");
   commands.deposit({}, { id: "move-1", from: { "/amount": [0, "/balance"] } });
-  // @ts-expect-error: nothing gives the amount.
+  // @ts-expect-error: the amount is missing.
   commands.deposit({}, { id: "move-1" });
-  // @ts-expect-error: nor does this.
+  // @ts-expect-error: `from` fills a different field.
   commands.deposit({}, { from: { "/serial": [0, "/serial"] } });
-  // @ts-expect-error: the other members keep their types.
+  // @ts-expect-error: the other fields keep their types.
   commands.deposit({ owner: 5 }, { from: { "/amount": [0, "/balance"] } });
   const trees = quokka.view("one").commands;
   trees.tree({ left: { right: {} } }, { from: { "/left/right/left": [0, "/left"] } });
-  // @ts-expect-error: another place is filled.
+  // @ts-expect-error: `from` fills a different nested field.
   trees.tree({ left: { right: {} } }, { from: { "/left/size": [0, "/size"] } });
 }
 
 export async function views(owner: string | undefined): Promise<bigint | null> {
   const accounts = connect("http://127.0.0.1:9865").views.account_by_owner;
-  // @ts-expect-error: that would be everybody's.
+  // @ts-expect-error: an undefined filter would match every owner.
   accounts.query({ where: { owner } });
   // @ts-expect-error: also inside a comparison.
   accounts.query({ where: { owner: { gte: owner } } });
-  // @ts-expect-error: texts have no sum.
+  // @ts-expect-error: strings cannot be summed.
   accounts.groups({ sum: ["owner"] });
   for await (const group of accounts.groups({ sum: ["balance"], order: "-sum.balance" })) {
-    // @ts-expect-error: it was not asked for.
+    // @ts-expect-error: `max` was not requested.
     group.max.balance;
-    // @ts-expect-error: nor was this.
+    // @ts-expect-error: `owner` is not a grouping column.
     group.owner;
     return group.sum.balance;
   }

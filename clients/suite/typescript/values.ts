@@ -1,4 +1,4 @@
-// What the scenarios cannot show, since JSON has no `bigint` and their account is plain.
+// Tests that the scenarios cannot express, because JSON has no `bigint` and their schema is simple.
 
 import assert from "node:assert/strict";
 import { connect, parse, stringify, Unknown, type Fetcher } from "./clients/awkward/index.js";
@@ -9,7 +9,7 @@ function served(answer: (url: string, body: string | null) => string) {
   return connect("http://127.0.0.1:9865", { fetch });
 }
 
-// Beside a long integer, the client's own parser reads all that JSON.parse reads.
+// With a long integer present, the client's own parser accepts everything that JSON.parse does.
 for (const text of [
   ' { "a" : [ ] , "b" : { } ,\n"c" : [ 1 , -0 , 1.5e3 , true , false , null ] } ',
   '["]", "}", ",", ":", "\\"", "\\\\", "\\ud83d\\ude00 \u2028", "", "12345678901234567890"]',
@@ -30,7 +30,7 @@ assert.equal(stringify([1e17, -1e20, 2 ** 53 - 1]), "[1e+17,-1e+20,9007199254740
 const large = [2 ** 53, 1e17, 123456789012345680000, 1e21, Number.MAX_VALUE, 10n ** 17n];
 assert.deepEqual(parse(stringify(large)), large);
 
-// A value is sent whole, or not at all.
+// A value is either sent unchanged or throws.
 class Point {
   x = 1;
 }
@@ -60,7 +60,7 @@ for (const extra of [
 const filters = new Map([["type", "a"]]) as never;
 await assert.rejects(unsent.views.event.query({ where: filters }).next(), TypeError);
 
-// Each value comes back as the kind that its type names.
+// Each value comes back with its declared type.
 const echo = served((_, body) => `{"version":1,"response":${body}}`).view("one");
 const tree = {
   parent: { children: [{ maybe: 1n }, { maybe: null }] },
@@ -81,7 +81,7 @@ assert.deepEqual((await event.event("one").get())?.state, state);
 // A path that URLs would resolve to another one is not sent.
 await assert.rejects(event.view("..").number(1n), TypeError);
 
-// Comparisons are written as docs/guides/views.md has them.
+// Filters are encoded as described in docs/reference/view-queries.md.
 const where = { limit: 5n, type: { in: ["a,b", 'c"'] }, from: null, a1: { gt: 1e21 } };
 const urls = served((url) => stringify({ documents: [{ key: url }], next: null }));
 const { value } = await urls.views.event.query({ where, order: ["-limit", "key"] }).next();
@@ -93,7 +93,7 @@ assert.deepEqual(Object.fromEntries(new URL(value?.key ?? "").searchParams), {
   order: "-limit,key",
 });
 
-// An error holds what was sent, whatever became of the request since.
+// An error holds the request as it was sent, even if the caller mutated it later.
 const request = { count: 1 };
 const controller = new AbortController();
 const cutOff = served(() => {
@@ -106,7 +106,7 @@ assert.ok(error instanceof Unknown);
 assert.deepEqual(error.command?.request, { count: 1 });
 assert.match(stringify(error), /"request":{"count":1}/);
 
-// Options in the place of a request that has no schema would leave the command without its id.
+// Options passed as a schemaless request would leave the command without its id.
 const bare = served(() => assert.fail("nothing is sent")).page("one");
 const hint = { name: "TypeError", message: /touch\(null, \{ id \}\)/ };
 assert.throws(() => bare.touch({ id: "pay-1" }), hint);
@@ -116,7 +116,7 @@ for (const meant of [{}, [], "id", { id: "a", seat: 1 }]) {
   assert.deepEqual(bare.commands.touch(meant).request, meant);
 }
 
-// A value that got lost does not pass for one that was left out.
+// An explicit undefined is not treated as an omitted option.
 const lost = undefined as never;
 assert.throws(() => bare.commands.touch(null, { id: lost }), TypeError);
 assert.throws(() => bare.commands.touch(null, { ifVersion: lost }), TypeError);

@@ -1,4 +1,4 @@
-// Commands that are named like keywords, like what a client has, or like each other.
+// Command names that collide with keywords, client methods or each other.
 
 const names = [
   "get", "get_", "delete", "import", "import_", "type", "self", "super", "crate", "new", "async",

@@ -1,4 +1,4 @@
-// Names of members, and texts, that no language takes as they are.
+// Field names and strings that need escaping or renaming in every language.
 
 const description = 'ends */ a comment, """ a text \\ `${x}` \\u12 \\N\r\nand\u2028a\0line\n\n    code "';
 const names = [

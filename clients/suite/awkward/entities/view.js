@@ -1,4 +1,4 @@
-// Schemas that are hard to say as types.
+// Schemas that are hard to express as types.
 
 const int64 = { type: "integer", format: "int64" };
 const kind = (name, more) => ({

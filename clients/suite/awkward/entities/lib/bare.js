@@ -1,4 +1,4 @@
-// No schema at all: for types of which only the name is awkward.
+// No schemas. For types that only test an awkward name.
 export const commands = {
   touch: { creates: "if-missing", handle() {} },
   look: { reads: true, handle: (state) => state },
