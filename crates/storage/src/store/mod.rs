@@ -1,14 +1,17 @@
-//! The database: three contracts, and their implementations.
+//! The database layer: three traits and their implementations.
 //!
-//! [`EventStore`] keeps the events, in one table for each entity type. It enforces three keys
-//! there, and nothing else in quokka decides who wins: `(shard, event_id)`, `(entity_id, version)`
-//! and `(entity_id, command_id)`. [`LeaseStore`] keeps the lease of the cluster's leader.
-//! [`SqlStore`] runs statements that others build, mostly on tables beside the log, such as those
-//! of views. So a signature says what its owner may do with the database.
+//! - [`EventStore`] stores the events, in one table per entity type. It enforces three unique keys,
+//!   which alone resolve write conflicts: `(shard, event_id)`, `(entity_id, version)` and
+//!   `(entity_id, command_id)`.
+//! - [`LeaseStore`] stores the lease of the cluster's leader.
+//! - [`SqlStore`] runs statements built elsewhere, mostly on auxiliary tables such as those of
+//!   views.
 //!
-//! Rows of events are appended and then stay as they are, with two exceptions, which go through
-//! [`SqlStore`]: [`prune`] deletes archived ones and empties those of erased entities, and
-//! `restore` brings archived ones back, mends a damaged log, and writes those of an import.
+//! The trait in a function's signature therefore shows what it may do with the database.
+//!
+//! Event rows are append-only, with two exceptions that go through [`SqlStore`]. [`prune`] deletes
+//! archived rows and empties those of erased entities. `restore` brings archived rows back, repairs
+//! a corrupt log, and writes imported rows.
 //!
 //! [`conformance`] holds the tests that every implementation passes.
 

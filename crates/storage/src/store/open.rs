@@ -1,4 +1,4 @@
-//! Opens the store that a URL names.
+//! Opens the store for a URL.
 
 use super::database::{Inspection, Options, Store};
 use super::error::OpenError;
@@ -8,20 +8,20 @@ use super::mysql;
 use super::sqlite;
 use std::sync::Arc;
 
-/// Opens the store that the URL names, and makes its own tables; [`EventStore::create_type`] makes
-/// and migrates those of entity types.
+/// Opens the store for the URL and creates quokka's own tables. [`EventStore::create_type`] creates
+/// and migrates the event tables.
 pub async fn open(options: &Options) -> Result<Arc<dyn Store>, OpenError> {
     match options.url.split_once(':') {
         Some(("mysql", _)) => mysql::open_store(options).await,
         Some(("sqlite", _)) => Ok(Arc::new(sqlite::SqliteStore::open(options).await?)),
         #[cfg(any(test, feature = "testing"))]
         Some(("memory", name)) => Ok(memory::open(name, options)?),
-        _ => Err(OpenError::Url("it starts with neither mysql: nor sqlite:".into())),
+        _ => Err(OpenError::Url("it must start with mysql: or sqlite:".into())),
     }
 }
 
-/// Opens a database that quokka has used, of whatever earlier format, to read it. Changes nothing,
-/// so a backup or a replica will do.
+/// Opens an existing quokka database of any earlier format for reading. It is not modified, so it
+/// may be a backup or a replica.
 pub async fn open_as_it_is(options: &Options) -> Result<Arc<dyn Store>, OpenError> {
     check_url(&options.url)?;
     if options.url.starts_with("mysql:") {
@@ -35,15 +35,15 @@ pub fn check_url(url: &str) -> Result<(), OpenError> {
     match url.split_once(':') {
         Some(("mysql", _)) => mysql::check_url(url),
         Some(("sqlite", _)) => Ok(()),
-        _ => Err(OpenError::Url("it starts with neither mysql: nor sqlite:".into())),
+        _ => Err(OpenError::Url("it must start with mysql: or sqlite:".into())),
     }
 }
 
-/// Looks whether a database can be used with these options, and changes nothing.
+/// Checks whether a database can be used with these options, without modifying it.
 pub async fn inspect(options: &Options) -> Result<Inspection, OpenError> {
     match options.url.split_once(':') {
         Some(("mysql", _)) => mysql::inspect(options).await,
         Some(("sqlite", _)) => sqlite::inspect(options).await,
-        _ => Err(OpenError::Url("it starts with neither mysql: nor sqlite:".into())),
+        _ => Err(OpenError::Url("it must start with mysql: or sqlite:".into())),
     }
 }

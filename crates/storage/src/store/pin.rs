@@ -1,16 +1,17 @@
-//! Keeps a job from writing what it derived from commits that the database has lost.
+//! Prevents a job from writing data derived from commits that the database has lost.
 //!
-//! A running database server never forgets a commit. Commits are lost only when another server
-//! takes over or the same one restarts, and what remains is then a consistent, shorter history. So
-//! it is enough to know whether the server has changed, and not necessary to know what was lost.
+//! A running database server never loses a commit. Commits are lost only in a failover or a
+//! restart, which leaves a consistent, shorter history. So it is enough to know whether the server
+//! has changed, not what was lost.
 //!
-//! Every write through [`super::SqlStore`] carries a check, evaluated by the server that runs it,
-//! that this is the server process which the node knew when the job began. The check needs no state
-//! in the database, covers every table, and works behind a proxy that keeps connections open. Once
-//! it fails, every later write of the job fails too, so the job has to start again from what is
-//! stored. A write outside of any job is a job of its own.
+//! Every write through [`super::SqlStore`] includes a server-side check that it runs on the server
+//! process that the node knew when the job began. The check needs no state in the database, covers
+//! every table, and works behind a proxy that keeps connections open. Once it fails, every later
+//! write of the job fails too, so the job must restart from the stored state. A write outside of
+//! any job is its own job.
 //!
-//! Appends do not need this: each names the events that it builds on ([`quokka_core::Needs`]).
+//! Appends do not need this, because each one identifies the events that it depends on
+//! ([`quokka_core::Needs`]).
 
 use std::time::Instant;
 
@@ -28,7 +29,7 @@ impl ServerPin {
         ServerPin(Instant::now())
     }
 
-    /// The pin of the job that is running. Spawned tasks do not inherit it: pass it on.
+    /// The pin of the running job. Spawned tasks do not inherit it, so pass it to them.
     pub fn current() -> ServerPin {
         PIN.try_with(|pin| *pin).unwrap_or_else(|_| ServerPin::now())
     }

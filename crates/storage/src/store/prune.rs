@@ -1,5 +1,4 @@
-//! What tables of events lose: rows that are in files of the archive, and all that was recorded of
-//! an erased entity.
+//! Removes data from event tables: archived rows, and the contents of erased entities.
 
 use super::table::{name, of_events};
 use super::{Cells, Dialect, SqlStore, Store, StoreError, Whereabouts};
@@ -8,13 +7,13 @@ use quokka_core::{EntityId, EntityType, Version};
 use sea_query::{Condition, Expr, ExprTrait, Query, Value};
 use std::collections::HashMap;
 
-/// The most bytes that are read at once.
+/// The size limit of one read.
 const BYTES_MAX: usize = 8 << 20;
 
-/// Some versions of an entity: from one, up to another that is not among them.
+/// A half-open range of an entity's versions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Versions {
-    /// Whose versions.
+    /// The entity.
     pub id: EntityId,
     /// The first version.
     pub from: Version,
@@ -22,8 +21,8 @@ pub struct Versions {
     pub to: Version,
 }
 
-/// From which version on the newest state of each entity needs its rows, and whether it was erased.
-/// They are of one partition.
+/// For each entity, returns the oldest version that its newest state depends on, and whether it was
+/// erased. The entities must be in one partition.
 pub async fn needed(
     store: &dyn Store,
     entity_type: &EntityType,
@@ -37,8 +36,7 @@ pub async fn needed(
         .filter_map(|(id, place)| Some((id, place?.version)))
         .collect();
     let mut needed: HashMap<EntityId, (Version, bool)> = HashMap::with_capacity(wanted.len());
-    // The row that a change names as its base may be a change, too, where a program of an earlier
-    // version wrote it.
+    // The base of a patch may itself be a patch, if an older version of quokka wrote it.
     while !wanted.is_empty() {
         let mut any = Condition::any();
         for (id, version) in wanted.drain(..) {
@@ -65,8 +63,7 @@ pub async fn needed(
     Ok(needed)
 }
 
-/// Which row it is, on which one its state is based, and whether it says that the entity was
-/// erased.
+/// Decodes a row into its entity, version, base version, and whether it marks an erasure.
 fn read(cells: Cells) -> Option<(EntityId, Version, Option<Version>, bool)> {
     let [id, version, base, command] = <[Option<String>; 4]>::try_from(cells).ok()?;
     let base = base.map(|base| base.parse()).transpose().ok()?;
@@ -91,8 +88,8 @@ pub async fn has_content(
     Ok(!rows.is_empty())
 }
 
-/// Deletes the events of these versions, which are of one partition, as long as `condition` holds
-/// in the database.
+/// Deletes the events of these versions, which must be in one partition, if `condition` holds in
+/// the database.
 pub async fn delete(
     store: &dyn SqlStore,
     entity_type: &EntityType,
@@ -115,7 +112,7 @@ pub async fn delete(
     store.execute_at(Whereabouts::Entity(&first.id), vec![delete]).await.map(drop)
 }
 
-/// Erases versions of an entity, except their places, as [`quokka_core::Event::erased`] does.
+/// Erases versions of an entity, keeping their positions, as [`quokka_core::Event::erased`] does.
 pub async fn erase(
     store: &dyn SqlStore,
     entity_type: &EntityType,

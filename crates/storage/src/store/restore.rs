@@ -1,7 +1,8 @@
-//! Rows of archived events, back in their table; those that stand for lost ones; imported ones.
+//! Writes event rows outside of appends: restored archived events, replacements for lost events,
+//! and imported events.
 //!
-//! [`insert`] is the one INSERT into tables of events that passes over a key that is taken: a row that is
-//! there already is the same event, left by a call that was cut off.
+//! [`insert`] is the only INSERT into event tables that ignores a duplicate key. An existing row is
+//! the same event, left by an interrupted call.
 
 use super::table::{self, IfExists, number, text};
 use super::{ADDED_COLUMNS, Dialect, EVENT_COLUMNS, SqlStore, StoreError, Whereabouts};
@@ -9,11 +10,10 @@ use jiff::Timestamp;
 use quokka_core::{EventOutcome, Json, Partition, StoredEvent};
 use sea_query::{Expr, ExprTrait, Query, SelectStatement, Value};
 
-/// About how many bytes one statement writes.
+/// The approximate size of one statement, in bytes.
 const BYTES_MAX: usize = 1 << 20;
 
-/// Writes the rows of events as they were before they were archived, the last ones first. Those
-/// that are there already stay as they are.
+/// Writes event rows as they were before archiving, newest first. Existing rows are unchanged.
 pub async fn insert(
     store: &dyn SqlStore,
     partition: &Partition,
@@ -36,7 +36,7 @@ pub async fn insert(
     Ok(())
 }
 
-/// Writes the rows of events as another database had them, by one statement.
+/// Writes event rows as another database had them, in one statement.
 pub async fn append(
     store: &dyn SqlStore,
     partition: &Partition,
@@ -53,7 +53,7 @@ pub async fn append(
     store.execute_at(Whereabouts::Shard(partition.shard), insert).await.map(drop)
 }
 
-/// Puts a whole state in the place of the change that a row holds.
+/// Replaces the patch in a row with the full state.
 pub async fn make_whole(
     store: &dyn SqlStore,
     partition: &Partition,
@@ -73,7 +73,7 @@ pub async fn make_whole(
     store.execute_at(Whereabouts::Shard(partition.shard), vec![update]).await.map(drop)
 }
 
-/// Counts the rows of some events of a partition, as part of another statement.
+/// A subquery that counts the rows in a range of a partition's events.
 pub fn count(dialect: Dialect, partition: &Partition, first: u64, last: u64) -> SelectStatement {
     let mut events = Query::select();
     events

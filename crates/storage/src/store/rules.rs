@@ -1,7 +1,7 @@
-//! The rules of entity types, which all their writers have to keep: `quokka_rules`.
+//! The table `quokka_rules`: the rules of each entity type, which all its writers must follow.
 //!
-//! They change in one transaction with the edition that every INSERT of events names. So nobody
-//! appends who does not know them, and no INSERT pays for that.
+//! Rules change in one transaction with the fence that every INSERT of events already checks. A
+//! writer with outdated rules therefore cannot append, at no extra cost per INSERT.
 
 use super::scan::Reader;
 use super::table::{self, IfExists, number, text};
@@ -15,33 +15,33 @@ const TABLE: &str = "quokka_rules";
 const ON_SERVERS: &str = include_str!("../../assets/schema/mysql/quokka_rules.sql");
 const ON_SQLITE: &str = include_str!("../../assets/schema/sqlite/quokka_rules.sql");
 
-/// The shape and the unique values of a type. The default is that of a type without a row.
+/// The schema version and unique constraints of a type. A type without a row has the default.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Rules {
-    /// How often they have changed.
+    /// The number of times the rules have changed.
     pub revision: u64,
-    /// Code that keeps them.
+    /// A handler version that implements these rules.
     pub handler_version: HandlerVersion,
-    /// How many functions the list `reshape` has.
+    /// The schema version: the length of the `reshape` list.
     pub shape: u32,
-    /// Names the functions of `unique`.
+    /// Identifies the functions of `unique`.
     pub unique: Option<String>,
-    /// Where their values are.
+    /// The index of the unique values.
     pub index: Option<UniqueIndex>,
-    /// Not 0 while nobody may write, since others are about to be put in force.
+    /// Nonzero while writes are blocked because new rules are about to be activated.
     pub held_by: u64,
-    /// How far stored documents were brought into the shape. It moves on within one edition.
+    /// The progress of the migration. It advances without changing the fence.
     pub progress: Progress,
 }
 
-/// How far the documents of a type were reshaped, in the order of their ids.
+/// The progress of a migration through the documents of a type, in id order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// Up to which id; none once all were looked at.
+    /// The last id processed, or `None` once the migration is complete.
     pub reshaped_to: Option<String>,
-    /// How many documents those are.
+    /// The number of documents processed.
     pub looked_at: u64,
-    /// How many of them do not fit.
+    /// The number of documents that could not be migrated.
     pub misfits: u64,
 }
 
@@ -83,20 +83,20 @@ pub async fn read(store: &dyn SqlStore) -> Result<BTreeMap<EntityType, Rules>, S
         };
         all.insert(entity_type, rules);
     }
-    // Whoever put them in force may have died before all servers of the database had heard of it.
+    // The node that activated them may have crashed before the fence reached all servers.
     store.spread_edition().await?;
     Ok(all)
 }
 
-/// Gives a type its row, unless it has one.
+/// Inserts the row of a type, unless it exists.
 pub async fn prepare(store: &dyn SqlStore, entity_type: &EntityType) -> Result<(), StoreError> {
     table::create(store, TABLE, ON_SERVERS, &[ON_SQLITE]).await?;
     let row = vec![text(entity_type.as_str())];
     table::insert(store, TABLE, &["entity_type"], &[], vec![row], IfExists::Keep).await
 }
 
-/// Puts `next` in the place of rules that still are as they were `seen`; whether it did. It returns
-/// once all appends under those have ended.
+/// Replaces the rules with `next` if they still equal `seen`, and returns whether it did. Waits
+/// until all appends under the old rules have finished.
 pub async fn swap(
     store: &dyn SqlStore,
     entity_type: &EntityType,
@@ -137,7 +137,7 @@ pub async fn swap(
     Ok(store.change_edition(statements).await? > 0)
 }
 
-/// Notes how far documents were reshaped, unless somebody else has since it was `seen`.
+/// Stores the progress of a migration, unless another node has updated it since `seen`.
 pub async fn note(
     store: &dyn SqlStore,
     entity_type: &EntityType,

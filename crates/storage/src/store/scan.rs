@@ -1,4 +1,4 @@
-//! Reads a table of events as it is: of any format, and on behind rows that cannot be read.
+//! Reads an event table directly. Accepts any table format, and continues past unreadable rows.
 
 use super::table::of_events;
 use super::{
@@ -12,12 +12,12 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
-/// The most bytes that are read at once.
+/// The size limit of one read.
 const BYTES_MAX: usize = 8 << 20;
-/// How many entries of an index are looked at for each id that is wanted.
+/// The number of index entries scanned per requested id.
 const ROWS_PER_ID: usize = 8;
 
-/// The event id of a row, and its event or why that cannot be read.
+/// The event id of a row, and its event or the decoding error.
 pub type Row = (u64, Result<StoredEvent, StoreError>);
 
 /// A table of events.
@@ -25,12 +25,12 @@ pub type Row = (u64, Result<StoredEvent, StoreError>);
 pub struct Table {
     name: String,
     columns: String,
-    /// Whether it lacks columns that this program would add.
+    /// Whether it lacks columns that this binary would add.
     pub is_outdated: bool,
 }
 
 impl Table {
-    /// Looks which columns it has.
+    /// Inspects the columns of a type's table.
     pub async fn of(store: &dyn SqlStore, entity_type: &EntityType) -> Result<Table, StoreError> {
         let name = of_events(store.dialect(), entity_type);
         let is_sqlite = store.dialect() == Dialect::Sqlite;
@@ -50,7 +50,7 @@ impl Table {
         Ok(Table { name, columns, is_outdated: !ADDED_COLUMNS.into_iter().all(has) })
     }
 
-    /// The first rows of these event ids, in their order: at least one where there is one.
+    /// Reads the first rows in a range of event ids, in order. Returns at least one if any exists.
     pub async fn rows(
         &self,
         store: &dyn SqlStore,
@@ -68,7 +68,7 @@ impl Table {
         rows.into_iter().map(row).collect()
     }
 
-    /// The shard and event id of some rows that are in no partition.
+    /// The shard and event id of some rows whose shard is out of range.
     pub async fn strays(
         &self,
         store: &dyn SqlStore,
@@ -83,8 +83,9 @@ impl Table {
     }
 }
 
-/// Some of the next entity ids, existing or not, in their order: at least one where there is one.
-/// An id with a great many rows is passed in one step, since the next one starts after it.
+/// Returns some of the next entity ids in order, whether or not their entities exist, and at least
+/// one if any remains. An id with many rows is skipped in one step, because the next call starts
+/// after it.
 pub async fn ids_after(
     store: &dyn SqlStore,
     entity_type: &EntityType,
@@ -99,7 +100,7 @@ pub async fn ids_after(
     );
     let select = Sql { text, values: vec![after.as_str().into()] };
     let pages = store.select_everywhere(select, usize::MAX).await?;
-    // Behind the last id that a server has named, it may have more.
+    // A server may have more ids after the last one that it returned.
     let end = pages.iter().filter_map(|page| page.last()).min();
     let rows = pages.iter().flatten().filter(|row| Some(*row) <= end);
     let mut ids: Vec<EntityId> = rows.flatten().flatten().map(|id| EntityId::trusted(id)).collect();
@@ -108,8 +109,8 @@ pub async fn ids_after(
     Ok(ids)
 }
 
-/// The heads of all partitions that have events, of a database on one server. One statement reads
-/// them, so they are those of one moment.
+/// The heads of all non-empty partitions of a single-server database. One statement reads them, so
+/// they form a consistent snapshot.
 pub async fn heads_at_once(
     store: &dyn SqlStore,
     types: &[EntityType],
@@ -148,7 +149,7 @@ pub async fn heads_at_once(
     Ok(heads)
 }
 
-/// The entities that have rows of these event ids, each with the time of its last one there.
+/// The entities with events in this range of ids, each with the time of its last such event.
 pub async fn changed(
     store: &dyn SqlStore,
     partition: &Partition,
@@ -156,7 +157,7 @@ pub async fn changed(
 ) -> Result<Vec<(i64, EntityId)>, StoreError> {
     let name = of_events(store.dialect(), &partition.entity_type);
     let (shard, (first, last)) = (partition.shard, ids.into_inner());
-    // The inner LIMIT keeps the engines from walking an index of entity ids.
+    // The inner LIMIT prevents the engines from scanning an index on entity ids.
     let select = format!(
         "SELECT MAX(handled_at), entity_id FROM (SELECT handled_at, entity_id FROM `{name}` \
          WHERE shard = {shard} AND event_id BETWEEN {first} AND {last} LIMIT {last}) AS part \

@@ -1,4 +1,4 @@
-//! The code of entity types, kept by its version: `quokka_handlers`.
+//! The table `quokka_handlers`: the source code of entity types, by handler version.
 
 use super::table::{self, IfExists, number, text};
 use super::{Sql, SqlStore, StoreError};
@@ -11,10 +11,10 @@ const TABLE: &str = "quokka_handlers";
 const ON_SERVERS: &str = include_str!("../../assets/schema/mysql/quokka_handlers.sql");
 const ON_SQLITE: &str = include_str!("../../assets/schema/sqlite/quokka_handlers.sql");
 
-/// Texts by their paths.
+/// File contents by path.
 pub type Files = BTreeMap<String, String>;
 
-/// Notes that a version is served under this revision of its type's rules.
+/// Records that a version is served under this revision of its type's rules.
 pub async fn keep(
     store: &dyn SqlStore,
     entity_type: &EntityType,
@@ -29,7 +29,7 @@ pub async fn keep(
     table::insert(store, TABLE, &keys, &others, vec![row], IfExists::Update).await
 }
 
-/// Under which revision a version was served last; none where it never was.
+/// The revision under which a version was last served, or `None` if it never was.
 pub async fn revision(
     store: &dyn SqlStore,
     entity_type: &EntityType,
@@ -38,7 +38,7 @@ pub async fn revision(
     cell(store, "revision", entity_type, version).await
 }
 
-/// The files of a version; none where they were not kept.
+/// The files of a version, or `None` if they were not stored.
 pub async fn files(
     store: &dyn SqlStore,
     entity_type: &EntityType,

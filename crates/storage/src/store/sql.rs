@@ -1,16 +1,15 @@
-//! SQL that is built for all engines alike: for tables beside the log, which other programs may
-//! read as well, such as those of views, and for what [`super::prune`] and `restore` do to rows of
-//! events.
+//! Engine-independent SQL. It is used for auxiliary tables that other applications may also read,
+//! such as those of views, and by [`super::prune`] and `restore` on event rows.
 //!
-//! Statements are built by `sea-query`. Values never stand in their texts: each engine puts them in
-//! by its own rules.
+//! Statements are built with `sea-query`. Values are kept separate from the SQL text, and each
+//! engine binds them in its own way.
 
 use super::StoreError;
 use sea_query::{
     MysqlQueryBuilder, QueryStatementWriter, SchemaStatementBuilder, SqliteQueryBuilder, Value,
 };
 
-/// What an engine speaks.
+/// The SQL dialect of an engine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Dialect {
     /// MySQL.
@@ -24,18 +23,18 @@ pub enum Dialect {
 /// A statement with its values.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Sql {
-    /// With a question mark in the place of each value, and nowhere else.
+    /// The SQL, with a question mark for each value and nowhere else.
     pub text: String,
     /// In the order of the question marks.
     pub values: Vec<Value>,
 }
 
-/// A row: each cell as a text, as the engine writes it; none for NULL.
+/// A row. Each cell is a string as the engine formats it, or `None` for NULL.
 pub type Cells = Vec<Option<String>>;
 
 impl Dialect {
-    /// The collation by which texts are compared byte for byte, trailing spaces included; none
-    /// where that needs no name.
+    /// The collation that compares strings byte for byte, including trailing spaces, or `None` if
+    /// that is the default.
     pub fn text_collation(self) -> Option<&'static str> {
         match self {
             Dialect::MySql => Some("utf8mb4_0900_bin"),
@@ -53,7 +52,7 @@ impl Dialect {
         Sql { text, values: values.0 }
     }
 
-    /// A statement that makes or drops a table or an index.
+    /// A statement that creates or drops a table or an index.
     pub fn schema(self, statement: &impl SchemaStatementBuilder) -> Sql {
         let text = match self {
             Dialect::MySql | Dialect::MariaDb => statement.build(MysqlQueryBuilder),
@@ -76,7 +75,7 @@ impl Sql {
     }
 }
 
-/// A value, as each engine takes it.
+/// A value in a form that every engine can bind.
 pub(super) enum Bound<'v> {
     Null,
     Integer(i128),
@@ -84,7 +83,7 @@ pub(super) enum Bound<'v> {
     Text(&'v str),
 }
 
-/// The kinds of values that statements here hold.
+/// Converts a value. Fails for types that quokka's statements do not use.
 pub(super) fn bound(value: &Value) -> Result<Bound<'_>, StoreError> {
     let integer = |number: Option<i128>| number.map_or(Bound::Null, Bound::Integer);
     Ok(match value {
@@ -98,7 +97,7 @@ pub(super) fn bound(value: &Value) -> Result<Bound<'_>, StoreError> {
         Value::String(value) => value.as_deref().map_or(Bound::Null, Bound::Text),
         other => {
             return Err(StoreError::Corrupt(format!(
-                "a statement holds a value of a kind that is not used here: {other:?}"
+                "a statement contains a value of an unsupported type: {other:?}"
             )));
         }
     })

@@ -1,11 +1,10 @@
-//! What statements are made of that are built for all engines alike: names, values, and rows that
-//! are written.
+//! Engine-independent helpers for statements: names, values and inserts.
 
 use super::{Dialect, Sql, SqlStore, StoreError};
 use quokka_core::EntityType;
 use sea_query::{Alias, DynIden, Expr, IntoIden, OnConflict, Query, Value};
 
-/// How many rows one statement writes.
+/// The maximum number of rows in one INSERT.
 const ROWS_MAX: usize = 500;
 
 /// The name of a table or column.
@@ -13,13 +12,13 @@ pub fn name(name: &str) -> DynIden {
     Alias::new(name).into_iden()
 }
 
-/// The name of the table of an entity type. SQLite keeps some names to itself.
+/// The table name of an entity type. Names that SQLite reserves get a leading underscore.
 pub fn of_events(dialect: Dialect, entity_type: &EntityType) -> String {
     let is_reserved = dialect == Dialect::Sqlite && entity_type.as_str().starts_with("sqlite_");
     if is_reserved { format!("_{entity_type}") } else { entity_type.to_string() }
 }
 
-/// A text as a value.
+/// A string as a value.
 pub fn text(text: &str) -> Value {
     Value::String(Some(text.to_owned()))
 }
@@ -29,16 +28,16 @@ pub fn number(number: u64) -> Value {
     Value::BigUnsigned(Some(number))
 }
 
-/// What becomes of a row whose keys are there already.
+/// What to do if a row with the same key exists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum IfExists {
-    /// It gets the other values.
+    /// Update its other columns.
     Update,
-    /// It stays as it is.
+    /// Leave it unchanged.
     Keep,
 }
 
-/// Writes rows: first the values of their keys, then others.
+/// Inserts rows. Each row has the values of `keys`, followed by those of `others`.
 pub async fn insert(
     store: &dyn SqlStore,
     table: &str,
@@ -94,7 +93,7 @@ pub async fn exists(store: &dyn SqlStore, table: &str) -> Result<bool, StoreErro
     Ok(!store.select(Sql { text: look.into(), values: vec![text(table)] }, 1).await?.is_empty())
 }
 
-/// Makes a table from the files for its engine. Where it is there, that needs no privilege.
+/// Creates a table from the schema files for the engine. Needs no privilege if it exists.
 pub async fn create(
     store: &dyn SqlStore,
     table: &str,

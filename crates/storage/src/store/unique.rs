@@ -1,7 +1,7 @@
-//! Who holds which unique value: `quokka_unique`.
+//! The table `quokka_unique`: which entity holds each unique value.
 //!
-//! Its statements hold only numbers and checked identifiers, which stand in their texts: there may
-//! be more of them than an engine takes parameters.
+//! Its statements inline their values, because there may be more than an engine's parameter limit.
+//! The values are only numbers and validated identifiers.
 
 use super::scan::Reader;
 use super::{Dialect, Sql, SqlStore, StoreError, table};
@@ -14,7 +14,7 @@ const ON_SQLITE: [&str; 2] = [
     include_str!("../../assets/schema/sqlite/quokka_unique.sql"),
     include_str!("../../assets/schema/sqlite/quokka_unique_holder.sql"),
 ];
-/// How many values are looked up, or cleared away, at once.
+/// The number of values looked up or deleted in one statement.
 const ROWS_MAX: usize = 900;
 
 /// Creates the table if it is missing.
@@ -27,8 +27,8 @@ pub async fn exists(store: &dyn SqlStore) -> Result<bool, StoreError> {
     table::exists(store, TABLE).await
 }
 
-/// Makes an empty index. Its generation tells after which revision of the rules it can be put in
-/// force, so that one which was left half built is known for that later.
+/// Starts an empty index. Its generation encodes the revision of the rules after which it can be
+/// activated, so that an abandoned, half-built index can be recognized later.
 pub async fn begin(
     store: &dyn SqlStore,
     entity_type: &EntityType,
@@ -39,20 +39,20 @@ pub async fn begin(
     Ok(UniqueIndex { entity_type: entity_type.clone(), generation })
 }
 
-/// Generations below this one were begun before that revision.
+/// The lowest generation of a revision. Lower generations were started before it.
 pub fn first_generation(revision: u64) -> u64 {
     revision << 40
 }
 
-/// The statements for claims in one index. Where a value is held, one of them meets a taken key.
+/// The statements for claims in one index. One fails with a duplicate key if a value is held.
 pub(super) fn statements(dialect: Dialect, claims: &[&Claims]) -> Vec<String> {
     let Some(Claims { index, .. }) = claims.first() else { return Vec::new() };
     let (delete, pair) = match dialect {
         Dialect::Sqlite => {
             ("DELETE FROM quokka_unique INDEXED BY quokka_unique_holder", "value || entity_id")
         }
-        // By any other way it would wait for the rows of others. Without the JOIN, Vitess adds a
-        // LIMIT, which this form does not take.
+        // With any other index, it would wait for other transactions' rows. Without the JOIN,
+        // Vitess adds a LIMIT, which this form of DELETE does not allow.
         Dialect::MySql | Dialect::MariaDb => (
             "DELETE quokka_unique FROM quokka_unique FORCE INDEX (quokka_unique_holder) \
              JOIN (SELECT 1) AS one_row",
@@ -82,7 +82,7 @@ pub(super) fn statements(dialect: Dialect, claims: &[&Claims]) -> Vec<String> {
 }
 
 fn insert(index: &UniqueIndex, mut taken: Vec<&(ValueHash, EntityId)>) -> Option<String> {
-    // In the same order everywhere, so that two who want the same values do not deadlock.
+    // Use the same order everywhere, so that writers of the same values do not deadlock.
     taken.sort_unstable();
     let UniqueIndex { entity_type, generation } = index;
     let rows = list(taken.iter().map(|(hash, id)| {
@@ -97,7 +97,7 @@ fn is_of(UniqueIndex { entity_type, generation }: &UniqueIndex) -> String {
     format!("entity_type = '{entity_type}' AND generation = {generation}")
 }
 
-/// Ids that are read from tables were checked by whoever wrote them, who may have been anybody.
+/// Guards against SQL injection. Ids read from tables may have been written by any client.
 fn checked(id: &EntityId) -> &str {
     if id.as_str().contains(['\'', '\\', '?']) { "" } else { id.as_str() }
 }
@@ -106,7 +106,7 @@ fn list(items: impl Iterator<Item = String>) -> String {
     items.collect::<Vec<_>>().join(",")
 }
 
-/// Who holds these values. It was only seen.
+/// The entities that hold these values. The result may not be durable yet.
 pub async fn holders(
     store: &dyn SqlStore,
     index: &UniqueIndex,
@@ -169,7 +169,7 @@ async fn read_holders(store: &dyn SqlStore, select: Sql) -> Result<Holders, Stor
     Ok(holders)
 }
 
-/// Changes an index that nobody else writes: it is not active yet, or its type is held.
+/// Changes an index that has no other writers, because it is inactive or its type is held.
 pub async fn change(store: &dyn SqlStore, claims: &Claims) -> Result<(), StoreError> {
     for statement in statements(store.dialect(), &[claims]) {
         store.execute(vec![Sql::plain(statement)]).await?;
@@ -212,7 +212,7 @@ pub async fn indexes(
     }
 }
 
-/// Removes an index that will never be put in force, unless it is in force.
+/// Deletes an obsolete index. Does nothing if the index is active.
 pub async fn remove(store: &dyn SqlStore, index: &UniqueIndex) -> Result<(), StoreError> {
     let (is_of, mut after) = (is_of(index), 0);
     loop {

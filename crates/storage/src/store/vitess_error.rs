@@ -1,20 +1,21 @@
-//! What the errors of Vitess say about whether an append happened.
+//! Classifies Vitess errors by whether an append committed.
 //!
-//! Less than those of MySQL. vtgate sends a statement outside of a transaction again where a tablet
-//! seemed to be away, so an error may be that of a second try while the first one still commits. And
-//! it gives the numbers of MySQL to errors of its own: 1317 also stands for a commit that was not
-//! waited for. So outside of a transaction, only what the first try would have met as well counts.
+//! They prove less than MySQL errors do. Outside of a transaction, vtgate resends a statement if a
+//! tablet seemed unavailable, so an error may come from a second attempt while the first one
+//! commits. vtgate also reuses MySQL error numbers: 1317 can mean a commit that it did not wait
+//! for. So outside of a transaction, an error is definite only if the first attempt would have had
+//! it too.
 
 use super::error::{AppendError, mysql_append_error};
 use mysql_async::{Error, ServerError};
 
 const DUPLICATE_KEY: u16 = 1062;
 const NULL: u16 = 1048;
-/// Begins what a tablet says where it does not take part in a two-phase commit. That comes before
-/// the decision.
+/// The prefix of a tablet's error when it does not take part in a two-phase commit. This error
+/// comes before the commit decision.
 const NO_TWO_PHASES: &str = "VT10002: ";
 
-/// What a tablet said: the text of MySQL, if any, then its number, then the statement.
+/// The tablet's message: the MySQL message, if any, then its error number, then the statement.
 fn of_tablet(error: &Error) -> Option<&str> {
     let Error::Server(ServerError { message, .. }) = error else { return None };
     let (_target, said) = message.strip_prefix("target: ")?.split_once(": ")?;
@@ -26,8 +27,8 @@ fn of_tablet(error: &Error) -> Option<&str> {
     }
 }
 
-/// The error of the MySQL server behind the tablet. The statement that is quoted after it holds
-/// documents, which may look like errors.
+/// Extracts the error of the MySQL server behind the tablet. Ignores the statement quoted after it,
+/// whose documents may look like errors.
 pub(super) fn of_mysql(error: &Error) -> Option<ServerError> {
     let (said, _statement) = of_tablet(error)?.split_once(": Sql: \"")?;
     let (message, numbers) = said.split_once("(errno ")?;
@@ -36,8 +37,8 @@ pub(super) fn of_mysql(error: &Error) -> Option<ServerError> {
     Some(ServerError { code: code.parse().ok()?, message, state })
 }
 
-/// As on MySQL. With `--queryserver-config-terse-errors` no text names the column that was NULL,
-/// and the store looks whether the writer is outdated indeed.
+/// Classifies an error as on MySQL. With `--queryserver-config-terse-errors`, the message does not
+/// name the NULL column, so the store checks whether the writer is really outdated.
 fn as_on_mysql(error: ServerError) -> AppendError {
     match mysql_append_error(&Error::Server(error.clone())) {
         AppendError::Refused(_) if error.code == NULL && error.message.is_empty() => {
@@ -47,41 +48,41 @@ fn as_on_mysql(error: ServerError) -> AppendError {
     }
 }
 
-/// Without its text, which quotes user data.
-fn in_words(error: &Error) -> String {
+/// Describes an error without its message, which quotes user data.
+fn describe(error: &Error) -> String {
     match error {
         Error::Server(error) => format!("server error {} ({})", error.code, error.state),
         _ => "connection lost".into(),
     }
 }
 
-/// What it means where an INSERT has failed that commits by itself.
+/// Classifies the failure of an autocommit INSERT.
 pub(super) fn insert_error(error: &Error) -> AppendError {
-    let Some(of_mysql) = of_mysql(error) else { return AppendError::Unknown(in_words(error)) };
+    let Some(of_mysql) = of_mysql(error) else { return AppendError::Unknown(describe(error)) };
     let code = of_mysql.code;
     match as_on_mysql(of_mysql) {
         refused @ AppendError::Refused(_) => refused,
         taken if code == DUPLICATE_KEY || code == NULL => taken,
-        _ => AppendError::Unknown(in_words(error)),
+        _ => AppendError::Unknown(describe(error)),
     }
 }
 
-/// What it means where a transaction has failed before its COMMIT, which vtgate then does not run.
+/// Classifies the failure of a transaction before its COMMIT, which vtgate then does not run.
 pub(super) fn transaction_error(error: &Error) -> AppendError {
     match of_mysql(error).map(as_on_mysql) {
-        None | Some(AppendError::Unknown(_)) => AppendError::Unavailable(in_words(error)),
+        None | Some(AppendError::Unknown(_)) => AppendError::Unavailable(describe(error)),
         Some(meaning) => meaning,
     }
 }
 
-/// What it means where that COMMIT has failed.
+/// Classifies the failure of a COMMIT.
 pub(super) fn commit_error(error: &Error) -> AppendError {
     match of_tablet(error).and_then(|said| said.strip_prefix(NO_TWO_PHASES)) {
         Some(reason) => AppendError::Unavailable(format!(
             "bundles and unique values over several database shards need two-phase commit: {}",
             reason.split(" (CallerID").next().unwrap_or_default()
         )),
-        None => AppendError::Unknown(in_words(error)),
+        None => AppendError::Unknown(describe(error)),
     }
 }
 
@@ -105,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_a_first_try_would_have_met_too_is_definite_outside_of_a_transaction() {
+    fn outside_a_transaction_only_errors_that_a_first_attempt_would_have_are_definite() {
         let position = "Duplicate entry '7-1' for key 'account.PRIMARY' ";
         let version = "Duplicate entry 'a-1' for key 'account.unique_version' ";
         for (error, alone, in_transaction) in [
@@ -131,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_is_definite_only_where_two_phases_are_refused() {
+    fn a_failed_commit_is_definite_only_if_two_phase_commit_is_disabled() {
         let refused = error(1317, "VT10002: not allowed: semi-sync is not (CallerID: u)");
         assert!(commit_error(&refused).to_string().ends_with("not allowed: semi-sync is not"));
         assert_eq!(name(&commit_error(&refused)), "Unavailable");

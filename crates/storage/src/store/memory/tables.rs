@@ -1,4 +1,4 @@
-//! The rows of the store in memory.
+//! The tables of the in-memory store.
 
 use crate::store::{AppendError, Lease};
 use quokka_core::tasks::{Effects, PendingTasks};
@@ -10,14 +10,14 @@ use std::ops::RangeInclusive;
 
 pub(super) type Row = (Partition, StoredEvent);
 
-/// The rows in the order of their commits, by which each key is found.
+/// The rows in commit order, with an index for each unique key.
 #[derive(Default)]
 pub(super) struct Tables {
     pub(super) types: BTreeSet<EntityType>,
     pub(super) rows: Vec<Row>,
-    /// With which row each commit began.
+    /// The first row of each commit.
     pub(super) commits: Vec<usize>,
-    /// How many of the rows are durable.
+    /// The number of durable rows.
     pub(super) durable: usize,
     pub(super) positions: BTreeMap<(Partition, u64), usize>,
     pub(super) versions: BTreeMap<(EntityType, EntityId, Version), usize>,
@@ -68,7 +68,7 @@ impl Tables {
         self.positions.insert((partition.clone(), event.event_id), row);
         self.versions.insert(version(event.version), row);
         self.commands.insert(command, row);
-        // Each row has a time of its own, also one in the place of another that a crash took back.
+        // Every row gets a distinct time, even one that replaces a row lost in a crash.
         self.clock = (self.clock + 1).max(if self.is_simulated { 0 } else { now() });
         let committed_at = self.clock;
         self.rows.push((
@@ -78,7 +78,7 @@ impl Tables {
         Ok(())
     }
 
-    /// All events or none.
+    /// Inserts the events atomically.
     pub(super) fn insert_all(
         &mut self,
         appends: &[(Partition, Vec<Event>)],
@@ -99,7 +99,7 @@ impl Tables {
         Ok(())
     }
 
-    /// The tasks that the rows leave.
+    /// The tasks that are pending after all rows.
     pub(super) fn tasks(&self) -> PendingTasks {
         self.tasks_before(self.rows.len())
     }
@@ -130,7 +130,7 @@ impl Tables {
         }
     }
 
-    /// The event at a place.
+    /// The event with this id.
     pub(super) fn at(&self, partition: &Partition, event_id: u64) -> Option<Head> {
         self.positions
             .get(&(partition.clone(), event_id))

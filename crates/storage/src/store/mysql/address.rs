@@ -1,6 +1,6 @@
-//! What a `mysql:` URL says: where the database is, who logs in, and with which TLS.
+//! Parses a `mysql:` URL: the location of the database, the credentials and the TLS settings.
 //!
-//! The parameters of TLS are those of MySQL's own client. Errors never quote the URL, which holds a
+//! The TLS parameters are those of the MySQL client. Errors never quote the URL, which contains a
 //! password.
 
 use crate::store::error::OpenError;
@@ -12,7 +12,7 @@ use std::sync::{Arc, OnceLock};
 use url::Url;
 
 const FORM: &str = "mysql://user:password@host:port/database";
-/// Parameters that the driver takes, and that quokka's own pool does not follow.
+/// Parameters that the driver accepts and quokka's own pool ignores.
 const WITHOUT_EFFECT: [&str; 13] = [
     "pool_min",
     "pool_max",
@@ -28,23 +28,23 @@ const WITHOUT_EFFECT: [&str; 13] = [
     "client_found_rows",
     "tcp_nodelay",
 ];
-/// The driver's own parameters of TLS, of which the first switches it on.
+/// The driver's own TLS parameters. The first one enables TLS.
 const TLS_OF_DRIVER: [&str; 4] = ["require_ssl", "verify_ca", "verify_identity", "built_in_roots"];
-/// The driver forgives a wrong name where the text of the error has this word. rustls has it there
-/// only as the name that was expected, which no other of its errors quotes.
+/// The driver tolerates a host name mismatch only if the error message contains this word. rustls
+/// includes it only if it is the expected name, which no other rustls error quotes.
 const ANY_NAME: &str = "NotValidForName";
 
 /// How to connect to a database.
 #[derive(Clone)]
 pub(super) struct Address {
     opts: Opts,
-    /// Whether a server that has no TLS is spoken to without it.
+    /// Whether to connect without TLS if the server does not support it.
     is_tls_optional: bool,
-    /// What is used once the certificate has shown another name, where that is allowed.
+    /// The options to use after a host name mismatch, if the TLS mode tolerates one.
     for_any_name: Arc<OnceLock<Opts>>,
     /// The name of the database.
     pub database: String,
-    /// Parameters that change nothing.
+    /// Parameters in the URL that have no effect.
     pub without_effect: Vec<String>,
 }
 
@@ -58,34 +58,35 @@ struct Tls {
 }
 
 impl Address {
-    /// Reads a URL, and the files that it names.
+    /// Parses a URL and reads the files that it references.
     pub(super) fn parse(url: &str) -> Result<Address, OpenError> {
         Address::read(url).map_err(OpenError::Url)
     }
 
     fn read(url: &str) -> Result<Address, String> {
-        let mut url = Url::parse(url).map_err(|_| format!("it is not of the form {FORM}"))?;
+        let mut url = Url::parse(url).map_err(|_| format!("expected the form {FORM}"))?;
         let tls = Tls::take_from(&mut url);
         let opts = Opts::from_url(url.as_str()).map_err(|error| match error {
             UrlError::UnknownParameter { param } => format!(
-                "unknown parameter {param}; those of TLS are ssl-mode, ssl-ca, ssl-cert and ssl-key"
+                "unknown parameter {param}; the TLS parameters are ssl-mode, ssl-ca, ssl-cert \
+                 and ssl-key"
             ),
             UrlError::InvalidParamValue { param, .. } => {
                 format!("parameter {param} has an invalid value")
             }
-            _ => format!("it is not of the form {FORM}"),
+            _ => format!("expected the form {FORM}"),
         })?;
         let database = opts.db_name().filter(|name| !name.is_empty()).map(str::to_owned);
-        let database = database.ok_or_else(|| format!("it names no database: {FORM}"))?;
+        let database = database.ok_or_else(|| format!("no database name; expected {FORM}"))?;
         if url.path().trim_matches('/').contains('/') {
-            return Err(format!("it has a / behind the name of the database: {FORM}"));
+            return Err(format!("unexpected / after the database name; expected {FORM}"));
         }
         let mut names: Vec<String> = url.query_pairs().map(|(name, _)| name.into()).collect();
         let ssl = if tls == Tls::default() {
             opts.ssl_opts().cloned()
         } else if let Some(name) = names.iter().find(|name| TLS_OF_DRIVER.contains(&name.as_str()))
         {
-            return Err(format!("{name} does not go with the parameters ssl-…: use ssl-mode"));
+            return Err(format!("{name} cannot be combined with ssl-* parameters; use ssl-mode"));
         } else {
             tls.options()?
         };
@@ -93,10 +94,10 @@ impl Address {
             let name = name.as_str();
             WITHOUT_EFFECT.contains(&name) || (ssl.is_none() && TLS_OF_DRIVER[1..].contains(&name))
         });
-        // Known values spare a round trip at each connect. The socket file is never preferred: the
-        // URL says where to go.
+        // Fixed values save a round trip on each connect. Never switch to the Unix socket, because
+        // the URL determines where to connect.
         let opts = OptsBuilder::from_opts(opts)
-            .ssl_opts(ssl.map(completed))
+            .ssl_opts(ssl.map(with_system_roots))
             .prefer_socket(false)
             .client_found_rows(false)
             .tcp_nodelay(true)
@@ -112,36 +113,37 @@ impl Address {
         })
     }
 
-    /// Of the server alone, to make the database there. Refuses a name that looks like a slip.
+    /// The address of the server alone, for creating the database. Fails if the database name looks
+    /// like a typo.
     pub(super) fn of_server(&self) -> Result<Address, OpenError> {
         let is_odd = |found: &char| found.is_whitespace() || "\"'&;={".contains(*found);
         let variable = self.database.starts_with('$').then_some('$');
         if let Some(odd) = self.database.chars().find(is_odd).or(variable) {
             return Err(OpenError::Url(format!(
-                "there is no such database, and none is made whose name has {odd:?} in it"
+                "the database does not exist, and was not created because its name contains {odd:?}"
             )));
         }
         let opts = OptsBuilder::from_opts(self.opts.clone()).db_name(None::<String>).into();
         Ok(Address { opts, for_any_name: Arc::default(), ..self.clone() })
     }
 
-    /// Whether both lead to one database, whoever logs in.
+    /// Whether both addresses refer to the same database, ignoring credentials.
     pub(super) fn leads_to_same(&self, other: &Address) -> bool {
         let (one, other) = (&self.opts, &other.opts);
         (one.ip_or_hostname(), one.tcp_port(), one.socket(), one.db_name())
             == (other.ip_or_hostname(), other.tcp_port(), other.socket(), other.db_name())
     }
 
-    /// Whether it asks for TLS.
+    /// Whether TLS is requested.
     pub(super) fn has_tls(&self) -> bool {
         self.opts.ssl_opts().is_some()
     }
 
-    /// Connects, and logs in.
+    /// Connects and logs in.
     pub(super) async fn connect(&self) -> Result<Conn, Error> {
         let lenient = self.opts.ssl_opts().filter(|ssl| ssl.skip_domain_validation());
         match Conn::new(self.for_any_name.get().unwrap_or(&self.opts).clone()).await {
-            // Not from the first try on: a proxy may find the server by the name that is asked for.
+            // The first attempt uses the real name, because a proxy may route by it (SNI).
             Err(error) if lenient.is_some() && error.to_string().contains("not valid for name") => {
                 let ssl = lenient
                     .map(|ssl| ssl.clone().with_danger_tls_hostname_override(Some(ANY_NAME)));
@@ -157,7 +159,7 @@ impl Address {
 }
 
 impl Tls {
-    /// Leaves the other parameters in the URL.
+    /// Removes the TLS parameters from the URL and returns them.
     fn take_from(url: &mut Url) -> Tls {
         let (mut tls, mut others) = (Tls::default(), Vec::new());
         for (name, value) in url.query_pairs().into_owned() {
@@ -187,7 +189,7 @@ impl Tls {
             ("VERIFY_IDENTITY", _) => strict,
             _ => {
                 let modes = "DISABLED, PREFERRED, REQUIRED, VERIFY_CA or VERIFY_IDENTITY";
-                return Err(format!("ssl-mode may be {modes}"));
+                return Err(format!("ssl-mode must be {modes}"));
             }
         };
         if let Some(ca) = &self.ca {
@@ -203,17 +205,17 @@ impl Tls {
                 tls::pem::key(&key).map_err(|error| format!("ssl-key: {error}"))?;
                 Some(ClientIdentity::new(certificate.into(), key.into()))
             }
-            _ => return Err("ssl-cert and ssl-key go together".into()),
+            _ => return Err("ssl-cert and ssl-key must be set together".into()),
         };
         Ok(Some(options.with_client_identity(identity)))
     }
 }
 
-/// Adds the authorities of the system where none is named.
-fn completed(mut options: SslOpts) -> SslOpts {
+/// Adds the system's root certificates if no CA is configured.
+fn with_system_roots(mut options: SslOpts) -> SslOpts {
     if options.root_certs().is_empty() && !options.accept_invalid_certs() {
         let mut found = rustls_native_certs::load_native_certs().certs;
-        // The driver fails at one that it cannot read.
+        // The driver fails on any certificate that it cannot parse.
         found.retain(|root| RootCertStore::empty().add(root.clone()).is_ok());
         options = options.with_root_certs(found.iter().map(|root| root.to_vec().into()).collect());
     }
@@ -225,17 +227,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_would_not_be_followed_is_refused_or_named() {
+    fn unsupported_parameters_fail_or_are_reported() {
         let read = |rest: &str| Address::read(&format!("mysql://u:S3cret@db/{rest}"));
         for (rest, expected) in [
-            ("q/shop", "a / behind"),
+            ("q/shop", "unexpected / after"),
             ("q?useSSL=true", "ssl-mode"),
             ("q?ssl-mode=on", "VERIFY_IDENTITY"),
             ("q?ssl-mode=VERIFY_CA", "needs ssl-ca"),
             ("q?ssl-mode=PREFERRED&ssl-ca=x", "takes no ssl-ca"),
             ("q?ssl_ca=/no/such.pem", "ssl-ca: /no/such.pem"),
-            ("q?ssl-key=x", "go together"),
-            ("q?ssl-mode=DISABLED&require_ssl=true", "does not go with"),
+            ("q?ssl-key=x", "must be set together"),
+            ("q?ssl-mode=DISABLED&require_ssl=true", "cannot be combined with"),
         ] {
             let error = read(rest).err().unwrap();
             assert!(error.contains(expected) && !error.contains("S3cret"), "{rest}: {error}");

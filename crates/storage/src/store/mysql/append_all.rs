@@ -1,14 +1,14 @@
-//! Appends of several partitions that happen together or not at all.
+//! Atomic appends to several partitions.
 //!
-//! Of one entity type they are one INSERT, as always. Several tables, guards and tasks need a
-//! transaction. Sent statement by statement, it would hold its locks for as long as a frozen sender
-//! sleeps. So it is sent as one text that begins the transaction and ends it whatever happens.
-//! MariaDB takes such a text as it is. MySQL needs a procedure for it, which is made when it is
-//! first missed.
+//! For one entity type, this is a single INSERT. Several tables, guards and tasks need a
+//! transaction. If that were sent statement by statement, a frozen sender would hold its locks
+//! indefinitely. So it is sent as one compound statement that begins the transaction and always
+//! ends it. MariaDB runs this directly. MySQL needs a stored procedure, which is created on first
+//! use.
 
 use super::failures::{append_error, append_error_by, read_error};
 use super::pool::{Failure, LockWait, Pool};
-use super::statement::{self, Edition, Rows, Statement};
+use super::statement::{self, FenceCheck, Rows, Statement};
 use super::{guards, tasks};
 use crate::store::error::{
     AppendError, mysql_call_error, mysql_is_denied, mysql_is_read_only, mysql_is_unknown_procedure,
@@ -21,8 +21,8 @@ use tokio::sync::OnceCell;
 
 const PROCEDURE: &str = include_str!("../../../assets/schema/mysql/quokka_append_all.sql");
 
-/// Finds a procedure that an earlier version, or somebody by hand, has made under a mode in which
-/// texts end elsewhere, or are changed: it would run what callers send as SQL.
+/// Finds a procedure that was created, by an earlier version or manually, under an `sql_mode` that
+/// ends or alters string literals differently. It would execute caller data as SQL.
 const UNSAFE: &str = "SELECT ROUTINE_NAME FROM INFORMATION_SCHEMA.ROUTINES WHERE ROUTINE_SCHEMA = DATABASE() AND ROUTINE_NAME = 'quokka_append_all' \
     AND (SQL_MODE LIKE '%NO_BACKSLASH_ESCAPES%' OR SQL_MODE LIKE '%EMPTY_STRING_IS_NULL%' OR SQL_MODE NOT LIKE '%STRICT_%') \
     AND COALESCE(ROUTINE_DEFINITION, '') NOT LIKE '%SET sql_mode%'";
@@ -30,10 +30,10 @@ const DENIED: &str = "timers, calls, unique values, conditions and \
     bundles of several entity types need the privileges CREATE ROUTINE and EXECUTE";
 const DROP: &str = "DROP PROCEDURE IF EXISTS quokka_append_all";
 
-/// Writes all or nothing. `statement_max` is the most bytes that a statement may take. Waits only
-/// shortly for locks: one that a stranger holds on one partition must not hold up the others
-/// through the rows that were written there before. `is_checked` is set once the procedure is known
-/// to be safe.
+/// Writes the appends atomically. `statement_max` is the size limit of a statement, in bytes. Uses
+/// a short lock wait, so that another client's lock on one partition does not block the other
+/// partitions through the rows already written. `is_checked` is set once the procedure is known to
+/// be safe.
 pub(super) async fn append_all(
     pool: &Pool,
     is_checked: &OnceCell<()>,
@@ -43,9 +43,9 @@ pub(super) async fn append_all(
 ) -> Result<(), AppendError> {
     let is_of_one =
         appends.iter().all(|(partition, _)| partition.entity_type == appends[0].0.entity_type);
-    // What happens together has one time, and each INSERT would have its own.
+    // All events of a transaction share one time. Otherwise each INSERT would have its own.
     let time = if is_of_one { statement::NOW } else { statement::SET_TIME };
-    let edition = Edition::InLog(appends.first().map_or(0, |(_, events)| archive_of(events)));
+    let edition = FenceCheck::InLog(appends.first().map_or(0, |(_, events)| fence_of(events)));
     let mut statements: Vec<Statement> =
         (!is_of_one).then(statement::set_time).into_iter().collect();
     statements.extend(inserts(appends.iter(), time, edition));
@@ -54,11 +54,11 @@ pub(super) async fn append_all(
     send(pool, is_checked, &statements, statement_max, LockWait::Short).await
 }
 
-/// One INSERT for each entity type, of which the first looks at the edition.
+/// Builds one INSERT per entity type. The first one checks the fence.
 pub(super) fn inserts<'a>(
     appends: impl Iterator<Item = &'a (Partition, Vec<Event>)>,
     time: &str,
-    edition: Edition,
+    edition: FenceCheck,
 ) -> Vec<Statement> {
     let mut tables: BTreeMap<&EntityType, Vec<Rows>> = BTreeMap::new();
     for (partition, events) in appends {
@@ -71,17 +71,17 @@ pub(super) fn inserts<'a>(
     inserts.collect()
 }
 
-/// The first event bears those of all.
+/// The guards of the whole append, which its first event carries.
 pub(super) fn guards_of(appends: &[(Partition, Vec<Event>)]) -> Option<&Guards> {
     appends.first().and_then(|(_, events)| Guards::of(events)).map(|guards| &**guards)
 }
 
-/// The list of archived files that the writer of these events knows.
-pub(super) fn archive_of(events: &[Event]) -> u64 {
+/// The fence that the writer of these events knows.
+pub(super) fn fence_of(events: &[Event]) -> u64 {
     events.first().map_or(0, |first| first.needs.archive)
 }
 
-/// Runs all statements or none, in one round trip.
+/// Runs the statements atomically, in one round trip.
 pub(super) async fn send(
     pool: &Pool,
     is_checked: &OnceCell<()>,
@@ -95,7 +95,7 @@ pub(super) async fn send(
         [insert] => insert.clone(),
         statements if takes_blocks => statement::transaction(statements),
         statements => statement::call_append_all(statements)
-            .ok_or_else(|| AppendError::Refused("a statement is no text".into()))?,
+            .ok_or_else(|| AppendError::Refused("a statement is not valid UTF-8".into()))?,
     };
     if together.as_bytes().len() > statement_max {
         return Err(AppendError::TooLarge);
@@ -125,18 +125,19 @@ async fn replace_unsafe(pool: &Pool) -> Result<(), AppendError> {
         return Ok(());
     }
     tracing::warn!(
-        "the procedure quokka_append_all was made under an unsafe sql_mode and is made anew"
+        "the procedure quokka_append_all was created with an unsafe sql_mode; recreating it"
     );
-    set_up(pool, DROP, "the procedure quokka_append_all was made under an unsafe sql_mode, and bundles of several entity types wait until somebody drops it")
-        .await?;
+    let denied = "the procedure quokka_append_all was created with an unsafe sql_mode; \
+        drop it to enable bundles of several entity types";
+    set_up(pool, DROP, denied).await?;
     set_up(pool, PROCEDURE, DENIED).await
 }
 
-/// Changes what appends need; `denied` says what is missing where this user may not.
+/// Runs a setup statement that appends need. `denied` is the message for a missing privilege.
 async fn set_up(pool: &Pool, statement: &str, denied: &str) -> Result<(), AppendError> {
     let outcome = pool.query(statement.as_bytes()).await;
     outcome.map(drop).map_err(|failure| match failure {
-        // Nothing of the events was sent again, so nothing of them is unknown.
+        // The events were not sent again, so their outcome is known.
         Failure::NotSent(reason) => AppendError::Unavailable(reason.to_string()),
         // The server does not name the privilege.
         Failure::Sent(error) if mysql_is_denied(&error) => {
@@ -146,7 +147,7 @@ async fn set_up(pool: &Pool, statement: &str, denied: &str) -> Result<(), Append
             AppendError::Unavailable(mysql_setup_text(&error))
         }
         Failure::Sent(error) => AppendError::Refused(mysql_setup_text(&error)),
-        Failure::TimedOut => AppendError::Unavailable("no answer in time".into()),
+        Failure::TimedOut => AppendError::Unavailable("the statement timed out".into()),
     })
 }
 

@@ -1,24 +1,24 @@
-//! The durability barrier: many callers, few writes.
+//! The durability barrier: a small write that concurrent callers share.
 //!
-//! Without a binary log, InnoDB shows a commit before it is durable; its redo log is sequential, so
-//! once a later write is durable, all that was seen before it is, too. A caller may share only a
-//! write that *started* after it called: an earlier one may have been in the log before the rows
-//! that the caller saw.
+//! Without a binary log, InnoDB exposes a commit before it is durable. Its redo log is sequential,
+//! so once a later write is durable, everything read before it is too. A caller may share only a
+//! write that *started* after its call, because an earlier write may precede the rows that the
+//! caller read in the redo log.
 
 use crate::store::error::StoreError;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::Mutex;
 
-/// Rows that processes draw from. Two that share one wait for each other a little; no more than
-/// this many are ever left behind.
+/// The number of rows from which each process picks one at random. Processes that share a row
+/// briefly wait for each other. This also bounds the size of the table.
 const SLOTS: u16 = 1024;
 
 /// Lets callers share writes.
 pub(super) struct Barrier {
     slot: u16,
-    /// How many writes have started.
+    /// The number of writes started.
     started: AtomicU64,
-    /// The last write that ended: its number and how it ended.
+    /// The number and outcome of the last finished write.
     last: Mutex<(u64, Result<(), StoreError>)>,
 }
 
@@ -27,7 +27,7 @@ impl Barrier {
         Barrier::at(rand::random_range(0..SLOTS))
     }
 
-    /// One that writes this row.
+    /// Creates a barrier that writes this row.
     pub(super) fn at(slot: u16) -> Barrier {
         Barrier { slot, started: AtomicU64::new(0), last: Mutex::new((0, Ok(()))) }
     }
@@ -37,8 +37,8 @@ impl Barrier {
         self.slot
     }
 
-    /// Returns once a write that started after the call has ended. Callers that wait at the same
-    /// time share one write.
+    /// Waits until a write that started after the call has finished. Concurrent callers share one
+    /// write.
     pub(super) async fn pass<F: Future<Output = Result<(), StoreError>>>(
         &self,
         write: impl FnOnce(u16) -> F,
@@ -92,12 +92,12 @@ mod tests {
         assert_eq!(
             writes.load(Ordering::SeqCst),
             2,
-            "the write in flight does not count for those who came during it; one more does for all"
+            "callers that arrive during a write share one further write"
         );
     }
 
     #[tokio::test]
-    async fn a_failed_or_abandoned_write_counts_for_nobody_else() {
+    async fn a_failed_or_cancelled_write_does_not_affect_later_callers() {
         let barrier = Barrier::new();
         let failed = barrier.pass(|_| async { Err(StoreError::Unavailable("gone".into())) }).await;
         assert!(failed.is_err());

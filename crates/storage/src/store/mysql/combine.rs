@@ -1,21 +1,19 @@
-//! Appends of several partitions that wait at the same time share one INSERT statement.
+//! Group commit: concurrent appends to several partitions share one INSERT statement.
 //!
-//! A statement costs the server about as much as several rows do, and a commit costs more than
-//! that. So appends take turns: at most [`TURNS`] of their statements are under way at once, and
-//! the append that gets the next turn takes along all appends to the same table that have queued
-//! meanwhile. An append never waits for others to arrive.
+//! A statement costs the server about as much as several rows, and a commit costs more. So appends
+//! take turns. At most [`TURNS`] statements are in flight, and the append that gets the next turn
+//! includes all queued appends to the same table. An append never waits for others to arrive.
 //!
-//! The outcome of one append must not depend on the others in its statement: where a shared
-//! statement surely did not happen, each append is tried again in a statement of its own, and
-//! reports the outcome of that. A row lock that another program holds in one partition delays all
-//! appends that share the statement; so a shared statement waits for locks only shortly, and the
-//! partition that was locked is written alone for a while, without a turn. No statement is ever
-//! killed: it may be committing.
+//! The outcome of an append must not depend on the others in its statement. If a shared statement
+//! definitely failed, each append is retried separately and reports that outcome. A row lock that
+//! another client holds in one partition delays every append in the statement. A shared statement
+//! therefore uses a short lock wait, and the locked partition is written separately for a while,
+//! without a turn. Statements are never killed, because they may be committing.
 
-use super::append_all::{self, archive_of};
+use super::append_all::{self, fence_of};
 use super::failures::append_error;
 use super::pool::{LockWait, Pool};
-use super::statement::{self, Edition, Rows};
+use super::statement::{self, FenceCheck, Rows};
 use super::{guards, over_shards, tasks};
 use crate::store::error::AppendError;
 use futures_util::future::join_all;
@@ -27,18 +25,18 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore, oneshot};
 
-/// How many statements with appends are under way at once: while one waits for the disk, the next
-/// one is worked on.
+/// The number of append statements in flight. While one waits for the disk, the server executes the
+/// next.
 const TURNS: usize = 2;
-/// The most rows in a shared statement.
+/// The row limit of a shared statement.
 const ROWS_MAX: usize = 1000;
-/// The most bytes in a shared statement; small ones are held up less by each other.
+/// The size limit of a shared statement. Small statements delay each other less.
 const BYTES_MAX: usize = 1 << 20;
-/// An append that takes longer than this, and than so many usual ones, seems to wait for a lock:
-/// others no longer wait for it.
-const PATIENCE_MIN: Duration = Duration::from_millis(100);
-const PATIENCE_IN_COMMITS: u32 = 4;
-/// For how long a partition that delayed a shared statement is written alone.
+/// An append that takes longer than both this time and this multiple of a typical commit is assumed
+/// to wait for a lock, and gives up its turn.
+const SLOW_AFTER_MIN: Duration = Duration::from_millis(100);
+const SLOW_AFTER_COMMITS: u32 = 4;
+/// How long a partition that delayed a shared statement is written separately.
 const ISOLATED_FOR: Duration = Duration::from_secs(2);
 
 type Outcome = Result<(), AppendError>;
@@ -58,11 +56,11 @@ struct Inner {
 #[derive(Default)]
 struct State {
     queues: HashMap<EntityType, VecDeque<QueuedAppend>>,
-    /// The partitions that are written alone, and until when.
+    /// The partitions that are written separately, and until when.
     isolated: HashMap<Partition, Instant>,
-    /// How long a commit takes lately.
+    /// The moving average of the commit latency.
     usual: Duration,
-    /// That of the append which was queued last.
+    /// The sequence number of the last queued append.
     last_number: u64,
 }
 
@@ -75,7 +73,7 @@ struct QueuedAppend {
 struct Append {
     rows: Rows,
     count: usize,
-    /// The list of archived files that its writer knows.
+    /// The fence that the writer knows.
     archive: u64,
     guards: Option<Arc<Guards>>,
     effects: Effects,
@@ -93,7 +91,7 @@ impl Combiner {
         }))
     }
 
-    /// Writes the events of several partitions together, and shares no statement with others.
+    /// Writes the events of several partitions atomically, without sharing a statement.
     pub(super) async fn append_all(
         &self,
         appends: &[(Partition, Vec<Event>)],
@@ -103,8 +101,8 @@ impl Combiner {
         append_all::append_all(pool, is_procedure_checked, appends, identity, statement_max).await
     }
 
-    /// Writes the events of one append, in a statement of its own or in a shared one.
-    /// `statement_max` is the most bytes that a statement may take.
+    /// Writes one append, possibly in a shared statement. `statement_max` is the size limit of a
+    /// statement, in bytes.
     pub(super) async fn append(
         &self,
         partition: &Partition,
@@ -115,7 +113,7 @@ impl Combiner {
         if rows.len() > statement_max {
             return Err(AppendError::TooLarge);
         }
-        let (archive, guards) = (archive_of(events), Guards::of(events).cloned());
+        let (archive, guards) = (fence_of(events), Guards::of(events).cloned());
         let effects = Effects::of(partition, events).in_database(&self.0.identity);
         let append = Append { rows, count: events.len(), archive, guards, effects, statement_max };
         if self.0.is_isolated(partition) {
@@ -132,11 +130,10 @@ impl Combiner {
             };
             let Ok(turn) = turn else { break };
             let appends = self.0.dequeue(&partition.entity_type, BYTES_MAX.min(statement_max));
-            // Where those before it filled the statement, it needs another turn: nobody else may
-            // come who would take it along.
+            // If earlier appends filled the statement, this one needs another turn, because no
+            // later append may arrive to include it.
             is_taken = !place.is_queued();
-            // In a task of its own: where this caller is dropped, the appends of the others must go
-            // on.
+            // Spawned so that the other appends continue if this caller is dropped.
             let combiner = self.0.clone();
             tokio::spawn(async move { combiner.run(appends, turn).await });
         }
@@ -144,8 +141,8 @@ impl Combiner {
     }
 }
 
-/// An append's place in the queue of its table. Rows whose caller has gone are taken out of it, so
-/// that they are not written much later.
+/// An append's entry in the queue of its table. Dropping it removes the append, so that the rows of
+/// a cancelled caller are not written much later.
 struct QueuePlace<'c> {
     combiner: &'c Inner,
     entity_type: &'c EntityType,
@@ -153,7 +150,7 @@ struct QueuePlace<'c> {
 }
 
 impl QueuePlace<'_> {
-    /// Whether nobody has taken the rows yet.
+    /// Whether the append is still in the queue.
     fn is_queued(&self) -> bool {
         self.combiner
             .state
@@ -172,13 +169,13 @@ impl Drop for QueuePlace<'_> {
     }
 }
 
-/// The outcome for the caller; unknown where the task that sent the rows panicked.
+/// The outcome for the caller. It is unknown if the task that sent the rows panicked.
 fn outcome_of(outcome: Result<Outcome, oneshot::error::RecvError>) -> Outcome {
     outcome.unwrap_or_else(|_| Err(AppendError::Unknown("the statement was dropped".into())))
 }
 
-/// The outcome of an append whose rows an earlier statement may have written: a try that did not
-/// reach the keys does not show that they are not there.
+/// Adjusts the outcome of a retry whose rows an earlier statement may have written. An attempt that
+/// failed before reaching the unique keys does not prove that the rows are absent.
 fn after_doubt(outcome: Outcome) -> Outcome {
     match outcome {
         Err(AppendError::Unavailable(reason) | AppendError::Interrupted(reason)) => {
@@ -219,8 +216,8 @@ impl Inner {
         let Some(queue) = state.queues.get_mut(entity_type) else { return Vec::new() };
         let (mut bytes, mut count) = (0, 0);
         let archive = queue.front().map(|first| first.append.archive);
-        // A statement checks all fired tasks before it changes any, so two appends that share it
-        // could both take the same task.
+        // A statement checks all fired tasks before it changes any, so two appends in one statement
+        // could both consume the same task.
         let mut tasks = HashSet::new();
         let fits = queue
             .iter()
@@ -245,13 +242,13 @@ impl Inner {
             let Some(append) = appends.pop() else { return };
             return self.send_single(append, Some(turn), false).await;
         }
-        // In the same order on all nodes, so that two statements that write the same partitions do
-        // not deadlock.
+        // Use the same order on all nodes, so that statements on the same partitions do not
+        // deadlock.
         appends.sort_unstable_by_key(|queued| queued.append.rows.partition().shard);
         let shared: Vec<&Append> = appends.iter().map(|queued| &queued.append).collect();
         let outcome = self.send(&shared, LockWait::Short).await;
         drop(turn);
-        // vtgate or a proxy may have sent it twice, so that the statement took the key itself.
+        // vtgate or a proxy may have sent the statement twice, so it may conflict with itself.
         let may_have_landed =
             matches!(outcome, Err(AppendError::PositionTaken | AppendError::KeyTaken));
         match outcome {
@@ -273,7 +270,7 @@ impl Inner {
         }
     }
 
-    /// Writes one append by itself. Where that takes long, its turn is given to others.
+    /// Writes one append in its own statement. If that is slow, releases the turn.
     async fn send_single(
         &self,
         append: QueuedAppend,
@@ -281,9 +278,9 @@ impl Inner {
         may_have_landed: bool,
     ) {
         let QueuedAppend { append, reply, .. } = append;
-        let patience = PATIENCE_MIN.max(self.state.lock().usual * PATIENCE_IN_COMMITS);
+        let slow_after = SLOW_AFTER_MIN.max(self.state.lock().usual * SLOW_AFTER_COMMITS);
         let is_slow = async {
-            tokio::time::sleep(patience).await;
+            tokio::time::sleep(slow_after).await;
             self.isolate(append.rows.partition());
             drop(turn);
             std::future::pending().await
@@ -310,7 +307,7 @@ impl Inner {
     async fn send(&self, appends: &[&Append], lock_wait: LockWait) -> Outcome {
         let rows: Vec<&Rows> = appends.iter().map(|append| &append.rows).collect();
         let (entity_type, first) = (&rows[0].partition().entity_type, appends[0]);
-        let edition = Edition::at(self.pool.shard(), first.archive);
+        let edition = FenceCheck::at(self.pool.shard(), first.archive);
         let insert = statement::insert(entity_type, &rows, statement::NOW, Some(edition));
         let guards: Vec<&Guards> =
             appends.iter().filter_map(|append| append.guards.as_deref()).collect();
@@ -338,8 +335,8 @@ impl Inner {
         };
         if outcome.is_ok() {
             let mut state = self.state.lock();
-            // One that waited for a lock says little of the others.
-            let took = sent.elapsed().min(PATIENCE_MIN.max(state.usual * PATIENCE_IN_COMMITS));
+            // Cap the sample, because an append that waited for a lock is not representative.
+            let took = sent.elapsed().min(SLOW_AFTER_MIN.max(state.usual * SLOW_AFTER_COMMITS));
             state.usual = if state.usual.is_zero() { took } else { (state.usual * 7 + took) / 8 };
         }
         outcome
@@ -351,7 +348,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_keys_decide_about_rows_that_may_have_landed() {
+    fn only_the_keys_decide_about_rows_that_may_have_committed() {
         for not_reached in [AppendError::Unavailable, AppendError::Interrupted] {
             let outcome = after_doubt(Err(not_reached("away".into())));
             assert!(matches!(outcome, Err(AppendError::Unknown(_))), "{outcome:?}");

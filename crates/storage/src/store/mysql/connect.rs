@@ -1,4 +1,4 @@
-//! Connects to what a `mysql:` URL names, and takes the store for what it finds there.
+//! Connects to a `mysql:` URL and selects the store for the engine that it finds.
 
 use super::address::Address;
 use super::failures::read_error;
@@ -10,13 +10,13 @@ use crate::store::error::OpenError;
 use crate::store::{EVENT_COLUMNS, Inspection, Options, Store};
 use std::sync::Arc;
 
-/// Makes the database and quokka's own tables where they are missing, and checks that they fit this
-/// program and its options.
+/// Creates the database and quokka's own tables if they are missing, and checks that they match
+/// this binary and its options.
 pub(in crate::store) async fn open_store(options: &Options) -> Result<Arc<dyn Store>, OpenError> {
     store(options, Changes::Allowed).await
 }
 
-/// Opens a database that quokka has used, and changes nothing.
+/// Opens an existing quokka database without modifying it.
 pub(in crate::store) async fn open_store_as_it_is(
     options: &Options,
 ) -> Result<Arc<dyn Store>, OpenError> {
@@ -35,7 +35,7 @@ async fn store(options: &Options, changes: Changes) -> Result<Arc<dyn Store>, Op
     Ok(Arc::new(MysqlStore::on(pool, identity, options.shards)))
 }
 
-/// Looks whether a database can be used, and changes nothing.
+/// Checks whether a database can be used, without modifying it.
 pub(in crate::store) async fn inspect(options: &Options) -> Result<Inspection, OpenError> {
     let Some(mut pool) = open::connect(&Options { pool: 1, ..options.clone() }).await? else {
         let server = open::server_without(&Address::parse(&options.url)?, options).await?;

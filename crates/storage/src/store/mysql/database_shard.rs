@@ -1,9 +1,9 @@
 //! A shard of a Vitess keyspace: one MySQL server, with its replicas, that holds some of quokka's
 //! shards of every entity type.
 //!
-//! Its name is the range of keyspace ids that it holds. So a statement that names it reaches the
-//! right rows or, after a split, nobody: an old list of shards costs time and puts no row in a wrong
-//! place.
+//! Its name is the range of keyspace ids that it holds. A statement sent to that name either
+//! reaches the right rows or, after a split, fails. A stale list of shards therefore costs time,
+//! but never misplaces a row.
 
 use quokka_core::ShardId;
 
@@ -13,12 +13,12 @@ pub(super) struct DatabaseShard {
     name: String,
     /// The lowest keyspace id that it holds.
     pub start: u64,
-    /// The lowest one above those; none for the last shard.
+    /// The exclusive upper bound, or `None` for the last shard.
     pub end: Option<u64>,
 }
 
 impl DatabaseShard {
-    /// None where the name is no range, such as `40-80`.
+    /// Returns `None` unless the name is a range, such as `40-80`.
     pub(super) fn named(keyspace: &str, name: &str) -> Option<DatabaseShard> {
         let (start, end) = if name == "0" { ("", "") } else { name.split_once('-')? };
         let bound = |digits: &str| {
@@ -30,28 +30,29 @@ impl DatabaseShard {
         Some(DatabaseShard { keyspace, name, start: bound(start)?, end })
     }
 
-    /// As the vindex `reverse_bits` decides, which spreads 0, 1, 2 … evenly.
+    /// Whether it holds `shard`, according to the `reverse_bits` vindex, which spreads 0, 1, 2 …
+    /// evenly.
     pub(super) fn holds(&self, shard: ShardId) -> bool {
         let keyspace_id = u64::from(shard.0).reverse_bits();
         self.start <= keyspace_id && self.end.is_none_or(|end| keyspace_id < end)
     }
 
-    /// Whether it holds the tables beside the log.
+    /// Whether it is the first shard, which holds the auxiliary tables.
     pub(super) fn is_first(&self) -> bool {
         self.start == 0
     }
 
-    /// Whether the keyspace has no other one.
+    /// Whether it is the only shard of the keyspace.
     pub(super) fn is_alone(&self) -> bool {
         self.is_first() && self.end.is_none()
     }
 
-    /// Has later statements of the session go to it as they are.
+    /// The statement that routes the session's later statements directly to this shard.
     pub(super) fn enter(&self) -> String {
         enter(&self.keyspace, &format!(":{}", self.name))
     }
 
-    /// The same for the first shard of its keyspace, whatever that is called by now.
+    /// Like `enter`, for the first shard of the keyspace, whatever its current name.
     pub(super) fn enter_first(&self) -> String {
         enter(&self.keyspace, "[00]")
     }

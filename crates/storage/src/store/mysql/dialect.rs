@@ -1,7 +1,8 @@
-//! Which engine is at the other end of a connection, and how its sessions are set up.
+//! Detects the engine behind a connection, and sets up its session.
 //!
-//! Many engines speak the protocol of MySQL and call themselves so. Their keys, transactions and
-//! error numbers mean other things, so each new connection is asked before anything else is sent.
+//! Many engines speak the MySQL protocol and identify as MySQL, but give keys, transactions and
+//! error numbers different meanings. Each new connection is therefore checked before anything else
+//! is sent.
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
@@ -16,9 +17,9 @@ pub(super) enum Dialect {
     Vitess(String),
 }
 
-/// Gateways answer these themselves, while they pass `VERSION()` on to a server behind them.
+/// Gateways report their own values for these, but forward `VERSION()` to a backend server.
 const NAMES: &str = "SELECT @@version, @@version_comment";
-/// Engines that pass for MySQL, each with a word by which it gives itself away.
+/// MySQL-compatible engines, each with a word that identifies it in the version strings.
 const OTHERS: [(&str, &str); 11] = [
     ("tidb", "TiDB"),
     ("oceanbase", "OceanBase"),
@@ -34,17 +35,17 @@ const OTHERS: [(&str, &str); 11] = [
 ];
 const OLDEST_VITESS: u32 = 24;
 
-/// Values are refused rather than changed, a backslash escapes, unique keys are always checked, and
-/// a read returns all rows that were asked for.
+/// Settings for every engine: invalid values fail instead of being adjusted, backslash escapes are
+/// enabled, unique keys are always checked, and a read returns all requested rows.
 const ALWAYS: &str = "SET NAMES utf8mb4, \
     sql_mode = 'STRICT_TRANS_TABLES,STRICT_ALL_TABLES,NO_ZERO_IN_DATE,NO_ZERO_DATE,ERROR_FOR_DIVISION_BY_ZERO,NO_ENGINE_SUBSTITUTION', \
     time_zone = '+00:00', unique_checks = 1, sql_big_selects = 1, sql_safe_updates = 0, autocommit = 1";
-/// What Vitess keeps to itself:
-/// - messages are in the language in which the name of a key stands last;
-/// - COMMIT neither begins another transaction, in which later appends would be lost, nor closes
-///   the connection;
+/// Settings for a direct connection, which Vitess manages itself:
+/// - error messages are in English, where the key name comes last;
+/// - COMMIT neither closes the connection nor chains a new transaction, in which later appends
+///   would be lost;
 /// - SHOW GRANTS quotes names;
-/// - statements have no time limits of the server's;
+/// - the server's statement timeouts are disabled;
 /// - a frozen client loses its session.
 const ON_A_SERVER: &str = "lc_messages = 'en_US', \
     /*!80000 transaction_isolation = 'READ-COMMITTED', transaction_read_only = 0, max_execution_time = 0, */ \
@@ -52,11 +53,11 @@ const ON_A_SERVER: &str = "lc_messages = 'en_US', \
     foreign_key_checks = 1, sql_quote_show_create = 1, completion_type = 'NO_CHAIN', \
     sql_select_limit = 18446744073709551615, group_concat_max_len = 65536, \
     wait_timeout = 60, net_read_timeout = 30";
-/// By default, vtgate commits a transaction shard by shard, and may leave a part of it.
+/// By default, vtgate commits a transaction shard by shard, which is not atomic.
 const ON_VITESS: &str = "transaction_isolation = 'READ-COMMITTED', transaction_mode = 'twopc'";
 
 impl Dialect {
-    /// Asks a new connection; the inner error says why its engine cannot be used.
+    /// Detects the engine of a new connection. The inner error says why it is unsupported.
     pub(super) async fn of(conn: &mut Conn) -> Result<Result<Dialect, String>, mysql_async::Error> {
         let names: Option<(Option<String>, Option<String>)> = conn.query_first(NAMES).await?;
         let (version, comment) = names.unwrap_or_default();
@@ -67,21 +68,22 @@ impl Dialect {
         let said = format!("{version} {comment}").to_lowercase();
         if let Some((_, name)) = OTHERS.iter().find(|(word, _)| said.contains(word)) {
             return Err(format!(
-                "it is {name} ({version}), which only speaks like MySQL: quokka is known to keep \
-                 its promises on MySQL, MariaDB and Vitess"
+                "it is {name} ({version}), which is only MySQL-compatible; quokka's guarantees \
+                 require MySQL, MariaDB or Vitess"
             ));
         }
-        // Operators of Vitess may choose any version to show.
+        // Vitess can be configured to report any MySQL version.
         let of_vitess = comment.strip_prefix("Version: ").filter(|_| said.contains("git revision"));
         if of_vitess.is_none() && !said.contains("vitess") {
             let is_mariadb = version.contains("MariaDB");
             return Ok(if is_mariadb { Dialect::MariaDb } else { Dialect::MySql });
         }
-        let number = of_vitess.and_then(|rest| rest.split(' ').next()).unwrap_or("of some version");
+        let number =
+            of_vitess.and_then(|rest| rest.split(' ').next()).unwrap_or("(unknown version)");
         match number.split('.').next().and_then(|major| major.parse::<u32>().ok()) {
             Some(major) if major >= OLDEST_VITESS => Ok(Dialect::Vitess(number.to_owned())),
             _ => Err(format!(
-                "it is Vitess {number}, but Vitess {OLDEST_VITESS} is the oldest that quokka supports"
+                "it is Vitess {number}, but Vitess {OLDEST_VITESS} or later is required"
             )),
         }
     }
@@ -90,8 +92,8 @@ impl Dialect {
         matches!(self, Dialect::Vitess(_))
     }
 
-    /// Sent once on every connection, so that the server's defaults, which an operator may change
-    /// at any time, change nothing here. Statements wait so many seconds for locks.
+    /// The session setup, sent once per connection so that the server's defaults, which an operator
+    /// may change at any time, have no effect. `lock_wait` is in seconds.
     pub(super) fn session(&self, lock_wait: u64) -> String {
         let always = format!("{ALWAYS}, innodb_lock_wait_timeout = {lock_wait}");
         match self {
@@ -103,15 +105,16 @@ impl Dialect {
     }
 }
 
-/// A SELECT as it goes to Vitess, which aborts it after `patience`; none for other statements.
+/// Rewrites a SELECT for Vitess, which aborts it after `timeout`. Returns `None` for other
+/// statements.
 ///
-/// A tablet answers a read with the rows of an equal one that is under way, and may have begun
-/// before a commit that the reader knows of. So no two are equal. The directive against that is not
-/// followed in a UNION.
-pub(super) fn select_for_vitess(statement: &[u8], patience: Duration) -> Option<Vec<u8>> {
+/// A tablet consolidates identical reads: it returns the result of one in flight, which may have
+/// started before a commit that the reader knows of. A random comment makes every read unique,
+/// because the directive that disables consolidation is ignored in a UNION.
+pub(super) fn select_for_vitess(statement: &[u8], timeout: Duration) -> Option<Vec<u8>> {
     let word =
         [&b"SELECT "[..], b"(SELECT "].into_iter().find(|word| statement.starts_with(word))?;
-    let (millis, mark) = (patience.as_millis().max(1), rand::random::<u64>());
+    let (millis, mark) = (timeout.as_millis().max(1), rand::random::<u64>());
     let comments = format!("/*vt+ QUERY_TIMEOUT_MS={millis} */ /* {mark:x} */ ");
     Some([word, comments.as_bytes(), &statement[word.len()..]].concat())
 }
@@ -121,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn engines_are_known_by_what_they_say_of_themselves() {
+    fn engines_are_detected_from_their_version_strings() {
         let vitess = |number| format!("Version: {number} (Git revision 1a2b branch 'HEAD') built");
         let current = Ok(Dialect::Vitess("24.0.4".into()));
         for (version, comment, expected) in [
@@ -132,7 +135,7 @@ mod tests {
             ("8.4.6-Vitess", vitess("24.0.4"), current.clone()),
             ("9.1.0", vitess("24.0.4"), current),
             ("8.4.6-Vitess", vitess("23.0.1"), Err("Vitess 23.0.1, but Vitess 24")),
-            ("8.4.6-Vitess", String::new(), Err("Vitess of some version")),
+            ("8.4.6-Vitess", String::new(), Err("Vitess (unknown version)")),
             ("8.0.11-TiDB-v8.5.1", String::new(), Err("it is TiDB")),
             ("8.4.0", "TiDB Server (Apache License 2.0) Community Edition".into(), Err("TiDB")),
             ("8.4.0", "OceanBase_CE 4.3.5".into(), Err("it is OceanBase")),

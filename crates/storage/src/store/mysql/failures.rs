@@ -1,4 +1,4 @@
-//! What a failed statement means.
+//! Converts statement failures to store errors.
 
 use super::pool::Failure;
 use crate::store::error::{
@@ -9,11 +9,11 @@ pub(super) fn read_error(failure: Failure) -> StoreError {
     match failure {
         Failure::NotSent(reason) => StoreError::Unavailable(reason.to_string()),
         Failure::Sent(error) => mysql_read_error(&error),
-        Failure::TimedOut => StoreError::Unavailable("no answer in time".into()),
+        Failure::TimedOut => StoreError::Unavailable("the statement timed out".into()),
     }
 }
 
-/// What a statement that prepares a table met.
+/// Converts the failure of a statement that sets up a table.
 pub(super) fn setup_error(failure: Failure) -> StoreError {
     match failure {
         Failure::Sent(error) => StoreError::Unavailable(mysql_setup_text(&error)),
@@ -25,7 +25,7 @@ pub(super) fn append_error(failure: Failure) -> AppendError {
     append_error_by(failure, mysql_append_error)
 }
 
-/// The same on an engine whose errors have this meaning.
+/// Like `append_error`, with an engine-specific classifier.
 pub(super) fn append_error_by(
     failure: Failure,
     meaning: fn(&mysql_async::Error) -> AppendError,
@@ -33,6 +33,6 @@ pub(super) fn append_error_by(
     match failure {
         Failure::NotSent(reason) => AppendError::Unavailable(reason.to_string()),
         Failure::Sent(error) => meaning(&error),
-        Failure::TimedOut => AppendError::Unknown("no answer in time".into()),
+        Failure::TimedOut => AppendError::Unknown("the statement timed out".into()),
     }
 }

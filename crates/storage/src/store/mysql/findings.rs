@@ -1,4 +1,4 @@
-//! What an operator should know of a server before it hurts.
+//! Collects a server's limits and risky settings for the operator.
 
 use super::pool::Pool;
 use super::privileges;
@@ -26,8 +26,8 @@ pub(super) fn warnings(pool: &Pool) -> Vec<String> {
     warnings
 }
 
-/// By how many seconds this machine's clock is surely ahead of the server's: the time that the
-/// question takes is no difference.
+/// The seconds by which this machine's clock is ahead of the server's. The round-trip time is not
+/// counted as an offset.
 pub(super) async fn clock_offset(pool: &Pool) -> Option<f64> {
     let before = now_micros();
     let now = b"SELECT TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC_TIMESTAMP(6))";

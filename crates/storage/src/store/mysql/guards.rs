@@ -1,8 +1,8 @@
-//! The statements that make the guards of an append hold, in its transaction.
+//! The statements that enforce the guards of an append, in its transaction.
 //!
-//! An entity stays unchanged where its next version is taken: by a row that is deleted again at
-//! once. The key refuses it where that version is there, and has other writers wait for the commit.
-//! No reader ever sees the row.
+//! To keep an entity unchanged, a placeholder row for its next version is inserted and deleted
+//! immediately. The unique key fails the insert if that version exists, and otherwise blocks other
+//! writers until the commit. No reader ever sees the row.
 
 use super::statement::{self, Rows, Statement};
 use crate::store::{Dialect, unique};
@@ -13,17 +13,17 @@ use quokka_core::{
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 
-/// Beyond all partitions.
+/// A shard number that no partition has.
 const NO_SHARD: ShardId = ShardId(u16::MAX);
 
-/// For the guards of appends that share a transaction, and so know the same rules.
+/// The statements for the guards of appends that share a transaction, and thus the same rules.
 pub(super) fn statements(all: &[&Guards]) -> Vec<Statement> {
     let mut statements = for_unchanged(all.iter().flat_map(|guards| &guards.unchanged));
     statements.extend(for_claims(all));
     statements
 }
 
-/// Those on tables of events.
+/// The statements on event tables.
 pub(super) fn for_unchanged<'g>(all: impl Iterator<Item = &'g Unchanged>) -> Vec<Statement> {
     let mut placeholders: BTreeMap<&EntityType, Vec<Event>> = BTreeMap::new();
     for unchanged in all {
@@ -36,7 +36,7 @@ pub(super) fn for_unchanged<'g>(all: impl Iterator<Item = &'g Unchanged>) -> Vec
         let rows = Rows::new(&partition, &events, statement::NOW);
         statements.push(statement::insert(entity_type, &[&rows], statement::NOW, None));
         let table = statement::table(entity_type);
-        // Without the JOIN, Vitess adds a LIMIT, which this form does not take.
+        // Without the JOIN, Vitess adds a LIMIT, which this form of DELETE does not allow.
         let mut delete = Statement::new(&format!(
             "DELETE {table} FROM {table} FORCE INDEX (PRIMARY) JOIN (SELECT 1) AS one_row \
              WHERE (shard, event_id) IN ("
@@ -51,7 +51,7 @@ pub(super) fn for_unchanged<'g>(all: impl Iterator<Item = &'g Unchanged>) -> Vec
     statements
 }
 
-/// Those on the table of unique values.
+/// The statements on the table of unique values.
 pub(super) fn for_claims(all: &[&Guards]) -> Vec<Statement> {
     let mut claims: BTreeMap<&EntityType, Vec<_>> = BTreeMap::new();
     for of_type in all.iter().flat_map(|guards| &guards.claims) {
@@ -88,7 +88,8 @@ fn placeholder(Unchanged { entity, version, committed_at }: &Unchanged) -> Event
     }
 }
 
-/// Always the same, so that deleted rows of an entity do not pile up in the indexes until a purge.
+/// The placeholder's event id. It is constant per entity, so that deleted rows do not accumulate in
+/// the indexes until a purge.
 fn place_of(id: &EntityId) -> u64 {
     Sha256::digest(id.as_str()).first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes) >> 1)
 }

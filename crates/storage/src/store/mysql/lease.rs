@@ -1,4 +1,4 @@
-//! The lease of the cluster's leader, on a server.
+//! The leader's lease on MySQL and MariaDB.
 
 use super::failures::read_error;
 use super::pool::Failure;

@@ -1,48 +1,49 @@
-//! Brings a table of an earlier format up to date, beside servers that write to it.
+//! Migrates a table from an earlier format while other servers write to it.
 //!
-//! Adding columns takes a moment, once nobody else uses the table. A dump uses it for minutes, and
-//! all commands queue behind an ALTER that waits for it. So the ALTER gives way, and comes again.
+//! Adding columns is quick once no one else uses the table. A dump can use it for minutes, and all
+//! commands queue behind a waiting ALTER. So the ALTER gives up quickly and is retried.
 
 use super::failures::{read_error, setup_error};
-use super::pool::{Failure, Patience, Pool};
+use super::pool::{Abort, Failure, Pool};
 use super::rows::Cells;
 use super::statement;
 use crate::store::error::{StoreError, mysql_is_interrupted};
 use quokka_core::EntityType;
 use std::time::Duration;
 
-/// How long a try holds others up.
-const PATIENCE: Duration = Duration::from_millis(100);
-/// Now and then one waits longer: commits to a slow disk may never leave a gap so soon.
-const LONG_PATIENCE: Duration = Duration::from_secs(1);
+/// How long an attempt may block other statements.
+const LOCK_TIMEOUT: Duration = Duration::from_millis(100);
+/// Some attempts wait longer, because commits on a slow disk may never leave a gap soon enough.
+const LONG_LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 const LONG_EVERY: u32 = 20;
-/// The pause between two tries grows by this, up to the longest.
+/// The step and the maximum of the linear backoff between attempts.
 const PAUSE: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 
-/// Waits as long as others hold the table.
+/// Adds the missing columns, retrying for as long as the table is locked.
 pub(super) async fn migrate(pool: &Pool, entity_type: &EntityType) -> Result<(), StoreError> {
-    let mut tries = 0;
+    let mut attempts = 0;
     let mut missing = missing_columns(pool, entity_type).await?;
     while !missing.is_empty() {
-        tries += 1;
+        attempts += 1;
         let add = statement::add_columns(entity_type, &missing);
-        let patience = if tries % LONG_EVERY == 0 { LONG_PATIENCE } else { PATIENCE };
-        let added = pool.query_within(add.as_bytes(), Patience::Locks(patience)).await;
+        let lock_timeout =
+            if attempts % LONG_EVERY == 0 { LONG_LOCK_TIMEOUT } else { LOCK_TIMEOUT };
+        let added = pool.query_within(add.as_bytes(), Abort::Locks(lock_timeout)).await;
         let left = missing_columns(pool, entity_type).await?;
         match added {
-            Ok(_) => tracing::info!(table = %entity_type, "the table was brought up to date"),
-            // Another process was faster, if only with some of them.
+            Ok(_) => tracing::info!(table = %entity_type, "the table was migrated"),
+            // Another process has added some or all of them.
             Err(_) if left.len() < missing.len() => {}
             Err(Failure::Sent(error)) if mysql_is_interrupted(&error) => {
-                if tries % LONG_EVERY == 1 {
+                if attempts % LONG_EVERY == 1 {
                     tracing::warn!(
                         table = %entity_type,
-                        "a backup or a long transaction holds the table, which needs new columns: \
-                         this server waits for its end, and those that run go on"
+                        "a backup or a long transaction is locking the table, which needs new \
+                         columns; this server waits for it, and running servers continue"
                     );
                 }
-                tokio::time::sleep(PAUSE_MAX.min(PAUSE * tries)).await;
+                tokio::time::sleep(PAUSE_MAX.min(PAUSE * attempts)).await;
             }
             Err(failure) => {
                 let reason = match setup_error(failure) {
@@ -50,7 +51,7 @@ pub(super) async fn migrate(pool: &Pool, entity_type: &EntityType) -> Result<(),
                     error => error.to_string(),
                 };
                 return Err(StoreError::Unavailable(format!(
-                    "table {entity_type} lacks columns, and this failed: {reason}: {}",
+                    "cannot add the missing columns to table {entity_type}: {reason}: {}",
                     String::from_utf8_lossy(add.as_bytes())
                 )));
             }
@@ -60,7 +61,7 @@ pub(super) async fn migrate(pool: &Pool, entity_type: &EntityType) -> Result<(),
     Ok(())
 }
 
-/// The columns, with their definitions, that came to the schema after the table was made.
+/// The names and definitions of the columns that were introduced after the table was created.
 async fn missing_columns(
     pool: &Pool,
     entity_type: &EntityType,

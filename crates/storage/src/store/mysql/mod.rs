@@ -1,15 +1,17 @@
-//! The store on MySQL (8.0.33 or newer) and MariaDB (10.11 or newer); and on several MySQL servers
+//! The store for MySQL (8.0.33 or later), MariaDB (10.11 or later), and several MySQL servers
 //! behind Vitess (`vitess`).
 //!
-//! An append is one multi-row INSERT in autocommit: one round trip, and no lock is ever held across
-//! one. Appends that wait at the same time may share a statement (`combine`). Only a bundle of
-//! several entity types takes several INSERTs, which are sent as one text (`append_all`). What a
-//! failure means is decided in `error`, by a short list of numbers; everything else, a lost
-//! connection and a timeout included, is unknown. An append whose outcome is unknown is never sent
-//! again here: its caller decides.
+//! An append is one multi-row INSERT in autocommit mode. It takes one round trip, and no lock is
+//! held across round trips. Concurrent appends may share a statement (`combine`). A bundle of
+//! several entity types takes several INSERTs, which are sent as one compound statement
+//! (`append_all`).
 //!
-//! Works on a database that other programs use too: its own tables start with `quokka_`, those of
-//! entity types have the type's name.
+//! `error` classifies failures by a short list of error numbers. Anything else, including a lost
+//! connection or a timeout, is an unknown outcome. This module never retries such an append. That
+//! is up to the caller.
+//!
+//! The database may be shared with other applications. quokka's own tables start with `quokka_`,
+//! and each event table has the name of its entity type.
 
 mod address;
 mod append_all;

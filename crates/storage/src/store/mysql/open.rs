@@ -1,9 +1,8 @@
-//! Opening: the URL, the database, quokka's own tables and the one row in them that the whole
-//! cluster agrees on.
+//! Opens a database: creates it, quokka's own tables, and the single row of cluster-wide settings.
 //!
-//! Every step may run in several processes at once: tables are made where they are missing, and of
-//! two that enter the row, one loses and reads the other's. The steps from one version of the
-//! schema to the next may run twice, too.
+//! Every step may run in several processes concurrently. Tables are created only if they are
+//! missing. If two processes insert the row, one fails and reads the other's. Schema upgrades are
+//! idempotent too.
 
 use super::address::Address;
 use super::pool::{Failure, NotConnected, Pool};
@@ -24,15 +23,15 @@ const LEASE: &str = include_str!("../../../assets/schema/mysql/quokka_lease.sql"
 const LOG: &str = include_str!("../../../assets/schema/mysql/quokka_log.sql");
 const ARCHIVE_FILES: &str = include_str!("../../../assets/schema/mysql/quokka_archive_files.sql");
 
-/// Whether opening may make and change tables.
+/// Whether opening may create and alter tables.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Changes {
     Allowed,
-    /// The database was used by quokka before, and may take no writes.
+    /// The database is already initialized, and may be read-only.
     None,
 }
 
-/// Connections to what the URL names; none where the database does not exist.
+/// Connects to the database in the URL. Returns `None` if it does not exist.
 pub(super) async fn connect(options: &Options) -> Result<Option<Pool>, OpenError> {
     let pool = Pool::new(Address::parse(&options.url)?, options.pool, options.statement_timeout);
     match pool.connect_once().await {
@@ -42,7 +41,7 @@ pub(super) async fn connect(options: &Options) -> Result<Option<Pool>, OpenError
     }
 }
 
-/// The same where it has to exist.
+/// Like `connect`, but creates a missing database if changes are allowed, and otherwise fails.
 pub(super) async fn connect_or_create(
     options: &Options,
     changes: Changes,
@@ -55,12 +54,12 @@ pub(super) async fn connect_or_create(
     pool.ok_or_else(|| unavailable(Failure::NotSent(NotConnected::UnknownDatabase)))
 }
 
-/// Afterwards [`Pool::server`] knows its settings.
+/// Opens a connection, so that [`Pool::server`] returns the server's settings.
 pub(super) async fn connect_to(pool: &Pool) -> Result<(), OpenError> {
     pool.connect_once().await.map_err(|reason| unavailable(Failure::NotSent(reason)))
 }
 
-/// Prepares the database of a single server; returns what makes its log itself.
+/// Initializes the database of a single server, and returns the identity of its log.
 pub(super) async fn prepare(pool: &Pool, options: &Options) -> Result<LogIdentity, OpenError> {
     check_server(pool).await?;
     warn_of_risks(pool);
@@ -84,36 +83,39 @@ pub(super) async fn create_tables(pool: &Pool) -> Result<(), OpenError> {
     create_table(pool, LEASE, "quokka_lease").await.map_err(unavailable)?;
     create_table(pool, LOG, "quokka_log").await.map_err(unavailable)?;
     create_table(pool, ARCHIVE_FILES, "quokka_archive_files").await.map_err(unavailable)?;
-    // Change nothing, and fail at once for a user who lacks the privileges to write.
+    // These change nothing, but fail early if the user lacks write privileges.
     query(pool, b"UPDATE quokka_barrier SET writes = writes WHERE FALSE").await?;
     query(pool, b"UPDATE quokka_lease SET beat = beat WHERE FALSE").await.map(drop)
 }
 
-/// The server names one privilege at a time, and each would cost the operator another start.
+/// Adds all missing privileges to the error. The server reports only one at a time, which would
+/// cost the operator a restart for each.
 async fn naming_privileges<T>(pool: &Pool, outcome: Result<T, OpenError>) -> Result<T, OpenError> {
     let Err(OpenError::Unsuitable(mut reason)) = outcome else { return outcome };
     let lacking = privileges::lacking(pool).await;
     if !lacking.is_empty() {
-        reason = format!("{reason}; of all that quokka uses, it lacks {}", lacking.join(", "));
+        reason = format!("{reason}; all missing privileges: {}", lacking.join(", "));
     }
     Err(OpenError::Unsuitable(reason))
 }
 
-/// Of a database that quokka has used, also on a server that takes no writes.
+/// Reads the log identity of an initialized database. Works on a read-only server.
 pub(super) async fn identity(pool: &Pool, options: &Options) -> Result<LogIdentity, OpenError> {
     Ok(LogIdentity::new(compare(pool, options).await?.1))
 }
 
-/// Takes user, password and TLS of another URL of the same database.
+/// Switches to the user, password and TLS settings of another URL for the same database.
 pub(super) async fn log_in_again(pool: &Pool, url: &str) -> Result<(), OpenError> {
     let address = Address::parse(url)?;
     if !address.leads_to_same(&pool.address()) {
-        return Err(OpenError::Url("another host, port or database takes a new start".into()));
+        return Err(OpenError::Url(
+            "changing the host, port or database requires a restart".into(),
+        ));
     }
     pool.log_in_again(address).await.map_err(|reason| unavailable(Failure::NotSent(reason)))
 }
 
-/// Whether [`prepare`] would take the database. Changes nothing.
+/// Checks whether [`prepare`] would accept the database, without modifying it.
 pub(super) async fn check(pool: &Pool, options: &Options) -> Result<(), OpenError> {
     check_server(pool).await?;
     let meta = b"SELECT 1 FROM information_schema.TABLES WHERE TABLE_SCHEMA = DATABASE() AND TABLE_NAME = 'quokka_meta'";
@@ -123,12 +125,12 @@ pub(super) async fn check(pool: &Pool, options: &Options) -> Result<(), OpenErro
     Ok(())
 }
 
-/// Whether the server suits.
+/// Checks that the server is supported and writable.
 pub(super) async fn check_server(pool: &Pool) -> Result<(), OpenError> {
     connect_to(pool).await?;
     let server = pool
         .server()
-        .ok_or_else(|| OpenError::Unavailable("the server shows no settings".into()))?;
+        .ok_or_else(|| OpenError::Unavailable("the server did not report its settings".into()))?;
     if let Some(reason) = server.unsuitable() {
         return Err(OpenError::Unsuitable(reason));
     }
@@ -138,9 +140,9 @@ pub(super) async fn check_server(pool: &Pool) -> Result<(), OpenError> {
     Ok(())
 }
 
-/// Makes a table from its file where it is missing, and tries whether rows may be inserted. A user
-/// who may make no tables is fine where an administrator made this one. `table` is its name, quoted
-/// where it needs to be.
+/// Creates a table from its schema file if it is missing, and checks that rows can be inserted. The
+/// user needs no CREATE privilege if an administrator has created the table. `table` is its name,
+/// quoted if necessary.
 pub(super) async fn create_table(pool: &Pool, file: &str, table: &str) -> Result<(), Failure> {
     match pool.query(statement::create(file, table).as_bytes()).await {
         Err(Failure::Sent(error))
@@ -151,7 +153,7 @@ pub(super) async fn create_table(pool: &Pool, file: &str, table: &str) -> Result
     pool.query(statement::insert_nothing(table).as_bytes()).await.map(|_| ())
 }
 
-/// Connections to the server of a database that does not exist, where quokka can make it there.
+/// Connects to the server of a missing database. Fails if quokka cannot create databases there.
 pub(super) async fn server_without(
     address: &Address,
     options: &Options,
@@ -160,7 +162,7 @@ pub(super) async fn server_without(
     connect_to(&server).await?;
     if server.is_vitess() {
         return Err(OpenError::Unsuitable(format!(
-            "Vitess has no keyspace {}, and quokka cannot make one",
+            "Vitess has no keyspace {}, and quokka cannot create one",
             address.database
         )));
     }
@@ -174,21 +176,21 @@ async fn create_database(address: &Address, options: &Options) -> Result<(), Ope
         "CREATE DATABASE IF NOT EXISTS `{quoted}` CHARACTER SET utf8mb4 COLLATE utf8mb4_bin"
     );
     query(&server, sql.as_bytes()).await?;
-    tracing::info!(database, "made the database");
+    tracing::info!(database, "created the database");
     Ok(())
 }
 
-/// Enters a table's one row, where there is none yet.
+/// Inserts the single row of a table, unless it exists.
 async fn insert_once(pool: &Pool, entry: &Statement) -> Result<(), OpenError> {
     match pool.query(entry.as_bytes()).await {
         Ok(_) => Ok(()),
-        // Not the first one here.
+        // The row already exists.
         Err(Failure::Sent(error)) if mysql_is_duplicate_key(&error) => Ok(()),
         Err(failure) => Err(unavailable(failure)),
     }
 }
 
-/// Enters this program's settings where the database has none, then compares.
+/// Stores this binary's settings if the database has none, then checks that they match.
 pub(super) async fn agree_on_settings(
     pool: &Pool,
     options: &Options,
@@ -199,7 +201,7 @@ pub(super) async fn agree_on_settings(
     let (stored, secret) = compare(pool, options).await?;
     let row = query(pool, b"SELECT restored FROM quokka_log WHERE id = 1").await?.pop();
     let restored = row.and_then(|row| Cells::new(row).number("restored").ok()).unwrap_or(0);
-    // Last of the checks: a node that is refused must not shut out those of the earlier version.
+    // Upgrade only after all checks, so that a node that fails them does not lock out older ones.
     if stored < OLDEST_SCHEMA {
         let raise = format!(
             "UPDATE quokka_meta SET schema_version = {OLDEST_SCHEMA} WHERE schema_version < {OLDEST_SCHEMA}"
@@ -210,8 +212,8 @@ pub(super) async fn agree_on_settings(
     Ok(LogIdentity::new(secret).restored(restored))
 }
 
-/// Compares what the database says of itself with this program and its options: the version of the
-/// schema, and the secret.
+/// Checks the stored settings against this binary and its options. Returns the schema version and
+/// the secret.
 async fn compare(pool: &Pool, options: &Options) -> Result<(u32, [u8; 32]), OpenError> {
     let select = b"SELECT schema_version, shards, log_secret FROM quokka_meta WHERE id = 1";
     let row = query(pool, select).await?.pop();
@@ -233,8 +235,7 @@ async fn query(pool: &Pool, sql: &[u8]) -> Result<Vec<Row>, OpenError> {
     pool.query(sql).await.map_err(unavailable)
 }
 
-/// Nothing that opening sends holds a user's data or a password, so the server's own words are of
-/// use.
+/// Includes the server's message, because these statements contain no user data or passwords.
 pub(super) fn unavailable(failure: Failure) -> OpenError {
     match failure {
         Failure::NotSent(NotConnected::Unsuitable(reason)) => OpenError::Unsuitable(reason),
@@ -243,6 +244,6 @@ pub(super) fn unavailable(failure: Failure) -> OpenError {
             OpenError::Unsuitable(mysql_setup_text(&error))
         }
         Failure::Sent(error) => OpenError::Unavailable(mysql_setup_text(&error)),
-        Failure::TimedOut => OpenError::Unavailable("no answer in time".into()),
+        Failure::TimedOut => OpenError::Unavailable("the statement timed out".into()),
     }
 }

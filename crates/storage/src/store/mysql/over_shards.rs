@@ -1,28 +1,28 @@
 //! Appends through vtgate.
 //!
-//! An append is one text from BEGIN to COMMIT, which vtgate runs to its end without waiting for the
-//! sender. It goes from one database shard to the next in the order of their ranges, so that no two
-//! wait for each other on different servers, where nobody would see the deadlock. With more than one
-//! of them, the commit has two phases.
+//! An append is one multi-statement packet from BEGIN to COMMIT, which vtgate runs to the end
+//! without waiting for the sender. It visits database shards in the order of their ranges, to
+//! prevent deadlocks across servers, which nothing would detect. If it spans several database
+//! shards, it uses two-phase commit.
 //!
 //! Even a single INSERT needs the transaction. When a tablet dies, MySQL rolls back its prepared
 //! transactions, and Vitess redoes them later. An autocommit INSERT that was waiting for one of
 //! their locks would commit in between and take its keys, so half of a bundle would be lost. Only a
-//! keyspace of one shard never has a prepared transaction.
+//! keyspace with one shard never has a prepared transaction.
 
-use super::append_all::{archive_of, guards_of, inserts};
+use super::append_all::{fence_of, guards_of, inserts};
 use super::database_shard::DatabaseShard;
 use super::failures::append_error_by;
 use super::pool::{Failure, LockWait, Pool};
-use super::statement::{self, Edition, Statement};
+use super::statement::{self, FenceCheck, Statement};
 use super::{guards, tasks};
 use crate::store::error::AppendError;
 use crate::store::vitess_error::{commit_error, insert_error, transaction_error};
 use quokka_core::tasks::Effects;
 use quokka_core::{Event, Guards, LogIdentity, Partition, ShardCount, Unchanged};
 
-/// Appends an INSERT to the shard of the pool. Its guards are about no other entities than its own,
-/// and the statements for its tasks about none of another shard.
+/// Sends an INSERT to the pool's database shard. Its guards must concern only its own entities, and
+/// its task statements only this shard.
 pub(super) async fn send_one(
     pool: &Pool,
     shard: &DatabaseShard,
@@ -47,7 +47,7 @@ pub(super) async fn send_one(
     send(pool, &steps, statement_max).await
 }
 
-/// What is between BEGIN and COMMIT for appends that happen together.
+/// The statements between BEGIN and COMMIT for an atomic append to several partitions.
 pub(super) fn steps(
     appends: &[(Partition, Vec<Event>)],
     shards: &[DatabaseShard],
@@ -55,7 +55,7 @@ pub(super) fn steps(
     log: &LogIdentity,
 ) -> Vec<Statement> {
     let guards = guards_of(appends);
-    let known = appends.first().map_or(0, |(_, events)| archive_of(events));
+    let known = appends.first().map_or(0, |(_, events)| fence_of(events));
     let unchanged: Vec<(_, &Unchanged)> = (guards.iter().flat_map(|guards| &guards.unchanged))
         .map(|unchanged| (count.shard_of(&unchanged.entity.entity_id), unchanged))
         .collect();
@@ -67,7 +67,7 @@ pub(super) fn steps(
             here.extend(guards::for_claims(guards.as_slice()));
         }
         let own = appends.iter().filter(|(partition, _)| shard.holds(partition.shard));
-        here.extend(inserts(own, statement::SET_TIME, Edition::at(Some(shard), known)));
+        here.extend(inserts(own, statement::SET_TIME, FenceCheck::at(Some(shard), known)));
         let own = unchanged.iter().filter(|(of, _)| shard.holds(*of));
         here.extend(guards::for_unchanged(own.map(|(_, unchanged)| *unchanged)));
         here.extend(tasks::statements(&[&effects], |id| shard.holds(count.shard_of(id))));
@@ -79,7 +79,7 @@ pub(super) fn steps(
     steps
 }
 
-/// Runs all steps or none, in one round trip, on a connection of any database shard.
+/// Runs the steps atomically, in one round trip, on a connection to any database shard.
 pub(super) async fn send(
     pool: &Pool,
     steps: &[Statement],
@@ -96,7 +96,7 @@ pub(super) async fn send(
     match pool.append_in_steps(text.as_bytes()).await {
         Ok(()) => Ok(()),
         // At most BEGIN and all steps but the last have succeeded, so the COMMIT was not reached.
-        // Where it was, those and the way back to the pool's shard have.
+        // If it had been, the switch back to the pool's shard would have succeeded as well.
         Err((done, Failure::Sent(error @ mysql_async::Error::Server(_))))
             if done <= steps.len() =>
         {

@@ -1,14 +1,13 @@
-//! Connections to one server, or through vtgate to one database shard: owns all of them.
+//! The connection pool for one server, or for one database shard behind vtgate.
 //!
-//! A connection is used for one statement at a time and goes back only after an answer that left it
-//! as it was; after an error, a timeout, or where the caller's future was dropped, it is closed. So
-//! no statement ever meets what another one left behind. The driver's own pool is not used: it
-//! repairs connections of which this cannot be known, at the price of round trips and of waits
-//! without a limit.
+//! A connection runs one statement at a time, and returns to the pool only after a response that
+//! left its state unchanged. It is closed after an error, after a timeout, or if the caller's
+//! future is dropped, so no statement sees state left by another. The driver's own pool is not
+//! used, because it repairs connections in an unknown state, with extra round trips and unbounded
+//! waits.
 //!
-//! Connections that idle longer than [`IDLE_MAX`] are closed too: the server drops them at
-//! `wait_timeout`, and a statement sent then would have an unknown outcome. Nothing is retried
-//! here.
+//! Connections idle for longer than [`IDLE_MAX`] are closed too. The server drops them at
+//! `wait_timeout`, and a statement sent then would have an unknown outcome. The pool never retries.
 
 mod incarnation;
 mod writes;
@@ -33,35 +32,33 @@ use std::time::{Duration, Instant};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{timeout, timeout_at};
 
-/// How long a connection may lie idle and still be used again; well below the session's
-/// `wait_timeout`.
+/// How long a connection may be idle and still be reused. Well below `wait_timeout`.
 const IDLE_MAX: Duration = Duration::from_secs(30);
-/// Where a connection is found to have idled for so much longer, this process may have stood still,
-/// and the database may have crashed meanwhile.
+/// If an idle connection is found this long after it expired, the process may have been paused, and
+/// the database may have crashed meanwhile.
 const FOUND_LATE: Duration = Duration::from_millis(200);
-/// How long connecting may take.
+/// The connect timeout.
 const CONNECT_MAX: Duration = Duration::from_secs(5);
-/// For how long the pool does without a connection that the server did not allow.
+/// How long the pool shrinks by one connection after the server has denied one.
 const WITHHELD_FOR: Duration = Duration::from_secs(2);
-/// How long saying goodbye may take.
+/// The timeout for a graceful disconnect.
 const DISCONNECT_MAX: Duration = Duration::from_secs(1);
 
-/// How long a statement waits at most for a lock: of rows, or of the whole server, such as a backup
-/// takes.
+/// The longest wait for a row lock, or for a server-wide lock such as that of a backup.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// How long the settings of a server are trusted.
+/// How long a server's settings are cached.
 const SETTINGS_AGE_MAX: Duration = Duration::from_secs(5);
 
-/// For how long a server that had no room on its disk is thought to have none.
+/// How long a server's disk is assumed to stay full after it reports that.
 const FULL_FOR: Duration = Duration::from_secs(1);
 
 /// How long a statement waits for row locks that others hold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum LockWait {
-    /// As long as its caller can use the outcome.
+    /// As long as the caller can still use the result.
     Long,
-    /// As short as the engines allow: for statements that hold up others meanwhile.
+    /// As short as the engines allow, for statements that block others while they wait.
     Short,
 }
 
@@ -69,7 +66,7 @@ pub(super) enum LockWait {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Mode {
     Waits(LockWait),
-    /// On Vitess: rows come in a stream, which has no limit of rows or bytes. It takes no writes.
+    /// On Vitess: results are streamed, without row or size limits. Writes are not allowed.
     Streams,
 }
 
@@ -82,33 +79,33 @@ impl LockWait {
     }
 }
 
-/// How long a statement waits for locks, in whole seconds: shorter than the caller waits for the
-/// answer, so that the server says that nothing happened before the caller gives up. A statement
-/// whose caller is gone would also keep its connection until the lock is free.
+/// The lock wait timeout, in whole seconds. It is shorter than the statement timeout, so that the
+/// server reports a definite failure before the caller gives up. Otherwise an abandoned statement
+/// would also keep its connection until the lock is released.
 fn lock_wait(statement_timeout: Duration) -> u64 {
     statement_timeout.saturating_sub(Duration::from_secs(1)).min(LOCK_WAIT_MAX).as_secs().max(1)
 }
 
-/// Why there is no answer to a statement.
+/// The reason a statement returned no result.
 pub(super) enum Failure {
-    /// It was surely not sent: no connection could be had.
+    /// The statement was not sent, because no connection was available.
     NotSent(NotConnected),
     /// It was sent, and the server or the connection failed.
     Sent(mysql_async::Error),
-    /// It was sent, and no answer came in time.
+    /// It was sent, and timed out.
     TimedOut,
 }
 
-/// Why no connection could be had.
+/// The reason no connection was available.
 #[derive(Debug)]
 pub(super) enum NotConnected {
-    /// The server does not know the database.
+    /// The database does not exist.
     UnknownDatabase,
-    /// The server allows no further one.
+    /// A connection limit was reached.
     TooMany(mysql_async::Error),
-    /// The engine is none that quokka works on, in words.
+    /// The engine is not supported. Holds the reason.
     Unsuitable(String),
-    /// Anything else, in words.
+    /// Any other failure. Holds the reason.
     Other(String),
 }
 
@@ -124,29 +121,29 @@ impl std::fmt::Display for NotConnected {
 
 /// When the server is asked to abort a statement.
 #[derive(Clone, Copy)]
-pub(super) enum Patience {
-    /// Once it has run for so long.
+pub(super) enum Abort {
+    /// After it has run for this long.
     Time(Duration),
-    /// Where a look, made so often, finds it waiting for the lock of a table; it gives up by itself
-    /// after a second of that.
+    /// When a poll at this interval finds it waiting for a table lock. It also times out after
+    /// waiting for one second.
     Locks(Duration),
 }
 
-/// What a statement was answered.
-struct Answer {
+/// The result of a statement.
+struct QueryOutput {
     rows: Vec<Row>,
-    /// Whether these are all.
+    /// Whether `rows` is complete.
     is_all: bool,
-    /// How many rows it changed, as the server counts.
+    /// The number of affected rows, as reported by the server.
     touched: u64,
 }
 
-/// Runs a statement; gives its rows up to the one that reaches `bytes_max`.
+/// Runs a statement and returns its rows, stopping at the one that reaches `bytes_max`.
 async fn run_up_to(
     conn: &mut Conn,
     statement: &[u8],
     bytes_max: usize,
-) -> Result<Answer, mysql_async::Error> {
+) -> Result<QueryOutput, mysql_async::Error> {
     let length = |row: &Row| {
         (0..row.len())
             .map(|at| if let Some(Value::Bytes(bytes)) = row.as_ref(at) { bytes.len() } else { 0 })
@@ -162,38 +159,38 @@ async fn run_up_to(
     };
     let (rows, _, is_all) =
         conn.query_iter(statement).await?.reduce_and_drop((Vec::new(), 0, true), take).await?;
-    Ok(Answer { rows, is_all, touched: conn.affected_rows() })
+    Ok(QueryOutput { rows, is_all, touched: conn.affected_rows() })
 }
 
-/// A bounded number of connections; a clone shares them.
+/// A bounded connection pool. Clones share the connections.
 #[derive(Clone)]
 pub(super) struct Pool(Arc<Inner>);
 
 struct Inner {
     address: Arc<ArcSwap<Address>>,
-    /// Where vtgate is to send the statements.
+    /// The database shard to which vtgate routes the statements.
     shard: Option<DatabaseShard>,
-    /// What the first connection met.
+    /// The engine detected by the first connection.
     dialect: OnceLock<Dialect>,
     size: usize,
-    /// How many connections there may be: fewer than configured while the server refuses more.
+    /// The current connection limit. Below `size` while the server denies more connections.
     allowed: AtomicUsize,
     permits: Arc<Semaphore>,
-    /// Fewer than the connections: appends that wait for a lock leave some for reads.
+    /// Fewer than `permits`, so that appends waiting for a lock leave connections for reads.
     write_permits: Semaphore,
     idle: Mutex<Vec<Idle>>,
-    /// Raised when all connections become stale; a connection of an earlier generation does not go
-    /// back.
+    /// Incremented when all connections become stale. Those of an earlier generation are not
+    /// reused.
     generation: AtomicU64,
-    /// How often a connection was lost, or closed after it had lain idle.
+    /// The number of times a connection was lost, or was found idle for too long.
     losses: AtomicU64,
     statement_timeout: Duration,
     server: Mutex<Option<Arc<Server>>>,
-    /// When those settings were read.
+    /// When `server` was read.
     server_read_at: Mutex<Instant>,
     tracker: incarnation::Tracker,
     refusals: Refusals,
-    /// When the server last said that its disk is full.
+    /// When the server last reported a full disk.
     full_at: Mutex<Option<Instant>>,
 }
 
@@ -236,7 +233,7 @@ impl Inner {
 }
 
 impl Pool {
-    /// Connects when first needed.
+    /// Creates a pool that connects on first use.
     pub(super) fn new(address: Address, size: usize, statement_timeout: Duration) -> Pool {
         Pool(Arc::new(Inner::new(
             Arc::new(ArcSwap::from_pointee(address)),
@@ -245,7 +242,7 @@ impl Pool {
         )))
     }
 
-    /// As many connections again, to a shard behind this vtgate. Both log in alike.
+    /// A pool of the same size for a shard behind this vtgate. Both share their credentials.
     pub(super) fn of_shard(&self, shard: &DatabaseShard) -> Pool {
         let gateway = &self.0;
         Pool(Arc::new(Inner {
@@ -255,82 +252,80 @@ impl Pool {
         }))
     }
 
-    /// The database shard that it leads to.
+    /// The database shard of this pool.
     pub(super) fn shard(&self) -> Option<&DatabaseShard> {
         self.0.shard.as_ref()
     }
 
-    /// Whether its connections have met a vtgate.
+    /// Whether the server is a vtgate.
     pub(super) fn is_vitess(&self) -> bool {
         self.0.dialect.get().is_some_and(Dialect::is_vitess)
     }
 
-    /// Makes sure that there is a connection.
+    /// Ensures that at least one connection is open.
     pub(super) async fn connect_once(&self) -> Result<(), NotConnected> {
         self.borrow(None).await.map(Borrowed::give_back)
     }
 
     /// Runs one statement in the text protocol and returns its rows, in one round trip.
     pub(super) async fn query(&self, statement: &[u8]) -> Result<Vec<Row>, Failure> {
-        self.read(statement, None, usize::MAX).await.map(|answer| answer.rows)
+        self.read(statement, None, usize::MAX).await.map(|output| output.rows)
     }
 
-    /// The same, with the first rows only: up to the one that reaches `bytes_max`. Says whether all
-    /// rows are there. The others are read and dropped one by one.
+    /// Like [`Pool::query`], but keeps rows only up to the one that reaches `bytes_max`, and reads
+    /// and discards the rest. Also returns whether the result is complete.
     pub(super) async fn query_up_to(
         &self,
         statement: &[u8],
         bytes_max: usize,
     ) -> Result<(Vec<Row>, bool), Failure> {
-        self.read(statement, None, bytes_max).await.map(|answer| (answer.rows, answer.is_all))
+        self.read(statement, None, bytes_max).await.map(|output| (output.rows, output.is_all))
     }
 
-    /// As [`Pool::query_up_to`], for a statement that may look at very much: where it takes too
-    /// long, the server is asked to give it up: nobody waits for it any more.
+    /// Like [`Pool::query_up_to`], for a statement that may scan many rows. It is killed shortly
+    /// before the timeout, after which no caller would use its result.
     pub(super) async fn select(
         &self,
         statement: &[u8],
         bytes_max: usize,
     ) -> Result<Vec<Row>, Failure> {
-        let patience = Patience::Time(self.0.statement_timeout * 3 / 4);
-        self.read(statement, Some(patience), bytes_max).await.map(|answer| answer.rows)
+        let abort = Abort::Time(self.0.statement_timeout * 3 / 4);
+        self.read(statement, Some(abort), bytes_max).await.map(|output| output.rows)
     }
 
-    /// As [`Pool::query`], but asks the server after `patience` to abort the statement where it
-    /// still can. The outcome is reported as for any statement. Not for appends: one that is
-    /// committing would no longer wait until it is on a replica.
+    /// Like [`Pool::query`], but asks the server to kill the statement according to `abort`. The
+    /// outcome is reported as usual. Not for appends: killing one that is committing would end its
+    /// wait for a replica.
     pub(super) async fn query_within(
         &self,
         statement: &[u8],
-        patience: Patience,
+        abort: Abort,
     ) -> Result<Vec<Row>, Failure> {
         if self.shard().is_some() {
-            // Vitess lets nobody abort a statement, or say how long it waits for a table.
-            let Patience::Time(time) = patience else { return self.query(statement).await };
+            // Vitess supports neither killing a statement nor setting a timeout for table locks.
+            let Abort::Time(time) = abort else { return self.query(statement).await };
             return timeout(time, self.query(statement)).await.map_err(|_| Failure::TimedOut)?;
         }
         let mut borrowed = self.borrow(None).await.map_err(Failure::NotSent)?;
-        if let (Patience::Locks(_), Some(conn)) = (patience, &mut borrowed.conn) {
-            // There may be no second connection to ask by. This one does not go back.
+        if let (Abort::Locks(_), Some(conn)) = (abort, &mut borrowed.conn) {
+            // No second connection may be available for the kill. This one is not reused.
             borrowed.generation = u64::MAX;
             let set =
                 timeout(self.0.statement_timeout, conn.query_drop("SET lock_wait_timeout = 1"));
             set.await.map_err(|_| Failure::TimedOut)?.map_err(Failure::Sent)?;
         }
-        self.run(Ok(borrowed), statement, Some(patience), usize::MAX)
-            .await
-            .map(|answer| answer.rows)
+        self.run(Ok(borrowed), statement, Some(abort), usize::MAX).await.map(|output| output.rows)
     }
 
     /// Runs a statement that is likely to read.
     async fn read(
         &self,
         statement: &[u8],
-        patience: Option<Patience>,
+        abort: Option<Abort>,
         bytes_max: usize,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<QueryOutput, Failure> {
         if self.shard().is_none() {
-            return self.run(self.borrow(None).await, statement, patience, bytes_max).await;
+            return self.run(self.borrow(None).await, statement, abort, bytes_max).await;
         }
         match select_for_vitess(statement, self.0.statement_timeout * 3 / 4) {
             Some(select) => {
@@ -347,49 +342,49 @@ impl Pool {
         &self,
         borrowed: Result<Borrowed, NotConnected>,
         statement: &[u8],
-        patience: Option<Patience>,
+        abort: Option<Abort>,
         bytes_max: usize,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<QueryOutput, Failure> {
         let mut borrowed = borrowed.map_err(Failure::NotSent)?;
         let Some(conn) = &mut borrowed.conn else {
-            unreachable!("a connection is taken out only at its end")
+            unreachable!("a borrowed connection is present until it is released")
         };
         let id = conn.id();
-        let is_asked = AtomicBool::new(false);
+        let is_kill_sent = AtomicBool::new(false);
         let give_up = async {
-            let Some(patience) = patience else { return std::future::pending().await };
-            Box::pin(self.lose_patience(id, patience)).await;
-            is_asked.store(true, Ordering::Relaxed);
-            // Boxed, since this runs a statement in its turn. Whether it gets through shows in what
-            // becomes of the other one.
+            let Some(abort) = abort else { return std::future::pending().await };
+            Box::pin(self.wait_for_abort(id, abort)).await;
+            is_kill_sent.store(true, Ordering::Relaxed);
+            // Boxed because this recurses. The result is ignored: the outcome of the killed
+            // statement shows whether the kill worked.
             let kill = format!("KILL QUERY {id}");
             let _ = Box::pin(self.query(kill.as_bytes())).await;
             std::future::pending().await
         };
-        let answer = async {
+        let output = async {
             tokio::select! {
-                answer = timeout(self.0.statement_timeout, run_up_to(conn, statement, bytes_max)) => answer,
+                output = timeout(self.0.statement_timeout, run_up_to(conn, statement, bytes_max)) => output,
                 never = give_up => never,
             }
         };
-        match answer.await {
-            // What was asked of the server may still be on its way and would meet the next
-            // statement: that connection is closed.
-            Ok(Ok(answer)) if is_asked.load(Ordering::Relaxed) => Ok(answer),
-            Ok(Ok(answer)) => {
+        match output.await {
+            // The kill may still be in flight and would hit the next statement, so close the
+            // connection.
+            Ok(Ok(output)) if is_kill_sent.load(Ordering::Relaxed) => Ok(output),
+            Ok(Ok(output)) => {
                 borrowed.give_back();
-                Ok(answer)
+                Ok(output)
             }
             Ok(Err(error)) => {
-                if mysql_is_duplicate_key(&error) && !is_asked.load(Ordering::Relaxed) {
+                if mysql_is_duplicate_key(&error) && !is_kill_sent.load(Ordering::Relaxed) {
                     borrowed.give_back();
                 }
                 self.note_error(&error);
                 Err(Failure::Sent(error))
             }
             Err(_) => {
-                // Where this connection got no answer, the other idle ones may be dead as well, and
-                // each would cost its caller the same wait.
+                // The idle connections may be dead as well, and each would cost its caller the same
+                // timeout.
                 self.drop_idle();
                 Err(Failure::TimedOut)
             }
@@ -404,11 +399,11 @@ impl Pool {
         }
     }
 
-    /// Waits until the statement of a connection is to be aborted.
-    async fn lose_patience(&self, id: u32, patience: Patience) {
-        let every = match patience {
-            Patience::Time(time) => return tokio::time::sleep(time).await,
-            Patience::Locks(every) => every,
+    /// Waits until the statement on connection `id` should be killed.
+    async fn wait_for_abort(&self, id: u32, abort: Abort) {
+        let every = match abort {
+            Abort::Time(time) => return tokio::time::sleep(time).await,
+            Abort::Locks(every) => every,
         };
         let works = format!(
             "SELECT 1 FROM information_schema.PROCESSLIST WHERE ID = {id} \
@@ -422,13 +417,13 @@ impl Pool {
         }
     }
 
-    /// How connections are made.
+    /// The address and credentials for new connections.
     pub(super) fn address(&self) -> Arc<Address> {
         self.0.address.load_full()
     }
 
-    /// Makes all connections anew in this way, if the server takes it. They get the privileges that
-    /// their user has by now.
+    /// Replaces all connections with ones to `address`, if the server accepts the login. They get
+    /// the user's current privileges.
     pub(super) async fn log_in_again(&self, address: Address) -> Result<(), NotConnected> {
         match self.connect(&address).await {
             Ok(conn) => close(conn, None),
@@ -440,18 +435,18 @@ impl Pool {
         Ok(())
     }
 
-    /// How many connections are in use, and how many may be.
+    /// The number of connections in use, and their limit.
     pub(super) fn connections(&self) -> (usize, usize) {
         let allowed = self.0.allowed.load(Ordering::Relaxed);
         (allowed.saturating_sub(self.0.permits.available_permits()), allowed)
     }
 
-    /// What the server that was connected to last said about itself.
+    /// The settings of the server that was last connected to.
     pub(super) fn server(&self) -> Option<Arc<Server>> {
         self.0.server.lock().clone()
     }
 
-    /// Reads the settings again if they are old: an operator may change them under open connections.
+    /// Reloads stale settings, because an operator may change them while connections are open.
     pub(super) async fn refresh_server(&self) -> Result<(), Failure> {
         let Some(dialect) = self.0.dialect.get() else { return Ok(()) };
         {
@@ -464,7 +459,7 @@ impl Pool {
         }
         let mut borrowed = self.borrow(None).await.map_err(Failure::NotSent)?;
         let Some(conn) = &mut borrowed.conn else {
-            unreachable!("a connection is taken out only at its end")
+            unreachable!("a borrowed connection is present until it is released")
         };
         let read = timeout(self.0.statement_timeout, Server::read(conn, dialect.clone())).await;
         let read = read.map_err(|_| Failure::TimedOut).inspect_err(|_| self.drop_idle())?;
@@ -474,20 +469,19 @@ impl Pool {
         Ok(())
     }
 
-    /// Whether the server said lately that its disk is full. A small write may get through all the
-    /// same.
+    /// Whether the server recently reported a full disk. A small write may still succeed.
     pub(super) fn is_full(&self) -> bool {
         self.0.full_at.lock().is_some_and(|at| at.elapsed() < FULL_FOR)
     }
 
-    /// How often a connection was lost so far, or closed after it had lain idle for too long: a
-    /// database that crashed while this process stood still shows only there.
+    /// The number of times a connection was lost, or was found idle for too long. The latter is the
+    /// only sign of a database crash while this process was paused.
     pub(super) fn losses(&self) -> u64 {
         self.close_stale();
         self.0.losses.load(Ordering::Acquire)
     }
 
-    /// Closes connections that idled too long, which lie at the bottom.
+    /// Closes connections that were idle for too long. They are at the bottom of the stack.
     fn close_stale(&self) {
         let mut stack = self.0.idle.lock();
         let stale = stack.partition_point(|idle| idle.since.elapsed() >= IDLE_MAX);
@@ -499,8 +493,8 @@ impl Pool {
         }
     }
 
-    /// Closes every connection as soon as it is idle: the server went away or changed its role, so
-    /// the other pooled connections are stale as well.
+    /// Closes every connection as soon as it is idle. Used when the server has failed or changed
+    /// its role, which makes all pooled connections stale.
     pub(super) fn drop_idle(&self) {
         self.0.generation.fetch_add(1, Ordering::Relaxed);
         self.0.losses.fetch_add(1, Ordering::Release);
@@ -509,7 +503,7 @@ impl Pool {
         }
     }
 
-    /// A connection; where `wanted` is given, one that is set up for that.
+    /// Borrows a connection, set up for `wanted` if that is given.
     async fn borrow(&self, wanted: Option<Mode>) -> Result<Borrowed, NotConnected> {
         let pool = Arc::clone(&self.0);
         let deadline = tokio::time::Instant::now() + pool.statement_timeout;
@@ -546,7 +540,7 @@ impl Pool {
             let failed = match changed {
                 Ok(Ok(())) => None,
                 Ok(Err(error)) => Some(mysql_connect_text(&error)),
-                Err(_) => Some("no answer in time".into()),
+                Err(_) => Some("the statement timed out".into()),
             };
             if let Some(reason) = failed {
                 self.drop_idle();
@@ -557,8 +551,8 @@ impl Pool {
         Ok(Borrowed { conn: Some(conn), mode, permit: Some(permit), generation, pool })
     }
 
-    /// Does without one connection for a while, so that callers wait for those that there are.
-    /// False where it is the last one.
+    /// Temporarily shrinks the pool by one connection, so that callers wait for the existing ones.
+    /// Returns `false` if it is the last one.
     fn withhold(&self, permit: OwnedSemaphorePermit) -> bool {
         let fewer = |allowed: usize| (allowed > 1).then(|| allowed - 1);
         if self.0.allowed.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fewer).is_err() {
@@ -573,7 +567,7 @@ impl Pool {
         true
     }
 
-    /// The connection that was used last, of those that are set up as is wanted where there is one.
+    /// Takes the most recently used idle connection, preferring one in the `wanted` mode.
     fn take_idle(&self, wanted: Option<Mode>) -> Option<Idle> {
         self.close_stale();
         let mut stack = self.0.idle.lock();
@@ -590,9 +584,9 @@ impl Pool {
                 Err(reason) => return Ok(Err(reason)),
             };
             if self.0.dialect.get_or_init(|| dialect.clone()).is_vitess() != dialect.is_vitess() {
-                return Ok(Err("a change to Vitess, or from it, takes a new start".into()));
+                return Ok(Err("switching to or from Vitess requires a restart".into()));
             }
-            // vtgate itself has to be asked which shards there are while some of them are away.
+            // A gateway connection must be able to list shards while some are unavailable.
             if self.shard().is_some() || !dialect.is_vitess() {
                 conn.query_drop(dialect.session(lock_wait(self.0.statement_timeout))).await?;
                 if let Some(shard) = self.shard() {
@@ -611,21 +605,21 @@ impl Pool {
                 Err(NotConnected::TooMany(error))
             }
             Ok(Err(error)) if mysql_is_login_refused(&error) && !address.has_tls() => {
-                let hint = "where the server demands TLS, storage.url needs ?ssl-mode=REQUIRED";
+                let hint = "if the server requires TLS, add ?ssl-mode=REQUIRED to storage.url";
                 Err(NotConnected::Other(format!("{}; {hint}", mysql_connect_text(&error))))
             }
             Ok(Err(error)) => Err(NotConnected::Other(mysql_connect_text(&error))),
-            Err(_) => Err(NotConnected::Other("connecting takes too long".into())),
+            Err(_) => Err(NotConnected::Other("the connection attempt timed out".into())),
         }
     }
 
-    /// Keeps the settings that a new connection reported, and warns where they have changed and
-    /// endanger commits.
+    /// Caches the settings that a connection reported, and warns if they have changed and put
+    /// durability at risk.
     fn remember_server(&self, server: Server) {
         *self.0.server_read_at.lock() = Instant::now();
         let mut known = self.0.server.lock();
         if known.as_deref() != Some(&server) {
-            // Opening tells those of the first connection.
+            // The risks of the first connection are logged when the store is opened.
             for risk in server.risks().iter().filter(|_| known.is_some()) {
                 tracing::warn!("{risk}");
             }
@@ -651,12 +645,12 @@ impl Drop for Borrowed {
     }
 }
 
-/// Closes a connection without anybody waiting for it; its permit is free once it is closed.
+/// Closes a connection in the background. Its permit is released once it is closed.
 fn close(conn: Conn, permit: Option<OwnedSemaphorePermit>) {
-    // Without a runtime the process is ending, and the socket closes with it.
+    // Without a runtime the process is exiting, which closes the socket.
     if let Ok(runtime) = tokio::runtime::Handle::try_current() {
         runtime.spawn(async move {
-            // How the server takes the goodbye changes nothing.
+            // The result of the disconnect does not matter.
             let _ = timeout(DISCONNECT_MAX, conn.disconnect()).await;
             drop(permit);
         });

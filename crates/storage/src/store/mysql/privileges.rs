@@ -1,13 +1,13 @@
-//! Which privileges the user lacks, as `SHOW GRANTS` tells: it has those of active roles, too.
+//! Finds the privileges that the user lacks, from `SHOW GRANTS`, which includes active roles.
 //!
-//! One that is given for some table or column counts as there. Where another table lacks it, the
-//! statement that needs it names it.
+//! A privilege granted on any table or column counts as present. If another table lacks it, the
+//! statement that needs it reports that.
 
 use super::pool::Pool;
 use super::rows::Cells;
 use regex::Regex;
 
-/// All that quokka ever uses; the last two on MySQL only.
+/// Every privilege that quokka uses. The last two are needed only on MySQL.
 const USED: [&str; 10] = [
     "SELECT",
     "INSERT",
@@ -21,7 +21,7 @@ const USED: [&str; 10] = [
     "CREATE ROUTINE",
 ];
 
-/// None where the server does not tell. Vitess would show those of its own user.
+/// The missing privileges. Empty if they are unknown: Vitess would report its own user's grants.
 pub(super) async fn lacking(pool: &Pool) -> Vec<&'static str> {
     if pool.is_vitess() {
         return Vec::new();
@@ -48,7 +48,7 @@ fn names(list: &str, privilege: &str) -> bool {
     names.any(|name| name == privilege || name == "ALL PRIVILEGES")
 }
 
-/// Whether what stands behind ON is the database, or in it.
+/// Whether the target after ON includes the database or is inside it.
 fn covers(target: &str, database: &str) -> bool {
     if target.starts_with("*.*") {
         return true;

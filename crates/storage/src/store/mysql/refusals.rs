@@ -1,5 +1,5 @@
-//! Notices that a server which passes the readiness probe refuses every append, for example
-//! because a limit is exhausted or a privilege was revoked.
+//! Detects a server that passes the readiness probe but fails every append, for example because a
+//! limit is exhausted or a privilege was revoked.
 
 use crate::store::error::mysql_lasting_code;
 use crate::store::vitess_error::of_mysql;
@@ -8,12 +8,12 @@ use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long all appends have to fail before the cause counts as lasting.
+/// How long all appends must fail before the cause is considered persistent.
 const LASTING_AFTER: Duration = Duration::from_secs(3);
 /// A node that is not ready gets no commands that could show a recovery, so the verdict expires.
 const EXPIRES_AFTER: Duration = Duration::from_secs(5);
 
-/// The errors that appends have met since the last one succeeded.
+/// The append errors since the last successful append.
 #[derive(Default)]
 pub(super) struct Refusals(Mutex<Option<Streak>>);
 

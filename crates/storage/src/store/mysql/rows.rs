@@ -1,4 +1,4 @@
-//! Rows as the text protocol brings them, read into events.
+//! Decodes text protocol rows into events.
 
 use crate::store::KeptState;
 use crate::store::error::StoreError;
@@ -18,7 +18,7 @@ impl Cells {
         Cells(row.unwrap().into_iter())
     }
 
-    /// All cells, as texts.
+    /// All cells, as strings.
     pub(super) fn texts(row: Row) -> Result<Vec<Option<String>>, StoreError> {
         let mut cells = Cells::new(row);
         let mut texts = Vec::with_capacity(cells.0.len());
@@ -28,7 +28,7 @@ impl Cells {
         Ok(texts)
     }
 
-    /// The next cell, as a text; none where it is NULL.
+    /// The next cell as a string, or `None` if it is NULL.
     pub(super) fn text_or_null(&mut self, column: &str) -> Result<Option<ByteString>, StoreError> {
         match self.0.next() {
             Some(Value::NULL) => Ok(None),
@@ -39,7 +39,7 @@ impl Cells {
         }
     }
 
-    /// The next cell, as a text.
+    /// The next cell, as a string.
     pub(super) fn text(&mut self, column: &str) -> Result<ByteString, StoreError> {
         self.text_or_null(column)?.ok_or_else(|| StoreError::unreadable(column))
     }
@@ -49,7 +49,7 @@ impl Cells {
         self.text(column)?.parse().map_err(|_| StoreError::unreadable(column))
     }
 
-    /// The same; none where it is NULL.
+    /// The next cell as an integer, or `None` if it is NULL.
     fn number_or_null<T: FromStr>(&mut self, column: &str) -> Result<Option<T>, StoreError> {
         let text = self.text_or_null(column)?;
         text.map(|text| text.parse().map_err(|_| StoreError::unreadable(column))).transpose()
@@ -69,15 +69,14 @@ impl Cells {
         KeptState::from_columns(version, state, base)
     }
 
-    /// What a row says of its state, with its entity: a row of `statement::states`.
+    /// Decodes a row of `statement::states`.
     pub(super) fn state(mut self) -> Result<(EntityId, KeptState), StoreError> {
         let id = EntityId::trusted(&self.text("entity_id")?);
         let version = self.number("version")?;
         Ok((id, self.state_of(version)?))
     }
 
-    /// Where an event stands, with its entity: a row of `statement::newest_places` or
-    /// `statement::places`.
+    /// Decodes a row of `statement::newest_places` or `statement::places`.
     pub(super) fn place(mut self) -> Result<(EntityId, Place), StoreError> {
         let id = self.entity_id()?;
         Ok((
@@ -94,7 +93,7 @@ impl Cells {
         Ok(EntityId::trusted(&self.text("entity_id")?))
     }
 
-    /// An event as it is remembered: what a row of `statement::ends` has behind its first column.
+    /// Decodes the columns after the first in a row of `statement::ends`.
     pub(super) fn head(&mut self) -> Result<Head, StoreError> {
         Ok(Head {
             event_id: self.number("event_id")?,

@@ -1,25 +1,25 @@
-//! What a server says about itself, and what quokka makes of it.
+//! Reads a server's version and settings, and evaluates them.
 
 use super::dialect::Dialect;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Row};
 use std::collections::HashMap;
 
-/// Settings of a server that bear on quokka's promises.
+/// The server settings that affect quokka's guarantees.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Server {
     dialect: Dialect,
-    /// Behind Vitess, that of MySQL.
+    /// Behind Vitess, the version of MySQL.
     version: String,
     max_allowed_packet: usize,
     is_read_only: bool,
     flush_log_at_commit: String,
-    /// Whether it has a binary log in files of its own, for which `sync_binlog` counts.
+    /// Whether the binary log is in separate files, so that `sync_binlog` matters.
     has_binlog: bool,
     sync_binlog: String,
-    /// How many connections the user may have; 0 for any number.
+    /// The user's connection limit, or 0 if there is none.
     user_connections_max: usize,
-    /// Whether semi-synchronous replication shows a commit before a replica has acknowledged it.
+    /// Whether semi-synchronous replication exposes a commit before a replica acknowledges it.
     waits_after_commit: bool,
     /// Settings of group replication under which a member may lack acknowledged commits.
     group_risks: Vec<&'static str>,
@@ -33,7 +33,7 @@ pub(super) const INCARNATION: &str = "((UUID_SHORT() >> 24) \
 /// 1 if the server is read-only. Some versions show the setting as a number, others as a word.
 pub(super) const IS_READ_ONLY: &str = "(CONCAT(@@global.read_only) NOT IN ('0', 'OFF'))";
 
-/// The server that has answered a read.
+/// The server that ran a read.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Responder {
     /// See [`INCARNATION`].
@@ -41,7 +41,7 @@ pub(super) struct Responder {
     pub is_read_only: bool,
 }
 
-/// Vitess passes on messages of 16 MiB, with its own words around a statement.
+/// Vitess forwards messages of up to 16 MiB, including its own overhead.
 pub(super) const VITESS_PACKET_MAX: usize = 12 << 20;
 
 const SETTINGS: &str = "SELECT VERSION(), @@max_allowed_packet, @@global.read_only, @@innodb_read_only, \
@@ -59,8 +59,9 @@ impl Server {
         dialect: Dialect,
     ) -> Result<Server, mysql_async::Error> {
         let row: Option<Row> = conn.query_first(SETTINGS).await?;
-        let mut row =
-            row.ok_or_else(|| mysql_async::Error::Other("the server shows no settings".into()))?;
+        let mut row = row.ok_or_else(|| {
+            mysql_async::Error::Other("the server did not report its settings".into())
+        })?;
         let mut next =
             (0..).map(|at| row.take_opt::<String, _>(at).and_then(Result::ok).unwrap_or_default());
         let mut text = || next.next().unwrap_or_default();
@@ -103,18 +104,18 @@ impl Server {
         }
         if value("group_replication_consistency") == "EVENTUAL" {
             self.group_risks.push(
-                "a new primary may take commands before it has applied all earlier ones: \
+                "a new primary may accept commands before it has applied all earlier ones: \
                  set group_replication_consistency=BEFORE_ON_PRIMARY_FAILOVER",
             );
         }
     }
 
-    /// How many connections the user may have, where that is limited.
+    /// The user's connection limit, if there is one.
     pub(super) fn user_connections_max(&self) -> Option<usize> {
         Some(self.user_connections_max).filter(|max| *max > 0)
     }
 
-    /// What people call it.
+    /// The human-readable name and version.
     pub(super) fn name(&self) -> String {
         match &self.dialect {
             Dialect::MySql => format!("MySQL {}", self.version),
@@ -123,24 +124,24 @@ impl Server {
         }
     }
 
-    /// Whether it is of the family of MariaDB.
+    /// Whether it is MariaDB.
     pub(super) fn is_mariadb(&self) -> bool {
         self.dialect == Dialect::MariaDb
     }
 
-    /// The longest statement it takes, in bytes.
+    /// The size limit of a statement, in bytes.
     pub(super) fn max_allowed_packet(&self) -> usize {
         let of_gateway = if self.dialect.is_vitess() { VITESS_PACKET_MAX } else { usize::MAX };
         self.max_allowed_packet.min(of_gateway)
     }
 
-    /// Whether it takes no writes.
+    /// Whether it is read-only.
     pub(super) fn is_read_only(&self) -> bool {
         self.is_read_only
     }
 
-    /// Whether a row that can be read is durable already: the binary log is synced before a commit
-    /// becomes visible, and a semi-synchronous replica has acknowledged it by then.
+    /// Whether every readable row is already durable. That requires that the binary log is synced,
+    /// and any semi-synchronous replica has acknowledged the commit, before it becomes visible.
     pub(super) fn shows_only_durable_rows(&self) -> bool {
         self.has_binlog
             && self.sync_binlog == "1"
@@ -148,7 +149,7 @@ impl Server {
             && !self.waits_after_commit
     }
 
-    /// Why quokka cannot use it.
+    /// The reason quokka cannot use this server, if any.
     pub(super) fn unsuitable(&self) -> Option<String> {
         let oldest = if self.is_mariadb() { (10, 11, 0) } else { (8, 0, 33) };
         let mut numbers = self
@@ -158,18 +159,15 @@ impl Server {
         let mut next = || numbers.next().unwrap_or(0);
         let version = (next(), next(), next());
         (version < oldest).then(|| {
-            format!(
-                "it is {}, but MySQL 8.0.33 or MariaDB 10.11 is the oldest that quokka supports",
-                self.name()
-            )
+            format!("it is {}, but MySQL 8.0.33 or MariaDB 10.11 or later is required", self.name())
         })
     }
 
-    /// Which settings break the promise of durability, in words.
+    /// Warnings about settings that break the durability guarantee.
     pub(super) fn risks(&self) -> Vec<String> {
         let risk = |name: &str, value: &str| {
             format!(
-                "answered commands can be lost in a crash of the database: {name}={value}, set it to 1"
+                "acknowledged commands can be lost in a database crash: {name}={value}, set it to 1"
             )
         };
         let mut risks: Vec<String> = self.group_risks.iter().map(ToString::to_string).collect();
@@ -184,7 +182,7 @@ impl Server {
     }
 }
 
-/// Some versions show a switch as a number, others as a word.
+/// Parses a boolean setting. Some versions report it as a number, others as a word.
 pub(super) fn is_on(value: &str) -> bool {
     !matches!(value, "0" | "OFF" | "")
 }
@@ -209,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn old_servers_are_refused() {
+    fn old_servers_are_unsupported() {
         for (version, fine) in [
             ("8.0.32", false),
             ("8.0.4-rc-log", false),
@@ -259,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_count_as_durable_only_where_the_binary_log_is_synced_first() {
+    fn rows_are_durable_only_if_the_binary_log_is_synced_first() {
         assert!(server("9.7.4").shows_only_durable_rows());
         assert!(!Server { has_binlog: false, ..server("9.7.4") }.shows_only_durable_rows());
         assert!(!Server { sync_binlog: "0".into(), ..server("9.7.4") }.shows_only_durable_rows());

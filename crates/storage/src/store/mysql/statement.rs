@@ -1,9 +1,9 @@
-//! The statements, as text: values get into them by [`Statement::text`] and by numbers only, names
-//! by [`table`] only.
+//! Builds SQL statements. Values are added only as numbers or through [`Statement::text`], and
+//! table names only through [`table`].
 //!
-//! All statements go through the text protocol: one round trip each, without a prepared statement
-//! on every connection to keep alive. The session's `sql_mode` lets a backslash escape (see
-//! `pool`).
+//! All statements use the text protocol, which takes one round trip and needs no prepared
+//! statements on each connection. The session's `sql_mode` enables backslash escapes (see
+//! `dialect`).
 
 mod insert;
 mod text;
@@ -11,46 +11,49 @@ mod text;
 use super::server::{INCARNATION, IS_READ_ONLY};
 use crate::store::{Content, Lease};
 pub(super) use insert::{
-    Edition, NOW, Rows, SET_TIME, call_append_all, insert, set_time, transaction,
+    FenceCheck, NOW, Rows, SET_TIME, call_append_all, insert, set_time, transaction,
 };
 use quokka_core::{CommandId, EntityId, EntityType, Partition, Version};
 use std::ops::RangeInclusive;
 pub(super) use text::{Statement, table, with_values};
 
-/// Columns of a whole event in the order in which rows are read; `state` and `state_base` follow.
+/// The columns of an event, in the order in which they are decoded. `state` and `state_base`
+/// follow.
 const COLUMNS: &str = "event_id, entity_id, version, command_id, command_name, outcome, handler_version, request, response, handled_at, \
     TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', committed_at), bundle_id, bundle_size, bundle_index, caller, shape, tasks";
 
-/// Whether a read waits for the commits that are under way.
+/// Whether a read waits for commits in flight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Sight {
+pub(super) enum ReadMode {
     AtOnce,
-    /// A two-phase commit shows on one server before the other, where its rows are written and
-    /// locked by then. So who has seen a part of it and then reads in this way sees all of it.
+    /// A two-phase commit becomes visible on one server before the other, where its rows are
+    /// already written and locked. A reader that has seen part of it sees all of it with a locking
+    /// read.
     AfterCommits,
 }
 
-impl Sight {
+impl ReadMode {
     fn lock(self) -> &'static str {
         match self {
-            Sight::AtOnce => "",
-            Sight::AfterCommits => " LOCK IN SHARE MODE",
+            ReadMode::AtOnce => "",
+            ReadMode::AfterCommits => " LOCK IN SHARE MODE",
         }
     }
 }
 
 /// The largest event id of a partition.
-pub(super) fn head(partition: &Partition, sight: Sight) -> Statement {
-    let (table, shard, lock) = (table(&partition.entity_type), partition.shard, sight.lock());
+pub(super) fn head(partition: &Partition, read_mode: ReadMode) -> Statement {
+    let (table, shard, lock) = (table(&partition.entity_type), partition.shard, read_mode.lock());
     Statement::new(&format!(
         "SELECT COALESCE(MAX(event_id), 0) FROM {table} WHERE shard = {shard}{lock}"
     ))
 }
 
-/// The heads of partitions, each with its place in `partitions`, 0 where one has no events; behind
-/// them what all nodes have to know of the log, and which server answers. Each MAX is one dive into the index before anything
-/// is run; a GROUP BY would be as good only where the server's statistics are, since one of the
-/// servers then reads the whole table instead of jumping.
+/// Selects the head of each partition (0 if it is empty) with its index in `partitions`, followed
+/// by the state of the log and the identity of the server.
+///
+/// Each MAX is one index dive during optimization. A GROUP BY would depend on accurate statistics,
+/// without which one of the engines scans the whole table.
 pub(super) fn heads(partitions: &[Partition]) -> Statement {
     let mut statement = Statement(Vec::new());
     for (place, partition) in partitions.iter().enumerate() {
@@ -62,8 +65,8 @@ pub(super) fn heads(partitions: &[Partition]) -> Statement {
     with_log(statement, partitions.len())
 }
 
-/// The same with one SELECT for each entity type, which dives once for each shard of a list. For
-/// Vitess, where reading a SELECT costs more than running it.
+/// Like `heads`, with one SELECT per entity type and one index dive per shard. Used on Vitess,
+/// where parsing a SELECT costs more than running it.
 pub(super) fn heads_by_lists(partitions: &[Partition]) -> Statement {
     let (mut statement, mut first) = (Statement(Vec::new()), 0);
     for of_type in partitions.chunk_by(|one, next| one.entity_type == next.entity_type) {
@@ -92,9 +95,9 @@ fn with_log(mut statement: Statement, heads: usize) -> Statement {
     statement
 }
 
-/// Of each partition the newest event and the one at the place that is given, each behind the
-/// partition's place in `wanted`; then what all nodes have to know of the log, and at the place
-/// after the last one, which server answers.
+/// Selects the newest event and the requested event of each partition, each prefixed with its index
+/// in `wanted`. Then selects the state of the log and, under the next index, the identity of the
+/// server.
 pub(super) fn ends(wanted: &[(Partition, u64)]) -> Statement {
     let mut statement = Statement(Vec::new());
     for (place, (partition, known)) in wanted.iter().enumerate() {
@@ -111,7 +114,7 @@ pub(super) fn ends(wanted: &[(Partition, u64)]) -> Statement {
     statement
 }
 
-/// Puts another number in the place of `restored`, where that is still as it was seen.
+/// Sets `restored` to `next` if it still equals `seen`.
 pub(super) fn raise_restored(seen: u64, next: u64) -> Statement {
     Statement::new(&format!(
         "UPDATE quokka_log SET restored = {next} WHERE id = 1 AND restored = {seen}"
@@ -141,14 +144,19 @@ fn select(entity_type: &EntityType, content: Content) -> Statement {
     by_version(&format!("{COLUMNS}, {state}"), entity_type)
 }
 
-/// `(entity_id, version)` is the newest one of each id. Each MAX is one dive into the index, done
-/// before the rows are read, which are then a few ranges of the same index: the fastest way on both
-/// servers that never walks an entity's versions.
-fn are_newest(statement: &mut Statement, entity_type: &EntityType, ids: &[EntityId], sight: Sight) {
+/// Appends the condition that `(entity_id, version)` is the newest of each id. Each MAX is one
+/// index dive before the rows are read as a few ranges of the same index. On both engines, this is
+/// the fastest form that never scans an entity's versions.
+fn are_newest(
+    statement: &mut Statement,
+    entity_type: &EntityType,
+    ids: &[EntityId],
+    read_mode: ReadMode,
+) {
     let table = table(entity_type);
     statement.sql("(entity_id, version) IN (").list(ids, |statement, id| {
         statement.sql("(").text(id.as_str()).sql(",(SELECT MAX(version) FROM ").sql(&table);
-        statement.sql(" WHERE entity_id = ").text(id.as_str()).sql(sight.lock()).sql("))");
+        statement.sql(" WHERE entity_id = ").text(id.as_str()).sql(read_mode.lock()).sql("))");
     });
     statement.sql(")");
 }
@@ -156,24 +164,28 @@ fn are_newest(statement: &mut Statement, entity_type: &EntityType, ids: &[Entity
 /// The newest event of each id.
 pub(super) fn newest(entity_type: &EntityType, ids: &[EntityId]) -> Statement {
     let mut statement = select(entity_type, Content::Whole);
-    are_newest(&mut statement, entity_type, ids, Sight::AtOnce);
+    are_newest(&mut statement, entity_type, ids, ReadMode::AtOnce);
     statement
 }
 
-/// Columns that say where an event stands.
+/// The columns of an event's position.
 const PLACE: &str =
     "entity_id, version, event_id, TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', committed_at)";
 
-/// Where the newest event of each id stands.
-pub(super) fn newest_places(entity_type: &EntityType, ids: &[EntityId], sight: Sight) -> Statement {
+/// The position of the newest event of each id.
+pub(super) fn newest_places(
+    entity_type: &EntityType,
+    ids: &[EntityId],
+    read_mode: ReadMode,
+) -> Statement {
     let mut statement = by_version(PLACE, entity_type);
-    are_newest(&mut statement, entity_type, ids, sight);
-    statement.sql(sight.lock());
+    are_newest(&mut statement, entity_type, ids, read_mode);
+    statement.sql(read_mode.lock());
     statement
 }
 
-/// Those of the ids that have a first event. Rows of other transactions beside them cost nothing,
-/// while [`newest`] has to pass over those that it may not see yet.
+/// The ids that have a first event. Neighboring uncommitted rows cost nothing here, whereas
+/// [`newest`] has to skip them.
 pub(super) fn have_begun(entity_type: &EntityType, ids: &[EntityId]) -> Statement {
     let mut statement = by_version("entity_id", entity_type);
     statement.sql("entity_id IN (");
@@ -181,7 +193,7 @@ pub(super) fn have_begun(entity_type: &EntityType, ids: &[EntityId]) -> Statemen
     statement
 }
 
-/// Where some versions of an entity stand.
+/// The positions of some versions of an entity.
 pub(super) fn places(entity_type: &EntityType, id: &EntityId, versions: &[Version]) -> Statement {
     let mut statement = by_version(PLACE, entity_type);
     statement.sql("entity_id = ").text(id.as_str()).sql(" AND version IN (");
@@ -195,7 +207,7 @@ pub(super) fn places(entity_type: &EntityType, id: &EntityId, versions: &[Versio
 pub(super) fn find(
     entity_type: &EntityType,
     commands: &[(EntityId, CommandId)],
-    sight: Sight,
+    read_mode: ReadMode,
 ) -> Statement {
     let mut statement = Statement::new("SELECT ");
     statement.sql(COLUMNS).sql(", NULL, NULL FROM ").sql(&table(entity_type));
@@ -205,11 +217,11 @@ pub(super) fn find(
             statement.sql("(").text(id.as_str()).sql(",").text(command_id.as_str()).sql(")");
         },
     );
-    statement.sql(")").sql(sight.lock());
+    statement.sql(")").sql(read_mode.lock());
     statement
 }
 
-/// What the rows of some entities, each between two versions, say of their states.
+/// The stored states of some entities, each in a range of versions.
 pub(super) fn states(
     entity_type: &EntityType,
     wanted: &[(EntityId, RangeInclusive<Version>)],
@@ -228,8 +240,7 @@ pub(super) fn states(
     statement
 }
 
-/// The columns that a table of an earlier version of the schema lacks, each with the definition
-/// that the file of the table gives it.
+/// The columns that a table of an earlier format may lack, as defined in the schema file.
 pub(super) const ADDED: [(&str, &str); 7] = [
     (
         "state_base",
@@ -261,7 +272,7 @@ pub(super) const ADDED: [(&str, &str); 7] = [
     ),
 ];
 
-/// Adds some of the columns of [`ADDED`], all of them or none.
+/// Atomically adds some of the columns of [`ADDED`].
 pub(super) fn add_columns(entity_type: &EntityType, columns: &[(&str, &str)]) -> Statement {
     let mut statement = Statement::new("ALTER TABLE ");
     statement.sql(&table(entity_type)).list(columns, |statement, (name, definition)| {
@@ -293,12 +304,12 @@ pub(super) fn versions(
     statement
 }
 
-/// The ids that come next after one, existing or not: at most `limit`, of the first `entries`
-/// entries of the index.
+/// The next ids above `after`, whether or not their entities exist: at most `limit`, from the first
+/// `entries` index entries.
 ///
-/// The servers can jump from id to id in this index, but only one of them does so whatever its
-/// statistics say; so the reading is bounded here. An id with more entries than that is passed in
-/// one step, since the next statement starts after it.
+/// Both engines can skip from id to id in this index, but only one does so regardless of its
+/// statistics, so the scan is bounded here. An id with more entries is skipped in one step, because
+/// the next statement starts after it.
 pub(super) fn ids_after(
     entity_type: &EntityType,
     after: &str,
@@ -312,12 +323,12 @@ pub(super) fn ids_after(
     statement
 }
 
-/// The first id after this one that has a state among that many entries; where none has, the id of
-/// the last of them, and NULL where there is no entry.
+/// The first id above `after` that has a state within `entries` index entries. If there is none,
+/// returns the id of the last entry, or NULL if there are no entries.
 ///
-/// What comes out has to be looked at once more: it may be deleted, and of the last id, only some
-/// entries may have been seen. An id with a great many entries is passed in one step, since the
-/// next statement starts after it.
+/// The result must be checked again: the entity may be deleted, and only some entries of the last
+/// id may have been scanned. An id with many entries is skipped in one step, because the next
+/// statement starts after it.
 pub(super) fn next_existing(entity_type: &EntityType, after: &str, entries: usize) -> Statement {
     let mut statement = Statement::new(
         "SELECT COALESCE(MIN(IF(is_there, entity_id, NULL)), MAX(entity_id)) AS entity_id FROM (",
@@ -328,15 +339,15 @@ pub(super) fn next_existing(entity_type: &EntityType, after: &str, entries: usiz
     statement
 }
 
-/// Those of the ids that exist, with their newest versions.
+/// The ids whose entities exist, with their newest versions.
 pub(super) fn existing(entity_type: &EntityType, ids: &[EntityId]) -> Statement {
     let mut statement = by_version("entity_id, version", entity_type);
-    are_newest(&mut statement, entity_type, ids, Sight::AtOnce);
+    are_newest(&mut statement, entity_type, ids, ReadMode::AtOnce);
     statement.sql(" AND state IS NOT NULL ORDER BY entity_id");
     statement
 }
 
-/// A tiny write; what was committed before it is durable once it is.
+/// A tiny write. Once it is durable, so is everything committed before it.
 pub(super) fn barrier(slot: u16) -> Statement {
     Statement::new(&format!(
         "INSERT INTO quokka_barrier (slot, writes) VALUES ({slot}, 1) \
@@ -344,7 +355,7 @@ pub(super) fn barrier(slot: u16) -> Statement {
     ))
 }
 
-/// Puts a lease in the place of one that was seen; where none was, enters it.
+/// Replaces the lease if it equals `seen`, or inserts it if `seen` is `None`.
 pub(super) fn swap_lease(seen: Option<&Lease>, next: &Lease, member: &str) -> Statement {
     let mut statement = Statement::new(if seen.is_some() { "UPDATE" } else { "INSERT INTO" });
     statement.sql(" quokka_lease SET id = 1, holder = ").text_or_null(next.holder.as_deref());
@@ -357,13 +368,12 @@ pub(super) fn swap_lease(seen: Option<&Lease>, next: &Lease, member: &str) -> St
     statement
 }
 
-/// Enters a log of which nothing was archived, erased or restored yet; a duplicate key where there
-/// is one.
+/// Inserts the initial row of `quokka_log`. Fails with a duplicate key if it exists.
 pub(super) fn insert_log() -> Statement {
     Statement::new("INSERT INTO quokka_log (id, edition, erased, restored) VALUES (1, 0, 0, 0)")
 }
 
-/// Enters the database's one row; a duplicate key where it has one.
+/// Inserts the single row of `quokka_meta`. Fails with a duplicate key if it exists.
 pub(super) fn insert_meta(schema_version: u32, shards: u16, secret: &[u8; 32]) -> Statement {
     let secret = data_encoding::HEXLOWER.encode(secret);
     Statement::new(&format!(
@@ -372,23 +382,23 @@ pub(super) fn insert_meta(schema_version: u32, shards: u16, secret: &[u8; 32]) -
     ))
 }
 
-/// Makes a table from its file; `{table}` in it is the table's name. The semicolon-free text is one
-/// statement.
+/// Creates a table from its schema file, replacing `{table}` with its name. The file must be one
+/// statement without semicolons.
 pub(super) fn create(file: &str, table: &str) -> Statement {
     Statement::new(&file.replace("{table}", table))
 }
 
-/// Reads no row: it shows that the table is there.
+/// Checks that a table exists, without reading any row.
 pub(super) fn select_nothing(table: &str) -> Statement {
     Statement::new(&format!("SELECT 1 FROM {table} LIMIT 0"))
 }
 
-/// Inserts no row: it shows that rows may be inserted and read.
+/// Checks that rows may be inserted and read, without inserting any.
 pub(super) fn insert_nothing(table: &str) -> Statement {
     Statement::new(&format!("INSERT INTO {table} SELECT * FROM {table} WHERE FALSE"))
 }
 
-/// The tables that have all of these columns; a view is none.
+/// The tables that have all of these columns, excluding views.
 pub(super) fn tables(columns: &[&str]) -> Statement {
     let mut statement = Statement::new(
         "SELECT TABLE_NAME FROM information_schema.COLUMNS JOIN information_schema.TABLES USING (TABLE_SCHEMA, TABLE_NAME) WHERE TABLE_SCHEMA = DATABASE() AND TABLE_TYPE = 'BASE TABLE' AND COLUMN_NAME IN (",
@@ -414,7 +424,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn literals_escape_what_would_end_or_change_them() {
+    fn literals_escape_special_characters() {
         for (text, literal) in [
             ("", "''"),
             ("plain \u{1f363} \"quoted\" %_", "'plain \u{1f363} \"quoted\" %_'"),

@@ -1,4 +1,4 @@
-//! The store on a server.
+//! The store for one MySQL or MariaDB server.
 
 use super::address::Address;
 use super::barrier::Barrier;
@@ -8,11 +8,11 @@ use super::fence::{fence, fence_shapeless};
 use super::findings::{clock_offset, findings};
 use super::migrate::migrate;
 use super::open::{self, Changes};
-use super::pool::{Failure, Patience, Pool};
+use super::pool::{Abort, Failure, Pool};
 use super::rows::Cells;
 use super::server::{self, INCARNATION, IS_READ_ONLY, Responder};
 use super::statement;
-use super::statement::{Sight, Statement};
+use super::statement::{ReadMode, Statement};
 use crate::store::error::{AppendError, OpenError, StoreError, mysql_is_killed};
 use crate::store::{
     Cells as TextCells, Content, Dialect, EVENT_COLUMNS, End, EventStore, FIRST_READ, Findings,
@@ -30,23 +30,21 @@ use std::collections::{HashMap, HashSet};
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
-/// How many entities or commands one statement names.
+/// The maximum number of entities or commands in one statement.
 const CHUNK: usize = 500;
-/// How many entries of the index a listing looks at for each entity wanted, before it goes on with
-/// another statement.
+/// The number of index entries that one statement of a listing scans per requested entity.
 const ENTRIES_PER_ID: usize = 8;
-/// The fewest ids a listing looks at in one statement, so that entities that do not exist are
-/// passed quickly.
+/// The minimum number of ids per statement of a listing, to skip nonexistent entities quickly.
 const LIST_MIN: usize = 100;
-/// About how many entries of entities that do not exist a listing passes.
+/// The approximate number of entries of nonexistent entities that one page skips.
 const PASS_MAX: usize = 5000;
-/// How many partitions one statement asks for their heads.
+/// The maximum number of partition heads in one statement.
 const HEADS_CHUNK: usize = 512;
-/// The most bytes of events that one append may take, however much the server would take.
+/// The size limit of an append, even if the server allows more.
 const APPEND_BYTES_MAX: usize = 8 << 20;
-/// How long the write may take that shows whether the server takes writes.
-const PROBE_PATIENCE: Duration = Duration::from_millis(700);
-/// What the server's limit for statements counts besides the statement.
+/// The timeout of the write in the readiness probe.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(700);
+/// The protocol overhead that counts towards the server's packet limit.
 const PACKET_OVERHEAD: usize = 1024;
 
 /// Checks a URL, as far as that is possible without a server.
@@ -60,15 +58,15 @@ const EVENTS: &str = include_str!("../../../assets/schema/mysql/events.sql");
 pub struct MysqlStore {
     pub(super) pool: Pool,
     shards: ShardCount,
-    /// Those whose events are here.
+    /// The shards whose events are on this server.
     held: Vec<ShardId>,
     identity: LogIdentity,
     barrier: Barrier,
     combiner: Combiner,
 }
 
-/// The entity types whose tables have these names. A table whose name no entity type can have
-/// belongs to another program.
+/// Converts table names to entity types. A table whose name is not a valid type name belongs to
+/// another application.
 pub(super) fn entity_types(rows: Vec<Row>) -> Result<Vec<EntityType>, StoreError> {
     let mut found = Vec::new();
     for row in rows {
@@ -79,12 +77,12 @@ pub(super) fn entity_types(rows: Vec<Row>) -> Result<Vec<EntityType>, StoreError
 }
 
 impl MysqlStore {
-    /// Connects to a single server, makes the database and quokka's own tables where they are
-    /// missing, and checks that they fit this program and its options.
+    /// Connects to a single server, creates the database and quokka's own tables if they are
+    /// missing, and checks that they match this binary and its options.
     pub async fn open(options: &Options) -> Result<MysqlStore, OpenError> {
         let pool = open::connect_or_create(options, Changes::Allowed).await?;
         if pool.is_vitess() {
-            return Err(OpenError::Unsuitable("it is Vitess, which store::open opens".into()));
+            return Err(OpenError::Unsuitable("it is Vitess; use store::open instead".into()));
         }
         let identity = open::prepare(&pool, options).await?;
         Ok(MysqlStore::on(pool, identity, options.shards))
@@ -93,18 +91,18 @@ impl MysqlStore {
     pub(super) fn on(pool: Pool, identity: LogIdentity, shards: ShardCount) -> MysqlStore {
         let is_here = |shard: &ShardId| pool.shard().is_none_or(|here| here.holds(*shard));
         let held: Vec<ShardId> = (0..shards.get()).map(ShardId).filter(is_here).collect();
-        // Behind Vitess, the row of a slot belongs where the shard of that number is.
+        // On Vitess, the row of a slot is stored with the shard of the same number.
         let slot = held.choose(&mut rand::rng()).filter(|_| pool.shard().is_some());
         let barrier = slot.map_or_else(Barrier::new, |slot| Barrier::at(slot.0));
         let combiner = Combiner::new(pool.clone(), identity.clone());
         MysqlStore { combiner, pool, shards, held, identity, barrier }
     }
 
-    /// How what decides about a bundle is read.
-    fn sight(&self) -> Sight {
+    /// The mode of the reads that decide the outcome of a bundle.
+    fn read_mode(&self) -> ReadMode {
         match self.pool.shard() {
-            Some(shard) if !shard.is_alone() => Sight::AfterCommits,
-            Some(_) | None => Sight::AtOnce,
+            Some(shard) if !shard.is_alone() => ReadMode::AfterCommits,
+            Some(_) | None => ReadMode::AtOnce,
         }
     }
 
@@ -112,8 +110,7 @@ impl MysqlStore {
         self.pool.query(statement.as_bytes()).await.map_err(read_error)
     }
 
-    /// The rows of several entities; fails where they take more than `bytes_max` and are not those
-    /// of one alone.
+    /// Reads the rows of some entities. Fails if there are several and they exceed `bytes_max`.
     async fn rows_within(
         &self,
         statement: Statement,
@@ -126,9 +123,8 @@ impl MysqlStore {
         if is_all { Ok(rows) } else { Err(StoreError::TooLarge) }
     }
 
-    /// Events in the order of their places, each statement starting after the last one. Nobody
-    /// knows how large they are, so the first statement asks for few, and each further one for as
-    /// many as should fit.
+    /// Reads events in order, each statement resuming after the previous one. Their size is
+    /// unknown, so the first statement requests few, and each later one as many as should fit.
     async fn in_order(
         &self,
         statement: impl Fn(u64, usize) -> Statement + Send + Sync,
@@ -162,7 +158,7 @@ impl MysqlStore {
         Ok(read)
     }
 
-    /// Adds those of the ids that exist to a listing.
+    /// Adds the entities that exist among `ids` to a listing.
     async fn add_existing(
         &self,
         entity_type: &EntityType,
@@ -176,20 +172,21 @@ impl MysqlStore {
         Ok(())
     }
 
-    /// Only a database shard is used before it has told its settings.
+    /// The fallback applies only to a database shard, which may be used before its settings are
+    /// known.
     fn max_allowed_packet(&self) -> usize {
         self.pool.server().map_or(server::VITESS_PACKET_MAX, |server| server.max_allowed_packet())
     }
 
-    /// The most bytes that an INSERT may take. Escaping may double what is appended, hence the
-    /// factor.
+    /// The size limit of an INSERT, in bytes. The factor allows for escaping, which may double the
+    /// data.
     pub(super) fn statement_max(&self) -> usize {
         self.max_allowed_packet().min(2 * APPEND_BYTES_MAX).saturating_sub(PACKET_OVERHEAD)
     }
 }
 
-/// The ids in their order, without duplicates.
-fn each_once(ids: &[EntityId]) -> Vec<EntityId> {
+/// The ids, sorted and deduplicated.
+fn sorted_unique(ids: &[EntityId]) -> Vec<EntityId> {
     let mut wanted = ids.to_vec();
     wanted.sort();
     wanted.dedup();
@@ -219,7 +216,7 @@ impl EventStore for MysqlStore {
         open::create_table(&self.pool, EVENTS, &statement::table(entity_type))
             .await
             .map_err(setup_error)?;
-        // A table of this name may have been made by another program. Without the three unique
+        // Another application may have created a table with this name. Without the three unique
         // keys, none of quokka's guarantees would hold.
         let mut keys = Vec::new();
         for row in self.rows(statement::keys(entity_type)).await? {
@@ -240,7 +237,7 @@ impl EventStore for MysqlStore {
     }
 
     async fn head(&self, partition: &Partition) -> Result<u64, StoreError> {
-        let rows = self.rows(statement::head(partition, self.sight())).await?;
+        let rows = self.rows(statement::head(partition, self.read_mode())).await?;
         let row = rows.into_iter().next().ok_or_else(|| StoreError::unreadable("event_id"))?;
         Cells::new(row).number("event_id")
     }
@@ -263,7 +260,7 @@ impl EventStore for MysqlStore {
         ids: &[EntityId],
         bytes_max: usize,
     ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
-        let wanted = each_once(ids);
+        let wanted = sorted_unique(ids);
         let (mut found, mut bytes_left) = (HashMap::with_capacity(wanted.len()), bytes_max);
         for chunk in wanted.chunks(CHUNK) {
             let statement = statement::newest(entity_type, chunk);
@@ -282,8 +279,9 @@ impl EventStore for MysqlStore {
         ids: &[EntityId],
     ) -> Result<Vec<Option<Place>>, StoreError> {
         let mut found = HashMap::with_capacity(ids.len());
-        for chunk in each_once(ids).chunks(CHUNK) {
-            for row in self.rows(statement::newest_places(entity_type, chunk, self.sight())).await?
+        for chunk in sorted_unique(ids).chunks(CHUNK) {
+            for row in
+                self.rows(statement::newest_places(entity_type, chunk, self.read_mode())).await?
             {
                 let (id, place) = Cells::new(row).place()?;
                 found.insert(id, place);
@@ -298,7 +296,7 @@ impl EventStore for MysqlStore {
         ids: &[EntityId],
     ) -> Result<Vec<bool>, StoreError> {
         let mut found = HashSet::with_capacity(ids.len());
-        for chunk in each_once(ids).chunks(CHUNK) {
+        for chunk in sorted_unique(ids).chunks(CHUNK) {
             for row in self.rows(statement::have_begun(entity_type, chunk)).await? {
                 found.insert(Cells::new(row).entity_id()?);
             }
@@ -338,7 +336,7 @@ impl EventStore for MysqlStore {
     ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
         let (mut found, mut bytes_left) = (HashMap::with_capacity(commands.len()), bytes_max);
         for chunk in commands.chunks(CHUNK) {
-            let statement = statement::find(entity_type, chunk, self.sight());
+            let statement = statement::find(entity_type, chunk, self.read_mode());
             for row in self.rows_within(statement, commands.len(), bytes_left).await? {
                 let stored = Cells::new(row).event()?;
                 bytes_left = bytes_left.saturating_sub(stored.event.weight());
@@ -415,8 +413,8 @@ impl EventStore for MysqlStore {
             passed += ids.len() + before - entities.len();
             after = Some(last.clone());
             if entities.len() == before {
-                // Creations that were refused, and perhaps thousands of them: the server passes
-                // many by itself.
+                // These are rejected creations, and thousands more may follow. Let the server skip
+                // many in one statement.
                 let next = statement::next_existing(entity_type, last.as_str(), PASS_MAX);
                 let Some(row) = self.rows(next).await?.into_iter().next() else { break };
                 let Some(candidate) = Cells::new(row).text_or_null("entity_id")? else { break };
@@ -466,7 +464,7 @@ impl EventStore for MysqlStore {
 
     async fn ends(&self, wanted: &[(Partition, u64)]) -> Result<(Vec<End>, LogNow), StoreError> {
         let (mut ends, mut log) = (vec![End::default(); wanted.len()], LogNow::default());
-        // At least one statement, for the log itself.
+        // Run at least one statement, to read the state of the log.
         for (number, wanted) in
             wanted.chunks(HEADS_CHUNK).chain(wanted.is_empty().then_some(wanted)).enumerate()
         {
@@ -560,7 +558,7 @@ impl SqlStore for MysqlStore {
     async fn execute(&self, statements: Vec<Sql>) -> Result<u64, StoreError> {
         let mut touched = 0;
         for sql in &statements {
-            // What prepares tables holds no user's data, so its errors may quote the server.
+            // Setup statements contain no user data, so their errors may quote the server.
             let error = if sql.values.is_empty() { setup_error } else { read_error };
             let statement = statement::with_values(sql)?;
             let outcome = match sql.changes_schema() {
@@ -610,16 +608,15 @@ impl Store for MysqlStore {
             return Err(StoreError::Unavailable(format!("appends keep failing with error {code}")));
         }
         if self.pool.is_full() {
-            return Err(StoreError::Unavailable("the disk of the server is full".into()));
+            return Err(StoreError::Unavailable("the server's disk is full".into()));
         }
-        // Only a write shows whether writes get through: a backup's lock, for one, is seen in no
-        // setting.
+        // Only a write proves that writes succeed. No setting shows a backup's lock, for example.
         let (probe, began) = (statement::barrier(self.barrier.slot()), Instant::now());
-        let too_slow = || StoreError::Unavailable("a write does not get through in time".into());
-        match self.pool.query_within(probe.as_bytes(), Patience::Time(PROBE_PATIENCE)).await {
+        let too_slow = || StoreError::Unavailable("a test write timed out".into());
+        match self.pool.query_within(probe.as_bytes(), Abort::Time(PROBE_TIMEOUT)).await {
             Err(Failure::Sent(error)) if mysql_is_killed(&error) => Err(too_slow()),
             // MariaDB reports success if the kill ends its wait for a semi-synchronous replica.
-            Ok(_) if began.elapsed() >= PROBE_PATIENCE => Err(too_slow()),
+            Ok(_) if began.elapsed() >= PROBE_TIMEOUT => Err(too_slow()),
             outcome => outcome.map(drop).map_err(read_error),
         }
     }

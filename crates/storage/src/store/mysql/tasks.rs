@@ -1,6 +1,5 @@
-//! The statements that write `quokka_tasks` in the transaction of an append. They reach rows by
-//! their primary keys and in the order of those, so appends hold each other up only where they are
-//! about the same task.
+//! The statements that write `quokka_tasks` in the transaction of an append. They access rows by
+//! primary key and in key order, so appends block each other only if they touch the same task.
 
 use super::statement::Statement;
 use crate::store::tasks::NOW;
@@ -8,15 +7,15 @@ use quokka_core::EntityId;
 use quokka_core::tasks::{Effects, Firing, First, IfIdentical, NewTask, TaskKey};
 use std::collections::BTreeMap;
 
-/// How many tasks one DELETE names: the servers plan longer lists in other ways.
+/// The maximum number of tasks in one DELETE. Longer lists get different query plans.
 const NAMED_MAX: usize = 400;
-const TIMES_ANEW: &str =
+const RESET_TIMES: &str =
     "planned_at = VALUES(planned_at), due_at = VALUES(due_at), attempts = 0, reason = NULL";
-const REST_ANEW: &str = "version = VALUES(version), address = VALUES(address), \
+const RESET_REST: &str = "version = VALUES(version), address = VALUES(address), \
     webhook_id = VALUES(webhook_id), options = VALUES(options), answer = NULL, \
     origin = VALUES(origin), first_at = VALUES(first_at)";
 
-/// For appends that share a transaction: about the tasks of those entities that are `here`.
+/// The task statements of appends that share a transaction, for the entities that are `is_here`.
 pub(super) fn statements(all: &[&Effects], is_here: impl Fn(&EntityId) -> bool) -> Vec<Statement> {
     let is_here = |task: &TaskKey| is_here(&task.entity.entity_id);
     let fired = all.iter().flat_map(|effects| &effects.fired);
@@ -39,8 +38,8 @@ pub(super) fn statements(all: &[&Effects], is_here: impl Fn(&EntityId) -> bool) 
         statements.push(Statement::new(&format!("SET @quokka_now = {NOW}")));
     }
     if !moved.is_empty() {
-        statements.push(upsert(&moved, TIMES_ANEW, |statement, (firing, next)| {
-            stand_in(statement, firing).sql(&format!("{next},GREATEST({next},@quokka_now),0)"));
+        statements.push(upsert(&moved, RESET_TIMES, |statement, (firing, next)| {
+            placeholder(statement, firing).sql(&format!("{next},GREATEST({next},@quokka_now),0)"));
         }));
     }
     statements.extend(gone.chunks(NAMED_MAX).map(delete));
@@ -57,15 +56,15 @@ pub(super) fn statements(all: &[&Effects], is_here: impl Fn(&EntityId) -> bool) 
     statements
 }
 
-/// The changes to a row that is there when its task is set. One that is kept stays as it is, except
-/// that a stuck one is tried again.
+/// The assignments for an existing row when its task is set again. A row that is kept stays
+/// unchanged, except that a stuck task is retried.
 fn replace_unless(if_identical: IfIdentical) -> String {
     let is_kept = match if_identical {
-        IfIdentical::Replace => return format!("{TIMES_ANEW}, {REST_ANEW}"),
+        IfIdentical::Replace => return format!("{RESET_TIMES}, {RESET_REST}"),
         IfIdentical::KeepOverdue => "options = VALUES(options) AND planned_at <= @quokka_now",
         IfIdentical::Keep => "options = VALUES(options)",
     };
-    // Each assignment sees those before it, so the columns of the condition come last.
+    // Each assignment sees the earlier ones, so the columns of the condition come last.
     format!(
         "address = '', webhook_id = NULL, answer = NULL, \
          version = IF({is_kept}, version, VALUES(version)), \
@@ -77,7 +76,7 @@ fn replace_unless(if_identical: IfIdentical) -> String {
     )
 }
 
-/// Writes a row for each item; one that is there gets the `changes`.
+/// Inserts a row for each item, or applies `changes` if it exists.
 fn upsert<T>(items: &[T], changes: &str, row: impl Fn(&mut Statement, &T)) -> Statement {
     let mut statement = Statement::new(
         "INSERT INTO quokka_tasks (entity_type, entity_id, name, shard, version, address, \
@@ -87,19 +86,19 @@ fn upsert<T>(items: &[T], changes: &str, row: impl Fn(&mut Statement, &T)) -> St
     statement
 }
 
-/// Locks the rows of fired tasks, and fails where one is gone or another: `version` takes no NULL.
-/// Each is named twice. Where it is gone, the first puts a row without options in its place, which
-/// the second finds.
+/// Locks the rows of fired tasks, and fails if one is missing or was replaced, by setting `version`
+/// to NULL. Each task is listed twice. If it is missing, the first entry inserts a row without
+/// options, which the second one detects.
 fn lock(fired: &[&Firing]) -> Statement {
     let twice: Vec<&Firing> = fired.iter().flat_map(|firing| [*firing; 2]).collect();
     let if_same = "version = IF(LENGTH(options) > 0 AND version = VALUES(version) \
         AND planned_at = VALUES(planned_at), version, NULL)";
     upsert(&twice, if_same, |statement, firing| {
-        stand_in(statement, firing).sql(&format!("{},NULL,0)", firing.planned));
+        placeholder(statement, firing).sql(&format!("{},NULL,0)", firing.planned));
     })
 }
 
-/// Without the JOIN, Vitess adds a LIMIT, which this form does not take.
+/// Without the JOIN, Vitess adds a LIMIT, which this form of DELETE does not allow.
 const DELETE: &str =
     "DELETE quokka_tasks FROM quokka_tasks FORCE INDEX (PRIMARY) JOIN (SELECT 1) AS one_row WHERE ";
 
@@ -117,14 +116,14 @@ fn delete_all(TaskKey { entity, .. }: &TaskKey) -> Statement {
     delete
 }
 
-/// Begins a row.
+/// Opens a row and writes its key.
 fn key<'s>(statement: &'s mut Statement, task: &TaskKey) -> &'s mut Statement {
     statement.sql("(").text(task.entity.entity_type.as_str()).sql(",");
     statement.text(task.entity.entity_id.as_str()).sql(",").text(task.removes().unwrap_or_default())
 }
 
-/// All but the times of a row that only stands for one that is there.
-fn stand_in<'s>(statement: &'s mut Statement, firing: &Firing) -> &'s mut Statement {
+/// Writes a placeholder row, without its times, that only serves to match an existing row.
+fn placeholder<'s>(statement: &'s mut Statement, firing: &Firing) -> &'s mut Statement {
     key(statement, &firing.task).sql(",0,").number(firing.version).sql(",'',0,NULL,'',")
 }
 

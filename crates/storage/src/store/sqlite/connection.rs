@@ -1,4 +1,4 @@
-//! Connections to the file, and what is in it besides events.
+//! Opens connections to the file, and creates and migrates its tables.
 
 use crate::store::error::{OpenError, StoreError, sqlite_is_busy, sqlite_read_error};
 use crate::store::format::{self, OLDEST_SCHEMA};
@@ -10,7 +10,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// The columns that a table of an earlier version of the schema lacks.
+/// The columns that a table of an earlier format may lack.
 const ADDED: [(&str, &str); 7] = [
     ("state_base", "INTEGER"),
     ("bundle_id", "TEXT"),
@@ -28,7 +28,7 @@ const LOG: [&str; 3] = [
     "INSERT INTO quokka_log (id, edition, erased, restored) VALUES (1, 0, 0, 0) ON CONFLICT DO NOTHING",
 ];
 const EVENTS: &str = include_str!("../../../assets/schema/sqlite/events.sql");
-/// How long emptying the write-ahead log waits for readers at a time: nobody writes meanwhile.
+/// How long each attempt to empty the write-ahead log waits for readers. It blocks all writes.
 const READERS_WAIT: Duration = Duration::from_millis(100);
 
 impl From<rusqlite::Error> for OpenError {
@@ -43,29 +43,29 @@ impl From<rusqlite::Error> for StoreError {
     }
 }
 
-/// The file that a URL names.
+/// The file path in a URL.
 pub(super) fn path_of(url: &str) -> Result<PathBuf, OpenError> {
     let path = url.strip_prefix("sqlite:").unwrap_or(url);
     let path = path.strip_prefix("//").unwrap_or(path);
     if path.is_empty() {
-        return Err(OpenError::Url("it names no file: sqlite:PATH".into()));
+        return Err(OpenError::Url("no file name; expected sqlite:PATH".into()));
     }
     if path.starts_with(":memory:") {
         return Err(OpenError::Url(
-            "a database in memory cannot be shared between connections: name a file".into(),
+            "an in-memory database cannot be shared between connections; use a file".into(),
         ));
     }
     Ok(PathBuf::from(path))
 }
 
-/// Makes the file where it is missing, for its owner only: it holds everything, and the secret by
-/// which nodes know each other. SQLite gives the files beside it the same rights.
+/// Creates the file if it is missing, accessible only to its owner: it holds all data and the
+/// secret with which nodes authenticate. SQLite gives its side files the same permissions.
 fn create(path: &Path) -> io::Result<()> {
     match OpenOptions::new().write(true).create_new(true).mode(0o600).open(path) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
         Err(_) => Ok(()),
         Ok(_) => {
-            tracing::info!(database = ?std::path::absolute(path)?, "made the database");
+            tracing::info!(database = ?std::path::absolute(path)?, "created the database");
             Ok(())
         }
     }
@@ -79,19 +79,19 @@ pub(super) fn open(path: &Path, busy_timeout: Duration) -> Result<Connection, ru
     let connection = Connection::open_with_flags(path, flags)?;
     connection.busy_timeout(busy_timeout)?;
     connection.pragma_update(None, "synchronous", "FULL")?;
-    // What is deleted, or moved to the archive, may be erased later: it is overwritten.
+    // Overwrite deleted and archived rows, because their entities may be erased later.
     connection.pragma_update(None, "secure_delete", true)?;
     connection.set_prepared_statement_cache_capacity(64);
     Ok(connection)
 }
 
-/// A connection, and which file it has open: another one, such as a backup, may have taken its name
-/// since.
+/// A connection and the identity of its file. Another file, such as a backup, may since have
+/// replaced it at the same path.
 pub(super) struct OpenFile {
     pub connection: Connection,
     path: PathBuf,
     busy_timeout: Duration,
-    /// Device and number.
+    /// The device and inode numbers.
     file: Option<(u64, u64)>,
 }
 
@@ -101,12 +101,12 @@ impl OpenFile {
         Ok(OpenFile { connection, path: path.to_owned(), busy_timeout, file: file_at(path) })
     }
 
-    /// Whether its file is still the one of that name.
+    /// Whether the path still refers to the open file.
     pub(super) fn is_current(&self) -> bool {
         self.file.is_some() && self.file == file_at(&self.path)
     }
 
-    /// Opens the file that has the name now.
+    /// Opens the file that is now at the path.
     pub(super) fn open_again(&mut self) -> Result<(), rusqlite::Error> {
         *self = OpenFile::open(&self.path, self.busy_timeout)?;
         Ok(())
@@ -118,24 +118,26 @@ fn file_at(path: &Path) -> Option<(u64, u64)> {
     std::fs::metadata(path).ok().map(|file| (file.dev(), file.ino()))
 }
 
-/// Makes the folder, the file and quokka's own table where they are missing, and compares what they
-/// hold with this program.
+/// Creates the directory, the file and quokka's own tables if they are missing, and checks that
+/// they match this binary.
 pub(super) fn prepare(
     path: &Path,
     shards: ShardCount,
     busy_timeout: Duration,
 ) -> Result<LogIdentity, OpenError> {
-    make_folder(path).map_err(|error| {
-        OpenError::Unavailable(format!("cannot make the folder of the database {path:?}: {error}"))
+    create_parent_directory(path).map_err(|error| {
+        OpenError::Unavailable(format!(
+            "cannot create the directory of the database {path:?}: {error}"
+        ))
     })?;
     create(path).map_err(|error| {
-        OpenError::Unavailable(format!("cannot make the file of the database {path:?}: {error}"))
+        OpenError::Unavailable(format!("cannot create the database file {path:?}: {error}"))
     })?;
     let mut connection = open(path, busy_timeout)?;
     let mode = write_ahead(&connection, busy_timeout)?;
     if mode != "wal" {
         return Err(OpenError::Unsuitable(format!(
-            "the file system allows no write-ahead log (journal mode {mode})"
+            "the file system does not support a write-ahead log (journal mode {mode})"
         )));
     }
     let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
@@ -146,7 +148,7 @@ pub(super) fn prepare(
     let secret: [u8; 32] = rand::random();
     transaction.execute(enter, params![OLDEST_SCHEMA, shards.get(), secret])?;
     let (stored, secret) = compare(&transaction, shards)?;
-    // Last of the checks: a node that is refused must not shut out those of the earlier version.
+    // Upgrade only after all checks, so that a node that fails them does not lock out older ones.
     transaction.execute(
         "UPDATE quokka_meta SET schema_version = ?1 WHERE schema_version < ?1",
         [OLDEST_SCHEMA],
@@ -160,13 +162,13 @@ pub(super) fn prepare(
     Ok(LogIdentity::new(secret).restored(restored.unsigned_abs()))
 }
 
-/// Makes the tables that say what the log is now, where they are missing.
+/// Creates the tables for the state of the log, if they are missing.
 pub(super) fn create_log(connection: &Connection) -> Result<(), rusqlite::Error> {
     LOG.into_iter().try_for_each(|statement| connection.execute(statement, []).map(drop))
 }
 
-/// Opens the file for reading only and compares what it holds with this program. None where there
-/// is no file yet.
+/// Opens the file read-only and checks that it matches this binary. Returns `None` if it does not
+/// exist.
 pub(super) fn open_existing(
     path: &Path,
     shards: ShardCount,
@@ -191,7 +193,7 @@ pub(super) fn open_existing(
     Ok(Some(connection))
 }
 
-/// What makes the log of a file itself that quokka has used. Changes nothing.
+/// Reads the log identity of an initialized file, without modifying it.
 pub(super) fn identify(
     path: &Path,
     shards: ShardCount,
@@ -202,8 +204,8 @@ pub(super) fn identify(
     Ok(LogIdentity::new(compare(&connection, shards)?.1))
 }
 
-/// Compares what the file says of itself with this program and its options; returns the version
-/// of the schema, and the secret.
+/// Checks the stored settings against this binary and its options. Returns the schema version and
+/// the secret.
 fn compare(connection: &Connection, shards: ShardCount) -> Result<(u32, [u8; 32]), OpenError> {
     let read = "SELECT schema_version, shards, log_secret FROM quokka_meta WHERE id = 1";
     let (stored, stored_shards, secret): (u32, u16, [u8; 32]) =
@@ -215,8 +217,8 @@ fn compare(connection: &Connection, shards: ShardCount) -> Result<(u32, [u8; 32]
     Ok((stored, secret))
 }
 
-/// A new folder is for its owner only: it will hold everybody's documents.
-fn make_folder(path: &Path) -> std::io::Result<()> {
+/// Creates the parent directory, accessible only to its owner because it will hold all documents.
+fn create_parent_directory(path: &Path) -> std::io::Result<()> {
     use std::os::unix::fs::DirBuilderExt;
     match path.parent() {
         Some(folder) if !folder.as_os_str().is_empty() => {
@@ -226,10 +228,10 @@ fn make_folder(path: &Path) -> std::io::Result<()> {
     }
 }
 
-/// Turns the write-ahead log on. SQLite answers "busy" here without waiting where another process
-/// does the same at that moment.
-fn write_ahead(connection: &Connection, patience: Duration) -> Result<String, rusqlite::Error> {
-    let give_up = Instant::now() + patience;
+/// Enables the write-ahead log. Retries, because SQLite returns "busy" without waiting if another
+/// process does the same concurrently.
+fn write_ahead(connection: &Connection, time_limit: Duration) -> Result<String, rusqlite::Error> {
+    let give_up = Instant::now() + time_limit;
     loop {
         match connection.pragma_update_and_check(None, "journal_mode", "WAL", |row| row.get(0)) {
             Err(error) if sqlite_is_busy(&error) && Instant::now() < give_up => {
@@ -240,24 +242,29 @@ fn write_ahead(connection: &Connection, patience: Duration) -> Result<String, ru
     }
 }
 
-/// Moves the write-ahead log into the file, and cuts it to nothing.
-pub(super) fn empty_journal(connection: &Connection, patience: Duration) -> Result<(), StoreError> {
+/// Checkpoints and truncates the write-ahead log.
+pub(super) fn empty_journal(
+    connection: &Connection,
+    time_limit: Duration,
+) -> Result<(), StoreError> {
     connection.busy_timeout(READERS_WAIT)?;
     let is_busy = || connection.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |row| row.get(0));
-    let give_up = Instant::now() + patience;
+    let give_up = Instant::now() + time_limit;
     while is_busy()? {
         if Instant::now() >= give_up {
-            return Err(StoreError::Unavailable("others keep the -wal file in use".into()));
+            return Err(StoreError::Unavailable(
+                "other connections are using the -wal file".into(),
+            ));
         }
         std::thread::sleep(READERS_WAIT);
     }
     Ok(())
 }
 
-/// Makes the table of an entity type; `table` is its quoted name.
+/// Creates or migrates the table of an entity type. `table` is its quoted name.
 pub(super) fn create_events(connection: &Connection, table: &str) -> Result<(), StoreError> {
     connection.execute(&EVENTS.replace("{table}", table), [])?;
-    // A table of this name may have been made by another program. Without the three unique keys,
+    // Another application may have created a table with this name. Without the three unique keys,
     // none of quokka's guarantees would hold.
     let keys = "SELECT (SELECT group_concat(name) FROM (SELECT name FROM pragma_index_info(list.name) ORDER BY seqno)) \
         FROM pragma_index_list(?1) AS list WHERE list.\"unique\" AND NOT list.partial";
@@ -279,11 +286,11 @@ pub(super) fn create_events(connection: &Connection, table: &str) -> Result<(), 
         }
         let added =
             connection.execute(&format!("ALTER TABLE {table} ADD COLUMN {column} {kind} NULL"), []);
-        // Another process may have been faster.
+        // Another process may have added it first.
         if !is_there()? {
             added?;
         }
-        tracing::info!(table = name, column, "the table was brought up to date");
+        tracing::info!(table = name, column, "the table was migrated");
     }
     Ok(())
 }

@@ -1,11 +1,11 @@
-//! Has a table refuse an INSERT that leaves out `bundle_size`.
+//! Makes a table reject any INSERT that omits `bundle_size`.
 //!
-//! No ALTER TABLE changes a default in SQLite. Its manual has the stored text of the table changed
-//! for that ("Making Other Kinds Of Table Schema Changes"), which touches no row.
+//! SQLite cannot change a default with ALTER TABLE. Its manual recommends editing the stored table
+//! definition instead ("Making Other Kinds Of Table Schema Changes"), which touches no rows.
 
 use rusqlite::{Connection, TransactionBehavior};
 
-/// It overflows. Rows that are older than the column still read NULL there, since it is no literal.
+/// A default that overflows. Rows older than the column still read NULL, as it is not a literal.
 const FAILING_DEFAULT: &str = "DEFAULT (abs(-9223372036854775808))";
 
 /// `table` is the quoted name.
@@ -22,13 +22,13 @@ pub(super) fn fence(connection: &mut Connection, table: &str) -> Result<(), rusq
     // Another process may have changed it since.
     let fenced = with_failing_default(&definition(&transaction)?)
         .ok_or_else(|| rusqlite::Error::InvalidColumnName("bundle_size".into()))?;
-    // A text that SQLite cannot read would make the whole file unreadable.
+    // Validate the definition first, because an invalid one would make the whole file unreadable.
     Connection::open_in_memory()?.execute(&fenced, [])?;
     let version: i64 = transaction.pragma_query_value(None, "schema_version", |row| row.get(0))?;
     transaction.pragma_update(None, "writable_schema", true)?;
     let change = "UPDATE sqlite_schema SET sql = ?1 WHERE type = 'table' AND name = ?2";
     transaction.execute(change, [fenced.as_str(), name])?;
-    // By this, other connections notice.
+    // This makes other connections reload the schema.
     transaction.pragma_update(None, "schema_version", version + 1)?;
     transaction.commit()
 }

@@ -1,15 +1,14 @@
 //! The embedded store: one SQLite file.
 //!
-//! One thread writes (see `writer`), a few connections read; the write-ahead log keeps the two
-//! apart. Several processes may use one file: where it is locked for too long, an append fails, and
-//! the error says that nothing happened.
+//! One thread writes (see `writer`) and a few connections read, isolated by the write-ahead log.
+//! Several processes may use one file. If it stays locked for too long, an append fails with a
+//! definite error.
 //!
-//! What can be read is durable: with `synchronous = FULL` a commit is synced before it becomes
-//! visible, to this process and to others. So the barrier has nothing to do.
+//! Every readable row is durable: with `synchronous = FULL`, a commit is synced before it becomes
+//! visible to any process. The barrier is therefore a no-op.
 //!
-//! The file may be put back to an earlier one while the process runs. What is written says on which
-//! events it builds, and a file that takes the place of the one that is open is noticed before it
-//! is next used.
+//! The file may be replaced with an earlier copy while the process runs. Each append identifies the
+//! events that it depends on, and a replaced file is detected before its next use.
 
 mod connection;
 mod fence;

@@ -1,4 +1,4 @@
-//! Queries that several methods make.
+//! Queries shared by several methods.
 
 use super::rows::integer;
 use crate::store::error::StoreError;
@@ -7,14 +7,14 @@ use crate::store::{Dialect, LogNow};
 use quokka_core::EntityType;
 use rusqlite::{Connection, OptionalExtension, Row};
 
-/// The quoted name of an entity type's table. SQLite keeps names that start with `sqlite_` to
-/// itself; those get an underscore in front, with which no entity type starts.
+/// The quoted name of an entity type's table. SQLite reserves names that start with `sqlite_`, so
+/// those get a leading underscore, which no entity type has.
 pub(super) fn table(entity_type: &EntityType) -> String {
     format!("\"{}\"", of_events(Dialect::Sqlite, entity_type))
 }
 
-/// The first id that has a state among the rows of a statement, else the last id, and how many rows
-/// were passed; none where there are no rows.
+/// Returns the first id in the result that has a state, or else the last id, with the number of
+/// rows skipped. Returns `None` if there are no rows.
 pub(super) fn first_there(
     next: &mut rusqlite::CachedStatement<'_>,
     after: &str,
@@ -31,7 +31,7 @@ pub(super) fn first_there(
     Ok(last.map(|last| (last, passed)))
 }
 
-/// Reads one thing, or none.
+/// Reads at most one row.
 pub(super) fn one<T>(
     connection: &Connection,
     sql: &str,
@@ -63,7 +63,7 @@ pub(super) fn many<T>(
     Ok(found)
 }
 
-/// Fails where what was read of several entities takes too much; one alone never does.
+/// Fails if a read of several entities exceeds `bytes_max`. A single entity has no limit.
 pub(super) fn check_within(
     bytes: usize,
     bytes_max: usize,
@@ -77,7 +77,7 @@ pub(super) fn select_last_id(entity_type: &EntityType) -> String {
     format!("SELECT COALESCE(MAX(event_id), 0) FROM {} WHERE shard = ?1", table(entity_type))
 }
 
-/// What all nodes have to know of the log.
+/// Reads the current state of the log.
 pub(super) fn log_now(connection: &Connection) -> Result<LogNow, StoreError> {
     let mut statement = connection
         .prepare_cached("SELECT erased, restored, edition FROM quokka_log WHERE id = 1")?;

@@ -1,4 +1,4 @@
-//! Connections that read, on threads where they may block.
+//! The pool of read connections, which run on blocking threads.
 
 use super::connection::OpenFile;
 use crate::store::error::StoreError;
@@ -10,11 +10,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// A bounded number of reading connections, opened when first needed.
+/// A bounded pool of read connections, opened on first use.
 pub(super) struct Readers {
     path: Arc<PathBuf>,
     idle: Arc<Mutex<Vec<OpenFile>>>,
-    /// How many connections had another file open than the one that has its name by now.
+    /// The number of connections whose file was found to have been replaced.
     files_changed: Arc<AtomicU64>,
     permits: Arc<Semaphore>,
     size: usize,
@@ -28,22 +28,22 @@ impl Readers {
         Readers { path: Arc::new(path), idle, files_changed, permits, size, statement_timeout }
     }
 
-    /// How many are in use, and how many may be.
+    /// The number of connections in use, and their limit.
     pub(super) fn connections(&self) -> (usize, usize) {
         (self.size - self.permits.available_permits(), self.size)
     }
 
-    /// How often the file was found to be another one.
+    /// The number of times the file was found to have been replaced.
     pub(super) fn files_changed(&self) -> u64 {
         self.files_changed.load(Ordering::Acquire)
     }
 
-    /// Runs `read` on a connection; where it takes too long, it is interrupted.
+    /// Runs `read` on a connection, and interrupts it on timeout.
     pub(super) async fn read<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Connection) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
-        let too_slow = || StoreError::Unavailable("no answer in time".into());
+        let too_slow = || StoreError::Unavailable("the statement timed out".into());
         let permit =
             tokio::time::timeout(self.statement_timeout, Arc::clone(&self.permits).acquire_owned())
                 .await;

@@ -1,4 +1,4 @@
-//! Rows read into events, and the columns that this takes.
+//! Column lists, and decoding of rows into events.
 
 use crate::store::KeptState;
 use crate::store::error::StoreError;
@@ -22,7 +22,7 @@ pub(super) const SELECT_HEAD: &str = "SELECT event_id, entity_id, version, handl
 pub(super) const SELECT_WITHOUT_STATE: &str = "SELECT event_id, entity_id, version, command_id, command_name, outcome, handler_version, request, response, \
     handled_at, committed_at, NULL, NULL, bundle_id, bundle_size, bundle_index, caller, shape, tasks";
 
-/// A number that can only be positive.
+/// Converts a number that must not be negative.
 pub(super) fn integer(value: i64, column: &str) -> Result<u64, StoreError> {
     u64::try_from(value).map_err(|_| StoreError::unreadable(column))
 }
@@ -105,7 +105,7 @@ pub(super) fn event(row: &Row) -> Result<StoredEvent, StoreError> {
     Ok(StoredEvent { event, committed_at: get(row, 10)? })
 }
 
-/// All cells of a row of a table beside the log, as texts.
+/// All cells of a row of an auxiliary table, as strings.
 pub(super) fn texts(row: &Row) -> Result<Vec<Option<String>>, StoreError> {
     let text = |at| {
         Ok(match row.get_ref(at)? {

@@ -1,4 +1,4 @@
-//! The store in a file.
+//! The store traits for SQLite.
 
 use super::fence::fence;
 use super::queries::{
@@ -29,13 +29,13 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// About how many entries of entities that do not exist a listing passes.
+/// The approximate number of entries of nonexistent entities that one page skips.
 const PASS_MAX: usize = 5000;
-/// The most bytes of events that one append may hold.
+/// The size limit of an append, in bytes.
 const APPEND_BYTES_MAX: usize = 8 << 20;
-/// How many bytes have to be free on a disk that was full.
+/// The free space required before a full disk is considered usable again.
 const ROOM_MIN: u64 = 1 << 20;
-/// Reads that run at once; more would only wait for the disk.
+/// The limit on concurrent reads. More would only wait for the disk.
 const READERS_MAX: usize = 4;
 
 /// A store in one file.
@@ -49,13 +49,13 @@ pub struct SqliteStore {
 }
 
 impl SqliteStore {
-    /// Opens the file, makes it and its folder where they are missing, and checks that it fits this
-    /// program and its options.
+    /// Opens the file, creating it and its directory if they are missing, and checks that it
+    /// matches this binary and its options.
     pub async fn open(options: &Options) -> Result<SqliteStore, OpenError> {
         SqliteStore::open_by(options, connection::prepare).await
     }
 
-    /// Opens a file that quokka has used, and changes nothing.
+    /// Opens an existing quokka database without modifying it.
     pub(in crate::store) async fn open_as_it_is(
         options: &Options,
     ) -> Result<SqliteStore, OpenError> {
@@ -71,8 +71,8 @@ impl SqliteStore {
         let (shards, statement_timeout, readers) =
             (options.shards, options.statement_timeout, options.pool.clamp(1, READERS_MAX));
         let opening = tokio::task::spawn_blocking(move || {
-            // Shorter than the time-out of callers: so the error says that a locked file was not
-            // written, instead of that the outcome is unknown.
+            // Shorter than the callers' timeout, so that a locked file causes a definite error
+            // instead of an unknown outcome.
             let busy_timeout = statement_timeout / 2;
             let identity = identify(&path, shards, busy_timeout)?;
             let writer = Writer::start(connection::OpenFile::open(&path, busy_timeout)?)?;
@@ -82,7 +82,7 @@ impl SqliteStore {
         opening.await.unwrap_or_else(|error| Err(OpenError::Unavailable(error.to_string())))
     }
 
-    /// Runs what cannot be part of the writer's transactions.
+    /// Runs work that cannot be part of the writer's transactions, on a new connection.
     async fn on_own_connection<T: Send + 'static>(
         &self,
         run: impl FnOnce(&mut Connection) -> Result<T, StoreError> + Send + 'static,
@@ -94,14 +94,13 @@ impl SqliteStore {
     }
 }
 
-/// Where the operator limits the size of files, a write beyond it is to fail like one to a full
-/// disk; without this, a signal would end the process.
+/// Makes a write beyond the file size limit fail as on a full disk. By default, `SIGXFSZ` would
+/// terminate the process.
 fn survive_file_limits() {
     use tokio::signal::unix::{SignalKind, signal};
-    // Once a signal has been listened to, it ends the process no more, whether anybody listens
-    // still or not.
+    // The signal handler stays installed after the listener is dropped.
     if let Err(error) = signal(SignalKind::from_raw(libc::SIGXFSZ)) {
-        tracing::warn!(%error, "a limit for the size of files would end this process");
+        tracing::warn!(%error, "cannot handle SIGXFSZ; a file size limit would kill this process");
     }
 }
 
@@ -109,7 +108,7 @@ fn engine_name() -> String {
     format!("SQLite {}", rusqlite::version())
 }
 
-/// Looks whether a database can be used, and changes nothing.
+/// Checks whether a database can be used, without modifying it.
 pub(in crate::store) async fn inspect(options: &Options) -> Result<Inspection, OpenError> {
     let path = connection::path_of(&options.url)?;
     let (shards, busy_timeout) = (options.shards, options.statement_timeout / 2);
@@ -146,7 +145,7 @@ pub(super) fn tables(connection: &Connection) -> Result<Vec<EntityType>, StoreEr
     Ok(found)
 }
 
-/// The entity type of a table; none where the name is that of no type's table.
+/// The entity type of a table, or `None` if the name is not valid for an event table.
 fn entity_type_of(table: &str) -> Option<EntityType> {
     EntityType::new(
         table.strip_prefix('_').filter(|name| name.starts_with("sqlite_")).unwrap_or(table),
@@ -384,9 +383,9 @@ impl EventStore for SqliteStore {
         limit: usize,
     ) -> Result<Listing, StoreError> {
         let table = table(entity_type);
-        // Only an entity with a state in any row may exist; the entries of others, as after refused
-        // creations, are passed here without looking at each id by itself. An id with a great many
-        // entries is passed in one step, since the next one starts after it.
+        // Only an entity with a state in some row can exist. This skips the entries of the others,
+        // such as rejected creations, without a query per id. An id with many entries is skipped in
+        // one step, because the next query starts after it.
         let next = format!(
             "SELECT entity_id, state IS NOT NULL FROM {table} WHERE entity_id > ?1 ORDER BY entity_id LIMIT {PASS_MAX}"
         );
@@ -484,7 +483,7 @@ impl EventStore for SqliteStore {
     }
 
     fn connections_lost(&self) -> u64 {
-        // What can be read is durable, so only another file takes anything back.
+        // Every readable row is durable, so only a replaced file can lose commits.
         self.readers.files_changed()
     }
 
@@ -573,7 +572,7 @@ impl SqlStore for SqliteStore {
     }
 
     async fn fence_shapeless_writers(&self, entity_type: &EntityType) -> Result<(), StoreError> {
-        // With ABORT, each INSERT would copy the pages that it changes. Writers undo by savepoints.
+        // With ABORT, each INSERT would copy the pages that it changes. Writers use savepoints.
         let trigger = format!(
             "CREATE TRIGGER IF NOT EXISTS quokka_needs_shape_{entity_type} BEFORE INSERT ON {} \
              WHEN NEW.shape IS NULL BEGIN SELECT RAISE(FAIL, 'needs quokka 0.3.0'); END",
@@ -583,8 +582,8 @@ impl SqlStore for SqliteStore {
     }
 
     async fn empty_journal(&self) -> Result<(), StoreError> {
-        let patience = self.statement_timeout;
-        self.on_own_connection(move |connection| connection::empty_journal(connection, patience))
+        let time_limit = self.statement_timeout;
+        self.on_own_connection(move |connection| connection::empty_journal(connection, time_limit))
             .await
     }
 }
@@ -592,7 +591,7 @@ impl SqlStore for SqliteStore {
 #[async_trait]
 impl Store for SqliteStore {
     async fn ready(&self) -> Result<(), StoreError> {
-        // The small write that is tried may still fit where no command does.
+        // The probe's small write may succeed even if no command fits.
         if self.writer.was_full.load(Ordering::Relaxed) {
             let disk = rustix::fs::statvfs(&self.path);
             if disk.is_ok_and(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) < ROOM_MIN) {

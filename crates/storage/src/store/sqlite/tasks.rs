@@ -11,7 +11,7 @@ const MOVE_ON: &str = "UPDATE quokka_tasks \
 const REMOVE: &str =
     "DELETE FROM quokka_tasks WHERE entity_type = ?1 AND entity_id = ?2 AND name = ?3";
 const REMOVE_ALL: &str = "DELETE FROM quokka_tasks WHERE entity_type = ?1 AND entity_id = ?2";
-/// Leaves an identical timer as it is, except that a stuck one is tried again.
+/// Keeps an identical timer unchanged, except that a stuck one is retried.
 const KEEP: &str = "UPDATE quokka_tasks SET due_at = COALESCE(due_at, ?4) \
     WHERE entity_type = ?1 AND entity_id = ?2 AND name = ?3 AND options = ?5 AND planned_at <= ?6";
 const SET: &str = "INSERT OR REPLACE INTO quokka_tasks \
@@ -23,7 +23,7 @@ fn key(TaskKey { entity, name }: &TaskKey) -> [&str; 3] {
     [entity.entity_type.as_str(), entity.entity_id.as_str(), name.as_str()]
 }
 
-/// Whether the tasks of all fired commands are there.
+/// Whether the tasks of all fired commands still exist.
 pub(super) fn are_there(connection: &Connection, effects: &Effects) -> rusqlite::Result<bool> {
     for Firing { task, version, planned, .. } in &effects.fired {
         let [entity_type, id, name] = key(task);
@@ -35,7 +35,7 @@ pub(super) fn are_there(connection: &Connection, effects: &Effects) -> rusqlite:
     Ok(true)
 }
 
-/// For a commit at `now`, in milliseconds.
+/// Applies `effects` for a commit at `now`, in milliseconds.
 pub(super) fn write(connection: &Connection, effects: &Effects, now: i64) -> rusqlite::Result<()> {
     let run = |sql, task, more: &[&dyn ToSql]| {
         let key = key(task);

@@ -1,10 +1,10 @@
-//! The one thread that writes: appends of several partitions share a transaction, and so its one
-//! sync of the disk.
+//! The single writer thread. Appends to several partitions share a transaction, and so one disk
+//! sync (group commit).
 //!
-//! Each append has a savepoint of its own, so that one that meets a taken key is undone alone.
-//! Nobody is answered before COMMIT. The queue is bounded: an append that finds no place in it in
-//! time surely did not happen. One that is in the queue may still be written after its caller went
-//! away, so a caller that stops waiting must count the outcome as unknown.
+//! Each append has its own savepoint, so a key conflict undoes only that append. No caller gets a
+//! result before COMMIT. The queue is bounded, and an append that times out before entering it has
+//! definitely failed. A queued append may still be written after its caller stops waiting, so that
+//! caller must treat the outcome as unknown.
 
 use super::connection::OpenFile;
 use super::queries::table;
@@ -25,34 +25,34 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
-/// How many appends may wait.
+/// The capacity of the queue.
 const QUEUE_MAX: usize = 1024;
-/// How many bytes of events one transaction takes before it is committed.
+/// A transaction is committed once its events reach this size.
 const TRANSACTION_BYTES_MAX: usize = 16 << 20;
 
-/// Hands appends to the thread; the thread ends once it is dropped and all that was queued is done.
+/// The handle to the thread. After it is dropped, the thread drains the queue and exits.
 pub(super) struct Writer {
     queue: mpsc::Sender<Append>,
-    /// Set when a write finds no room.
+    /// Set when a write fails because the disk is full.
     pub was_full: AtomicBool,
 }
 
 struct Append {
-    /// None at all, and no statements, where it is only tried whether a write gets to the disk.
+    /// Empty, along with `statements`, for a probe that only checks that writes reach the disk.
     parts: Vec<Part>,
-    /// What their events do to tasks.
+    /// The task changes of the events.
     effects: Effects,
-    /// Further statements, for tables beside the log.
+    /// Further statements, for auxiliary tables.
     statements: Vec<Sql>,
-    answer: oneshot::Sender<Written>,
+    reply: oneshot::Sender<Written>,
 }
 
-/// How many rows the statements for tables beside the log touched, or why nothing was written.
+/// The number of rows that `statements` affected, or the error.
 type Written = Result<u64, AppendError>;
 
 /// Events of one partition.
 pub(super) struct Part {
-    /// Quoted.
+    /// The quoted table name.
     pub table: String,
     pub shard: ShardId,
     pub events: Vec<Event>,
@@ -69,49 +69,49 @@ impl Writer {
         Ok(Writer { queue, was_full: AtomicBool::new(false) })
     }
 
-    /// Writes all parts or none.
+    /// Writes the parts atomically.
     pub(super) async fn append(
         &self,
         parts: Vec<Part>,
         effects: Effects,
-        patience: Duration,
+        time_limit: Duration,
     ) -> Result<(), AppendError> {
-        self.write((parts, effects), Vec::new(), patience).await.map(|_| ())
+        self.write((parts, effects), Vec::new(), time_limit).await.map(|_| ())
     }
 
-    /// Runs all statements or none.
-    pub(super) async fn execute(&self, statements: Vec<Sql>, patience: Duration) -> Written {
-        self.write(Default::default(), statements, patience).await
+    /// Runs the statements atomically.
+    pub(super) async fn execute(&self, statements: Vec<Sql>, time_limit: Duration) -> Written {
+        self.write(Default::default(), statements, time_limit).await
     }
 
     async fn write(
         &self,
         (parts, effects): (Vec<Part>, Effects),
         statements: Vec<Sql>,
-        patience: Duration,
+        time_limit: Duration,
     ) -> Written {
-        let (answer, answered) = oneshot::channel();
-        let append = Append { parts, effects, statements, answer };
-        match timeout(patience, self.queue.send(append)).await {
+        let (reply, outcome_receiver) = oneshot::channel();
+        let append = Append { parts, effects, statements, reply };
+        match timeout(time_limit, self.queue.send(append)).await {
             Ok(Ok(())) => {}
             Ok(Err(_)) => return Err(AppendError::Unavailable("the writer has stopped".into())),
             Err(_) => return Err(AppendError::Unavailable("the writer is busy".into())),
         }
-        match timeout(patience, answered).await {
+        match timeout(time_limit, outcome_receiver).await {
             Ok(Ok(Err(error))) if sqlite_is_full(&error) => {
                 self.was_full.store(true, Ordering::Relaxed);
                 Err(error)
             }
             Ok(Ok(outcome)) => outcome,
             Ok(Err(_)) => Err(AppendError::Unknown("the writer has stopped".into())),
-            Err(_) => Err(AppendError::Unknown("no answer in time".into())),
+            Err(_) => Err(AppendError::Unknown("the statement timed out".into())),
         }
     }
 
-    /// Whether the thread lives and a write gets to the disk. It writes one page, and changes
-    /// nothing in it.
-    pub(super) async fn probe(&self, patience: Duration) -> Result<(), AppendError> {
-        self.append(Vec::new(), Effects::default(), patience).await
+    /// Checks that the thread is alive and that writes reach the disk, by rewriting one page
+    /// unchanged.
+    pub(super) async fn probe(&self, time_limit: Duration) -> Result<(), AppendError> {
+        self.append(Vec::new(), Effects::default(), time_limit).await
     }
 }
 
@@ -130,8 +130,8 @@ fn run(mut file: OpenFile, mut appends: mpsc::Receiver<Append>) {
             Err(error) => vec![Err(sqlite_append_error(&error)); batch.len()],
         };
         for (append, outcome) in batch.into_iter().zip(outcomes) {
-            // A caller that went away does not need the answer.
-            let _ = append.answer.send(outcome);
+            // The caller may have stopped waiting.
+            let _ = append.reply.send(outcome);
         }
     }
 }
@@ -140,14 +140,13 @@ fn weight(append: &Append) -> usize {
     append.parts.iter().flat_map(|part| &part.events).map(Event::weight).sum()
 }
 
-/// Writes all appends in one transaction; returns what became of each.
+/// Writes all appends in one transaction, and returns the outcome of each.
 fn commit(connection: &mut Connection, batch: &[Append]) -> Vec<Written> {
     if let Err(error) = connection.execute_batch("BEGIN IMMEDIATE") {
         return vec![Err(sqlite_append_error(&error)); batch.len()];
     }
     let mut outcomes: Vec<_> = batch.iter().map(|append| append_one(connection, append)).collect();
-    // A grave failure, such as a full disk, ends the transaction by itself: nothing of it is there
-    // then.
+    // A severe failure, such as a full disk, rolls the whole transaction back automatically.
     let outcome = if connection.is_autocommit() {
         Err(AppendError::Interrupted("the transaction of another append failed".into()))
     } else {
@@ -158,7 +157,7 @@ fn commit(connection: &mut Connection, batch: &[Append]) -> Vec<Written> {
         let error = if is_gone {
             error
         } else {
-            AppendError::Unknown("the transaction could not be undone".into())
+            AppendError::Unknown("the transaction could not be rolled back".into())
         };
         outcomes
             .iter_mut()
@@ -168,7 +167,7 @@ fn commit(connection: &mut Connection, batch: &[Append]) -> Vec<Written> {
     outcomes
 }
 
-/// Writes one append inside a savepoint, and undoes it where it fails.
+/// Writes one append inside a savepoint, and rolls it back on failure.
 fn append_one(connection: &Connection, append: &Append) -> Written {
     if connection.is_autocommit() {
         return Err(AppendError::Interrupted("the transaction of another append failed".into()));
@@ -190,7 +189,7 @@ fn append_one(connection: &Connection, append: &Append) -> Written {
         return Err(AppendError::KeyTaken);
     }
     connection.execute_batch("SAVEPOINT append").map_err(failed)?;
-    // What happens together has one time.
+    // All events of an append share one time.
     let committed_at = now_micros();
     let written = match append {
         Append { parts, statements, .. } if parts.is_empty() && statements.is_empty() => {
@@ -215,7 +214,7 @@ fn append_one(connection: &Connection, append: &Append) -> Written {
     inserted
 }
 
-/// Whether what an event needs is there.
+/// Whether the rows that an event depends on are unchanged.
 fn has_needs(connection: &Connection, part: &Part, event: &Event) -> Result<bool, rusqlite::Error> {
     for unchanged in event.needs.guards.iter().flat_map(|guards| &guards.unchanged) {
         if !is_unchanged(connection, unchanged)? {
@@ -257,7 +256,7 @@ fn is_unchanged(connection: &Connection, unchanged: &Unchanged) -> Result<bool, 
     Ok(newest.optional()?.unwrap_or((0, None)) == (integer(*version)?, *committed_at))
 }
 
-/// The list of archived files that is in force.
+/// The current fence.
 fn archive(connection: &Connection) -> Result<u64, rusqlite::Error> {
     let edition: i64 = connection
         .prepare_cached("SELECT edition FROM quokka_log WHERE id = 1")?
@@ -265,8 +264,8 @@ fn archive(connection: &Connection) -> Result<u64, rusqlite::Error> {
     Ok(edition.unsigned_abs())
 }
 
-/// Writes the first page of the file as it is. The number in it that this sets is meant for
-/// programs, and quokka does not use it.
+/// Rewrites the first page of the file unchanged. `user_version` is reserved for applications, and
+/// quokka does not use it.
 fn touch(connection: &Connection) -> Result<(), rusqlite::Error> {
     let version: i64 = connection.pragma_query_value(None, "user_version", |row| row.get(0))?;
     connection.pragma_update(None, "user_version", version)
@@ -334,7 +333,7 @@ fn insert(connection: &Connection, part: &Part, committed_at: i64) -> Result<(),
     claims.try_for_each(|claims| claim(connection, claims))
 }
 
-/// As [`crate::store::unique`] does it, by statements that are prepared once.
+/// Like [`crate::store::unique`], but with cached prepared statements.
 fn claim(connection: &Connection, claims: &Claims) -> Result<(), rusqlite::Error> {
     const HAND_ON: &str = "DELETE FROM quokka_unique \
         WHERE entity_type = ?1 AND generation = ?2 AND value = ?3 AND entity_id = ?4";
@@ -358,7 +357,7 @@ fn claim(connection: &Connection, claims: &Claims) -> Result<(), rusqlite::Error
     Ok(())
 }
 
-/// SQLite's integers have a sign.
+/// SQLite integers are signed.
 fn integer(number: u64) -> Result<i64, rusqlite::Error> {
     i64::try_from(number).map_err(|error| rusqlite::Error::ToSqlConversionFailure(error.into()))
 }
@@ -401,7 +400,7 @@ mod tests {
             parts: vec![part],
             effects: Effects::default(),
             statements: Vec::new(),
-            answer: oneshot::channel().0,
+            reply: oneshot::channel().0,
         }
     }
 
@@ -410,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn one_refused_append_leaves_its_neighbours_alone() {
+    fn a_conflicting_append_does_not_affect_the_others() {
         let mut connection = connection();
         let outcomes =
             commit(&mut connection, &[append(1, 1, 1), append(1, 1, 1), append(2, 1, 1)]);
@@ -422,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_fails_every_append_of_its_transaction_for_sure() {
+    fn a_full_disk_definitely_fails_every_append_of_its_transaction() {
         let mut connection = connection();
         connection.pragma_update(None, "max_page_count", 20).unwrap();
         let outcomes =
@@ -443,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lock_that_another_process_holds_is_no_failure_of_the_append() {
+    fn a_lock_held_by_another_process_is_a_retryable_error() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("q.db");
         let mut connection = Connection::open(&path).unwrap();

@@ -1,5 +1,5 @@
-//! What happens to tasks without an event. Each change names the task as it was read, and does
-//! nothing where that was cancelled, replaced or fired since.
+//! Task changes that have no event. Each change is conditional on the task as it was read, and does
+//! nothing if the task has since been cancelled, replaced or fired.
 
 use super::due::{Due, by};
 use super::row::{IS_TASK, Row, exists, key_values, now, of_entity};
@@ -9,23 +9,23 @@ use quokka_core::{EntityKey, Json, ShardId};
 use sea_query::Value;
 use std::collections::BTreeMap;
 
-/// The most characters of a reason.
+/// The maximum length of a reason, in characters.
 const REASON_MAX: usize = 500;
 
-/// What is noted of a task that stays.
+/// The update for a task that stays pending.
 #[derive(Debug, Clone, Copy)]
 pub struct Retry<'r> {
-    /// After how many milliseconds it is tried again; none where it is stuck.
+    /// The delay before the next attempt, in milliseconds, or `None` if the task is stuck.
     pub after: Option<i64>,
-    /// How often it was tried in vain.
+    /// The number of failed attempts.
     pub attempts: u32,
-    /// Why, the last time.
+    /// The reason for the last failure.
     pub reason: Option<&'r str>,
-    /// What came of a call. From then on the task only fires the command that gets this.
+    /// The result of a call. Once it is set, the task only fires the command that receives it.
     pub answer: Option<&'r Json>,
 }
 
-/// Runs a statement on a row, where that is still as seen and `also` holds; whether it was.
+/// Runs a statement on a row if the row is unchanged and `also` holds. Returns whether it did.
 async fn change(
     store: &dyn SqlStore,
     row: &Row,
@@ -41,12 +41,12 @@ async fn change(
     Ok(store.execute_at(at, vec![Sql { text, values }]).await? > 0)
 }
 
-/// Ends a task; whether it was there.
+/// Deletes a task. Returns whether it existed.
 pub async fn remove(store: &dyn SqlStore, row: &Row) -> Result<bool, StoreError> {
     change(store, row, ("DELETE FROM quokka_tasks".into(), Vec::new()), "").await
 }
 
-/// Has a repeated task wait for its next time; whether it was there.
+/// Schedules the next run of a repeating task. Returns whether it existed.
 pub async fn move_on(store: &dyn SqlStore, row: &Row, next: i64) -> Result<bool, StoreError> {
     let due_at = next.max(row.now);
     let update = format!(
@@ -55,7 +55,7 @@ pub async fn move_on(store: &dyn SqlStore, row: &Row, next: i64) -> Result<bool,
     change(store, row, (update, Vec::new()), "").await
 }
 
-/// Notes when a task is tried again; whether that changed its row.
+/// Schedules a retry of a task. Returns whether its row changed.
 pub async fn retry(store: &dyn SqlStore, row: &Row, next: Retry<'_>) -> Result<bool, StoreError> {
     let Retry { after, attempts, reason, answer } = next;
     let due_at = after.map_or("NULL".into(), |after| format!("{} + {after}", now(store.dialect())));
@@ -67,13 +67,13 @@ pub async fn retry(store: &dyn SqlStore, row: &Row, next: Retry<'_>) -> Result<b
         update.push_str(", address = '', answer = ?");
         values.push(text(answer.as_str()));
     }
-    // Whoever has not got the answer of a call has nothing to say once another one has.
+    // Once a call's result is stored, an attempt without a result must not change the row.
     let is_call = answer.is_none() && !row.address.is_empty();
     change(store, row, (update, values), if is_call { " AND answer IS NULL" } else { "" }).await
 }
 
-/// Has a task be due so many milliseconds from now, where nobody has moved it since it was read;
-/// whether this caller has. Its commit also makes durable what was read.
+/// Claims a task by making it due in `for_time` milliseconds, unless it was rescheduled since it
+/// was read. Returns whether this caller claimed it. The commit also makes the read durable.
 pub async fn take(store: &dyn SqlStore, row: &Row, for_time: i64) -> Result<bool, StoreError> {
     take_with(store, row, for_time, row.attempts).await
 }
@@ -100,19 +100,19 @@ async fn take_with(
     change(store, row, (update, Vec::new()), &format!(" AND due_at {seen}")).await
 }
 
-/// One shard of each server of the database.
+/// One shard from each database server.
 pub(super) fn servers(store: &dyn Store) -> Vec<ShardId> {
     let shards = (0..store.shards().get()).map(ShardId);
     let servers: BTreeMap<usize, ShardId> = shards.map(|one| (store.server_of(one), one)).collect();
     servers.into_values().collect()
 }
 
-/// Has all stuck tasks of an address tried once more; how many there are.
+/// Retries all stuck tasks of an address, and returns their number.
 pub async fn retry_stuck(store: &dyn Store, address: &str) -> Result<u64, StoreError> {
     retry_where(store, "WHERE address = ? AND due_at IS NULL", &[text(address)]).await
 }
 
-/// The same for those that are stuck for this reason.
+/// Like [`retry_stuck`], for the tasks that are stuck with this reason.
 pub async fn retry_stuck_for(
     store: &dyn Store,
     address: &str,
@@ -121,7 +121,7 @@ pub async fn retry_stuck_for(
     retry_stuck_in(store, Due { address, shards: None, from: 0 }, reason).await
 }
 
-/// The same in some shards.
+/// Like [`retry_stuck_for`], in some shards.
 pub async fn retry_stuck_in(
     store: &dyn Store,
     wanted: Due<'_>,
@@ -143,7 +143,7 @@ async fn retry_where(
     if store.select_everywhere(any, 1).await?.concat().is_empty() {
         return Ok(0);
     }
-    // Without a limit of its own, Vitess refuses to change many rows.
+    // Without an explicit LIMIT, Vitess fails statements that change many rows.
     let limit = if dialect == Dialect::Sqlite { "" } else { "LIMIT 1000000000000" };
     let mut count = 0;
     for shard in servers(store) {

@@ -1,5 +1,5 @@
-//! Looks for tasks whose time has come. Each follows the index from a time on, so it takes as long
-//! with ten million tasks as with ten.
+//! Queries for due tasks. Each scans an index from a start time, so its cost does not depend on the
+//! total number of tasks.
 
 use super::row::{Row, now, select_all};
 use crate::store::scan::Reader;
@@ -7,36 +7,36 @@ use crate::store::table::text;
 use crate::store::{Dialect, Sql, SqlStore, StoreError};
 use quokka_core::ShardId;
 
-/// The most bytes that one look reads from one server.
+/// The size limit of one poll of one server.
 const BYTES_MAX: usize = 32 << 20;
 
-/// Which tasks are looked for.
+/// Selects the tasks to poll.
 #[derive(Debug, Clone, Copy)]
 pub struct Due<'d> {
-    /// Those that wait for this address.
+    /// Only tasks with this address.
     pub address: &'d str,
-    /// Those of these shards, at least one; none for all.
+    /// Only tasks in these shards (at least one), or `None` for all shards.
     pub shards: Option<&'d [ShardId]>,
-    /// None that was due before this time.
+    /// Only tasks due at or after this time.
     pub from: i64,
 }
 
 impl Due<'_> {
-    /// What follows the name of the table.
+    /// The index hint and WHERE clause.
     fn condition(&self, dialect: Dialect) -> String {
         format!("{} WHERE address = ? AND due_at >= {}{}", by(dialect), self.from, self.shards())
     }
 
-    /// The part of it that names the shards.
+    /// The part of the WHERE clause that selects the shards.
     pub(super) fn shards(&self) -> String {
         let Some(shards) = self.shards else { return String::new() };
         let shards: Vec<String> = shards.iter().map(ToString::to_string).collect();
-        // The sum keeps the servers from planning a range for each shard.
+        // The `+ 0` prevents the servers from planning a range for each shard.
         format!(" AND shard + 0 IN ({})", shards.join(","))
     }
 }
 
-/// Has a statement follow the index of times.
+/// The hint that forces the index on due times.
 pub(super) fn by(dialect: Dialect) -> &'static str {
     match dialect {
         Dialect::Sqlite => "INDEXED BY quokka_tasks_due",
@@ -44,7 +44,7 @@ pub(super) fn by(dialect: Dialect) -> &'static str {
     }
 }
 
-/// For each server of the database its time, and when its first task is due, if it has one.
+/// For each database server, its current time and the due time of its first task, if any.
 pub async fn first_due(
     store: &dyn SqlStore,
     wanted: Due<'_>,
@@ -61,7 +61,7 @@ pub async fn first_due(
     Ok(found)
 }
 
-/// Tasks that have been due for `since` milliseconds, the earliest first: at most `limit` of each
+/// Tasks that have been due for `since` milliseconds, earliest first, and at most `limit` per
 /// server.
 pub async fn due(
     store: &dyn SqlStore,
@@ -83,7 +83,7 @@ pub async fn due(
     Ok(rows)
 }
 
-/// The addresses that calls wait for, in their order.
+/// The addresses of pending calls, sorted.
 pub async fn addresses(store: &dyn SqlStore) -> Result<Vec<String>, StoreError> {
     let (by, mut addresses) = (by(store.dialect()), Vec::<String>::new());
     loop {

@@ -1,5 +1,5 @@
-//! Lists of tasks. A page reads a bounded piece of one index, and then the rows that it shows, so it
-//! takes as long with ten million tasks as with ten.
+//! Lists tasks. A page scans a bounded part of one index and then reads the rows that it returns,
+//! so its cost does not depend on the total number of tasks.
 
 use super::due::{addresses, by};
 use super::row::{IS_TASK, Row, TIMERS, key_values, now, read_key, select_all};
@@ -14,32 +14,32 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::ops::Range;
 
-/// How many entries of an index a page looks at, where not all of them are wanted.
+/// The number of index entries that a page scans if the filter may exclude some.
 const SCANNED_MAX: usize = 5000;
-/// How many rows one statement reads.
+/// The maximum number of rows that one statement reads.
 const ROWS_MAX: usize = 50;
-/// A page ends with the task that reaches so many bytes.
+/// A page ends with the task that reaches this size.
 const PAGE_BYTES: usize = 2 << 20;
-/// About how many a task takes beside its options and its reason.
+/// The approximate size of a task without its options and reason.
 const TASK_BYTES: usize = 500;
-/// How many stuck tasks of one address are counted.
+/// The maximum number of stuck tasks counted per address.
 const COUNTED_MAX: usize = 10_000;
 const PLACES: &str = "SELECT due_at, shard, entity_type, entity_id, name FROM quokka_tasks";
 
-/// How a pending task stands.
+/// The state of a pending task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum State {
-    /// It is not tried until somebody asks.
+    /// Not attempted again until a retry is requested.
     Stuck,
-    /// Its time has come.
+    /// Due now or earlier.
     Overdue,
-    /// It has not.
+    /// Not due yet.
     Waiting,
 }
 
 impl State {
-    /// That of a task that is due then.
+    /// The state of a task with this due time.
     pub fn of(due_at: Option<i64>, now: i64) -> State {
         match due_at {
             None => State::Stuck,
@@ -48,7 +48,7 @@ impl State {
         }
     }
 
-    /// As lists write it.
+    /// The name used in listings.
     pub fn name(self) -> &'static str {
         match self {
             State::Stuck => "stuck",
@@ -61,13 +61,13 @@ impl State {
 /// Which tasks are listed.
 #[derive(Debug, Clone, Default)]
 pub struct Filter {
-    /// Those that this entity has set.
+    /// Only tasks set by this entity.
     pub entity: Option<EntityKey>,
-    /// Those that entities of this type have.
+    /// Only tasks set by entities of this type.
     pub entity_type: Option<EntityType>,
-    /// Those that stand so.
+    /// Only tasks in this state.
     pub state: Option<State>,
-    /// Those that are due before this time, which no stuck one is.
+    /// Only tasks due before this time, which excludes stuck tasks.
     pub before: Option<i64>,
 }
 
@@ -76,7 +76,7 @@ impl Filter {
         self.before.is_none() && self.state.is_none_or(|state| state == State::Stuck)
     }
 
-    /// When the others are due.
+    /// The range of due times that matches, for tasks that are not stuck.
     fn times(&self, now: i64) -> Range<i64> {
         let (start, end) = match self.state {
             None => (0, i64::MAX),
@@ -93,7 +93,7 @@ impl Filter {
     }
 }
 
-/// Where a task stands in both indexes. Places compare as in that of times.
+/// A task's position in both indexes. It sorts like the index on due times.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
     due_at: Option<i64>,
@@ -102,7 +102,7 @@ pub struct Place {
 }
 
 impl Place {
-    /// Reads what it is shown as.
+    /// Parses the `Display` form.
     pub fn parse(text: &str) -> Option<Place> {
         let parts: Vec<&str> = text.split('.').collect();
         let [due_at, shard, entity_type, entity_id, name] = parts[..] else { return None };
@@ -123,7 +123,7 @@ impl Place {
         Ok(Place { due_at, shard, task: read_key(&mut cells)? })
     }
 
-    /// Its columns in the index of times. The last three are the primary key.
+    /// The columns of the index on due times. The last three are the primary key.
     fn columns(&self) -> Vec<(&'static str, Value)> {
         let numbers = [Value::BigInt(self.due_at), Value::SmallUnsigned(Some(self.shard))];
         let values = numbers.into_iter().chain(key_values(&self.task));
@@ -139,17 +139,17 @@ impl fmt::Display for Place {
     }
 }
 
-/// A piece of a list. It may be short, or empty, and still not the last one.
+/// A page of a listing. Even a short or empty page may not be the last.
 #[derive(Debug, Clone, Default)]
 pub struct Page {
-    /// Their `now` is the time that the filter was held against.
+    /// The tasks. Their `now` is the time at which the filter was evaluated.
     pub rows: Vec<Row>,
-    /// Behind what the list goes on; none at its end.
+    /// The position after which to resume, or `None` on the last page.
     pub next: Option<Place>,
 }
 
-/// At most `limit` tasks. Those of an entity, and all of a type, come by their keys; others stuck
-/// first, and then as they are due.
+/// Lists at most `limit` tasks. The tasks of an entity, or all tasks of a type, are ordered by key.
+/// Otherwise, stuck tasks come first, followed by the others by due time.
 pub async fn list(
     store: &dyn SqlStore,
     filter: &Filter,
@@ -161,7 +161,7 @@ pub async fn list(
     let asks_time = filter.state.is_some() || filter.before.is_some();
     let asks_key = filter.entity.is_some() || filter.entity_type.is_some();
     let scanned = if asks_time && asks_key { SCANNED_MAX.max(limit) } else { limit };
-    // One more shows that the list goes on.
+    // One extra entry shows whether there is another page.
     let mut places = match (&filter.entity, &filter.entity_type) {
         (Some(EntityKey { entity_type, entity_id }), _) => {
             by_key(store, entity_type, Some(entity_id), after, scanned + 1).await?
@@ -192,16 +192,16 @@ pub async fn list(
     Ok(Page { rows, next })
 }
 
-/// Keeps so many places; the last of them, where there were more.
+/// Truncates `places` to `count`. Returns the last remaining one if any were removed.
 fn cut(places: &mut Vec<Place>, count: usize) -> Option<Place> {
     let are_more = places.len() > count;
     places.truncate(count);
     places.last().filter(|_| are_more).cloned()
 }
 
-/// Has a statement take only what comes behind these values. Each engine finds the beginning in
-/// an index from one of the two forms only.
-fn push_behind(select: &mut Sql, dialect: Dialect, columns: &[(&str, Value)]) {
+/// Adds a keyset condition for the rows after these values. Each engine can use only one of the two
+/// forms to seek in an index.
+fn push_after(select: &mut Sql, dialect: Dialect, columns: &[(&str, Value)]) {
     let names: Vec<&str> = columns.iter().map(|(name, _)| *name).collect();
     let values: Vec<Value> = columns.iter().map(|(_, value)| value.clone()).collect();
     if dialect == Dialect::Sqlite {
@@ -219,7 +219,7 @@ fn push_behind(select: &mut Sql, dialect: Dialect, columns: &[(&str, Value)]) {
     select.text.push_str(&format!(" AND ({})", cases.join(" OR ")));
 }
 
-/// The first places of a type, or of one of its entities, in the primary key.
+/// The first positions of a type or an entity, in primary key order.
 async fn by_key(
     store: &dyn SqlStore,
     entity_type: &EntityType,
@@ -237,7 +237,7 @@ async fn by_key(
     }
     if let Some(after) = after {
         let first = if entity_id.is_some() { 4 } else { 3 };
-        push_behind(&mut select, store.dialect(), &after.columns()[first..]);
+        push_after(&mut select, store.dialect(), &after.columns()[first..]);
     }
     select.text.push_str(&format!(" ORDER BY entity_type, entity_id, name LIMIT {count}"));
     let found = match entity_id {
@@ -249,7 +249,7 @@ async fn by_key(
     Ok(places)
 }
 
-/// The first places in the index of times, of all addresses together.
+/// The first positions in order of due time, across all addresses.
 async fn by_time(
     store: &dyn SqlStore,
     filter: &Filter,
@@ -262,16 +262,16 @@ async fn by_time(
     if filter.has_stuck() && after.is_none_or(|after| after.due_at.is_none()) {
         let mut stuck = Sql::plain("due_at IS NULL");
         if let Some(after) = after {
-            push_behind(&mut stuck, dialect, &after.columns()[1..]);
+            push_after(&mut stuck, dialect, &after.columns()[1..]);
         }
-        // With `due_at` in the order, MariaDB would sort all that are stuck.
+        // With `due_at` in the ORDER BY, MariaDB would sort all stuck tasks.
         stuck.text.push_str(" ORDER BY shard, entity_type, entity_id, name");
         pieces.push(stuck);
     }
     if !times.is_empty() {
         let mut due = Sql::plain(format!("due_at < {}", times.end));
         match after.filter(|after| after.due_at >= Some(times.start)) {
-            Some(after) => push_behind(&mut due, dialect, &after.columns()),
+            Some(after) => push_after(&mut due, dialect, &after.columns()),
             None => due.text.push_str(&format!(" AND due_at >= {}", times.start)),
         }
         due.text.push_str(" ORDER BY due_at, shard, entity_type, entity_id, name");
@@ -303,12 +303,12 @@ async fn rows_at(store: &dyn SqlStore, places: &[Place]) -> Result<Vec<Row>, Sto
     select_all(store, select, values).await?.into_iter().map(Row::read).collect()
 }
 
-/// That of timers, and those that calls wait for.
+/// The address of timers, followed by the addresses of pending calls.
 pub async fn all_addresses(store: &dyn SqlStore) -> Result<Vec<String>, StoreError> {
     Ok([vec![TIMERS.to_owned()], addresses(store).await?].concat())
 }
 
-/// How many tasks of an address are stuck, as far as they are counted.
+/// Counts the stuck tasks of an address, up to a limit per server.
 pub async fn count_stuck(store: &dyn SqlStore, address: &str) -> Result<u64, StoreError> {
     let select = format!(
         "SELECT COUNT(*) FROM (SELECT 1 AS one FROM quokka_tasks {} \

@@ -1,8 +1,8 @@
-//! Timers and calls that are still to be done: `quokka_tasks`.
+//! The table `quokka_tasks`: pending timers and outgoing HTTP calls.
 //!
-//! Appends write the table with their events ([`quokka_core::tasks::Effects`]). What is here reads
-//! it, and notes tries that were in vain. A row lives with the events of the entity that set it.
-//! Only the clock of the database says what is due.
+//! Appends write the table together with their events ([`quokka_core::tasks::Effects`]). This
+//! module reads it and records failed attempts. A row is stored on the same server as the events of
+//! the entity that set it. Only the database's clock determines what is due.
 
 mod change;
 mod due;

@@ -1,4 +1,4 @@
-//! Reads all tasks of a type, and writes them into another database.
+//! Export and import of the tasks of a type.
 
 use super::change::servers;
 use super::row::Row;
@@ -8,7 +8,7 @@ use quokka_core::{EntityType, ShardId};
 use sea_query::Value;
 use std::collections::BTreeMap;
 
-/// How many rows are read at once, and of how many bytes.
+/// The row and size limits of one read.
 const ROWS_MAX: usize = 2000;
 const BYTES_MAX: usize = 8 << 20;
 
@@ -28,7 +28,7 @@ const OTHERS: [&str; 12] = [
     "answer",
 ];
 
-/// Gives each task that entities of a type have set to `take`.
+/// Calls `take` for each task set by an entity of this type.
 pub async fn each<E: From<StoreError>>(
     store: &dyn Store,
     entity_type: &EntityType,
@@ -59,7 +59,7 @@ pub async fn each<E: From<StoreError>>(
     Ok(())
 }
 
-/// Writes rows as they are.
+/// Writes rows unchanged.
 pub async fn put(store: &dyn Store, rows: &[Row]) -> Result<(), StoreError> {
     let mut by_server: BTreeMap<usize, (ShardId, Vec<Vec<Value>>)> = BTreeMap::new();
     for row in rows {

@@ -1,5 +1,6 @@
-//! A restored backup holds calls that were made already, so calls wait until an operator releases
-//! them. After a failover, which quokka notices by itself, they go on.
+//! Holds calls after a restore. A restored backup contains calls that were already sent, so calls
+//! wait until an operator releases them. After a failover, which quokka detects automatically, they
+//! continue.
 
 use crate::store::scan::Reader;
 use crate::store::table::{self, IfExists, number};
@@ -9,11 +10,11 @@ const TABLE: &str = "quokka_tasks_released";
 const ON_SERVERS: &str = include_str!("../../../assets/schema/mysql/quokka_tasks_released.sql");
 const ON_SQLITE: &str = include_str!("../../../assets/schema/sqlite/quokka_tasks_released.sql");
 
-/// quokka itself raises `quokka_log.restored` by multiples of this, and operators by 1. So the
-/// remainder counts the backups that were restored.
+/// quokka increases `quokka_log.restored` by multiples of this, and operators by 1. The remainder
+/// therefore counts restored backups.
 pub const RAISED_BY_ITSELF: u64 = 1024;
 
-/// `restored` as it is now, and as it was when calls were released.
+/// The current value of `restored`, and its value when calls were last released.
 async fn read(store: &dyn SqlStore) -> Result<(u64, Option<u64>), StoreError> {
     let select = format!("SELECT restored, (SELECT restored FROM {TABLE}) FROM quokka_log");
     let cells = store.select(Sql::plain(select), 1).await?.pop().unwrap_or_default();
@@ -34,18 +35,18 @@ pub(super) async fn create(store: &dyn SqlStore) -> Result<(), StoreError> {
     }
 }
 
-/// Whether calls wait.
+/// Whether calls are on hold.
 pub async fn are_calls_held(store: &dyn SqlStore) -> Result<bool, StoreError> {
     let (restored, released) = read(store).await?;
     Ok(released.is_none_or(|released| released % RAISED_BY_ITSELF != restored % RAISED_BY_ITSELF))
 }
 
-/// Lets them go on.
+/// Releases the hold on calls.
 pub async fn release(store: &dyn SqlStore) -> Result<(), StoreError> {
     note(store, read(store).await?.0, IfExists::Update).await
 }
 
-/// Has them wait.
+/// Puts calls on hold.
 pub async fn hold(store: &dyn SqlStore) -> Result<(), StoreError> {
     note(store, read(store).await?.0 + RAISED_BY_ITSELF - 1, IfExists::Update).await
 }

@@ -1,4 +1,4 @@
-//! The table, and its rows as they are read.
+//! Creates the task table and decodes its rows.
 
 use super::released;
 use crate::store::scan::Reader;
@@ -15,50 +15,50 @@ const ON_SQLITE: [&str; 2] = [
     include_str!("../../../assets/schema/sqlite/quokka_tasks.sql"),
     include_str!("../../../assets/schema/sqlite/quokka_tasks_due.sql"),
 ];
-/// How many tasks one statement names.
+/// The maximum number of tasks in one statement.
 const NAMED_MAX: usize = 200;
 
 /// The address of the tasks that fire a command.
 pub const TIMERS: &str = "";
-/// Milliseconds since 1970 by the clock of a server.
+/// Milliseconds since 1970 by the database server's clock.
 pub(in crate::store) const NOW: &str =
     "(TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC_TIMESTAMP(6)) DIV 1000)";
-/// Names a task, by [`key_values`].
+/// Matches one task, with the values of [`key_values`].
 pub(super) const IS_TASK: &str = "entity_type = ? AND entity_id = ? AND name = ?";
 
-/// A task that is pending. Times are milliseconds since 1970, by the clock of the database.
+/// A pending task. Times are in milliseconds since 1970, by the database's clock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Row {
-    /// Which one.
+    /// The key of the task.
     pub task: TaskKey,
-    /// The event that set it.
+    /// The version of the event that set it.
     pub version: Version,
-    /// Whom a call waits for, or [`TIMERS`].
+    /// The destination of a call, or [`TIMERS`].
     pub address: String,
-    /// The time that its next run is for.
+    /// The scheduled time of the next run.
     pub planned_at: i64,
-    /// When it is tried next; none where it is stuck.
+    /// The time of the next attempt, or `None` if the task is stuck.
     pub due_at: Option<i64>,
-    /// How often it was tried in vain.
+    /// The number of failed attempts.
     pub attempts: u32,
-    /// Why, the last time.
+    /// The reason for the last failure.
     pub reason: Option<String>,
-    /// The time that its first run was for.
+    /// The scheduled time of the first run.
     pub first_at: i64,
     /// As [`NewTask::origin`].
     pub origin: u64,
-    /// Of a call.
+    /// The webhook id of a call.
     pub webhook_id: Option<String>,
-    /// As the handler gave them.
+    /// The options, as the handler passed them.
     pub options: Json,
-    /// What came of a call, while the command that gets it fails.
+    /// The result of a call, kept while the command that receives it keeps failing.
     pub answer: Option<Json>,
-    /// When it was read.
+    /// The time at which the row was read.
     pub now: i64,
 }
 
 impl Row {
-    /// As an event sets it that is committed at `now`.
+    /// The row written by an event that commits at `now`.
     pub fn new(task: TaskKey, new: NewTask, now: i64) -> Row {
         let (planned_at, due_at) = new.times(now);
         let NewTask { version, address, origin, webhook_id, options, .. } = new;
@@ -80,18 +80,18 @@ impl Row {
         }
     }
 
-    /// What its options say.
+    /// Parses the options.
     pub fn wanted(&self) -> Result<Wanted, String> {
         Wanted::parse(&self.task.name, self.options.as_str())
     }
 
-    /// Its last run.
+    /// A firing that ends the task.
     pub fn firing(&self, cause: Cause) -> Firing {
         let (task, version, planned) = (self.task.clone(), self.version, self.planned_at);
         Firing { task, version, planned, next: None, missed: 0, cause, origin: self.origin }
     }
 
-    /// The beginning of a statement whose rows [`Row::read`] takes.
+    /// The start of a SELECT whose rows [`Row::read`] decodes.
     pub(super) fn select(dialect: Dialect) -> String {
         format!(
             "SELECT entity_type, entity_id, name, version, address, planned_at, due_at, attempts, \
@@ -132,7 +132,7 @@ pub(super) fn key_values(TaskKey { entity, name }: &TaskKey) -> Vec<Value> {
     [entity.entity_type.as_str(), entity.entity_id.as_str(), name.as_str()].map(text).into()
 }
 
-/// The clock of the database, as a part of a statement. That of SQLite is the one of this process.
+/// A SQL expression for the database's clock. For SQLite, that is this process's clock.
 pub(super) fn now(dialect: Dialect) -> String {
     match dialect {
         Dialect::Sqlite => (quokka_platform::clock::now_micros() / 1000).to_string(),
@@ -140,7 +140,7 @@ pub(super) fn now(dialect: Dialect) -> String {
     }
 }
 
-/// The rows that a query finds on all servers of the database.
+/// Runs a query on all database servers and concatenates the rows.
 pub(super) async fn select_all(
     store: &dyn SqlStore,
     text: String,
@@ -150,7 +150,7 @@ pub(super) async fn select_all(
     Ok(pages.into_iter().flatten().collect())
 }
 
-/// Makes the tables of tasks where they are missing.
+/// Creates the task tables if they are missing.
 pub async fn create(store: &dyn SqlStore) -> Result<(), StoreError> {
     released::create(store).await?;
     table::create(store, TABLE, ON_SERVERS, &ON_SQLITE).await
@@ -177,12 +177,12 @@ pub async fn widen_names(store: &dyn SqlStore) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Whether they are there. Earlier programs did not make them.
+/// Whether the task table exists. Earlier versions did not create it.
 pub async fn exists(store: &dyn SqlStore) -> Result<bool, StoreError> {
     table::exists(store, TABLE).await
 }
 
-/// At most `limit` tasks that an entity has set, by their names from `from` on.
+/// At most `limit` tasks set by an entity, ordered by name and starting at `from`.
 pub async fn of_entity(
     store: &dyn SqlStore,
     entity: &EntityKey,

@@ -13,7 +13,7 @@ use crate::store::pin::ServerPin;
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};
 
-/// How often connections are replaced while they lead to a server that seems to be the wrong one.
+/// The minimum interval between reconnects while connections seem to reach the wrong server.
 const RECONNECT_EVERY: Duration = Duration::from_secs(1);
 const CHANGED: &str = "the database server has changed, and may have lost recent commits";
 const SPLIT: &str = "reads and writes reach different database servers: turn off read/write \
@@ -22,7 +22,7 @@ const SPLIT: &str = "reads and writes reach different database servers: turn off
 pub(super) struct Tracker(Mutex<State>);
 
 struct State {
-    /// None until the pool first writes, so a replica is never tracked.
+    /// `None` until the pool first writes, so a replica is never tracked.
     id: Option<u64>,
     /// When this server was first seen.
     since: ServerPin,
@@ -53,7 +53,7 @@ impl Pool {
         self.0.tracker.0.lock().since > pin
     }
 
-    /// How often another server has been seen.
+    /// The number of server changes seen.
     pub(in crate::store::mysql) fn server_changes(&self) -> u64 {
         self.0.tracker.0.lock().changes
     }
@@ -65,7 +65,7 @@ impl Pool {
         self.run_pinned(statement, self.shard().is_some()).await
     }
 
-    /// The same for a statement that creates or drops a table or view.
+    /// Like `execute`, for a statement that creates or drops a table or view.
     pub(in crate::store::mysql) async fn alter(&self, statement: &[u8]) -> Result<u64, Failure> {
         self.run_pinned(statement, false).await
     }
@@ -85,7 +85,7 @@ impl Pool {
         let (begin, commit) = if in_transaction { ("BEGIN; ", "; COMMIT") } else { ("", "") };
         let text = [begin.as_bytes(), check.as_bytes(), b"; ", statement, commit.as_bytes()];
         match self.run_steps(&text.concat(), LockWait::Short).await {
-            Ok(answer) => Ok(answer.touched),
+            Ok(output) => Ok(output.touched),
             Err((_, Failure::Sent(error))) if mysql_is_null(&error) => {
                 let is_same = self.identify().await? == id;
                 Err(if is_same { Failure::Sent(error) } else { changed() })
@@ -94,11 +94,11 @@ impl Pool {
         }
     }
 
-    /// Asks which server takes writes, and remembers it.
+    /// Identifies the server that accepts writes, and records it.
     pub(in crate::store::mysql) async fn identify(&self) -> Result<u64, Failure> {
         let text = format!("{}; SELECT {INCARNATION}", fail_if("FALSE"));
-        let answer = self.run_steps(text.as_bytes(), LockWait::Long).await;
-        let row = answer.map_err(|(_, failure)| failure)?.rows.pop();
+        let output = self.run_steps(text.as_bytes(), LockWait::Long).await;
+        let row = output.map_err(|(_, failure)| failure)?.rows.pop();
         let id =
             row.and_then(|row| Cells::new(row).number("incarnation").ok()).ok_or_else(|| {
                 Failure::NotSent(NotConnected::Other("the server does not identify itself".into()))
@@ -117,8 +117,8 @@ impl Pool {
         }
     }
 
-    /// Takes note of the server that has answered a read. Fails if that is not the one that takes
-    /// writes: its rows may be old, and must not be mistaken for lost commits.
+    /// Records the server that ran a read. Fails if that is not the server that accepts writes,
+    /// because its rows may be stale and must not be mistaken for lost commits.
     pub(in crate::store::mysql) async fn observe(&self, by: Responder) -> Result<(), Failure> {
         let Some(known) = self.0.tracker.0.lock().id else { return Ok(()) };
         if by.is_read_only || by.incarnation != known {
@@ -135,7 +135,7 @@ impl Pool {
                 Err(failure) => return Err(failure),
             }
         }
-        // One read that was under way during a failover looks the same.
+        // Log only on the second occurrence: one read in flight during a failover looks the same.
         if std::mem::replace(&mut self.0.tracker.0.lock().was_split, is_split) && is_split {
             tracing::error!("{SPLIT}");
         }

@@ -1,12 +1,12 @@
-//! Appends, and packets of several statements.
+//! Appends and multi-statement packets.
 
-use super::{Answer, Borrowed, Failure, LockWait, Mode, NotConnected, Pool};
+use super::{Borrowed, Failure, LockWait, Mode, NotConnected, Pool, QueryOutput};
 use mysql_async::prelude::Queryable;
 use tokio::sync::SemaphorePermit;
 use tokio::time::timeout;
 
 impl Pool {
-    /// Runs a statement that appends events. Not all connections are ever used for these.
+    /// Runs a statement that appends events. Appends may use only part of the pool.
     pub(in crate::store::mysql) async fn append(
         &self,
         statement: &[u8],
@@ -19,7 +19,7 @@ impl Pool {
         outcome.map(drop)
     }
 
-    /// The same for several statements, as [`Pool::run_steps`] runs them.
+    /// Like `append`, for several statements. See [`Pool::run_steps`].
     pub(in crate::store::mysql) async fn append_in_steps(
         &self,
         text: &[u8],
@@ -30,7 +30,7 @@ impl Pool {
         outcome.map(drop)
     }
 
-    /// The error number with which the server keeps refusing all appends, if it does.
+    /// The error number with which all appends keep failing, if they do.
     pub(in crate::store::mysql) fn refuses_appends(&self) -> Option<u16> {
         self.0.refusals.lasting()
     }
@@ -43,37 +43,37 @@ impl Pool {
         }
     }
 
-    /// Runs several statements in one packet; none runs after one that fails. A failure comes with
-    /// the number of statements that have succeeded, or one fewer. Of the counts of changed rows,
-    /// the largest is returned.
+    /// Runs several statements in one packet, stopping at the first failure. An error includes the
+    /// number of statements that succeeded, or one fewer. On success, returns the largest count of
+    /// affected rows.
     pub(super) async fn run_steps(
         &self,
         text: &[u8],
         lock_wait: LockWait,
-    ) -> Result<Answer, (usize, Failure)> {
+    ) -> Result<QueryOutput, (usize, Failure)> {
         let borrowed = self.borrow_to_write(lock_wait).await;
         let mut borrowed = borrowed.map_err(|reason| (0, Failure::NotSent(reason)))?;
         let Some(conn) = &mut borrowed.conn else {
-            unreachable!("a connection is taken out only at its end")
+            unreachable!("a borrowed connection is present until it is released")
         };
         let mut done = 0;
         let steps = async {
-            let mut answer = Answer { rows: Vec::new(), is_all: true, touched: 0 };
+            let mut output = QueryOutput { rows: Vec::new(), is_all: true, touched: 0 };
             let mut results = conn.query_iter(text).await?;
             loop {
-                answer.touched = answer.touched.max(results.affected_rows());
+                output.touched = output.touched.max(results.affected_rows());
                 if results.is_empty() {
-                    return results.drop_result().await.map(|()| answer);
+                    return results.drop_result().await.map(|()| output);
                 }
-                results.for_each(|row| answer.rows.push(row)).await?;
+                results.for_each(|row| output.rows.push(row)).await?;
                 done += 1;
             }
         };
         // After a failure the connection is closed, which ends its transaction.
         let failure = match timeout(self.0.statement_timeout, steps).await {
-            Ok(Ok(answer)) => {
+            Ok(Ok(output)) => {
                 borrowed.give_back();
-                return Ok(answer);
+                return Ok(output);
             }
             Ok(Err(error)) => {
                 self.note_error(&error);
@@ -94,8 +94,9 @@ impl Pool {
         })
     }
 
-    /// On Vitess, a session that changes its settings while it names a shard keeps a connection of
-    /// that server to itself, and cannot take part in a two-phase commit.
+    /// On Vitess, always uses the default lock wait. A session that changes settings while it
+    /// targets a shard reserves a connection to that server, and cannot take part in a two-phase
+    /// commit.
     pub(super) async fn borrow_to_write(
         &self,
         lock_wait: LockWait,

@@ -6,45 +6,44 @@ use quokka_core::{
     EntityId, EntityType, Event, EventOutcome, Head, Json, Partition, Version, erased_id,
 };
 
-/// About what the look at an event before an append takes, besides names that callers choose.
-const LOOK_LEN: usize = 400;
-/// The most that the look at a version takes.
+/// The approximate size of the check for the preceding event, without caller-chosen ids.
+const CHECK_LEN: usize = 400;
+/// The maximum size of the check for one version.
 const VERSION_LEN: usize = 180;
-/// How many versions one look has: the servers plan longer lists in other ways.
+/// The maximum number of versions in one check. Longer lists get different query plans.
 const VERSIONS_MAX: usize = 400;
 
 /// Columns of a row as it is written.
 const WRITTEN: &str = " (committed_at, shard, event_id, entity_id, version, command_id, command_name, outcome, handler_version, request, response, state, state_base, \
     bundle_id, bundle_size, bundle_index, caller, shape, tasks, handled_at) VALUES ";
 
-/// When events are committed, by the clock of the server: when their statement begins.
+/// The commit time of events: the start of their statement, by the server's clock.
 pub(in crate::store::mysql) const NOW: &str = "UTC_TIMESTAMP(6)";
-/// The same for several statements that happen together, after [`set_time`].
+/// The commit time shared by the statements of a transaction, after [`set_time`].
 pub(in crate::store::mysql) const SET_TIME: &str = "@quokka_time";
 
-/// Has all later statements of the session use one time.
+/// Stores one time for the later statements of the session.
 pub(in crate::store::mysql) fn set_time() -> Statement {
     Statement::new(&format!("SET {SET_TIME} = {NOW}"))
 }
 
-/// The edition that the writer of an INSERT knows, and where that finds the one in force. Where
-/// they differ, the time of the first row is NULL, and the statement fails, since that column takes
-/// none. A lock keeps the edition as it is until the rows are committed; whoever changes it waits
-/// for them.
+/// The fence that the writer of an INSERT knows, and the table that holds the current one. If they
+/// differ, the first row's time is NULL, which fails the statement. A shared lock keeps the fence
+/// unchanged until the commit, so a change of the fence waits for the append.
 #[derive(Clone, Copy)]
-pub(in crate::store::mysql) enum Edition {
+pub(in crate::store::mysql) enum FenceCheck {
     InLog(u64),
-    /// Among its copies, in a database shard that does not have the row of the log.
+    /// Compared with the copy in a database shard that does not hold the `quokka_log` row.
     Copied(u64),
 }
 
-impl Edition {
-    /// For an INSERT that goes to this database shard, or to a single server.
-    pub(in crate::store::mysql) fn at(shard: Option<&DatabaseShard>, known: u64) -> Edition {
+impl FenceCheck {
+    /// The check for an INSERT to this database shard, or to a single server.
+    pub(in crate::store::mysql) fn at(shard: Option<&DatabaseShard>, known: u64) -> FenceCheck {
         if shard.is_none_or(DatabaseShard::is_first) {
-            Edition::InLog(known)
+            FenceCheck::InLog(known)
         } else {
-            Edition::Copied(known)
+            FenceCheck::Copied(known)
         }
     }
 
@@ -56,11 +55,11 @@ impl Edition {
     ) -> &'s mut Statement {
         statement.sql("IF((SELECT edition FROM ");
         let known = match self {
-            Edition::InLog(known) => {
+            FenceCheck::InLog(known) => {
                 statement.sql("quokka_log WHERE id = 1");
                 known
             }
-            Edition::Copied(known) => {
+            FenceCheck::Copied(known) => {
                 statement
                     .sql("quokka_editions WHERE shard = ")
                     .number(rows.partition.shard.0.into());
@@ -77,14 +76,14 @@ pub(in crate::store::mysql) struct Rows {
     /// The id of the first event.
     first: u64,
     event_before: Option<Head>,
-    /// Versions that were only read, and when they were committed.
+    /// Versions that were only read, with their commit times.
     versions_before: Vec<(EntityId, Version, i64)>,
-    /// All of them, but for the time, the shard and the id of the first one.
+    /// The SQL for all rows, without the time, shard and event id of the first.
     text: Vec<u8>,
 }
 
 impl Rows {
-    /// `time` says when they are committed.
+    /// `time` is the SQL expression for the commit time.
     pub(in crate::store::mysql) fn new(
         partition: &Partition,
         events: &[Event],
@@ -125,25 +124,25 @@ impl Rows {
         &self.partition
     }
 
-    /// About how many bytes an INSERT of them takes.
+    /// The approximate size of an INSERT of these rows, in bytes.
     pub(in crate::store::mysql) fn len(&self) -> usize {
         let named = self
             .event_before
             .as_ref()
             .map_or(0, |before| before.entity_id.as_str().len() + before.command_id.as_str().len());
         let versions = self.versions_before.len();
-        let looks = versions.div_ceil(VERSIONS_MAX) * LOOK_LEN + versions * VERSION_LEN;
-        WRITTEN.len() + LOOK_LEN + named + looks + self.text.len()
+        let checks = versions.div_ceil(VERSIONS_MAX) * CHECK_LEN + versions * VERSION_LEN;
+        WRITTEN.len() + CHECK_LEN + named + checks + self.text.len()
     }
 }
 
-/// All appends in one INSERT, in autocommit, so that it holds no lock across a round trip.
-/// `edition` is none where an INSERT before it in the same transaction has looked.
+/// Builds one INSERT for all appends. In autocommit mode, it holds no lock across a round trip.
+/// `edition` is `None` if an earlier INSERT in the same transaction has checked the fence.
 pub(in crate::store::mysql) fn insert(
     entity_type: &EntityType,
     appends: &[&Rows],
     time: &str,
-    edition: Option<Edition>,
+    edition: Option<FenceCheck>,
 ) -> Statement {
     let mut statement = Statement(Vec::with_capacity(appends.iter().map(|rows| rows.len()).sum()));
     statement.sql("INSERT INTO ").sql(&table(entity_type)).sql(WRITTEN);
@@ -165,13 +164,13 @@ pub(in crate::store::mysql) fn insert(
     statement
 }
 
-/// The id of the first event; NULL where an event that one of the appends goes on from is not there
-/// any more, or another one. No column here may be NULL, so the statement fails as a whole then.
+/// Writes an expression for the first event's id, which is NULL if the preceding event of any
+/// append is missing or different. The column is NOT NULL, so the whole statement then fails.
 ///
-/// One look at all of them, since its beginning costs more than ten rows of it. An entity is in one
-/// partition, so what names one event fits no other. Not in the place of the shard: an engine that
-/// spreads rows by it wants to see the value. The inner LIMIT keeps the servers from reading the
-/// table that they write in any other way than before the statement.
+/// One subquery checks all appends, because starting a subquery costs more than ten of its rows. An
+/// entity belongs to one partition, so the values for one event cannot match another. The check is
+/// not in the `shard` column, because a sharding engine needs a literal there. The inner LIMIT
+/// makes the server read the target table as it was before the statement.
 fn if_events_before_are_there<'s>(
     statement: &'s mut Statement,
     first: u64,
@@ -208,8 +207,8 @@ fn if_events_before_are_there<'s>(
     statement.sql(&format!(") LIMIT {count}) AS events_before) = {count},{first},NULL)"))
 }
 
-/// Adds 0 to that id; NULL where a version that an event is built on is not there any more, or
-/// another one.
+/// Adds a term to that id, which is 0, or NULL if a version that an event depends on is missing or
+/// different.
 fn if_versions_before_are_there<'s>(
     statement: &'s mut Statement,
     entity_type: &EntityType,
@@ -233,8 +232,7 @@ fn if_versions_before_are_there<'s>(
     statement
 }
 
-/// Several statements in one transaction that ends with its text, whatever happens, as MariaDB
-/// takes it.
+/// Wraps statements in a MariaDB compound statement whose transaction always ends with it.
 pub(in crate::store::mysql) fn transaction(statements: &[Statement]) -> Statement {
     let mut block = Statement::new(
         "BEGIN NOT ATOMIC DECLARE EXIT HANDLER FOR SQLEXCEPTION BEGIN ROLLBACK; RESIGNAL; END; START TRANSACTION; ",
@@ -246,7 +244,7 @@ pub(in crate::store::mysql) fn transaction(statements: &[Statement]) -> Statemen
     block
 }
 
-/// The same for MySQL, by its procedure; none where a statement is no text.
+/// Like `transaction`, for MySQL, using its procedure. `None` if a statement is not valid UTF-8.
 pub(in crate::store::mysql) fn call_append_all(statements: &[Statement]) -> Option<Statement> {
     let mut texts = Vec::with_capacity(statements.len());
     for statement in statements {
@@ -258,7 +256,7 @@ pub(in crate::store::mysql) fn call_append_all(statements: &[Statement]) -> Opti
     Some(call)
 }
 
-/// What a row holds behind the id of its event.
+/// Writes the columns of a row that follow the event id.
 fn row(statement: &mut Statement, event: &Event) {
     let request = Some(event.request.as_str()).filter(|request| *request != "null");
     statement.sql(",").text(event.entity_id.as_str()).sql(",");

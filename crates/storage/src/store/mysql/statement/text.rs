@@ -1,14 +1,14 @@
-//! The text of a statement, and how values get into it.
+//! The statement buffer, and the escaping of values.
 
 use crate::store::sql::{Bound, bound};
 use crate::store::{Sql, StoreError};
 use quokka_core::EntityType;
 
-/// A statement being written.
+/// A statement under construction.
 #[derive(Clone)]
 pub(in crate::store::mysql) struct Statement(pub(in crate::store::mysql) Vec<u8>);
 
-/// The table of an entity type, quoted: its name may be a word of SQL.
+/// The table of an entity type, quoted because its name may be a SQL keyword.
 pub(in crate::store::mysql) fn table(entity_type: &EntityType) -> String {
     format!("`{entity_type}`")
 }
@@ -37,9 +37,8 @@ impl Statement {
         self.sql(itoa::Buffer::new().format(number))
     }
 
-    /// Writes a text as a literal. Quotes are the only thing that ends one, and a backslash the
-    /// only thing that changes what follows; the zero byte and the end-of-file mark are escaped for
-    /// whoever reads statements line by line.
+    /// Writes a string literal. Only a quote can end one, and only a backslash changes the meaning
+    /// of what follows. NUL and Ctrl-Z are escaped for tools that read statements line by line.
     pub(in crate::store::mysql) fn text(&mut self, text: &str) -> &mut Statement {
         self.0.push(b'\'');
         let bytes = text.as_bytes();
@@ -67,7 +66,7 @@ impl Statement {
         }
     }
 
-    /// Writes what `one` writes for each item, with commas between.
+    /// Calls `one` for each item, with commas in between.
     pub(in crate::store::mysql) fn list<T>(
         &mut self,
         items: &[T],
@@ -83,7 +82,7 @@ impl Statement {
     }
 }
 
-/// A statement with its values in their places.
+/// Builds a statement by replacing each placeholder with its escaped value.
 pub(in crate::store::mysql) fn with_values(sql: &Sql) -> Result<Statement, StoreError> {
     let mut statement = Statement(Vec::with_capacity(sql.text.len()));
     let mut values = sql.values.iter();

@@ -1,12 +1,12 @@
-//! Brings the edition of `quokka_log` to all database shards.
+//! Propagates the fence (`quokka_log.edition`) to all database shards.
 //!
-//! Every INSERT of events compares the edition that its writer knows with the one in force, under a
-//! lock. It can do that only on its own server, so each has copies: `quokka_editions`. Whoever
-//! changes the edition, or learns of a new one, first has all copies follow. That waits for the
-//! appends under the old one, as changing the one row of a single server does.
+//! Every INSERT of events compares its writer's fence with the current one, under a lock. It can do
+//! that only on its own server, so each server has copies in `quokka_editions`. A node that changes
+//! the fence, or reads a new one, first updates all copies. That waits for appends with the old
+//! fence, just as updating the single row does on one server.
 //!
-//! A copy is read before the original, and changed only where it still is as it was read. So it
-//! never goes back, however many do this at once, and wherever one of them dies.
+//! A copy is read before the original and updated by compare-and-swap. It therefore never reverts
+//! to an older fence, even if several nodes update it concurrently or one of them crashes.
 
 use super::shards::Layout;
 use crate::store::error::{StoreError, mysql_is_duplicate_key};
@@ -16,30 +16,30 @@ use crate::store::mysql::rows::Cells;
 use futures_util::future::try_join_all;
 use std::collections::{BTreeSet, HashSet};
 
-/// That of a new copy, which no writer knows.
+/// The value of a new copy. No writer has this fence.
 const NO_EDITION: u64 = u64::MAX;
 
-/// The edition in `quokka_log`.
-pub(super) async fn in_force(layout: &Layout) -> Result<u64, StoreError> {
+/// The current fence in `quokka_log`.
+pub(super) async fn current(layout: &Layout) -> Result<u64, StoreError> {
     let select = b"SELECT edition FROM quokka_log WHERE id = 1";
     let row = layout.first().pool.query(select).await.map_err(read_error)?.pop();
     Cells::new(row.ok_or_else(|| StoreError::unreadable("edition"))?).number("edition")
 }
 
-/// Fails where copies could not follow now, since their database shard is away or a transaction
-/// waits there to be resolved. After a change of the edition, that would stop all the others.
+/// Fails if some copies cannot be updated now, because their database shard is unavailable or has
+/// an unresolved transaction. After a change of the fence, that would block all other shards.
 pub(super) async fn probe(layout: &Layout) -> Result<(), StoreError> {
     let lock = b"UPDATE quokka_editions SET edition = edition";
     let locked = try_join_all(layout.stores.iter().map(|store| store.pool.execute(lock))).await;
     locked.map(drop).map_err(read_error)
 }
 
-/// Returns once no database shard takes appends under an edition from before the call.
+/// Returns once no database shard accepts appends with a fence from before the call.
 pub(super) async fn spread(layout: &Layout) -> Result<(), StoreError> {
     try_join_all((0..layout.stores.len()).map(|place| follow(layout, place))).await.map(drop)
 }
 
-/// The same for one of them.
+/// Like `spread`, for one database shard.
 pub(super) async fn follow(layout: &Layout, place: usize) -> Result<(), StoreError> {
     let pool = &layout.stores[place].pool;
     loop {
@@ -52,7 +52,7 @@ pub(super) async fn follow(layout: &Layout, place: usize) -> Result<(), StoreErr
         }
         let missing = layout.held_by(place).filter(|shard| !shards.contains(&shard.0));
         let rows: Vec<String> = missing.map(|shard| format!("({shard},{NO_EDITION})")).collect();
-        let edition = in_force(layout).await?;
+        let edition = current(layout).await?;
         copies.remove(&edition);
         let change = if !rows.is_empty() {
             format!("INSERT INTO quokka_editions (shard, edition) VALUES {}", rows.join(","))
@@ -62,7 +62,7 @@ pub(super) async fn follow(layout: &Layout, place: usize) -> Result<(), StoreErr
             return Ok(());
         };
         match pool.execute(change.as_bytes()).await {
-            // Another process was faster.
+            // Another process inserted the rows first.
             Err(Failure::Sent(error)) if mysql_is_duplicate_key(&error) => {}
             outcome => drop(outcome.map_err(read_error)?),
         }

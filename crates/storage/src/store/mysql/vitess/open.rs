@@ -12,20 +12,20 @@ use futures_util::future::try_join_all;
 
 const EDITIONS: &str = include_str!("../../../../assets/schema/mysql/quokka_editions.sql");
 
-/// Connections to the database shard that has the tables beside the log.
+/// A pool for the database shard that holds the auxiliary tables.
 pub(in crate::store::mysql) async fn first_shard(gateway: &Pool) -> Result<Pool, OpenError> {
     Ok(gateway.of_shard(&names(gateway).await?[0]))
 }
 
 async fn names(gateway: &Pool) -> Result<Vec<DatabaseShard>, OpenError> {
     if gateway.address().database.contains([':', '@', '[']) {
-        let reason = "name the keyspace without a shard or a type of tablet";
+        let reason = "specify the keyspace without a shard or tablet type";
         return Err(OpenError::Url(reason.into()));
     }
     shards::read(gateway).await.map_err(open_error)
 }
 
-/// Where changes are allowed, all database shards have to answer.
+/// Opens the store. If changes are allowed, all database shards must be available.
 pub(in crate::store::mysql) async fn open(
     gateway: Pool,
     options: &Options,

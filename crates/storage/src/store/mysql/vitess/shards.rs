@@ -1,4 +1,4 @@
-//! Which database shards there are, as vtgate says. That changes while commands run.
+//! Tracks the database shards that vtgate reports. Resharding changes them while commands run.
 
 use crate::store::error::StoreError;
 use crate::store::mysql::database_shard::DatabaseShard;
@@ -13,26 +13,26 @@ use std::time::Duration;
 use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 
-/// How often vtgate is asked; and how often at most while statements fail.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-const LOOK_AFTER_FAILURE_EVERY: Duration = Duration::from_millis(50);
+/// The interval for polling vtgate, and the minimum interval while statements fail.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(50);
 
-/// The database shards at one moment, in the order of their ranges.
+/// A snapshot of the database shards, in the order of their ranges.
 pub(super) struct Layout {
     pub names: Vec<DatabaseShard>,
     pub stores: Vec<Arc<MysqlStore>>,
-    /// For each of quokka's shards, the place of the one that holds it.
+    /// For each of quokka's shards, the index of the database shard that holds it.
     places: Vec<usize>,
     pub count: ShardCount,
 }
 
 impl Layout {
-    /// The one with the tables beside the log.
+    /// The database shard with the auxiliary tables.
     pub fn first(&self) -> &MysqlStore {
         &self.stores[0]
     }
 
-    /// What is beyond all shards is looked for in the first one.
+    /// The index of the database shard that holds `shard`, or 0 if `shard` is out of range.
     pub fn place_of(&self, shard: ShardId) -> usize {
         self.places.get(usize::from(shard.0)).copied().unwrap_or(0)
     }
@@ -49,13 +49,13 @@ impl Layout {
         &self.stores[self.place_of_entity(id)]
     }
 
-    /// Those of quokka's shards that the one at this place holds.
+    /// The quokka shards held by the database shard with this index.
     pub fn held_by(&self, place: usize) -> impl Iterator<Item = ShardId> {
         (0..self.count.get()).map(ShardId).filter(move |shard| self.place_of(*shard) == place)
     }
 }
 
-/// The places of items in their list, by the places of their database shards.
+/// Groups the indexes of `items` by the index of their database shard.
 pub(super) fn grouped<T>(
     items: &[T],
     place_of: impl Fn(&T) -> usize,
@@ -67,14 +67,14 @@ pub(super) fn grouped<T>(
     groups
 }
 
-/// Keeps up with the layout.
+/// Keeps the layout up to date.
 pub(super) struct Shards {
-    /// Connections that name no shard.
+    /// Connections that target no shard.
     pub gateway: Pool,
     pub identity: LogIdentity,
     pub count: ShardCount,
     layout: watch::Sender<Arc<Layout>>,
-    looked: Mutex<Instant>,
+    polled_at: Mutex<Instant>,
 }
 
 impl Shards {
@@ -88,30 +88,30 @@ impl Shards {
             Arc::new(MysqlStore::on(gateway.of_shard(name), identity.clone(), count))
         };
         let layout = watch::channel(layout(names, count, open)).0;
-        Shards { gateway, identity, count, layout, looked: Mutex::new(Instant::now()) }
+        Shards { gateway, identity, count, layout, polled_at: Mutex::new(Instant::now()) }
     }
 
     pub fn now(&self) -> Arc<Layout> {
         self.layout.borrow().clone()
     }
 
-    /// Runs for ever.
+    /// Polls the layout. Never returns.
     pub async fn watch(&self) {
         loop {
-            tokio::time::sleep(LOOK_EVERY).await;
-            self.look().await;
+            tokio::time::sleep(POLL_INTERVAL).await;
+            self.refresh().await;
         }
     }
 
-    /// Asks vtgate, unless somebody has just done so. Without an answer, the layout stays.
-    async fn look(&self) {
-        let Ok(mut looked) = self.looked.try_lock() else { return };
-        if looked.elapsed() < LOOK_AFTER_FAILURE_EVERY {
+    /// Polls vtgate, unless another task just did. On failure, the layout stays unchanged.
+    async fn refresh(&self) {
+        let Ok(mut polled_at) = self.polled_at.try_lock() else { return };
+        if polled_at.elapsed() < POLL_INTERVAL_MIN {
             return;
         }
-        *looked = Instant::now();
+        *polled_at = Instant::now();
         let known = self.now();
-        let Ok(Ok(names)) = tokio::time::timeout(LOOK_EVERY, read(&self.gateway)).await else {
+        let Ok(Ok(names)) = tokio::time::timeout(POLL_INTERVAL, read(&self.gateway)).await else {
             return;
         };
         if names == known.names {
@@ -128,8 +128,8 @@ impl Shards {
         self.layout.send_replace(layout(names, self.count, open));
     }
 
-    /// Does something on a layout; none where that has changed meanwhile: vtgate may keep what is
-    /// sent to a former shard waiting.
+    /// Runs `work` on a layout. Cancels it and returns `None` if the layout changes, because vtgate
+    /// may hold statements for a former shard indefinitely.
     pub async fn on<T, E>(
         &self,
         layout: &Arc<Layout>,
@@ -142,12 +142,12 @@ impl Shards {
             _ = layouts.wait_for(|now| !Arc::ptr_eq(now, layout)) => return None,
         };
         if outcome.is_err() {
-            self.look().await;
+            self.refresh().await;
         }
         Some(outcome)
     }
 
-    /// Does what may be repeated, and once more for each new layout that may be why it failed.
+    /// Runs idempotent `work`, and retries it if a layout change may have caused its failure.
     pub async fn repeating<T, F: Future<Output = Result<T, StoreError>>>(
         &self,
         work: impl Fn(Arc<Layout>) -> F,
@@ -173,7 +173,7 @@ fn layout(
     Arc::new(Layout { stores: names.iter().map(open).collect(), names, places, count })
 }
 
-/// The shards that serve the keyspace; at least one.
+/// The shards that serve the keyspace. There is at least one.
 pub(super) async fn read(gateway: &Pool) -> Result<Vec<DatabaseShard>, StoreError> {
     let mut lines = Vec::new();
     for row in gateway.query(b"SHOW VITESS_SHARDS").await.map_err(setup_error)? {
@@ -186,19 +186,19 @@ fn of_keyspace(keyspace: &str, lines: &[String]) -> Result<Vec<DatabaseShard>, S
     let mut shards = Vec::new();
     for name in lines.iter().filter_map(|line| line.strip_prefix(keyspace)?.strip_prefix('/')) {
         let shard = DatabaseShard::named(keyspace, name);
-        shards.push(shard.ok_or_else(|| format!("the name of shard {name} is no range"))?);
+        shards.push(shard.ok_or_else(|| format!("the shard name {name} is not a key range"))?);
     }
     shards.sort_by_key(|shard| shard.start);
     let mut next = Some(0);
     for shard in &shards {
         if next != Some(shard.start) {
-            return Err(format!("no shard of Vitess ends where {shard} begins"));
+            return Err(format!("no Vitess shard ends where {shard} begins"));
         }
         next = shard.end;
     }
     match next {
         None => Ok(shards),
-        Some(_) => Err(format!("not all of keyspace {keyspace} is served")),
+        Some(_) => Err(format!("part of keyspace {keyspace} has no serving shard")),
     }
 }
 
@@ -207,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_shards_of_a_keyspace_have_to_hold_everything_once() {
+    fn shards_must_cover_the_keyspace_without_overlap() {
         for (lines, expected) in [
             ("shop/80- shop2/0 shop/-80 other/east", Some("shop/-80 shop/80-")),
             ("shop/0", Some("shop/0")),

@@ -1,10 +1,10 @@
-//! Events on Vitess: each statement goes to the database shard of its entities, and what several
-//! of them answer is put together.
+//! The event store on Vitess. Each statement goes to the database shard of its entities, and
+//! results from several shards are merged.
 
 use super::shards::{Layout, Shards, grouped};
 use super::{editions, vindexes};
 use crate::store::error::{AppendError, StoreError};
-use crate::store::mysql::append_all::archive_of;
+use crate::store::mysql::append_all::fence_of;
 use crate::store::mysql::over_shards;
 use crate::store::mysql::store::MysqlStore;
 use crate::store::{Content, End, EventStore, Heads, KeptState, Listing, LogNow};
@@ -21,15 +21,15 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use tokio_util::task::AbortOnDropHandle;
 
-/// How many database shards are asked at once for what may be large.
+/// The number of database shards queried concurrently when results may be large.
 const AT_ONCE: usize = 8;
 
 /// A store on a keyspace of Vitess.
 pub(in crate::store::mysql) struct VitessStore {
     pub(super) shards: Arc<Shards>,
-    /// An edition that all database shards were seen to have, or a later one.
+    /// A fence that every database shard is known to have reached.
     pub(super) spread_edition: Mutex<Option<u64>>,
-    /// Whether it was opened to be read as it is.
+    /// Whether the store was opened for reading only.
     pub(super) changes_nothing: bool,
     _watching: AbortOnDropHandle<()>,
 }
@@ -47,8 +47,8 @@ impl VitessStore {
         }
     }
 
-    /// Asks the database shard of each item; the answers in the order of the items. Fails where
-    /// those of several weigh more than `bytes_max` together.
+    /// Queries the database shard of each item, and returns the results in the order of the items.
+    /// Fails if results from several shards exceed `bytes_max` together.
     async fn gather<I, A, F>(
         &self,
         items: &[I],
@@ -86,7 +86,8 @@ impl VitessStore {
         self.shards.repeating(gather).await
     }
 
-    /// The outcome of an append under the edition of these events, to these database shards.
+    /// Runs an append of `events` to the database shards at `places`, and interprets a fence
+    /// mismatch.
     async fn outcome(
         &self,
         layout: &Arc<Layout>,
@@ -97,10 +98,10 @@ impl VitessStore {
         match outcome.unwrap_or_else(|| Err(AppendError::Unknown("the shards have changed".into())))
         {
             Err(AppendError::Outdated) => {
-                if !editions::in_force(layout).await.is_ok_and(|now| now == archive_of(events)) {
+                if !editions::current(layout).await.is_ok_and(|now| now == fence_of(events)) {
                     return Err(AppendError::Outdated);
                 }
-                // The writer is right. A copy is behind, or what its events build on is gone.
+                // The writer's fence is current, so a copy is stale or a row that it needs is gone.
                 let _ = try_join_all(places.iter().map(|at| editions::follow(layout, *at))).await;
                 Err(AppendError::KeyTaken)
             }
@@ -113,12 +114,12 @@ fn event_weight(found: &Option<StoredEvent>) -> usize {
     found.as_ref().map_or(0, |stored| stored.event.weight())
 }
 
-/// For answers that are small.
+/// No size limit, for small results.
 fn unweighed<A>() -> (fn(&A) -> usize, usize) {
     (|_| 0, 0)
 }
 
-/// One page of the pages of all database shards. It ends where the first of them stopped looking.
+/// Merges the pages of all database shards, up to the lowest id at which any of them stopped.
 fn merged(pages: Vec<Listing>, limit: usize) -> Listing {
     let stop = |page: &Listing| {
         let last = page.entities.last().filter(|_| page.entities.len() >= limit);
@@ -156,7 +157,7 @@ impl EventStore for VitessStore {
 
     async fn create_type(&self, entity_type: &EntityType) -> Result<(), StoreError> {
         let create = |layout: Arc<Layout>| async move {
-            // The first one last: it is the one that is asked which tables there are.
+            // The first shard comes last, because it is the one queried for the list of tables.
             let others = layout.stores[1..].iter();
             try_join_all(others.map(|store| store.create_type(entity_type))).await?;
             layout.first().create_type(entity_type).await?;
@@ -323,7 +324,7 @@ impl EventStore for VitessStore {
     async fn ends(&self, wanted: &[(Partition, u64)]) -> Result<(Vec<End>, LogNow), StoreError> {
         let read = |layout: Arc<Layout>| async move {
             let mut groups = grouped(wanted, |(partition, _)| layout.place_of(partition.shard));
-            // For the log itself.
+            // The first shard has the state of the log.
             groups.entry(0).or_default();
             let mut asked = Vec::with_capacity(groups.len());
             for (place, members) in &groups {
@@ -360,15 +361,14 @@ impl EventStore for VitessStore {
         self.shards.repeating(read).await
     }
 
-    /// Connections to vtgate outlive the servers behind it, and say nothing about them. What counts
-    /// here is that another server answers.
+    /// Counts server changes instead, because connections to vtgate outlive the servers behind it.
     fn connections_lost(&self) -> u64 {
         self.shards.now().stores.iter().map(|store| store.pool.server_changes()).sum()
     }
 
     async fn barrier(&self) -> Result<(), StoreError> {
         let pass = |layout: Arc<Layout>| async move {
-            // Nothing was read from one that was never reached.
+            // Nothing was read from a shard that was never connected.
             let needs_one = |store: &&Arc<MysqlStore>| {
                 store.pool.server().is_some_and(|server| !server.shows_only_durable_rows())
             };
@@ -389,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn a_listing_passes_no_id_that_a_shard_has_not_looked_at() {
+    fn a_listing_skips_no_id_that_a_shard_has_not_scanned() {
         for (pages, expected) in [
             (vec![page("a c", None), page("b", None)], page("a b c", None)),
             (vec![page("a c e", None), page("b d f", None)], page("a b c", None)),

@@ -1,5 +1,5 @@
-//! All but events on Vitess: the lease and the tables beside the log, which are in the first
-//! database shard. Every table exists in all of them, since a split copies those of its shard.
+//! The lease and the auxiliary tables on Vitess. Their rows are in the first database shard. Every
+//! table exists in all shards, because a split copies the tables of its source shard.
 
 use super::shards::Layout;
 use super::store::VitessStore;
@@ -15,8 +15,8 @@ use futures_util::future::try_join_all;
 use quokka_core::EntityType;
 use std::sync::Arc;
 
-/// A tablet refuses to change more than 10,000 rows by a statement that has no limit of its own.
-/// Those that `sea-query` builds here have none, and are of one table.
+/// Adds a LIMIT, without which a tablet fails statements that change more than 10,000 rows. The
+/// statements that `sea-query` builds here have no limit and use one table.
 fn with_limit(mut sql: Sql) -> Sql {
     if sql.text.starts_with("DELETE FROM `") || sql.text.starts_with("UPDATE `") {
         sql.text.push_str(" LIMIT 1000000000000");
@@ -32,7 +32,7 @@ fn place_of(layout: &Layout, whereabouts: Whereabouts<'_>) -> usize {
 }
 
 impl VitessStore {
-    /// For what must not be repeated.
+    /// Runs `work` that must not be retried.
     async fn once<T>(
         &self,
         layout: &Arc<Layout>,
@@ -43,7 +43,7 @@ impl VitessStore {
     }
 
     async fn change_schema(&self, layout: &Layout, sql: Sql) -> Result<u64, StoreError> {
-        // The first one last: it is the one that is asked which tables there are.
+        // The first shard comes last, because it is the one queried for the list of tables.
         let others = layout.stores[1..].iter();
         try_join_all(others.map(|store| store.execute(vec![sql.clone()]))).await?;
         let touched = layout.first().execute(vec![sql]).await?;
@@ -143,7 +143,7 @@ impl SqlStore for VitessStore {
 
     async fn spread_edition(&self) -> Result<(), StoreError> {
         let spread = |layout: Arc<Layout>| async move {
-            let edition = editions::in_force(&layout).await?;
+            let edition = editions::current(&layout).await?;
             if *self.spread_edition.lock() != Some(edition) {
                 editions::spread(&layout).await?;
                 *self.spread_edition.lock() = Some(edition);
@@ -173,8 +173,8 @@ impl SqlStore for VitessStore {
 
 #[async_trait]
 impl Store for VitessStore {
-    /// Of the first database shard, which all commands need. Another one that is away is so for all
-    /// nodes alike, and a balancer should go on sending them the commands of the rest.
+    /// Checks only the first database shard, which all commands need. An outage of another shard
+    /// affects all nodes equally, and a load balancer should keep sending them the other commands.
     async fn ready(&self) -> Result<(), StoreError> {
         self.shards.repeating(|layout| async move { layout.first().ready().await }).await
     }

@@ -1,5 +1,5 @@
-//! Tells Vitess where the rows of each table go when it splits a shard: to the database shard that
-//! quokka will look for them in.
+//! Maintains the vindexes, so that a shard split moves each row to the database shard where quokka
+//! expects it.
 
 use crate::store::EVENT_COLUMNS;
 use crate::store::error::StoreError;
@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The tables beside the log whose rows are with the events of a shard, and the column that has its
-/// number. All others stay in the first database shard.
+/// The auxiliary tables whose rows are stored with the events of a shard, and their shard column.
+/// All other auxiliary tables stay in the first database shard.
 const WITH_EVENTS: [(&str, &str); 4] = [
     ("quokka_tasks", "shard"),
     ("quokka_editions", "shard"),
@@ -22,10 +22,10 @@ const WITH_EVENTS: [(&str, &str); 4] = [
 const OWN_TABLES: &str = "SELECT TABLE_NAME, COLUMN_NAME FROM information_schema.STATISTICS \
     WHERE TABLE_SCHEMA = DATABASE() AND INDEX_NAME = 'PRIMARY' AND SEQ_IN_INDEX = 1 \
     AND LEFT(TABLE_NAME, 7) = 'quokka_'";
-/// How long vtgate may take to show a change, and how often it is asked meanwhile.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// How long to wait for vtgate to show a change, and the polling interval.
+const VSCHEMA_TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(20);
-/// What vtgate answers a user whom `--vschema-ddl-authorized-users` does not name.
+/// The error that vtgate returns to a user who is not in `--vschema-ddl-authorized-users`.
 const NOT_ALLOWED: &str = "not authorized";
 
 /// The primary vindex of a table.
@@ -45,15 +45,15 @@ impl Vindex {
     }
 }
 
-/// Gives each of quokka's tables its vindex, and takes those of dropped ones away. Fails where one
-/// has another vindex. A keyspace that is not sharded has none.
+/// Adds the vindex of each of quokka's tables, and removes those of dropped tables. Fails if a
+/// table has a different vindex. An unsharded keyspace has none.
 pub(super) async fn keep(gateway: &Pool, first: &Pool) -> Result<(), StoreError> {
     let keyspace = &gateway.address().database;
     let keyspaces = rows(gateway, "SHOW VSCHEMA KEYSPACES").await?;
     if !keyspaces.iter().any(|row| row[0] == *keyspace && row[1] == "true") {
         return Ok(());
     }
-    // Before the tables: a vindex is added after its table, and dropped after it.
+    // Read this before the tables: a vindex is both added and dropped after its table.
     let named: Vec<String> = rows(gateway, "SHOW VSCHEMA TABLES").await?.concat();
     let wanted = wanted(first).await?;
     for (table, vindex) in &wanted {
@@ -61,7 +61,7 @@ pub(super) async fn keep(gateway: &Pool, first: &Pool) -> Result<(), StoreError>
     }
     for gone in named.iter().filter(|name| name.starts_with("quokka_v")) {
         if !wanted.contains_key(gone) {
-            // One that stays does no harm.
+            // A leftover vindex is harmless.
             let drop = format!("ALTER VSCHEMA ON `{gone}` DROP VINDEX quokka_first");
             let _ = gateway.query(drop.as_bytes()).await;
         }
@@ -85,13 +85,14 @@ async fn wanted(first: &Pool) -> Result<BTreeMap<String, Vindex>, StoreError> {
     Ok(wanted)
 }
 
-/// Several processes may do this at once: then some are refused, and see what the others did.
+/// Adds a vindex. If several processes do so concurrently, some fail and then see the others'
+/// result.
 async fn give(gateway: &Pool, table: &str, wanted: &Vindex) -> Result<(), StoreError> {
     let Vindex { name, kind, column } = wanted;
     let add = format!("ALTER VSCHEMA ON `{table}` ADD VINDEX {name} (`{column}`) USING `{kind}`");
-    let (gives_up, mut refusal) = (Instant::now() + PATIENCE, None);
+    let (gives_up, mut refusal) = (Instant::now() + VSCHEMA_TIMEOUT, None);
     while Instant::now() < gives_up {
-        // vtgate fails for a table that it has not heard of.
+        // This fails for a table that vtgate does not know yet.
         let shown = rows(gateway, &format!("SHOW VSCHEMA VINDEXES ON `{table}`")).await;
         if let Some(primary) = shown.unwrap_or_default().first() {
             let is_in_place = *kind == "null" || primary[0] == *column;
@@ -99,15 +100,15 @@ async fn give(gateway: &Pool, table: &str, wanted: &Vindex) -> Result<(), StoreE
                 Ok(())
             } else {
                 Err(StoreError::Corrupt(format!(
-                    "the primary vindex of table {table} is {} on {}, and a split would put its \
-                     rows where quokka does not look; it has to be {kind} on {column}",
+                    "the primary vindex of table {table} is {} on {}, so a shard split would \
+                     misplace its rows; it must be {kind} on {column}",
                     primary[2], primary[0]
                 )))
             };
         }
         match gateway.query(add.as_bytes()).await {
             Err(Failure::Sent(error)) if error.to_string().contains(NOT_ALLOWED) => {
-                tracing::warn!(statement = add, "shards cannot be split until somebody runs this");
+                tracing::warn!(statement = add, "run this statement before splitting shards");
                 return Ok(());
             }
             outcome => refusal = outcome.err().map(setup_error),
