@@ -166,7 +166,7 @@ signedIn("the list is paginated and jumps to an id", { failures: /404/ }, async 
   await sees(page, "tbody tr:first-child", "p-130");
   await field(page, "Go to id").fill("nobody");
   await page.keyboard.press("Enter");
-  await sees(page, ".notice", "There is no such entity");
+  await sees(page, ".notice", "404 entity-not-found");
 });
 
 signedIn("numbers are exact, and documents are never markup", {}, async (page, open) => {
@@ -424,7 +424,7 @@ signedIn("tasks are paginated and show why they fail", { failures: /404/ }, asyn
   await open("tasks");
   await field(page, "type or type/id").fill("nothing");
   await page.keyboard.press("Enter");
-  await sees(page, ".notice", "There is no such entity type");
+  await sees(page, ".notice", "404 unknown-entity-type");
   await open("tasks?of=alarm/jammed");
   await sees(page, ".reason", /failed attempt.*handler-failed.*<img src=x/);
   assert.equal(await page.locator("main img").count(), 0);
