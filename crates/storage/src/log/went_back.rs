@@ -99,7 +99,14 @@ impl Log {
                 continue;
             }
             let head = Head::id_of(end.newest.as_ref());
-            tracing::error!(target: "quokka::log::went_back", %partition, known = known.event_id, head, "the log was rolled back: the database has lost events that this server has seen; continuing without them");
+            tracing::error!(
+                target: "quokka::log::went_back",
+                %partition,
+                known = known.event_id,
+                head,
+                "the log was rolled back: the database has lost events that this server has \
+                 seen; continuing without them"
+            );
             self.0.memory.went_back.increment(1);
             self.observe(read_start, now).await?;
         }
@@ -125,7 +132,14 @@ impl Log {
         if archived <= head {
             return Ok(());
         }
-        tracing::error!(target: "quokka::log::went_back", %partition, head, archived, "the database is missing archived events; commands for this partition fail until you run `quokka archive restore`");
+        tracing::error!(
+            target: "quokka::log::went_back",
+            %partition,
+            head,
+            archived,
+            "the database is missing archived events; commands for this partition fail until \
+             you run `quokka archive restore`"
+        );
         Err(StoreError::Corrupt(format!(
             "{partition} ends at event {head}, but its archive files end at {archived}"
         )))

@@ -276,7 +276,11 @@ impl Archive {
         match self.index(file).await {
             Ok(newer) if newer != index => self.events_by(&newer, file, places, bytes_max).await,
             _ => {
-                tracing::error!(file = file.name, %error, "cannot read an archive file; its events are unavailable");
+                tracing::error!(
+                    file = file.name,
+                    %error,
+                    "cannot read an archive file; its events are unavailable"
+                );
                 Err(error)
             }
         }

@@ -363,7 +363,10 @@ impl Pool {
         };
         let output = async {
             tokio::select! {
-                output = timeout(self.0.statement_timeout, run_up_to(conn, statement, bytes_max)) => output,
+                output = timeout(
+                    self.0.statement_timeout,
+                    run_up_to(conn, statement, bytes_max),
+                ) => output,
                 never = give_up => never,
             }
         };
