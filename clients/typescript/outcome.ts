@@ -6,7 +6,7 @@ import { membersOf, parse, type Table } from "./json.js";
 import type { Incoming, Outgoing, Tries } from "./transport.js";
 
 /** Error codes that mean this attempt had no effect and a retry may succeed. */
-const RETRYABLE = /^(rate-limited|overloaded|shutting-down|bundle-timeout|storage-unavailable)$/;
+const PASSING = /^(rate-limited|overloaded|shutting-down|bundle-timeout|storage-unavailable)$/;
 /** Error codes that mean a server-side fault prevented the command from being applied. */
 const FAULTS = /^(handler-failed|state-invalid|response-invalid|internal)$/;
 
@@ -79,7 +79,7 @@ export class Outcome<Value> {
     } else if (status === 200) {
       this.#settled = this.#inquiry.read(heard);
       if (this.isOpen) this.miss(new Error("cannot parse the response"), true);
-    } else if ((status === 503 || status === 429) && RETRYABLE.test(code)) {
+    } else if ((status === 503 || status === 429) && PASSING.test(code)) {
       this.miss(new Error(`${status} ${code}: ${body["detail"]}`), false);
     } else if (status >= 500 && !(status === 500 && FAULTS.test(code))) {
       this.miss(new Error(`${status} ${body["code"] ?? "from something other than quokka"}`), true);

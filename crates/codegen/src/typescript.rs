@@ -350,3 +350,32 @@ fn distinct(texts: impl IntoIterator<Item = String>) -> Vec<String> {
     }
     found
 }
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    /// A type of the user that has a reserved name is renamed. So a new or removed capitalized word
+    /// in the fixed parts, even in a string, can rename a type in an existing program.
+    #[test]
+    fn the_reserved_names_are_those_of_the_last_release() {
+        let released = "\
+            AGAIN ASCII AbortController AbortSignal Answer Array AsyncGenerator Averaged BEFORE \
+            BaseClient BaseEntity Bearer BigInt BundleAnswer BundleOptions By CA CERT CERTIFICATE \
+            CONNECT CallOptions Circumstances Code Columns Command CommandMaker CommandOptions \
+            CommandSchemas Comparison ConnectOptions Contents DEPTH Date Details EAI ECONNREFUSED \
+            ENOTFOUND ERR EntitySnapshot Error EventsByType FAILURE FAULTS FIRST FeedEvent \
+            FeedEvents FeedPage Fetcher FigureOrder FollowOptions Found GET GroupFigures \
+            GroupOptions HANDSHAKE Happened Heard INVALID Incoming Infinity Inner Inquiry JSON \
+            Lacking LackingMembers Least MAX MIN Math Most NUMBER Name Number NumberColumn \
+            OPTIONS Object Outcome Outer Outgoing PARAMETERS PASSING PAUSE POLL POST PROTOCOL \
+            PURPOSE Partial Pick Pointer PointerTo Pointers PointersWithin Promise PropertyKey \
+            QueryOptions Quokka QuokkaError RETRY RangeError Refused RegExp Rejected Result \
+            RuleError SECONDS SELF SENDING SIGNED SSL Schemas Sender Servers Shape Sorting String \
+            Summed Sums TIME TIMEOUT TIMER TLS TO TOKEN Table TextDecoder Tries TypeError UNABLE \
+            UND UNKNOWN URL Uint8Array Unavailable Unknown VERSION Value VersionOptions \
+            ViewOptions ViewReader WRONG Whole ZERO";
+        let reserved: BTreeSet<&str> = super::reserved().into_iter().collect();
+        assert_eq!(reserved, released.split_whitespace().collect());
+    }
+}
