@@ -162,7 +162,7 @@ async fn a_full_redis_is_still_read() {
     until(&server, "/v1/views/cached/a1", |found| found["document"]["balance"] == 2).await;
 }
 
-/// It may still hold documents, until it is given up as docs/guides/views.md says.
+/// Such a view may still hold rows until it is removed as described in docs/operations/views.md.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_view_whose_file_and_sink_are_gone_is_named_by_erasures() {
     let (Some(place), Some(redis)) = (Place::sqlite(), SinkServer::redis()) else { return };
@@ -174,7 +174,7 @@ async fn a_view_whose_file_and_sink_are_gone_is_named_by_erasures() {
     let server = place.setup().start();
     assert_eq!(erase(&server, "account/a1").await.told(), "503 storage-unavailable");
     server.has_logged("the view cached: ").await;
-    let manual = include_str!("../../docs/guides/views.md").lines();
+    let manual = include_str!("../../docs/operations/views.md").lines();
     for statement in manual.filter(|line| line.starts_with("DELETE FROM")) {
         execute(&place, &statement.replace("NAME", "cached")).await;
     }
