@@ -182,19 +182,19 @@ fn the_index_lists_every_page() {
     assert_none(missing.map(|page| format!("{} is not in the index", page.display())).collect());
 }
 
-/// Each section of the code map is about one `src` directory, and its paths are relative to that.
+/// Each section of the file map is about one `src` directory, and its paths are relative to that.
 #[test]
-fn the_files_of_the_code_map_exist() {
-    let architecture = read(Path::new("ARCHITECTURE.md"));
+fn the_files_of_the_file_map_exist() {
+    let map = read(Path::new("crates/README.md"));
     let mut problems = Vec::new();
     for directory in source_directories() {
-        let heading = format!("\n### `{}`", directory.trim_end_matches("/src"));
-        let section = architecture.split_once(&heading).expect(&heading).1;
+        let heading = format!("\n## `{}`", directory.trim_end_matches("/src"));
+        let section = map.split_once(&heading).expect(&heading).1;
         let rows =
             section.split("\n#").next().unwrap().lines().filter_map(|row| row.split('|').nth(1));
         for file in rows.flat_map(|cell| cell.split('`').skip(1).step_by(2)) {
             if !root().join(&directory).join(file).exists() {
-                problems.push(format!("ARCHITECTURE.md: there is no {directory}/{file}"));
+                problems.push(format!("crates/README.md: there is no {directory}/{file}"));
             }
         }
     }

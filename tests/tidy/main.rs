@@ -34,7 +34,8 @@ fn files(directory: &str, ending: &str) -> Vec<PathBuf> {
 fn source_directories() -> Vec<String> {
     let crates = std::fs::read_dir(root().join("crates")).unwrap();
     let names = crates.map(|entry| entry.unwrap().file_name().into_string().unwrap());
-    names.map(|name| format!("crates/{name}/src")).chain(["src".into()]).collect()
+    let directories = names.map(|name| format!("crates/{name}/src")).chain(["src".into()]);
+    directories.filter(|directory| root().join(directory).is_dir()).collect()
 }
 
 /// The Rust files of all crates, and those of these further directories.
