@@ -1,4 +1,4 @@
-//! Servers beside one that archives: of earlier versions, and with other folders.
+//! Archiving alongside servers of earlier versions, and servers with a different archive directory.
 
 use super::erased::erase;
 use super::faults::files;
@@ -17,45 +17,46 @@ async fn deposit(server: &Server) {
     assert_eq!(told.unwrap().status, 200);
 }
 
-/// Whether the table takes a row as an earlier version writes it.
-async fn takes(store: &dyn Store, row: &str) -> bool {
+/// Whether the table accepts a row as an earlier version writes it.
+async fn accepts(store: &dyn Store, row: &str) -> bool {
     let time = if store.dialect() == Dialect::Sqlite { "1" } else { "UTC_TIMESTAMP(6)" };
     store.execute(vec![Sql::plain(row.replace("{time}", time))]).await.is_ok()
 }
 
-/// Such a server has had its connections since before, and is refused from the first row on that is
-/// lost; those of the format after it never are.
-async fn format_2_is_refused_once(place: Place, lose_rows: impl AsyncFn(&Server)) {
+/// A server of table format 2 that is already connected is blocked as soon as the first row is
+/// removed. Servers of the next format are never blocked.
+async fn format_2_is_blocked_after(place: Place, lose_rows: impl AsyncFn(&Server)) {
     let folder = tempfile::tempdir().unwrap();
     let old = store(&place.url()).await;
     let server = with_archive(place.setup(), folder.path()).start();
     assert_eq!(run(&server).await, 0);
     assert_eq!(erase(&server, "account/nobody").await.status, 404);
-    assert!(takes(&*old, ROW_OF_VERSION_2).await);
+    assert!(accepts(&*old, ROW_OF_VERSION_2).await);
     deposit(&server).await;
     lose_rows(&server).await;
-    assert!(!takes(&*old, &ROW_OF_VERSION_2.replace("(8, 1, 'b'", "(8, 2, 'd'")).await);
+    assert!(!accepts(&*old, &ROW_OF_VERSION_2.replace("(8, 1, 'b'", "(8, 2, 'd'")).await);
     assert!(
-        takes(&*old, &ROW_OF_VERSION_5.replace("'0vn4gv9pq00n3rvagu60',2,1", "NULL,NULL,NULL"))
+        accepts(&*old, &ROW_OF_VERSION_5.replace("'0vn4gv9pq00n3rvagu60',2,1", "NULL,NULL,NULL"))
             .await
     );
 }
 
-async fn old_servers_are_refused_by_archiving(place: Place) {
-    format_2_is_refused_once(place, async |server| _ = run(server).await).await;
+async fn archiving_blocks_old_servers(place: Place) {
+    format_2_is_blocked_after(place, async |server| _ = run(server).await).await;
 }
 
-async fn old_servers_are_refused_by_erasing(place: Place) {
+async fn erasure_blocks_old_servers(place: Place) {
     let erased = async |server: &Server| assert_eq!(erase(server, "account/a1").await.status, 200);
-    format_2_is_refused_once(place, erased).await;
+    format_2_is_blocked_after(place, erased).await;
 }
 
-on_each_engine!(archiving, old_servers_are_refused_by_archiving);
-on_each_engine!(erasing, old_servers_are_refused_by_erasing);
+on_each_engine!(archiving, archiving_blocks_old_servers);
+on_each_engine!(erasing, erasure_blocks_old_servers);
 
-/// The table is changed once. A dump that holds it keeps its rows there until then, and no longer.
+/// Blocking them alters the table once. A dump that locks the table delays the deletion of rows
+/// only until that change is made.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_row_is_deleted_before_old_servers_are_refused() {
+async fn no_row_is_deleted_before_old_servers_are_blocked() {
     for engine in [Engine::MariaDb, Engine::MySql] {
         let Some(place) = Place::on(engine).await else { continue };
         let Place::Server(database) = &place else { unreachable!() };
@@ -85,7 +86,7 @@ async fn no_row_is_deleted_before_old_servers_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_that_share_no_folder_say_so_at_the_start_and_archive_nothing() {
+async fn nodes_without_a_shared_directory_log_it_at_startup_and_archive_nothing() {
     let Some(place) = Place::on(Engine::MariaDb).await else { return };
     let (one, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let setup = place.setup().set("cluster.topology", "elected");
@@ -97,7 +98,7 @@ async fn nodes_that_share_no_folder_say_so_at_the_start_and_archive_nothing() {
         nodes.restart(1).await;
         nodes.agree(&nodes.all()).await;
         if folder.path() == other.path() {
-            nodes.server(1).has_logged("the node n0 does not see the files of this one").await;
+            nodes.server(1).has_logged("node n0 cannot see the files written by this node").await;
             deposit(nodes.server(0)).await;
         }
         let told = archive(nodes.server(1), "run").await.status;

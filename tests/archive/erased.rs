@@ -1,4 +1,4 @@
-//! Entities that are erased: nothing of them is left, and nobody else notices.
+//! Erasure removes all data of an entity and does not affect other entities.
 
 use super::{archive, execute, feed, rows, run, with_archive};
 use crate::support::place::{Place, on_each_engine};
@@ -12,7 +12,7 @@ pub async fn erase(server: &Server, entity: &str) -> Reply {
     send(client().delete(format!("{}/v1/entities/{entity}", server.base))).await.unwrap()
 }
 
-/// Whether any file below a folder holds a text, compressed ones as they are read.
+/// Whether any file under a directory contains `text`. Compressed files are decompressed first.
 fn holds(folder: &Path, text: &str) -> bool {
     std::fs::read_dir(folder).unwrap().flatten().any(|entry| {
         let path = entry.path();
@@ -29,7 +29,7 @@ fn holds(folder: &Path, text: &str) -> bool {
     })
 }
 
-/// All texts of a table, for engines whose files cannot be searched while they run.
+/// Searches the text columns of a table, for engines whose files cannot be searched while they run.
 async fn table_holds(place: &Place, table: &str, text: &str) -> bool {
     let columns = ["command_id", "request", "response", "state", "caller", "tasks"];
     let mut found = 0;
@@ -42,8 +42,8 @@ async fn table_holds(place: &Place, table: &str, text: &str) -> bool {
 async fn nothing_is_left(place: Place) {
     let Some(redis) = SinkServer::redis() else { return };
     let (folder, views) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    // Two customers of one page, each with a column of its own; one document for each customer; and
-    // one in another place.
+    // Three views: one row shared by two customers, with a column each; one row per customer; and
+    // one row per customer in an external sink.
     let view = |sink: &str, map: &str| {
         format!(
             "export default {{ from: ['account'], sink: '{sink}', columns: {{ owner: 'string', other: 'string' }}, scans: true, search: ['owner'], map: ({{ entity_id, state }}) => {map} }};"
@@ -90,7 +90,7 @@ async fn nothing_is_left(place: Place) {
         command(&server, "a1/deposit", &format!("marker-d{number}"), json!({ "amount": 1 })).await;
         command(&server, "a2/deposit", &format!("d{number}"), json!({ "amount": 1 })).await;
     }
-    // The other node remembers answers and states of its own.
+    // The other node has its own cache of responses and states.
     command(&other, "a1/deposit", "marker-other", json!({ "amount": 1 })).await;
     for view in ["page/page", "each/marker", "cached/a1"] {
         until(&server, &format!("/v1/views/{view}"), |found| {
@@ -117,7 +117,7 @@ async fn nothing_is_left(place: Place) {
     }
     let neighbours = feed(&server, "entity=account/a2").await;
     assert!(holds(folder.path(), "marker") && table_holds(&place, "account", "marker").await);
-    // A run that was cut off, or an older backup, leaves files that no list names.
+    // An interrupted run or an older backup leaves files that are not in the file list.
     let shard = folder.path().join("entity_type=account/shard=0");
     let listed = std::fs::read_dir(&shard)
         .unwrap()
@@ -128,7 +128,7 @@ async fn nothing_is_left(place: Place) {
         .into_string()
         .unwrap();
     std::fs::copy(shard.join(&listed), shard.join(listed.replace(".jsonl", "x.jsonl"))).unwrap();
-    // One that was killed while it wrote leaves a part of a file.
+    // A run that is killed during a write leaves a partial file.
     std::fs::write(shard.join(format!("{listed}#1")), "marker").unwrap();
 
     let erased = erase(&server, "account/a1").await;
@@ -171,8 +171,7 @@ async fn nothing_is_left(place: Place) {
             "{path} {key}"
         );
     }
-    // Documents that it alone had made are gone; of one that others have made, too, the rest is
-    // there.
+    // Rows built from this entity alone are gone. A shared row keeps the data of other entities.
     for view in ["each/marker", "cached/a1"] {
         assert_eq!(
             get(&client(), &server.base, &format!("/v1/views/{view}")).await.unwrap().status,
@@ -191,7 +190,7 @@ async fn nothing_is_left(place: Place) {
             .len(),
         1
     );
-    // Others keep their places and their history, and go on.
+    // Other entities keep their positions and history, and still accept commands.
     assert_eq!(feed(&server, "entity=account/a2").await, neighbours);
     assert_eq!(feed(&server, "types=account&rejected=true").await.len(), 21);
     assert_eq!(
@@ -199,20 +198,20 @@ async fn nothing_is_left(place: Place) {
         22
     );
     assert_eq!(archive(&server, "verify").await.json().get("damaged"), None);
-    // Again, and of what never was.
+    // Erasure is idempotent, and fails for an entity that never existed.
     assert_eq!(erase(&server, "account/a1").await.status, 200);
     assert_eq!(erase(&server, "account/nobody").await.told(), "404 entity-not-found");
     if let Place::Sqlite(data) = &place {
-        // Also as the index of words has it.
+        // The search index stores words in hex.
         assert!(!holds(data.path(), "marker") && !holds(data.path(), "6d61726b6572"));
     }
 }
 
 on_each_engine!(erased, nothing_is_left, on_vitess);
 
-/// Whoever sends a bundle again must not hear that nothing of it happened, when nobody can tell any
-/// more, or cannot now.
-async fn bundles_are_not_denied(place: Place) {
+/// A retry of a bundle must not report that nothing was committed if the outcome can no longer be
+/// determined, or cannot be determined right now.
+async fn a_committed_bundle_is_never_reported_as_not_applied(place: Place) {
     let folder = tempfile::tempdir().unwrap();
     let setup = with_archive(place.setup().set("storage.shards", "1"), folder.path());
     let server = setup.start();
@@ -250,4 +249,4 @@ async fn bundles_are_not_denied(place: Place) {
     assert_eq!(bundle(&server, "t2", ["r", "s"]).await.told(), "504 outcome-unknown");
 }
 
-on_each_engine!(bundles, bundles_are_not_denied);
+on_each_engine!(bundles, a_committed_bundle_is_never_reported_as_not_applied);

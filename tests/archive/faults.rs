@@ -1,4 +1,4 @@
-//! An archive whose servers are killed, and whose files are away or damaged.
+//! The archive when servers are killed, and when files are unavailable or corrupt.
 
 use super::erased::erase;
 use super::{archive, rows, run, with_archive};
@@ -30,8 +30,8 @@ pub fn files(folder: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// Servers that archive without pause are killed again and again under load: every answered command
-/// is there once.
+/// Servers that archive continuously are killed repeatedly under load. Every acknowledged command
+/// is recorded exactly once.
 async fn killed_at_any_step(place: Place) {
     let folder = tempfile::tempdir().unwrap();
     let mut setup = with_archive(place.setup().set("storage.shards", "4"), folder.path())
@@ -41,7 +41,7 @@ async fn killed_at_any_step(place: Place) {
     let load = Load::start("busy", &Arc::new(vec![server.base.clone()]), 8, 5);
     for round in 0..12 {
         load.until(round * 80).await;
-        // At another step each time.
+        // Kill it at a different step each time.
         tokio::time::sleep(Duration::from_millis(37 * round as u64 % 150)).await;
         server.kill();
         server = setup.start();
@@ -56,9 +56,9 @@ async fn killed_at_any_step(place: Place) {
 
 on_each_engine!(killed, killed_at_any_step);
 
-/// A copy that lags behind may take the place of a database while its events move to files. What
-/// its list does not name stays in its tables.
-async fn a_list_that_has_lost_a_file_keeps_its_events(place: Place) {
+/// A lagging replica may become the primary while events are being archived. Events that its file
+/// list does not cover stay in its tables.
+async fn events_of_a_file_missing_from_the_list_are_not_deleted(place: Place) {
     let store = store(&place.url()).await;
     let (list, events): (List, Vec<Event>) = (
         List::new(store.clone()),
@@ -70,23 +70,23 @@ async fn a_list_that_has_lost_a_file_keeps_its_events(place: Place) {
     let file = |first, last| File::new(&partition(7), (first, last), format!("{first}-{last}"), 1);
     let versions = |from, to| [Versions { id: id("a"), from, to }];
     let left = async || store.read(&partition(7), 0, 4, usize::MAX).await.unwrap().len();
-    assert!(!list.enter(&file(3, 3), &filter).await.unwrap(), "the file before it is not there");
+    assert!(!list.enter(&file(3, 3), &filter).await.unwrap(), "the previous file is missing");
     clear::delete(&*store, &file(1, 2), &versions(1, 3)).await.unwrap();
     assert_eq!(left().await, 4);
     assert!(list.enter(&file(1, 2), &filter).await.unwrap());
     assert!(list.enter(&file(3, 3), &filter).await.unwrap());
     assert!(
         !list.enter(&file(3, 4), &filter).await.unwrap(),
-        "another one begins with the same event"
+        "another file starts with the same event"
     );
     clear::delete(&*store, &file(1, 2), &versions(1, 3)).await.unwrap();
     assert_eq!(left().await, 2);
 }
 
-on_each_engine!(lost, a_list_that_has_lost_a_file_keeps_its_events);
+on_each_engine!(lost, events_of_a_file_missing_from_the_list_are_not_deleted);
 
-/// A clock that was wrong for a while holds nothing up.
-async fn times_in_the_future_are_passed(place: Place) {
+/// A clock that was temporarily wrong does not block archiving.
+async fn future_timestamps_do_not_block_archiving(place: Place) {
     let folder = tempfile::tempdir().unwrap();
     let server = with_archive(place.setup().set("storage.shards", "1"), folder.path()).start();
     for number in 0..40 {
@@ -123,10 +123,10 @@ async fn times_in_the_future_are_passed(place: Place) {
     assert_eq!(archive(&server, "verify").await.json()["events"], 40);
 }
 
-on_each_engine!(future, times_in_the_future_are_passed);
+on_each_engine!(future, future_timestamps_do_not_block_archiving);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn files_that_are_away_or_damaged_are_told() {
+async fn missing_or_corrupt_files_are_reported() {
     let Some(place) = Place::sqlite() else { return };
     let folder = tempfile::tempdir().unwrap();
     let (files_are, files_were) = (folder.path().join("archive"), folder.path().join("away"));
@@ -144,9 +144,9 @@ async fn files_that_are_away_or_damaged_are_told() {
     drop(server);
     std::fs::rename(&files_are, &files_were).unwrap();
 
-    // Without the files, what needs one says so, and all else goes on.
+    // Without the files, requests that need one fail, and all others succeed.
     let server = setup.start();
-    server.has_logged("archived events cannot be read on this node").await;
+    server.has_logged("cannot read archived events on this node").await;
     let deposit = async |id: &str, key: &str| {
         post(&client(), &server.base, &format!("account/{id}/deposit"), key, r#"{"amount":1}"#)
             .await
@@ -158,7 +158,7 @@ async fn files_that_are_away_or_damaged_are_told() {
     assert_eq!(ask("/v1/entities/account/a1").await.json()["state"]["balance"], 21);
     assert_eq!(ask("/v1/entities/account/a1?version=3").await.told(), "503 storage-unavailable");
     assert_eq!(deposit("a1", "k3").await.told(), "504 outcome-unknown");
-    // An empty folder may be one whose disk is not mounted.
+    // An empty directory may mean that the disk is not mounted.
     assert_eq!(archive(&server, "run").await.told(), "503 storage-unavailable");
     assert_eq!(rows(&place, "account").await, 3);
     std::fs::remove_dir_all(&files_are).unwrap();
@@ -177,7 +177,7 @@ async fn files_that_are_away_or_damaged_are_told() {
     let damaged = verified["damaged"][0].as_str().unwrap();
     assert!(
         damaged.contains("entity_type=account/shard=0/000000000001-")
-            && damaged.ends_with("its block 0 is damaged"),
+            && damaged.ends_with("its block 0 is corrupt"),
         "{damaged}"
     );
     assert_eq!(
@@ -187,9 +187,9 @@ async fn files_that_are_away_or_damaged_are_told() {
     assert_eq!(get(&client(), &server.base, "/v1/entities/account/a1").await.unwrap().status, 200);
 }
 
-/// However many partitions cannot be archived, the others are, if not by the first run.
+/// However many partitions fail, the others are archived, although possibly not by the first run.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn damaged_partitions_keep_no_other_from_being_archived() {
+async fn damaged_partitions_do_not_block_archiving_of_others() {
     let Some(place) = Place::sqlite() else { return };
     let folder = tempfile::tempdir().unwrap();
     let server = with_archive(place.setup().set("storage.shards", "4"), folder.path()).start();
@@ -258,9 +258,9 @@ fn with_bucket(place: &Place, endpoint: &str) -> Server {
     setup.start()
 }
 
-/// The same in an object store, which goes away while the server runs.
+/// The same with an object store that becomes unavailable while the server runs.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_object_store_may_come_and_go() {
+async fn archiving_resumes_after_an_object_store_outage() {
     let (Some(place), Some(mut objects)) = (Place::sqlite(), SinkServer::objects()) else { return };
     let server = with_bucket(&place, &objects.url());
     let deposit = async |key: &str| {
@@ -281,7 +281,7 @@ async fn an_object_store_may_come_and_go() {
         assert_eq!(deposit(&format!("k{number}")).await.status, 200);
     }
     objects.kill();
-    // What was read is in memory, and all else waits.
+    // Blocks that were already read are cached. Archiving has to wait.
     assert_eq!(state(4).await.json()["state"]["balance"], 4);
     assert_eq!(archive(&server, "run").await.told(), "503 storage-unavailable");
     assert_eq!(deposit("k40").await.status, 200);
@@ -308,7 +308,7 @@ async fn a_copy_that_fails_with_200_erases_nothing() {
     }
     assert_eq!(run(&server).await, 2);
     assert_eq!(erase(&server, "account/a1").await.told(), "503 storage-unavailable");
-    server.has_logged("is read back as it was").await;
+    server.has_logged("still has its old contents").await;
     is_failing.store(false, Ordering::SeqCst);
     assert_eq!(erase(&server, "account/a1").await.status, 200);
     assert_eq!(archive(&server, "verify").await.json().get("damaged"), None);

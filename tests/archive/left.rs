@@ -1,11 +1,11 @@
-//! Servers that are to do without the archive again.
+//! Restoring all archived events to the database, and disabling the archive.
 
 use super::{NOTES, add, answers, archive, compare, execute, feed, rows, run, with_archive};
 use crate::support::place::{Place, on_each_engine};
 use crate::support::quokka::{Server, client, get, post, send};
 use std::time::Duration;
 
-async fn all_events_come_back(place: Place) {
+async fn restore_returns_all_events_to_the_database(place: Place) {
     let (entities, folder) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     std::fs::write(entities.path().join("note.js"), NOTES).unwrap();
     std::fs::copy("examples/bank/entities/account.js", entities.path().join("account.js")).unwrap();
@@ -15,7 +15,7 @@ async fn all_events_come_back(place: Place) {
     let write = async |server: &Server, rounds: std::ops::Range<u32>| {
         for round in rounds {
             for id in ["n0", "n1", "n7"] {
-                // Long texts, so that most rows hold changes, and some requests are null.
+                // Long strings, so that most rows hold patches. Some requests are null.
                 add(server, id, &format!("c{round}"), &format!("{id} {}", "x".repeat(300))).await;
             }
             post(
@@ -39,7 +39,7 @@ async fn all_events_come_back(place: Place) {
         }
     };
     write(&server, 0..30).await;
-    // More than are restored at once.
+    // More events than one restore batch holds.
     let line = |number| {
         format!(
             "{{\"entity_type\":\"account\",\"entity_id\":\"many\",\"command\":\"deposit\",\"command_id\":\"m{number}\",\"request\":{{\"amount\":1}}}}\n"
@@ -50,7 +50,7 @@ async fn all_events_come_back(place: Place) {
         .header("content-type", "application/x-ndjson")
         .body((0..2500).map(line).collect::<String>());
     assert_eq!(send(many).await.unwrap().body.matches("{\"status\":200,").count(), 2500);
-    // As if callers were known, and with what later versions write.
+    // Fill the optional columns too: caller, schema version and tasks.
     server.stop();
     let sent = r#"UPDATE account SET caller = '{"subject":"eve"}', shape = 2, tasks = '[1]' WHERE entity_id = 'many'"#;
     assert_eq!(execute(&place, sent).await, 2500);
@@ -67,7 +67,7 @@ async fn all_events_come_back(place: Place) {
     write(&server, 50..53).await;
     let (before, first) = (answers(&server, &[]).await, add(&server, "n1", "c7", "again").await);
 
-    // What is older than archive.after would not stay.
+    // Events older than archive.after would be archived again.
     assert_eq!(archive(&server, "restore").await.told(), "403 forbidden");
     server.stop();
     let setup = setup.set("archive.after", "100years");
@@ -77,7 +77,7 @@ async fn all_events_come_back(place: Place) {
             .post(format!("{}/v1/admin/archive/restore", server.base))
             .timeout(Duration::from_millis(delay))
             .send();
-        // Whatever it has done until then.
+        // Kill the server at an arbitrary point of the restore.
         let _ = restoring.await;
         server.kill();
         let server = setup.start();
@@ -95,7 +95,7 @@ async fn all_events_come_back(place: Place) {
             .len(),
         0
     );
-    // One row is the end of the entity that was erased.
+    // The extra row is the event that closed the erased entity.
     assert_eq!(
         (rows(&place, "note").await, rows(&place, "account").await),
         (3 * 53, 53 + 50 + 1 + 2500)
@@ -118,7 +118,7 @@ async fn all_events_come_back(place: Place) {
         55
     );
 
-    // The archive may be begun anew.
+    // The archive can be enabled again from scratch.
     server.stop();
     let folder = tempfile::tempdir().unwrap();
     let server = with_archive(without, folder.path()).start();
@@ -128,4 +128,4 @@ async fn all_events_come_back(place: Place) {
     compare(&before, &answers(&server, &[]).await);
 }
 
-on_each_engine!(left, all_events_come_back, on_vitess);
+on_each_engine!(left, restore_returns_all_events_to_the_database, on_vitess);

@@ -1,4 +1,4 @@
-//! Whole servers with an archive: every question has the same answer before and after.
+//! Servers with an archive: every request gets the same response before and after archiving.
 
 mod beside;
 pub mod erased;
@@ -12,7 +12,7 @@ use mysql_async::prelude::Queryable;
 use serde_json::{Value, json};
 use std::path::Path;
 
-/// Documents that are stored as changes, and commands that are refused.
+/// A type whose states are stored as patches, and which rejects some commands.
 const NOTES: &str = r#"
 export const commands = {
   add: {
@@ -27,7 +27,7 @@ export const commands = {
 };
 "#;
 
-/// Archives into a folder whatever is there, when it is told to.
+/// Archives events of any age to a directory, but only on request.
 pub fn with_archive(setup: Setup, folder: &Path) -> Setup {
     setup
         .set("archive.url", &format!("file://{}", folder.display()))
@@ -39,7 +39,7 @@ pub async fn archive(server: &Server, what: &str) -> Reply {
     send(client().post(format!("{}/v1/admin/archive/{what}", server.base))).await.unwrap()
 }
 
-/// Archives all that can be; how many events.
+/// Archives all eligible events and returns their number.
 async fn run(server: &Server) -> u64 {
     let reply = archive(server, "run").await;
     assert_eq!(reply.status, 200, "{}\n{}", reply.body, server.log());
@@ -65,7 +65,7 @@ pub async fn rows(place: &Place, table: &str) -> u64 {
     }
 }
 
-/// Changes rows behind the back of servers; how many.
+/// Changes rows directly in the database and returns their number.
 pub async fn execute(place: &Place, statement: &str) -> u64 {
     match place {
         Place::Sqlite(folder) => {
@@ -102,7 +102,7 @@ pub async fn feed(server: &Server, query: &str) -> Vec<Value> {
     }
 }
 
-/// The answers to all kinds of questions about the past.
+/// The responses to all kinds of historical reads.
 async fn answers(server: &Server, times: &[String]) -> Vec<(String, String)> {
     let mut paths = Vec::new();
     for id in ["n0", "n1", "n7"] {
@@ -158,7 +158,7 @@ async fn answers(server: &Server, times: &[String]) -> Vec<(String, String)> {
 
 fn compare(before: &[(String, String)], after: &[(String, String)]) {
     for ((path, before), (_, after)) in before.iter().zip(after) {
-        // Problems name their requests.
+        // Error responses contain their request id, so they differ.
         assert!(before == after || before.contains("request_id"), "{path}:\n{before}\n{after}");
     }
 }
@@ -220,14 +220,14 @@ async fn transparent_archive(place: Place) {
     assert!(left < 150, "{left}");
     assert_eq!(rows(&place, "account").await, 1);
     compare(&before, &answers(&server, &times).await);
-    // Nothing is left to do, and a server that starts finds it all.
+    // Nothing is left to archive, and a restarted server finds all events.
     assert_eq!(run(&server).await, 0);
     server.stop();
     let server = setup.start();
     compare(&before, &answers(&server, &times).await);
     assert_eq!(archive(&server, "verify").await.json()["events"], 200);
 
-    // Every command is answered as it was, byte for byte, and new ones go on from there.
+    // Every retry gets the original response, byte for byte, and new commands continue from there.
     for (id, command_id, text, first) in &told {
         let again = add(&server, id, command_id, text).await;
         assert_eq!(
@@ -250,8 +250,8 @@ async fn transparent_archive(place: Place) {
     let before = answers(&server, &times).await;
     assert_eq!(run(&server).await, 30);
     compare(&before, &answers(&server, &times).await);
-    // A bundle whose commands are archived is answered again, and one that names an archived
-    // command among new ones is refused.
+    // A bundle whose commands are archived is replayed. A bundle that mixes an archived command
+    // with new ones fails.
     let commands = |ids: [&str; 2]| json!({ "commands": ids.map(|id| json!({ "entity_type": "account", "entity_id": id, "command": "deposit", "command_id": "b1", "request": { "amount": 1 } })) });
     let bundle = async |ids| {
         send(client().post(format!("{}/v1/bundles", server.base)).json(&commands(ids)))
@@ -272,9 +272,9 @@ async fn transparent_archive(place: Place) {
 
 on_each_engine!(history, transparent_archive, on_vitess);
 
-/// A node that has not heard of the archive knows heads and states whose rows are gone. It must
-/// neither take their places nor handle an old command again.
-async fn a_node_that_was_away_is_not_fooled(place: Place) {
+/// A node that has not seen the latest archive run caches heads and states whose rows are gone. It
+/// must neither reuse their positions nor run an old command again.
+async fn a_stale_node_reuses_no_archived_position_or_command_id(place: Place) {
     let folder = tempfile::tempdir().unwrap();
     let setup = with_archive(place.setup().set("storage.shards", "2"), folder.path());
     let (away, busy) = (setup.start(), setup.start());
@@ -302,8 +302,8 @@ async fn a_node_that_was_away_is_not_fooled(place: Place) {
         }
         deposit(&busy, "a4", &key(0)).await;
         run(&busy).await;
-        // An entity that is new, an old command, and a new one on a state that this node remembers:
-        // each would fit into the gap.
+        // A new entity, an old command, and a new command on a cached state: each would fit into
+        // the gap.
         deposit(&away, &format!("new{round}"), "k").await;
         assert_eq!(deposit(&away, "a1", &key(7)).await.body, told[6].body);
         let version = deposit(&away, "a1", &key(21)).await.json()["version"].as_u64().unwrap();
@@ -327,4 +327,4 @@ async fn a_node_that_was_away_is_not_fooled(place: Place) {
     }
 }
 
-on_each_engine!(stale, a_node_that_was_away_is_not_fooled, on_vitess);
+on_each_engine!(stale, a_stale_node_reuses_no_archived_position_or_command_id, on_vitess);

@@ -1,4 +1,5 @@
-//! Databases that are put back to a backup, as docs/operations/database.md says, and go on from there.
+//! Restoring a database from a backup, as docs/operations/backup.md describes, and continuing from
+//! there.
 
 use super::{archive, execute, rows, run, with_archive};
 use crate::support::place::{Place, on_each_engine};
@@ -6,7 +7,7 @@ use crate::support::quokka::{Server, client, get, post};
 use serde_json::json;
 use std::process::{Command, Stdio};
 
-/// Keeps what the database holds, and gives back what puts it there again while no server runs.
+/// Takes a backup and returns a function that restores it. Call that while no server is running.
 fn back_up(place: &Place) -> Box<dyn FnOnce()> {
     match place {
         Place::Sqlite(folder) => {
@@ -22,7 +23,7 @@ fn back_up(place: &Place) -> Box<dyn FnOnce()> {
                 std::fs::copy(copy.path().join("copy"), &file).unwrap();
             })
         }
-        Place::Vitess(_) => unreachable!("it has backups of its own"),
+        Place::Vitess(_) => unreachable!("Vitess has its own backups"),
         Place::Server(database) => {
             let url = url::Url::parse(database.url()).unwrap();
             let (port, name) =
@@ -51,7 +52,7 @@ fn back_up(place: &Place) -> Box<dyn FnOnce()> {
     }
 }
 
-async fn a_restored_database_goes_on(place: Place) {
+async fn a_restored_database_accepts_commands(place: Place) {
     let folder = tempfile::tempdir().unwrap();
     let setup = with_archive(place.setup().set("storage.shards", "2"), folder.path());
     let server = setup.start();
@@ -89,7 +90,7 @@ async fn a_restored_database_goes_on(place: Place) {
     let server = setup.start();
     assert_eq!(deposit(&server, "k21").await.body, last.body);
     assert_eq!(deposit(&server, "k3").await.header("idempotency-replayed"), Some("true"));
-    // As many events as were lost, so that only the restore tells that they are others.
+    // Write past the lost events, so that only the restore counter shows that the log differs.
     for number in 0..20 {
         deposit(&server, &format!("new{number}")).await;
     }
@@ -101,7 +102,7 @@ async fn a_restored_database_goes_on(place: Place) {
     );
     let events = feed(&server, "").await.json();
     assert_eq!(events["events"].as_array().unwrap().len(), 42);
-    // The token of an answer is what it was.
+    // The token in a replayed response is unchanged.
     assert_eq!(deposit(&server, "k20").await.body, first.body);
     run(&server).await;
     assert_eq!(rows(&place, "account").await, 1);
@@ -111,11 +112,11 @@ async fn a_restored_database_goes_on(place: Place) {
     );
 }
 
-on_each_engine!(backup, a_restored_database_goes_on);
+on_each_engine!(backup, a_restored_database_accepts_commands);
 
-/// Rows were lost out of the order of their commits, so that only files have the newest events.
-/// They are recorded, and nothing is written in their places.
-async fn events_that_only_files_have_come_back(place: Place) {
+/// Rows were lost out of commit order, so the newest events exist only in archive files. They still
+/// count as recorded, and their positions are not reused.
+async fn events_that_exist_only_in_files_are_restored(place: Place) {
     let folder = tempfile::tempdir().unwrap();
     let setup = with_archive(place.setup().set("storage.shards", "1"), folder.path());
     let server = setup.start();
@@ -140,4 +141,4 @@ async fn events_that_only_files_have_come_back(place: Place) {
     assert_eq!((next.status, &next.json()["version"]), (200, &json!(21)), "{}", next.body);
 }
 
-on_each_engine!(behind, events_that_only_files_have_come_back);
+on_each_engine!(behind, events_that_exist_only_in_files_are_restored);

@@ -1,4 +1,4 @@
-// Sets what it is told to, and notes each command that a task fires.
+// Schedules the tasks that a request describes, and records each command that a task fires.
 
 const note = (state, request, { now, task, caller }) => {
   (state.runs ??= []).push({ at: now - Date.parse("2026-01-01T00:00:00Z"), request, task, caller });

@@ -5,7 +5,7 @@ use crate::support::quokka::{client, get, post};
 
 const ACCOUNT: &str = "entities/account.js";
 
-/// A server with its address, and what it has printed until it was ready.
+/// Starts a server. Returns it with its address and its output up to the point where it is ready.
 fn dev(project: &Project, more: &[&str]) -> (Running, String, String) {
     let arguments = ["dev", "--listen", "127.0.0.1:0", "--timeout", "100s"];
     let running = project.start(&[&arguments, more].concat());
@@ -14,18 +14,18 @@ fn dev(project: &Project, more: &[&str]) -> (Running, String, String) {
     (running, base.to_owned(), printed)
 }
 
-async fn refusal(base: &str) -> String {
+async fn rejection(base: &str) -> String {
     post(&client(), base, "account/alice/charge", "", r#"{"amount":20000}"#).await.unwrap().body
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_what_loads_passes_and_fits_is_put_in_force() {
+async fn only_code_that_loads_passes_tests_and_matches_documents_is_activated() {
     let project = Project::from_template("bank");
     let (running, base, printed) = dev(&project, &[]);
     has(&printed, &[&format!("the console is at {base}/console\n")]);
     assert_eq!(get(&client(), &base, "/console").await.unwrap().status, 200);
     project.replace(ACCOUNT, "balance too low", "second version");
-    has(&running.until("in force"), &["entities/account.js saved: 4 tests passed"]);
+    has(&running.until(", activated ("), &["entities/account.js saved: 4 tests passed"]);
     let good = project.read(ACCOUNT);
     for (old, new, said) in [
         ("const lowest", "const const", "const const"),
@@ -33,30 +33,30 @@ async fn only_what_loads_passes_and_fits_is_put_in_force() {
         ("maxLength: 200", "maxLength: 4", "quokka dev --fresh"),
     ] {
         project.write(ACCOUNT, &good.replace(old, new).replace("second version", "broken"));
-        has(&running.until("goes on serving"), &[said]);
-        has(&refusal(&base).await, &["second version"]);
+        has(&running.until("still serving"), &[said]);
+        has(&rejection(&base).await, &["second version"]);
     }
     project.write(
         ACCOUNT,
         &good.replace("second", "third").replace("balance, owner,", "balance, note: owner, owner,"),
     );
-    running.until("in force");
-    has(&refusal(&base).await, &["third version"]);
+    running.until(", activated (");
+    has(&rejection(&base).await, &["third version"]);
     has(&project.read("entities/quokka.d.ts"), &["note?: string"]);
     project.write("entities/badName.js", "");
-    has(&running.until("goes on serving"), &["entities/badName.js saved", "bad_name would do"]);
+    has(&running.until("still serving"), &["entities/badName.js saved", "try bad_name"]);
     std::fs::remove_file(project.path().join("entities/badName.js")).unwrap();
-    running.until("in force");
-    // After documents were mended, a save without a change has to do.
+    running.until(", activated (");
+    // Saving an unchanged file must reload too, so that you can retry after fixing documents.
     project.write(ACCOUNT, &project.read(ACCOUNT));
     running.until("account.js saved");
-    has(&project.run(&["check"], 0), &["warning: these are the built-in entity types"]);
-    has(&project.run(&["check", "--url", &base], 0), &["to entities, nothing changes"]);
-    has(&project.run(&["dev"], 1), &["runs in this folder already"]);
+    has(&project.run(&["check"], 0), &["warning: using the built-in entity types"]);
+    has(&project.run(&["check", "--url", &base], 0), &["to entities: no changes"]);
+    has(&project.run(&["dev"], 1), &["is already running in this directory"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn seeds_happen_once_and_data_stay_until_they_are_thrown_away() {
+async fn seeds_run_once_and_data_persists_until_a_fresh_start() {
     let project = Project::from_template("bank");
     let carl =
         async |base: &str| get(&client(), base, "/v1/entities/account/carl").await.unwrap().status;
@@ -76,7 +76,7 @@ async fn seeds_happen_once_and_data_stay_until_they_are_thrown_away() {
     drop(running);
     let data = "--storage=sqlite:.quokka/quokka.sqlite";
     has(&project.run(&["check", "--config=quokka.toml", "--documents", data], 0), &["3 documents"]);
-    // Only writers have to know the number of shards.
+    // Only writers need to know the number of shards.
     let settings = project.read("quokka.toml");
     project.write("quokka.toml", &format!("{settings}[storage]\nshards = 2"));
     has(&project.run(&["replay"], 0), &["account: 3 commands, 0 would differ"]);
@@ -85,7 +85,7 @@ async fn seeds_happen_once_and_data_stay_until_they_are_thrown_away() {
 }
 
 #[test]
-fn a_start_waits_for_files_that_load() {
+fn startup_waits_until_the_files_load() {
     let project = Project::with(&[("entities/thing.js", "export const commands = ;")]);
     let running = project.start(&["dev", "--listen", "127.0.0.1:0"]);
     has(&running.until("until that is fixed"), &["entities/thing.js:1:25"]);
@@ -96,7 +96,7 @@ fn a_start_waits_for_files_that_load() {
 #[test]
 fn new_overwrites_nothing() {
     let project = Project::with(&[("shop/seed.jsonl", "mine")]);
-    has(&project.run(&["new", "shop"], 1), &["seed.jsonl is there already"]);
+    has(&project.run(&["new", "shop"], 1), &["seed.jsonl already exists"]);
     assert!(!project.path().join("shop/entities").exists());
     has(&project.run(&["dev"], 1), &["quokka new NAME"]);
 }

@@ -1,4 +1,4 @@
-//! What the language of handlers lacks, and how `check`, `test` and a server report it.
+//! JavaScript features that handlers lack, and how `check`, `test` and a server report their use.
 
 use super::project::{Project, has};
 use crate::support::place::Place;
@@ -76,7 +76,7 @@ async fn a_server_logs_a_locale_and_keeps_its_results() {
 }
 
 #[test]
-fn libraries_that_cannot_load_get_the_reason() {
+fn a_library_that_cannot_load_fails_with_the_reason() {
     for (source, reason) in [
         ("import './lib/one.mjs';", "only ES modules named *.js or *.ts"),
         ("import 'zod';", "bundle an npm package"),

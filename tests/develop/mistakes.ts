@@ -1,4 +1,4 @@
-// Beside the example bank, each marked line has to be an error, and no other.
+// Compiled with the bank example: every marked line must be an error, and no other line.
 
 import { advance, answer, entity, pause } from "quokka:test";
 import type { Account, Context, Reshape, View } from "../quokka";
@@ -18,7 +18,7 @@ export const charge: Account.Commands["charge"]["handle"] = (state, request, con
 // @ts-expect-error: a new account has no balance yet
 export const deposit: Account.Commands["deposit"]["handle"] = ({ balance }) => ({ balance });
 
-// @ts-expect-error: the response lacks a member
+// @ts-expect-error: the response lacks a field
 export const open: Account.Commands["open"]["handle"] = () => ({});
 
 export const map: View<Account.Event>["map"] = (event) => {
@@ -61,7 +61,7 @@ export function tasks(context: Context<Account.State>, answered: Context.Answer<
   context.schedule("a", { daily: "03:00", zone: "UTC" });
   context.call("a", { to: "mail", path: "/send", body: {}, then: "sent" });
   context.cancel("a");
-  // @ts-expect-error: it does not say when
+  // @ts-expect-error: the time is missing
   context.schedule("a", { run: "charge" });
   // @ts-expect-error: one or the other
   context.schedule("a", { in: 1, at: 1 });
@@ -71,13 +71,13 @@ export function tasks(context: Context<Account.State>, answered: Context.Answer<
   context.schedule("a", { in: 1, requets: 1 });
   // @ts-expect-error: the id is missing
   context.schedule("a", { in: 1, on: ["account"] });
-  // @ts-expect-error: it does not say whom
+  // @ts-expect-error: the destination is missing
   context.call("a", { path: "/send" });
   // @ts-expect-error: one or the other
   context.call("a", { to: "mail", path: "/send", url: "/send" });
-  // @ts-expect-error: somebody may have sent the command
+  // @ts-expect-error: the command may come from a client
   context.task.missed;
-  // @ts-expect-error: the call may have been given up
+  // @ts-expect-error: the call may have failed
   answered.body.id;
   return answered.failed === undefined ? answered.body.id : answered.failed;
 }
@@ -85,5 +85,5 @@ export function tasks(context: Context<Account.State>, answered: Context.Answer<
 advance("10m");
 pause(entity("account", "a").tasks.expire.planned - Date.now());
 answer("mail", ({ attempt }) => (attempt < 3 ? null : { status: 200 }));
-// @ts-expect-error: no answer is `null`
+// @ts-expect-error: a mock returns `null` for no response
 answer("mail", () => {});

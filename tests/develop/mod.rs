@@ -1,4 +1,4 @@
-//! The commands for those who write modules, as they use them: in a folder, from a terminal.
+//! The development commands, run in a project directory as from a terminal.
 
 mod dev;
 mod language;

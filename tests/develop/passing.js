@@ -1,4 +1,4 @@
-// Follows the lines that `testing.rs` puts before it.
+// `testing.rs` prepends the imports and the entities `a` and `b`.
 
 test("integers are exact, and BigInt where a schema says so", () => {
   a.put({ big: 2n ** 63n - 1n, count: 1 });
@@ -7,13 +7,13 @@ test("integers are exact, and BigInt where a schema says so", () => {
   refuses(() => a.put({ big: 2n ** 63n }), "state-invalid");
 });
 
-test("each test begins with nothing", () => {
+test("each test starts empty", () => {
   a.is(null, { version: 0 });
   equal(view("counts"), []);
   refuses(() => a.look(), "entity-not-found");
 });
 
-test("a command id is answered as at first, also with a refusal", () => {
+test("a retry gets the original response, including a rejection", () => {
   equal([a.add(1, { id: "x" }), a.add(1, { id: "x" }), b.add(5, { id: "x" })], [1, 1, 5]);
   refuses(() => a.add(-1, { id: "y" }), "negative");
   refuses(() => a.add(-1, { id: "y" }), "negative");
@@ -21,7 +21,7 @@ test("a command id is answered as at first, also with a refusal", () => {
   a.is({ count: 1 }, { version: 2 });
 });
 
-test("what fails, and what only reads, makes no version", () => {
+test("failed and read-only commands create no version", () => {
   a.add(1);
   a.look();
   refuses(() => a.add(1, { ifVersion: 0 }), "version-mismatch");
@@ -31,7 +31,7 @@ test("what fails, and what only reads, makes no version", () => {
   equal(a.add(1, { ifVersion: 1 }), 2);
 });
 
-test("time and caller are set for a while", () => {
+test("time and caller can be set temporarily", () => {
   const told = at("2027-01-01T00:00:00Z", () => by({ subject: "ann" }, () => a.tell()));
   equal([told.now, told.caller], [1798761600000, { subject: "ann", roles: [], claims: {} }]);
   const { now, caller, random } = a.tell();
@@ -40,7 +40,7 @@ test("time and caller are set for a while", () => {
   equal(at(new Date(5000), () => [a.tell().now, Date.now()]), [5000, 5000]);
 });
 
-test("a refused bundle leaves neither states, ids, values nor documents", () => {
+test("a rejected bundle leaves no states, command ids, unique values or rows", () => {
   const bundle = (by) => () => [a.put({ name: "n", count: 1 }, { id: "t" }), b.add(by, { id: "t" })];
   refuses(() => together(bundle(-1)), "negative");
   equal([a.version, b.version, view("counts")], [0, 0, []]);
@@ -59,11 +59,11 @@ test("a unique value has one holder", () => {
   b.put({ name: "n" });
 });
 
-test("an old state is reshaped", () => {
+test("an old state is migrated", () => {
   equal(a.given({ old: 4 }, { shape: 0 }).state, { count: 4 });
 });
 
-test("views answer queries over all pages, and drop what was deleted", () => {
+test("view queries return all pages, and omit deleted entities", () => {
   for (let count = 100; count < 350; count += 1) entity("thing", `t${count}`).add(count);
   equal(view("counts", { "count[gte]": 110 }).length, 240);
   entity("thing", "t349").remove();

@@ -1,4 +1,4 @@
-//! A folder in which somebody works, and the program run there.
+//! A project directory, and the quokka binary run in it.
 
 use std::io::{BufRead, BufReader, PipeWriter};
 use std::path::Path;
@@ -29,7 +29,7 @@ impl Project {
         std::fs::read_to_string(self.path().join(file)).unwrap()
     }
 
-    /// Nobody sees half of it.
+    /// Writes a file atomically.
     pub fn write(&self, file: &str, text: &str) {
         let (path, draft) = (self.path().join(file), self.path().join(".draft"));
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -46,13 +46,13 @@ impl Project {
 
     fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_quokka"));
-        // As for the servers of other tests: this program is not optimised.
+        // The binary is not optimised, so raise the limit as other tests do.
         command.env("QUOKKA_HANDLERS__TIME_LIMIT", "2s");
         command.args(arguments).current_dir(self.path()).stdin(Stdio::null());
         command
     }
 
-    /// All that the program prints, which has to end with this code.
+    /// Runs the binary, asserts its exit code, and returns all its output.
     #[track_caller]
     pub fn run(&self, arguments: &[&str], code: i32) -> String {
         let output = self.command(arguments).output().unwrap();
@@ -65,7 +65,7 @@ impl Project {
         self.start_piped(arguments, |_| Stdio::inherit())
     }
 
-    /// With its log among what it prints, as in a terminal.
+    /// Includes the log in the output, as a terminal does.
     pub fn start_with_log(&self, arguments: &[&str]) -> Running {
         self.start_piped(arguments, |pipe| pipe.try_clone().unwrap().into())
     }
@@ -81,20 +81,20 @@ impl Project {
     }
 }
 
-/// A program that goes on; killed when dropped.
+/// A running process, which is killed on drop.
 pub struct Running {
     child: Child,
     lines: Receiver<String>,
 }
 
 impl Running {
-    /// What it prints from here on, up to a line that has this text.
+    /// Returns further output, up to and including a line that contains `text`.
     #[track_caller]
     pub fn until(&self, text: &str) -> String {
         let mut printed = String::new();
         while !printed.contains(text) {
             let line = self.lines.recv_timeout(Duration::from_secs(120));
-            printed += &line.unwrap_or_else(|_| panic!("{text:?} is not printed:\n{printed}"));
+            printed += &line.unwrap_or_else(|_| panic!("{text:?} was not printed:\n{printed}"));
             printed.push('\n');
         }
         printed

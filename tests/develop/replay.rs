@@ -6,11 +6,11 @@ use crate::support::quokka::{client, post, send};
 
 const FILE: &str = "entities/thing.js";
 
-on_each_engine!(nothing_differs_but_what_the_code_changes, differences);
+on_each_engine!(only_code_changes_cause_differences, differences);
 async fn differences(place: Place) {
     let project = Project::with(&[(FILE, include_str!("thing.js"))]);
     let server = place.setup().entities(&project.path().join("entities")).start();
-    // A state that is not small is stored as changes.
+    // A large state is stored as patches.
     let large =
         format!(r#"{{"name":"n","big":9223372036854775807,"text":"{}"}}"#, "x".repeat(9000));
     let commands = [
@@ -42,12 +42,12 @@ async fn differences(place: Place) {
         &[
             "thing/b version 1, id c4: add -1\n    was rejected with",
             "thing/b version 3, id c6: add 5\n    was accepted with 5\n    now rejected with",
-            "id c9: add 7\n    the answer had 8, now 7\n    /count: the state had 8, now 7",
+            "id c9: add 7\n    the response had 8, now 7\n    /count: the state had 8, now 7",
             "3 commands of 10 would differ",
         ],
     );
     has(&replay(&["thing", "--last", "2"], 1), &["1 command of 2 would differ"]);
-    has(&replay(&["other"], 1), &["there is no module of other"]);
+    has(&replay(&["other"], 1), &["no module found for entity type other"]);
 
     project.write(FILE, include_str!("thing.js"));
     project.replace(FILE, "if (by < 0)", "while (by === 5);\nif (by < 0)");
@@ -56,9 +56,9 @@ async fn differences(place: Place) {
     project.write(FILE, include_str!("thing.js"));
     let erased = send(client().delete(format!("{}/v1/entities/thing/erased", server.base))).await;
     assert!(erased.unwrap().status < 300);
-    has(&replay(&[], 0), &["thing: 9 commands, 0 would differ", "left out"]);
+    has(&replay(&[], 0), &["thing: 9 commands, 0 would differ", "skipped"]);
 
-    // The same code in a new shape does the same.
+    // Equivalent code on a new schema version has the same results.
     let renamed = project
         .read(FILE)
         .replace("state.count = (state.count ??", "state.total = (state.total ??");
@@ -72,7 +72,7 @@ async fn differences(place: Place) {
 }
 
 #[test]
-fn a_database_that_is_not_there_is_not_made() {
+fn a_missing_database_is_not_created() {
     let project = Project::from_template("bank");
     project.run(&["replay", "--storage", "sqlite:none.sqlite"], 1);
     assert!(!project.path().join("none.sqlite").exists());

@@ -1,10 +1,10 @@
-// Follows the lines that `tasks.rs` puts before it.
+// `tasks.rs` prepends the imports and the entities `a` and `b`.
 
 const BEGINNING = Date.parse("2026-01-01T00:00:00Z");
 const times = (one) => one.state.runs.map(({ at }) => at);
 const requests = (one) => one.state.runs.map(({ request }) => request);
 
-test("timers run in their order, each at its time, with what they set", () => {
+test("timers run in order, each at its time and with its request", () => {
   by({ subject: "ann" }, () => {
     a.set(["late", { in: "3s", run: "note", request: 3 }]);
     a.set(["early", { at: BEGINNING + 1000, run: "note", request: 1 }]);
@@ -23,7 +23,7 @@ test("timers run in their order, each at its time, with what they set", () => {
   equal([times(a).slice(3), Date.now(), a.tasks], [[3000, 3000], planned, {}]);
 });
 
-test("a timer is cancelled, replaced, rejected, or goes with its entity", () => {
+test("a timer is cancelled, replaced, rejected, or ends with its entity", () => {
   a.set(["note", { in: 1 }]);
   a.set(["note", { in: 5 }]);
   a.set(["fail", { in: 1 }]);
@@ -34,14 +34,14 @@ test("a timer is cancelled, replaced, rejected, or goes with its entity", () => 
   advance("1h");
   equal([times(a), a.version, a.tasks, b.tasks], [[5], 7, {}, {}]);
   b.is(null);
-  // A command that creates does run.
+  // A command that can create the entity still runs.
   a.set(["note", { in: 1 }]);
   a.remove();
   advance("1s");
   equal(times(a).length, 1);
 });
 
-test("a bundle that is taken back sets and cancels nothing, nor does a repeated command", () => {
+test("a rejected bundle or a replayed command sets and cancels no task", () => {
   a.set(["note", { in: 1 }], { id: "x" });
   const bundle = () => [a.cancel("note"), b.set(["note", { in: 1 }])];
   refuses(() => together(() => [bundle(), a.refuse()]), "no");
@@ -51,7 +51,7 @@ test("a bundle that is taken back sets and cancels nothing, nor does a repeated 
   equal([a.tasks, Object.keys(b.tasks)], [{}, ["note"]]);
 });
 
-test("after a pause, a repeated timer runs once and is told what it missed", () => {
+test("after a pause, a repeating timer runs once and gets the number of missed runs", () => {
   a.set(["note", { every: "1s" }]);
   advance("2s");
   pause(3500);
@@ -60,7 +60,7 @@ test("after a pause, a repeated timer runs once and is told what it missed", () 
   equal(a.state.runs.slice(2).map(({ at, task }) => [at, task.missed]), [[5500, 2], [6000, 0]]);
 });
 
-test("a daily timer keeps to its zone", () => {
+test("a daily timer follows its time zone", () => {
   at("2026-03-28T00:00:00Z", () => {
     a.set(["note", { daily: "12:00", zone: "Europe/Berlin" }]);
     advance("2days");
@@ -69,7 +69,7 @@ test("a daily timer keeps to its zone", () => {
   equal(shown, ["03-28T11", "03-29T10"]);
 });
 
-test("a call is tried under one id until it is answered", () => {
+test("a call is retried with the same id until it gets a final response", () => {
   const [calls, big] = [[], 2n ** 60n + 1n];
   const answers = [null, { status: 429 }, { status: 503 }, { status: 404, body: big }];
   answer("mail", (call) => answers[calls.push({ ...call, at: Date.now() - BEGINNING }) - 1]);
@@ -81,7 +81,7 @@ test("a call is tried under one id until it is answered", () => {
   equal([requests(a), a.tasks], [[{ status: 404, body: big, attempts: 4 }], {}]);
 });
 
-test("a call is given up after three days, or when the configuration says", () => {
+test("a call fails after three days, or after the configured time", () => {
   answer("mail", () => null);
   answer("hasty", () => ({ status: 500 }));
   a.call(["slow", { to: "mail", then: "note" }]);
@@ -91,7 +91,7 @@ test("a call is given up after three days, or when the configuration says", () =
   equal(requests(a), [{ failed: "status 500", attempts: 4 }, { failed: "no answer within 15s", attempts: 46 }]);
 });
 
-test("without then, only 2xx ends a call, and else it gets stuck", () => {
+test("without then, only 2xx completes a call; otherwise it becomes stuck", () => {
   answer("mail", ({ body }) => ({ status: body }));
   a.call(["good", { to: "mail", body: 204 }]);
   a.call(["bad", { to: "mail", body: 404 }]);
@@ -105,14 +105,14 @@ test("a path that a server would not call fails at once", () => {
   equal(requests(a), [{ failed: "the path has . or .. as a part", attempts: 0 }]);
 });
 
-test("the answer to a call that was cancelled meanwhile is dropped", () => {
+test("the response to a call that was cancelled in flight is dropped", () => {
   answer("mail", () => (a.cancel("send"), { status: 200 }));
   a.call(["send", { to: "mail", then: "fail" }]);
   advance(0);
   a.is({}, { version: 2 });
 });
 
-test("a stand-in's response reaches the handler as that of a receiver does", () => {
+test("a mock's response reaches the handler like that of a real receiver", () => {
   const items = "x".repeat(100_000);
   const responses = { big: [200, { items }], text: [200, items], none: [204, { a: 1 }] };
   responses.marked = [200, Uint8Array.of(0xef, 0xbb, 0xbf, 0x37)];

@@ -18,7 +18,7 @@ fn with_tests(tests: &str) -> Project {
 }
 
 #[test]
-fn tasks_do_in_tests_what_they_do_in_a_server() {
+fn tasks_behave_in_tests_as_in_a_server() {
     let tests = include_str!("tasks.js");
     let printed = with_tests(tests).run(&["test", "--timeout", "100s"], 0);
     has(&printed, &[&format!("{} tests passed", tests.matches("\ntest(").count())]);
@@ -26,7 +26,7 @@ fn tasks_do_in_tests_what_they_do_in_a_server() {
     assert!(!printed.contains("[calls.hasty]"), "{printed}");
 }
 
-/// The body of a test, and what is said of it.
+/// The body of a test, and part of its failure message.
 const FAILING: &[(&str, &str)] = &[
     ("a.set(['fail', { in: 1 }]); advance(1)", "the task clock/a fail runs clock/a fail, which"),
     (
@@ -36,14 +36,14 @@ const FAILING: &[(&str, &str)] = &[
     ("a.set(['fail', { in: 0, on: ['clock', 'b'] }]); advance(0)", "fails with entity-not-found"),
     ("a.set(['x', { in: 0, on: ['none', 'b'] }])", "there is no entity type none"),
     ("a.set(['look', { in: 0, on: ['other', 'b'] }])", "no command look that writes"),
-    ("a.set(['strict', { in: '30days' }])", "does not fit the schema of clock.strict"),
+    ("a.set(['strict', { in: '30days' }])", "does not match the schema of clock.strict"),
     ("a.note(); a.remove({ cancle: true })", "delete takes no options but"),
     ("a.set(['again', { in: 0 }]); advance('1day')", "a loop of tasks"),
-    ("a.set(['note', { after: 1 }])", "there is no option after"),
+    ("a.set(['note', { after: 1 }])", "unknown option after"),
     ("answer('mail', () => {}); a.call(['x', { to: 'mail' }]); advance(0)", "or null for no"),
-    ("a.call(['x', { to: 'mail' }]); advance(0)", "calls mail, which has no stand-in"),
-    ("answer('m', () => advance(1)); a.call(['x', { to: 'm' }]); advance(0)", "in the stand-in"),
-    ("together(() => advance(1))", "no time passes within a bundle"),
+    ("a.call(['x', { to: 'mail' }]); advance(0)", "calls mail, which has no mock"),
+    ("answer('m', () => advance(1)); a.call(['x', { to: 'm' }]); advance(0)", "inside the mock"),
+    ("together(() => advance(1))", "the clock cannot move inside a bundle"),
     ("advance(-1)", "the clock moves forwards"),
     ("pause('soon')", "not by \"soon\""),
 ];

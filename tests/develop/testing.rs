@@ -23,7 +23,7 @@ fn with_tests(tests: &str) -> Project {
 }
 
 #[test]
-fn each_template_passes_its_tests_and_takes_its_seeds() {
+fn each_template_passes_its_tests_and_loads_its_seeds() {
     for (name, _) in TEMPLATES {
         let project = Project::from_template(name);
         has(&project.run(&["test", "--timeout", "100s"], 0), &["tests passed"]);
@@ -33,47 +33,47 @@ fn each_template_passes_its_tests_and_takes_its_seeds() {
 }
 
 #[test]
-fn commands_do_in_tests_what_they_do_in_a_server() {
+fn commands_behave_in_tests_as_in_a_server() {
     let tests = include_str!("passing.js");
     let printed = with_tests(tests).run(&["test", "--timeout", "100s"], 0);
     has(&printed, &[&format!("{} tests passed", tests.matches("\ntest(").count())]);
 }
 
-/// The body of a test, and what is said of it.
+/// The body of a test, and part of its failure message.
 const FAILING: &[(&str, &str)] = &[
     ("a.add(1); a.is({ count: 2 })", "/count: wanted 2, got 1"),
-    ("a.add(1); a.is({ count: 1 }, { version: 2 })", "thing/a has another version"),
-    ("a.add(1); a.is({}, { versoin: 1 })", "there is no option versoin"),
+    ("a.add(1); a.is({ count: 1 }, { version: 2 })", "thing/a has an unexpected version"),
+    ("a.add(1); a.is({}, { versoin: 1 })", "unknown option versoin"),
     ("a.add(1); a.is({ absent: 1 })", "/absent: wanted 1, got nothing"),
-    ("a.add(1); a.is(null)", "thing/a is not as wanted"),
-    ("a.is({})", "thing/a is not as wanted"),
+    ("a.add(1); a.is(null)", "thing/a has an unexpected state"),
+    ("a.is({})", "thing/a has an unexpected state"),
     ("equal([1, { b: 2n }], [1, { b: 3n }])", "/1/b: wanted 3, got 2"),
     ("equal(undefined, null)", "wanted null, got nothing"),
-    ("ok(0)", "wanted something true, got 0"),
-    ("a.add(-1)", "thing/a add was refused with negative"),
-    ("refuses(() => a.add(1), 'negative')", "nothing was refused"),
-    ("refuses(() => a.add('x'), 'negative')", "was refused with invalid-request"),
+    ("ok(0)", "expected a truthy value, got 0"),
+    ("a.add(-1)", "thing/a add failed with negative"),
+    ("refuses(() => a.add(1), 'negative')", "nothing failed"),
+    ("refuses(() => a.add('x'), 'negative')", "failed with invalid-request"),
     ("refuses(() => a.add(-1), 'negative', { by: -2 })", "/by: wanted -2, got -1"),
-    ("ok(view('counts'))", "wanted something true, got []"),
-    ("a.tell({ id: 'x' })", "options come second: tell(null, { id })"),
+    ("ok(view('counts'))", "expected a truthy value, got []"),
+    ("a.tell({ id: 'x' })", "options are the second argument: tell(null, { id })"),
     ("a.ad(1)", "thing has no command ad"),
     ("entity('thinq', 'a')", "there is no entity type thinq; there are: thing"),
     ("a.given({ count: 'x' })", "state-invalid"),
     ("a.misbehave('throw')", "at entities/thing.js:"),
     ("a.misbehave('forget')", "was neither thrown nor returned"),
-    ("a.misbehave('undeclared')", "\"other\" is not among its `rejects`"),
-    ("a.misbehave('details')", "are not as `rejects` says"),
+    ("a.misbehave('undeclared')", "\"other\" is not declared in `rejects`"),
+    ("a.misbehave('details')", "do not match their schema in `rejects`"),
     ("a.misbehave('spoil')", "state-invalid"),
     ("a.misbehave('hang')", "handler-failed"),
-    ("a.add(13)", "the view counts cannot take thing/a add"),
+    ("a.add(13)", "the view counts failed on thing/a add"),
     ("view('counts', 'name=x')", "name"),
-    ("together(() => { a.add(1); try { b.add(-1) } catch {} })", "the bundle was refused"),
+    ("together(() => { a.add(1); try { b.add(-1) } catch {} })", "the bundle failed"),
     ("together(() => { a.add(1, { id: 'x' }); b.add(1) })", "an id, or none"),
-    ("return (async () => {})()", "takes no async function"),
+    ("return (async () => {})()", "cannot take an async function"),
 ];
 
 #[test]
-fn what_is_wrong_fails_and_is_named() {
+fn a_failing_test_reports_its_cause() {
     let test = |(at, (body, _))| format!("test('case {at}', () => {{ {body} }});\n");
     let project = with_tests(&FAILING.iter().copied().enumerate().map(test).collect::<String>());
     let printed = project.run(&["test", "--timeout", "100s"], 1);
@@ -95,7 +95,7 @@ fn a_failure_shows_its_line_and_goes_into_the_report() {
     );
     has(&project.run(&["test", "good"], 0), &["1 test passed"]);
     has(&project.run(&["test", "good", "npm", "test"], 1), &["there is no such test: npm"]);
-    has(&project.run(&["test", "--seed", "good"], 1), &["behind `--`"]);
+    has(&project.run(&["test", "--seed", "good"], 1), &["after `--`"]);
     has(&project.run(&["test", "./entities/tests/thing.js"], 1), &["1 test passed, 1 failed"]);
     project.write("entities/thing.js", "export const commands = {\n  a b\n};");
     has(&project.run(&["test", "--junit", "out/report.xml"], 1), &["entities/thing.js:2:", "^"]);
@@ -103,7 +103,7 @@ fn a_failure_shows_its_line_and_goes_into_the_report() {
 }
 
 #[test]
-fn a_test_without_end_and_a_broken_file_fail_alone() {
+fn an_endless_test_or_a_broken_file_does_not_affect_others() {
     let project = with_tests("test('endless', () => { for (;;); });");
     project.write("entities/tests/broken.js", "import { nothing } from 'quokka:test';");
     project.write("entities/astray.test.ts", &format!("{HEAD}test('astray', () => ok(0));"));
@@ -122,7 +122,7 @@ fn watching_runs_the_tests_at_each_save() {
 }
 
 #[test]
-fn seeds_happen_in_their_order_and_may_be_bundles() {
+fn seeds_run_in_order_and_may_be_bundles() {
     let project = with_tests("");
     let put = |id: usize, name: usize| {
         let command = r#""entity_type":"thing","command":"put""#;
@@ -130,7 +130,7 @@ fn seeds_happen_in_their_order_and_may_be_bundles() {
             r#"{{{command},"entity_id":"t{id}","command_id":"c{name}","request":{{"name":{name}}}}}"#
         )
     };
-    // Each takes the unique value that the one before has just given up.
+    // Each entity takes the unique value that the previous one has just released.
     let seeds: String =
         (0..20).map(|id| format!("{}\n{}\n", put(id, 0), put(id, id + 1))).collect();
     let with_bundle =
@@ -145,7 +145,7 @@ fn seeds_happen_in_their_order_and_may_be_bundles() {
 }
 
 #[test]
-fn a_program_gets_a_server_of_its_own_and_its_exit_code_is_passed_on() {
+fn a_program_gets_a_temporary_server_and_its_exit_code_is_returned() {
     let project = Project::from_template("bank");
     let token = project.run(&["token", "new", "ann", "--role", "admin"], 0);
     let token: Vec<&str> =
@@ -159,5 +159,5 @@ fn a_program_gets_a_server_of_its_own_and_its_exit_code_is_passed_on() {
         has(&printed, &[r#""balance":10000"#, r#""entity_id":"carl","version":1"#]);
     }
     assert!(!project.path().join("real").exists());
-    has(&project.run(&["test", "--", "no-such-program"], 1), &["no-such-program cannot be run"]);
+    has(&project.run(&["test", "--", "no-such-program"], 1), &["cannot run no-such-program"]);
 }

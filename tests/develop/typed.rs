@@ -1,5 +1,5 @@
-//! Modules in TypeScript, `rejects`, and the files that are printed from schemas. `tests/types`
-//! holds those against the compiler.
+//! TypeScript modules, `rejects`, and the files that are generated from schemas. `tests/types`
+//! checks those files with the compiler.
 
 use super::project::{Project, has};
 use crate::support::place::Place;
@@ -21,7 +21,7 @@ export default { from: ['thing'], sync: true, columns: { count: 'integer' },
 } satisfies object;";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn typescript_is_served_with_errors_at_its_own_places() {
+async fn typescript_is_served_and_errors_point_to_its_source() {
     let project =
         Project::with(&[("entities/thing.ts", MODULE), HELPER, ("views/counts.ts", VIEW)]);
     let (place, views) = (Place::sqlite().unwrap(), project.path().join("views"));
@@ -41,7 +41,7 @@ async fn typescript_is_served_with_errors_at_its_own_places() {
             get(&client(), &server.base, &path).await.unwrap().json()["document"]["count"],
             8
         );
-        // A rule that says no is heard in production, whatever was declared.
+        // In production, a rejection is returned even if it was not declared.
         assert_eq!(run("refuse").await.told(), refusal);
         if is_dev == "true" {
             let fault = &run("fail").await.json()["handler"];
@@ -56,12 +56,12 @@ async fn typescript_is_served_with_errors_at_its_own_places() {
     project.replace("entities/thing.ts", "interface Größe { count: number }", "/* ö */ enum A {}");
     has(
         &project.run(&["check", "--entities", "entities"], 1),
-        &["thing.ts:3:9: an `enum` is more"],
+        &["thing.ts:3:9: `enum` is not supported"],
     );
 }
 
 #[test]
-fn typescript_that_somebody_compiles_is_left_alone() {
+fn typescript_that_is_compiled_separately_is_ignored() {
     let project = Project::with(&[
         ("entities/thing.js", include_str!("thing.js")),
         ("entities/thing.ts", "export const commands = {}; enum A {}"),
@@ -73,12 +73,12 @@ fn typescript_that_somebody_compiles_is_left_alone() {
     let printed = project.run(&["check", "--entities", "entities"], 0);
     has(
         &printed,
-        &["thing.ts: is not served, since there is thing.js", "missed.ts: is not served"],
+        &["thing.ts: is not served, because thing.js takes precedence", "missed.ts: is not served"],
     );
 }
 
 #[test]
-fn old_files_are_noticed_and_those_of_others_stay() {
+fn outdated_files_are_detected_and_handwritten_ones_are_kept() {
     let project = Project::from_template("bank");
     let mut commands = vec![vec!["types"]];
     for language in ["typescript", "python", "go", "rust"] {
@@ -88,7 +88,7 @@ fn old_files_are_noticed_and_those_of_others_stay() {
     let check = |command: &[&str], code| project.run(&[command, &["--check"]].concat(), code);
     commands.iter().for_each(|command| has(&check(command, 0), &["up to date"]));
     project.replace("entities/account.js", "balance, owner,", "balance, note: owner, owner,");
-    commands.iter().for_each(|command| has(&check(command, 1), &["old or missing"]));
+    commands.iter().for_each(|command| has(&check(command, 1), &["outdated or missing"]));
 
     let types = project.read("entities/quokka.d.ts");
     project.write("entities/other.js", "export const commands = ;");

@@ -3,16 +3,16 @@
 use super::*;
 use crate::support::place::on_each_engine;
 
-/// A document for each name that a user ever had, and one that all share.
+/// One row for each name that a user ever had, and one row that all users share.
 const VIEW: &str = "export default { from: ['user'], columns: { name: 'string', town: 'string' }, \
     map: ({ state: { name, town } }) => [name, 'last'].map((key) => ({ key, set: { name, town } })) };";
 
-on_each_engine!(a_deleted_document_is_gone_and_may_begin_anew, life);
+on_each_engine!(a_deleted_document_is_gone_and_can_be_recreated, life);
 async fn life(place: Place) {
     let code = Code::new("export const state = { required: ['name'] };");
     code.write("views/names.js", VIEW);
     let server = code.on(&place).start();
-    let node = Asking::at(&server.base);
+    let node = Api::at(&server.base);
     let view = async |expected: &str| {
         let shown = |one: &Value| {
             format!("{} {} {}", one["key"], one["name"], one["town"]).replace('"', "")
@@ -59,11 +59,11 @@ async fn life(place: Place) {
 }
 
 #[tokio::test]
-async fn views_drop_what_was_made_of_any_shape_in_any_life() {
+async fn deletion_removes_view_rows_across_migrations_and_recreations() {
     let (place, code) = (Place::sqlite().unwrap(), Code::new(""));
     code.write("views/names.js", VIEW);
     let server = code.on(&place).start();
-    let node = Asking::at(&server.base);
+    let node = Api::at(&server.base);
     let count = async |view: &str, count: usize| {
         let path = format!("views/{view}");
         node.until(&path, |page| page["documents"].as_array().is_some_and(|all| all.len() == count))
@@ -73,7 +73,7 @@ async fn views_drop_what_was_made_of_any_shape_in_any_life() {
         node.ok(&format!("user/{user}/set"), json!({"name": name})).await;
     }
     count("names", 5).await;
-    // This one meets the first events in a shape in which they were never stored.
+    // This view maps the first events in a schema version in which they were never stored.
     code.write("views/later.js", VIEW);
     let first = "(state) => { state.name += '1'; }";
     let second = "(state) => { if (state.name === 'bo1') throw 1; state.name += '2'; }";

@@ -1,4 +1,4 @@
-//! The same for handlers in Rust.
+//! Migrations, unique constraints and deletion with Rust handlers.
 
 use super::*;
 use quokka::core::{CommandId, CommandName, EntityId, EntityType, Json};
@@ -66,7 +66,7 @@ async fn run(node: &Partitions, id: &str, name: &str, request: Value) -> String 
 }
 
 #[tokio::test]
-async fn a_newer_program_reshapes_and_an_older_one_writes_no_more() {
+async fn a_newer_binary_migrates_and_an_older_one_can_no_longer_write() {
     let place = Place::sqlite().unwrap();
     Code::new("").on(&place).start().kill();
     let old = serve(&place, user()).await;
@@ -77,7 +77,7 @@ async fn a_newer_program_reshapes_and_an_older_one_writes_no_more() {
     let new = serve(&place, new).await;
     for old in [old, serve(&place, user()).await] {
         assert!(
-            run(&old, "b", "set", json!("ann")).await.contains("another `reshape` or `unique`")
+            run(&old, "b", "set", json!("ann")).await.contains("the active `reshape` or `unique`")
         );
     }
     assert_eq!(run(&new, "a", "look", json!(null)).await, r#"1 {"name":"ann"}"#);

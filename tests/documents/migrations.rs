@@ -1,4 +1,4 @@
-//! Each function of `reshape` runs exactly once, or the code is refused.
+//! Each function of `reshape` runs exactly once, or the code is not activated.
 
 use super::*;
 use std::os::unix::fs::symlink;
@@ -13,8 +13,8 @@ fn reshape(functions: &str) -> String {
     format!("{TIMES} export const reshape = {functions};")
 }
 
-/// Checks that a reload, a start and `quokka check` all refuse or name these functions.
-async fn refused(code: &Code, place: &Place, node: &Asking, functions: &str, reason: &str) {
+/// Asserts that a reload, a start and `quokka check` all report `reason` for these functions.
+async fn refused(code: &Code, place: &Place, node: &Api, functions: &str, reason: &str) {
     code.export(&reshape(functions));
     has(&node.reload().await, 422, reason);
     let log = code.on(place).try_start().err().unwrap();
@@ -25,10 +25,10 @@ async fn refused(code: &Code, place: &Place, node: &Asking, functions: &str, rea
 }
 
 #[tokio::test]
-async fn an_ambiguous_list_is_refused_until_it_has_names() {
+async fn an_ambiguous_list_fails_until_it_has_names() {
     let (place, code) = (Place::sqlite().unwrap(), Code::new(""));
     let server = code.on(&place).start();
-    let node = Asking::at(&server.base);
+    let node = Api::at(&server.base);
     node.ok("user/a/make", json!({"price": 5, "weight": 2})).await;
     code.export(&reshape("[CENTS]"));
     has(&node.reload().await, 200, "");
@@ -56,17 +56,17 @@ async fn an_ambiguous_list_is_refused_until_it_has_names() {
     server.kill();
     code.export(&reshape("{ cents: CENTS, '002_grams': GRAMS }"));
     let server = code.on(&place).start();
-    let found = Asking::at(&server.base).get("entities/user/a").await;
+    let found = Api::at(&server.base).get("entities/user/a").await;
     has(&found, 200, r#"{"price":500,"weight":2000}"#);
 }
 
 #[tokio::test]
-async fn names_given_on_one_node_hold_for_the_others() {
+async fn names_given_on_one_node_apply_to_the_others() {
     let place = Place::sqlite().unwrap();
     let list = reshape("[CENTS, GRAMS]") + UNIQUE;
     let (first, second) = (Code::new(&list), Code::new(&list));
     let server = second.on(&place).start();
-    let node = Asking::at(&server.base);
+    let node = Api::at(&server.base);
     node.ok("user/a/make", json!({"name": "ann", "price": 500})).await;
     first.export(&(reshape("{ cents: CENTS, grams: GRAMS }") + UNIQUE));
     let _named = first.on(&place).start();
@@ -95,7 +95,7 @@ async fn a_reload_follows_the_swap_of_a_config_map() {
         symlink(format!("..data/{name}"), folder.join(name)).unwrap();
     }
     let server = code.on(&place).start();
-    let node = Asking::at(&server.base);
+    let node = Api::at(&server.base);
     node.ok("user/a/make", json!({"price": 5})).await;
     publish("..2026_2", "{ cents: CENTS }");
     std::fs::remove_dir_all(folder.join("..2026_1")).unwrap();

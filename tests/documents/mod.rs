@@ -1,4 +1,4 @@
-//! Documents that are reshaped, unique, deleted, and read together.
+//! Migrations, unique constraints, deletion and batch reads of documents.
 
 mod deleted;
 mod in_rust;
@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
 const UNIQUE: &str = "export const unique = { name: (state) => state.name };";
-/// Done twice, it shows.
+/// A migration that gives a different result if it runs twice.
 const CENTS: &str =
     "(state) => { state.cents = (state.cents ?? state.euros) * 100; delete state.euros; }";
 
@@ -23,7 +23,7 @@ fn in_cents() -> String {
     format!("export const reshape = [{CENTS}]; export const state = {{ required: ['cents'] }};")
 }
 
-/// The folders of a node, with the type `user`.
+/// A node's module directories, with the type `user`.
 struct Code(tempfile::TempDir);
 
 impl Code {
@@ -52,8 +52,8 @@ impl Code {
     }
 }
 
-/// Asks one node.
-struct Asking(reqwest::Client, String);
+/// A client for one node.
+struct Api(reqwest::Client, String);
 
 /// A command such as `user/a/set`, in a bundle or a stream.
 fn line(path: &str, command_id: &str, request: Value) -> Value {
@@ -65,9 +65,9 @@ fn line(path: &str, command_id: &str, request: Value) -> Value {
     line
 }
 
-impl Asking {
-    fn at(base: &str) -> Asking {
-        Asking(client(), base.to_owned())
+impl Api {
+    fn at(base: &str) -> Api {
+        Api(client(), base.to_owned())
     }
 
     async fn get(&self, path: &str) -> Reply {
@@ -94,7 +94,7 @@ impl Asking {
         self.post("bundles", json!({"commands": commands})).await
     }
 
-    /// Commands in one stream, so that they share batches.
+    /// Sends commands in one bulk request, so that they share batches.
     async fn stream(&self, lines: impl Iterator<Item = Value>) -> Vec<Value> {
         let request = self
             .0
@@ -106,7 +106,7 @@ impl Asking {
         reply.body.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
     }
 
-    /// Makes `u0`, `u1` …, each with a name of its own and one euro.
+    /// Creates `u0`, `u1` …, each with a distinct name and one euro.
     async fn make_users(&self, count: usize) {
         let make =
             |number| line(&format!("user/u{number}/make"), "", json!({"name": number, "euros": 1}));
@@ -155,13 +155,13 @@ fn has(reply: &Reply, status: u16, text: &str) {
     assert!(reply.status == status && reply.body.contains(text), "{} {}", reply.status, reply.body);
 }
 
-/// The cells that a statement reads, with spaces between.
+/// The cells that a query returns, separated by spaces.
 async fn select(place: &Place, statement: &str) -> String {
     let rows = open(place).await.select_everywhere(store::Sql::plain(statement), usize::MAX).await;
     rows.unwrap().concat().into_iter().flatten().flatten().collect::<Vec<_>>().join(" ")
 }
 
-/// Whether the database takes a statement.
+/// Runs a statement and returns whether it succeeded.
 async fn execute(place: &Place, statement: &str) -> bool {
     open(place).await.execute(vec![store::Sql::plain(statement)]).await.is_ok()
 }

@@ -1,15 +1,15 @@
-//! Many documents at once, and commands that only read.
+//! Batch reads and read-only commands.
 
 use super::*;
 use crate::support::place::on_each_engine;
 use futures_util::future::join_all;
 
 #[tokio::test]
-async fn many_documents_come_in_the_order_asked_and_in_pages() {
+async fn batch_reads_keep_the_request_order_and_are_paginated() {
     let (place, code) = (Place::sqlite().unwrap(), Code::new(""));
     code.write("entities/file.js", include_str!("user.js"));
     let server = code.on(&place).start();
-    let node = Asking::at(&server.base);
+    let node = Api::at(&server.base);
     node.make_users(999).await;
     let read = async |names: &[String]| node.post("reads", json!({"entities": names})).await;
     let mut names: Vec<String> = (0..1000).rev().map(|number| format!("user/u{number}")).collect();
@@ -47,11 +47,11 @@ async fn many_documents_come_in_the_order_asked_and_in_pages() {
     assert_eq!(got, names);
 }
 
-on_each_engine!(what_only_reads_sees_the_newest_state_and_leaves_no_event, newest, on_vitess);
+on_each_engine!(a_read_only_command_sees_the_latest_state_and_records_no_event, newest, on_vitess);
 async fn newest(place: Place) {
     let code = Code::new("");
     let servers = [code.on(&place).start(), code.on(&place).start()];
-    let [one, other] = servers.each_ref().map(|server| Asking::at(&server.base));
+    let [one, other] = servers.each_ref().map(|server| Api::at(&server.base));
     one.ok("user/a/make", json!({"large": "x".repeat(100_000)})).await;
     for name in 0..2 {
         other.ok("user/a/set", json!({"name": name})).await;
@@ -62,7 +62,7 @@ async fn newest(place: Place) {
         );
     }
     has(&one.command("user/a/look", "", json!("delete")).await, 500, "handler-failed");
-    // A command id that only read is still free.
+    // A read-only command does not use up its command id.
     let in_turn =
         [line("user/a/look", "k", json!(null)), line("user/a/set", "k", json!({"name": 2}))];
     let answers = one.stream(in_turn.into_iter()).await;
@@ -88,9 +88,9 @@ async fn newest(place: Place) {
     assert!(!one.get("entities/user/a").await.body.contains("dropped"));
     assert_eq!(select(&place, "SELECT 1 FROM user").await, "1 1 1 1 1 1");
 
-    // Each of two may be blocked only while the other is not. Half of them do not exist yet.
+    // Each user of a pair may be blocked only while the other is not. Half do not exist yet.
     one.make_users(40).await;
-    let block = async |node: &Asking, own: usize, partner: usize| {
+    let block = async |node: &Api, own: usize, partner: usize| {
         let (look, set) = (format!("user/u{partner}/look"), format!("user/u{own}/set"));
         node.bundle(&[line(&look, "", json!(null)), line(&set, "", json!({"blocked": true}))])
             .await

@@ -1,19 +1,19 @@
-//! `reshape`.
+//! Migrations (`reshape`).
 
 use super::*;
 use crate::support::place::on_each_engine;
 
-on_each_engine!(old_and_new_nodes_reshape_each_document_once, side_by_side, on_vitess);
+on_each_engine!(old_and_new_nodes_migrate_each_document_once, side_by_side, on_vitess);
 async fn side_by_side(place: Place) {
     let (old_code, new_code) = (Code::new(""), Code::new(""));
     let (old_server, new_server) = (old_code.on(&place).start(), new_code.on(&place).start());
-    let (old, new) = (Asking::at(&old_server.base), Asking::at(&new_server.base));
+    let (old, new) = (Api::at(&old_server.base), Api::at(&new_server.base));
     old.make_users(2100).await;
     old.ok("user/u990/set", json!({"large": "x".repeat(100_000)})).await;
     old.ok("user/u991/remove", json!(null)).await;
     new_code.export(&in_cents());
     has(&new.reload().await, 200, "");
-    // The old node remembers these states, and has not been told anything.
+    // The old node has these states cached, and has not been notified of the new code.
     has(&old.command("user/u990/refuse", "", json!(null)).await, 422, "");
     for cents in [200, 300, 400] {
         assert_eq!(old.ok("user/u990/add", json!(null)).await["response"], cents);
@@ -32,10 +32,11 @@ async fn side_by_side(place: Place) {
     new_server.kill();
     let server = old_code.on(&place).start();
     let (is_done, printed) = place.setup().run(&["reshape", "--url", &server.base]);
-    assert!(is_done && printed.contains("2099 of 2099 documents have shape 1"), "{printed}");
+    let summary = "2099 of 2099 documents are at schema version 1";
+    assert!(is_done && printed.contains(summary), "{printed}");
     let reshaped = "SELECT version FROM user WHERE command_name = 'RESHAPED' AND entity_id NOT IN ('u990', 'u992')";
     assert_eq!(select(&place, reshaped).await, vec!["2"; 2097].join(" "));
-    let all = Asking::at(&server.base).all("user").await;
+    let all = Api::at(&server.base).all("user").await;
     assert_eq!(all.iter().map(|one| one["state"]["cents"].as_u64().unwrap()).sum::<u64>(), 210_400);
     let (is_whole, printed) = old_code.on(&place).run(&["verify"]);
     assert!(is_whole, "{printed}");
@@ -47,25 +48,25 @@ async fn side_by_side(place: Place) {
              VALUES (9, 1, 'x', 1, 'c', 'set', 'rejected', '', 'null', 0, 20200101, {shape})"
         )
     };
-    assert!(!execute(&place, &insert("NULL")).await, "a program before 0.3.0 may write");
+    assert!(!execute(&place, &insert("NULL")).await, "a version before 0.3.0 can still write");
     assert!(execute(&place, &insert("0")).await);
 }
 
 #[tokio::test]
-async fn code_that_documents_do_not_fit_is_refused_with_their_names() {
+async fn code_incompatible_with_stored_documents_fails_and_lists_them() {
     let (place, code) = (Place::sqlite().unwrap(), Code::new(""));
     let server = code.on(&place).start();
-    let node = Asking::at(&server.base);
+    let node = Api::at(&server.base);
     node.make_users(2).await;
     for (exports, told) in [
         ("state = { required: ['cents'] }", "user/u1: "),
         ("reshape = [(state) => { state.a.b = 1; }]", "user/u0: user.js:1:"),
         ("reshape = [(state) => ({ ...state, a: 1 })]", "replaceState"),
         ("reshape = [(state) => { state.a = Date.now(); }]", "only while a command runs"),
-        ("reshape = [async (state) => {}]", "neither async"),
+        ("reshape = [async (state) => {}]", "not async"),
         ("reshape = (state) => {}", "must be an object of functions"),
         ("unique = { a: () => Math.random() }", "only while a command runs"),
-        ("unique = { a: (state) => state.name.toString }", "no JSON"),
+        ("unique = { a: (state) => state.name.toString }", "not valid JSON"),
         ("unique = ['name']", "must be an object"),
         ("unique = { money: (state) => state.euros }", "user/u1: it has the same money as u0"),
     ] {
@@ -79,7 +80,7 @@ async fn code_that_documents_do_not_fit_is_refused_with_their_names() {
             .await,
         "2 0"
     );
-    // Each function gets what would have been stored, and a module that remembers nothing.
+    // Each function gets the state as it would have been stored, and a freshly evaluated module.
     code.export(
         "let calls = 0; export const reshape = [(state) => state.at = new Date(++calls), \
          (state, context) => context.replaceState([state.at.length, ++calls, context.entityId])];",
@@ -87,9 +88,10 @@ async fn code_that_documents_do_not_fit_is_refused_with_their_names() {
     has(&node.reload().await, 200, "");
     has(&node.get("entities/user/u1").await, 200, r#"[24,1,"u1"]"#);
     code.export("");
-    has(&node.reload().await, 422, "shorter than the list in force");
+    let too_few = "fewer functions than the active one";
+    has(&node.reload().await, 422, too_few);
     code.export("// Never served.");
-    assert!(code.on(&place).try_start().err().unwrap().contains("shorter than the list in force"));
+    assert!(code.on(&place).try_start().err().unwrap().contains(too_few));
     assert_eq!(
         select(
             &place,
@@ -101,15 +103,15 @@ async fn code_that_documents_do_not_fit_is_refused_with_their_names() {
 }
 
 #[tokio::test]
-async fn views_get_the_newest_shape_and_a_misfit_waits_for_a_mended_function() {
+async fn views_get_the_latest_schema_and_a_failed_migration_waits_for_a_fix() {
     let (place, code) = (Place::sqlite().unwrap(), Code::new(""));
     let server = code.on(&place).start();
-    let node = Asking::at(&server.base);
+    let node = Api::at(&server.base);
     node.ok("user/odd/make", json!({"euros": 1, "odd": true})).await;
     assert!(execute(&place, "UPDATE user SET handled_at = 0").await);
     server.kill();
     let server = code.on(&place).start();
-    Asking::at(&server.base).make_users(1000).await;
+    Api::at(&server.base).make_users(1000).await;
     server.kill();
     code.export(&in_cents().replace("delete state", "if (state.odd) throw 1; delete state"));
     code.write(
@@ -118,7 +120,7 @@ async fn views_get_the_newest_shape_and_a_misfit_waits_for_a_mended_function() {
          map: (e) => e.version > 1 ? null : { key: e.entity_id, set: { cents: e.state.cents } } };",
     );
     let server = code.on(&place).start();
-    let node = Asking::at(&server.base);
+    let node = Api::at(&server.base);
     let reshape = || place.setup().run(&["reshape", "--url", &server.base]);
     assert!(matches!(reshape(), (false, printed) if printed.contains("1000 of 1001")));
     node.until("views/first/u7", |found| found.to_string().contains(r#""cents":100"#)).await;
@@ -133,13 +135,13 @@ async fn views_get_the_newest_shape_and_a_misfit_waits_for_a_mended_function() {
 }
 
 #[tokio::test]
-async fn a_function_that_has_moved_is_refused_and_other_likely_mistakes_are_told() {
+async fn a_moved_function_is_an_error_and_other_likely_mistakes_are_warnings() {
     let place = Place::sqlite().unwrap();
     let list = |functions: &[&str]| format!("export const reshape = [{}];", functions.join(","));
     let (note, other) = ("(state) => { state.note = 1; }", "(state) => { state.other = 1; }");
     let code = Code::new(&(list(&[CENTS, note, note]) + UNIQUE));
     let server = code.on(&place).start();
-    let node = Asking::at(&server.base);
+    let node = Api::at(&server.base);
     node.make_users(2).await;
     let check = || code.on(&place).run(&["check", "--documents"]);
     assert!(check().1.contains("unique.name: 2 with a value"));
@@ -161,7 +163,7 @@ async fn a_function_that_has_moved_is_refused_and_other_likely_mistakes_are_told
 }
 
 #[tokio::test]
-async fn reshaping_does_not_change_who_was_the_last_in_a_view() {
+async fn a_migration_does_not_change_the_last_writer_of_a_view_row() {
     let (place, code) = (Place::sqlite().unwrap(), Code::new(""));
     code.write(
         "views/last.js",
@@ -170,7 +172,7 @@ async fn reshaping_does_not_change_who_was_the_last_in_a_view() {
            [team, who].map((key) => ({ key, set: { who, cents } })) };",
     );
     let server = code.on(&place).start();
-    let node = Asking::at(&server.base);
+    let node = Api::at(&server.base);
     for (user, team) in [("a", "x"), ("b", "x"), ("c", "x"), ("f", "y"), ("e", "y"), ("d", "y")] {
         node.ok(&format!("user/{user}/make"), json!({"euros": 1, "team": team})).await;
     }
@@ -188,11 +190,11 @@ async fn reshaping_does_not_change_who_was_the_last_in_a_view() {
     node.until("views/last/x", |found| shown(found, r#""who":"b""#) == 1).await;
 }
 
-on_each_engine!(a_node_that_is_sent_nothing_takes_the_new_code, idle);
+on_each_engine!(an_idle_node_picks_up_the_new_code, idle);
 async fn idle(place: Place) {
     let codes = [Code::new(""), Code::new("")];
     let [reloaded, idle] = codes.each_ref().map(|code| code.on(&place).start());
     codes[0].export(&in_cents());
-    has(&Asking::at(&reloaded.base).reload().await, 200, "");
-    idle.has_logged("it is served from the database").await;
+    has(&Api::at(&reloaded.base).reload().await, 200, "");
+    idle.has_logged("serving it from the database").await;
 }

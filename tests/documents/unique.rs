@@ -1,4 +1,4 @@
-//! `unique`.
+//! Unique constraints (`unique`).
 
 use super::*;
 use crate::support::cluster::Nodes;
@@ -12,14 +12,14 @@ use rand::{RngExt, SeedableRng};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
-const REFUSED: &str = r#""code":"not-unique","details":{"name":"name"}"#;
+const NOT_UNIQUE: &str = r#""code":"not-unique","details":{"name":"name"}"#;
 
 fn name(user: &str, name: impl Into<Value>) -> Value {
     line(&format!("user/{user}/set"), "", json!({"name": name.into()}))
 }
 
-/// No two documents have one name, and the index has exactly their names.
-async fn check_index(place: &Place, node: &Asking) {
+/// Asserts that no two documents have the same name, and that the index has exactly their names.
+async fn check_index(place: &Place, node: &Api) {
     let mut expected = BTreeMap::new();
     for one in node.all("user").await {
         if let Some(value) = UniqueValue::new("name", &one["state"]["name"].to_string()) {
@@ -36,7 +36,7 @@ async fn rush(place: Place) {
     let code = Code::new(UNIQUE);
     let cluster = Nodes::start(vec![code.on(&place).set("cluster.topology", "elected"); 3]).await;
     cluster.agree(&cluster.all()).await;
-    let nodes: Vec<Asking> = cluster.bases().iter().map(|base| Asking::at(base)).collect();
+    let nodes: Vec<Api> = cluster.bases().iter().map(|base| Api::at(base)).collect();
     let want = async |number: usize| loop {
         let (node, path, request) =
             (&nodes[number % 3], format!("user/u{number}/make"), json!({"name": "ann"}));
@@ -44,15 +44,18 @@ async fn rush(place: Place) {
             0 => node.bundle(&[line(&path, "c", request)]).await,
             _ => node.command(&path, "c", request).await,
         };
-        // An owner may be taken for gone on a slow machine.
+        // On a slow machine, an owner may be presumed dead.
         if !reply.body.contains("outcome-unknown") {
             break reply;
         }
     };
-    // As many connections as a process may open anywhere.
+    // Stay within the connection limit of a process on any system.
     let replies: Vec<Reply> = stream::iter(0..1000).map(want).buffered(300).collect().await;
     assert_eq!(replies.iter().filter(|reply| reply.status == 200).count(), 1);
-    replies.iter().filter(|reply| reply.status != 200).for_each(|reply| has(reply, 422, REFUSED));
+    replies
+        .iter()
+        .filter(|reply| reply.status != 200)
+        .for_each(|reply| has(reply, 422, NOT_UNIQUE));
     check_index(&place, &nodes[0]).await;
 }
 
@@ -60,12 +63,12 @@ on_each_engine!(one_holder_in_batches_and_bundles, in_order, on_vitess);
 async fn in_order(place: Place) {
     let code = Code::new(UNIQUE);
     let server = code.on(&place).start();
-    let node = Asking::at(&server.base);
+    let node = Api::at(&server.base);
     node.ok("user/a/make", json!({"name": 1})).await;
     node.ok("user/b/make", json!({"name": 2, "large": "x".repeat(100_000)})).await;
     let first = node.command("user/b/set", "once", json!({"name": 1})).await;
-    has(&first, 422, REFUSED);
-    // Not for a moment either, though the batch leaves another name.
+    has(&first, 422, NOT_UNIQUE);
+    // The value cannot be taken temporarily either, even if the batch ends with another name.
     let wanted = || [3, 1, 4, 3, 1, 1, 2].into_iter().cycle().take(28);
     for (answer, wanted) in
         node.stream(wanted().map(|wanted| name("b", wanted))).await.iter().zip(wanted())
@@ -73,7 +76,7 @@ async fn in_order(place: Place) {
         assert_eq!(answer["status"], if wanted == 1 { 422 } else { 200 }, "{answer}");
     }
     has(&node.bundle(&[name("c", 5), name("d", 5)]).await, 422, r#""index":1"#);
-    has(&node.bundle(&[name("a", 2), name("b", 1)]).await, 422, REFUSED);
+    has(&node.bundle(&[name("a", 2), name("b", 1)]).await, 422, NOT_UNIQUE);
     has(
         &node
             .bundle(&[name("a", ()), name("c", ()), name("b", 1), name("a", 2), name("d", "1")])
@@ -89,17 +92,17 @@ async fn in_order(place: Place) {
     check_index(&place, &node).await;
 }
 
-on_each_engine!(one_holder_from_the_moment_it_is_in_force, under_load, on_vitess);
+on_each_engine!(one_holder_from_the_moment_of_activation, under_load, on_vitess);
 async fn under_load(place: Place) {
     let codes = [Code::new(""), Code::new("")];
     let servers = codes.each_ref().map(|code| code.on(&place).start());
-    let nodes = servers.each_ref().map(|server| Asking::at(&server.base));
+    let nodes = servers.each_ref().map(|server| Api::at(&server.base));
     nodes[0].make_users(1100).await;
     codes[0].export(UNIQUE);
-    let is_in_force = Cell::new(false);
+    let is_active = Cell::new(false);
     let caller = async |seed: usize| {
         let (node, mut dice) = (&nodes[seed % 2], rand::rngs::StdRng::seed_from_u64(seed as u64));
-        for turn in (0..).take_while(|_| !is_in_force.get()) {
+        for turn in (0..).take_while(|_| !is_active.get()) {
             node.ok(
                 &format!("user/u{}/set", dice.random_range(0..2000)),
                 json!({"name": [seed, turn]}),
@@ -115,7 +118,7 @@ async fn under_load(place: Place) {
             };
             for answer in answers {
                 assert!(
-                    answer["code"].is_null() || answer.to_string().contains(REFUSED),
+                    answer["code"].is_null() || answer.to_string().contains(NOT_UNIQUE),
                     "{answer}"
                 );
             }
@@ -123,23 +126,23 @@ async fn under_load(place: Place) {
     };
     tokio::join!(join_all((0..4).map(caller)), async {
         has(&nodes[0].reload().await, 200, "");
-        is_in_force.set(true);
+        is_active.set(true);
     });
     check_index(&place, &nodes[1]).await;
 }
 
 #[tokio::test]
-async fn rules_change_only_where_that_is_meant() {
+async fn rules_change_only_intentionally() {
     let (place, old, new) = (Place::sqlite().unwrap(), Code::new(""), Code::new(UNIQUE));
     old.on(&place).start().kill();
     let server = new.on(&place).start();
-    let node = Asking::at(&server.base);
+    let node = Api::at(&server.base);
     node.ok("user/a/make", json!({"name": "Ann"})).await;
-    // Neither the start of a node with old files drops them, nor its reload.
+    // Neither starting nor reloading a node with old files drops the constraints.
     let behind = old.on(&place).set("cluster.topology", "elected").start();
-    let other = Asking::at(&behind.base);
-    has(&other.reload().await, 200, "code is not served");
-    has(&other.bundle(&[name("b", "Ann")]).await, 422, REFUSED);
+    let other = Api::at(&behind.base);
+    has(&other.reload().await, 200, "code is not active");
+    has(&other.bundle(&[name("b", "Ann")]).await, 422, NOT_UNIQUE);
     let with_helper = |body| {
         format!(
             "const plain = (name) => {body}; export const unique = {{ name: (state) => plain(state.name) }};"
@@ -147,54 +150,55 @@ async fn rules_change_only_where_that_is_meant() {
     };
     new.export(&with_helper("name.toLowerCase()"));
     has(&node.reload().await, 200, "");
-    has(&other.bundle(&[name("b", "ANN")]).await, 422, REFUSED);
+    has(&other.bundle(&[name("b", "ANN")]).await, 422, NOT_UNIQUE);
     new.export(&with_helper("name.toUpperCase()"));
-    has(&node.reload().await, 422, "give it a new name");
-    // A node has died while it held the type.
+    has(&node.reload().await, 422, "rename it");
+    // A node died while it held the lock on the type.
     assert!(execute(&place, "UPDATE quokka_rules SET held_by = 7").await);
     assert!(execute(&place, "UPDATE quokka_log SET edition = 7").await);
     node.ok("user/b/make", json!({"name": "bob"})).await;
     assert_eq!(select(&place, "SELECT held_by FROM quokka_rules").await, "0");
-    // The database has gone back to a time without rules.
+    // The database was rolled back to a time without rules.
     behind.kill();
     assert!(execute(&place, "DELETE FROM quokka_rules").await);
     assert!(execute(&place, "UPDATE quokka_log SET edition = 0").await);
-    has(&node.command("user/c/make", "", json!({"name": "BOB"})).await, 422, REFUSED);
+    has(&node.command("user/c/make", "", json!({"name": "BOB"})).await, 422, NOT_UNIQUE);
     new.export("");
     has(&node.reload().await, 200, "");
     node.ok("user/c/make", json!({"name": "bob"})).await;
     let since = Instant::now();
     while !select(&place, "SELECT 1 FROM quokka_unique LIMIT 1").await.is_empty() {
-        assert!(since.elapsed() < Duration::from_secs(90), "old indexes stay");
+        assert!(since.elapsed() < Duration::from_secs(90), "old indexes were not removed");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
 
 #[tokio::test]
-async fn values_are_those_of_the_state_as_it_is_stored() {
+async fn unique_values_are_computed_from_the_stored_state() {
     let code = Code::new("export const unique = { name: (state) => Object.keys(state) };");
     let place = Place::sqlite().unwrap();
     let server = code.on(&place).start();
-    let node = Asking::at(&server.base);
+    let node = Api::at(&server.base);
     node.ok("user/a/make", json!({"ann": 1, "bob": 1})).await;
     node.ok("user/b/make", json!({"bob": 1})).await;
-    has(&node.command("user/b/set", "", json!({"ann": 1})).await, 422, REFUSED);
+    has(&node.command("user/b/set", "", json!({"ann": 1})).await, 422, NOT_UNIQUE);
 }
 
 #[tokio::test]
-async fn no_value_is_entered_of_an_old_document_that_does_not_fit() {
+async fn an_old_document_that_fails_migration_is_not_indexed() {
     let (place, code) = (Place::sqlite().unwrap(), Code::new(""));
     let server = code.on(&place).start();
-    let node = Asking::at(&server.base);
+    let node = Api::at(&server.base);
     node.ok("user/odd/make", json!({"name": "odd"})).await;
     node.make_users(1500).await;
     code.export(&format!("{UNIQUE} export const reshape = [() => {{}}]; export const state = {{ required: ['euros'] }};"));
     has(&node.reload().await, 422, "user/odd");
 }
 
-/// The database commits, or not, and its answer is lost, while another node gives the same names.
+/// The database may or may not commit and its reply is lost, while another node claims the same
+/// names.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_holder_where_outcomes_are_unknown() {
+async fn one_holder_when_outcomes_are_unknown() {
     let Some(place) = Place::on(Engine::MariaDb).await else { return };
     let mut url = reqwest::Url::parse(&place.url()).unwrap();
     let proxy = Proxy::start(url.port().unwrap()).await;
@@ -202,7 +206,7 @@ async fn one_holder_where_outcomes_are_unknown() {
     let code = Code::new(UNIQUE);
     let servers =
         [Setup { storage: url.into(), ..code.on(&place) }.start(), code.on(&place).start()];
-    let [cut_off, other] = servers.each_ref().map(|server| Asking::at(&server.base));
+    let [cut_off, other] = servers.each_ref().map(|server| Api::at(&server.base));
     let claim = "INSERT INTO quokka_unique";
     for turn in 0..4 {
         let (lands, cuts) = (turn % 2 == 0, proxy.cuts());
@@ -218,7 +222,7 @@ async fn one_holder_where_outcomes_are_unknown() {
         let (first, second) = tokio::join!(first, async {
             let since = Instant::now();
             while proxy.cuts() == cuts {
-                assert!(since.elapsed() < Duration::from_secs(90), "nothing was cut");
+                assert!(since.elapsed() < Duration::from_secs(90), "no connection was cut");
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
             let second = other.bundle(&[name(&format!("b{turn}"), turn)]).await.json();
@@ -227,8 +231,8 @@ async fn one_holder_where_outcomes_are_unknown() {
         });
         let (winner, loser) = if lands { (first, second) } else { (second, first) };
         assert!(winner["code"].is_null(), "{turn}: {winner}");
-        // Nothing keeps a bundle from coming late, once the name is free again.
-        let told = if turn == 1 { "outcome-unknown" } else { REFUSED };
+        // The bundle could still commit later, once the name is free again.
+        let told = if turn == 1 { "outcome-unknown" } else { NOT_UNIQUE };
         assert!(loser.to_string().contains(told), "{turn}: {loser}");
     }
     check_index(&place, &other).await;
@@ -238,8 +242,8 @@ on_each_engine!(a_value_is_free_for_the_next_bundle_on_a_hot_entity, handed_on);
 async fn handed_on(place: Place) {
     let code = Code::new(UNIQUE);
     let server = code.on(&place).start();
-    let node = Asking::at(&server.base);
-    // In whichever order they come, each finds the name with one of the two.
+    let node = Api::at(&server.base);
+    // In any order of arrival, each bundle finds the name held by one of the two entities.
     let hand_on = async |turn: usize| {
         let (from, to) = if turn.is_multiple_of(2) { ("a", "b") } else { ("b", "a") };
         has(&node.bundle(&[name(from, Value::Null), name(to, "ann")]).await, 200, "");

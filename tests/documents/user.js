@@ -1,4 +1,4 @@
-// Whatever a request says becomes of the state.
+// Copies the fields of a request into the state.
 export const commands = {
   make: { creates: true, handle: (state, request) => void Object.assign(state, request) },
   set: { creates: "if-missing", handle: (state, request) => void Object.assign(state, request) },

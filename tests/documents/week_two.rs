@@ -13,7 +13,7 @@ fn example(file: &str) -> String {
 }
 
 #[test]
-fn it_takes_under_thirty_lines() {
+fn the_change_takes_under_thirty_lines() {
     let new_lines = |file| {
         let before = example(&format!("entities/{file}"));
         example(&format!("week-two/{file}"))
@@ -24,7 +24,7 @@ fn it_takes_under_thirty_lines() {
     assert!(CHANGED.map(new_lines).iter().sum::<usize>() < 30);
 }
 
-on_each_engine!(no_request_is_refused_meanwhile, meanwhile);
+on_each_engine!(no_request_fails_during_the_deployment, meanwhile);
 async fn meanwhile(place: Place) {
     let code = Code::new("");
     for file in ["entities/customer.js", "entities/order.js", "views/order.js"] {
@@ -33,11 +33,11 @@ async fn meanwhile(place: Place) {
     let setup = code.on(&place).set("cluster.topology", "elected");
     let cluster = Nodes::start(vec![setup; 2]).await;
     cluster.agree(&cluster.all()).await;
-    let nodes: Vec<Asking> = cluster.bases().iter().map(|base| Asking::at(base)).collect();
+    let nodes: Vec<Api> = cluster.bases().iter().map(|base| Api::at(base)).collect();
     let person = |id: &str| json!({"name": "Ann Mary Lee", "email": format!("{id}@example.org")});
     let order = json!({"customer": "c", "event": "e", "category": "c", "seats": [1], "total": 1});
     let (bought, is_done) = (Cell::new(0), Cell::new(false));
-    let buy = async |node: &Asking| {
+    let buy = async |node: &Api| {
         let id = format!("c{}", bought.replace(bought.get() + 1));
         node.ok(&format!("customer/{id}/register"), person(&id)).await;
         has(&node.bundle(&[line(&format!("order/{id}/place"), "p", order.clone())]).await, 200, "");

@@ -1,9 +1,9 @@
-//! Members of format `int64` and `uint64`: they are `BigInt` in handlers whatever their size, and
-//! integers of JSON everywhere else.
+//! Fields of format `int64` and `uint64` are `BigInt` in handlers, whatever their size, and JSON
+//! integers everywhere else.
 
 use super::*;
 
-/// Says of each number what it is, adds to it, and puts new ones beside it.
+/// Reports the type of each number, adds to it, and inserts new numbers.
 const SOURCE: &str = r#"
     const cents = { type: "integer", format: "int64" };
     export const state = {
@@ -53,7 +53,7 @@ async fn outcomes(options: &Options) -> Vec<String> {
     ];
     let mut shown = Vec::new();
     let mut state = Some("{}".to_owned());
-    // Each in a batch of its own, then all of them in one.
+    // Run each command in its own batch, then all of them in one.
     for command in commands {
         let outcome = module.run_on(state.as_deref(), &[command]).await.pop().unwrap();
         if let Some((_, after)) = show(&outcome).split_once(" {") {
@@ -90,6 +90,6 @@ async fn integers_of_64_bits_are_big_ints_whatever_their_size() {
         assert!(plain[at].contains("/sum"), "{}", plain[at]);
     }
     assert!(plain[11].contains("/by"), "{}", plain[11]);
-    // What a command is answered does not depend on whether the state stays in the process.
+    // The response does not depend on whether the state is resident in the process.
     assert_eq!(outcomes(&large).await, plain);
 }

@@ -1,12 +1,12 @@
-//! Large states, which stay in handler processes: what commands are answered and leave is what it
-//! would be had each read its state anew.
+//! Large states, which stay resident in handler processes. Responses and resulting states must be
+//! the same as if each command had parsed its state again.
 
 use super::*;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-/// Runs a list of operations on the state. Numbers in them choose among what is there.
+/// Runs a list of operations on the state. Their numbers select among the existing keys and values.
 const INTERPRETER: &str = r#"
 const names = ["a", "b", "c", "10", "9", "~/", "é", "\ue000", "😀", "__proto__", "toString", "zz", "length", "k1", "k2", "k3"];
 const isObject = (value) => typeof value === "object" && value !== null;
@@ -97,7 +97,7 @@ const OPERATIONS: &[&str] = &[
     "alias", "back", "mark", "mark", "assign", "spread", "filter", "define", "look", "look",
     "look", "same", "count", "count", "big", "nested", "random", "keep", "set", "array", "erase",
 ];
-/// What recording is not for, or what fails: one of them among a few makes the command run again.
+/// Operations that fail or cannot be recorded. Any one of them makes the command run again.
 const RARE: &[&str] = &[
     "accessor", "freeze", "odd", "odd", "odd", "odd", "give", "json", "inherit", "replace",
     "throw", "reject", "log",
@@ -148,14 +148,14 @@ fn operation() -> impl Strategy<Value = Value> {
         .prop_map(|(name, path, other, number, value)| json!([name, path, other, number, value]))
 }
 
-/// What comes between two batches.
+/// What happens between two batches.
 #[derive(Debug, Clone, Copy)]
 enum Between {
-    /// The next one runs on what the last one left.
+    /// The next batch runs on the result of the previous one.
     Nothing,
-    /// The last one is rolled back: the next one runs on what it found.
+    /// The previous batch is rolled back, so the next one runs on the same input.
     RolledBack,
-    /// The state was read back: an equal text elsewhere.
+    /// The state was read from the database again: an equal string in a different allocation.
     ReadAgain,
 }
 
@@ -190,7 +190,7 @@ fn batch(state: &Json, requests: &[Value]) -> Work {
     on(state, &commands)
 }
 
-/// A batch on exactly this text of a state.
+/// A batch on this very allocation of a state.
 fn on(state: &Json, commands: &[(&str, &str)]) -> Work {
     Work {
         entities: vec![LoadedEntity {
@@ -258,10 +258,10 @@ fn recorded_commands_are_indistinguishable_from_plain_ones() {
         }
     });
     let (patched, total) = (patched.into_inner(), total.into_inner());
-    assert!(patched * 3 > total, "only {patched} of {total} commands told their changes");
+    assert!(patched * 3 > total, "only {patched} of {total} commands returned a patch");
 }
 
-/// A state of about so many bytes.
+/// A state of about `bytes` bytes.
 fn large(bytes: usize, n: i64) -> Json {
     let members: Vec<String> = (0..bytes / 100)
         .map(|number| format!(r#""m{number:06}":{{"n":{n},"text":"{}"}}"#, "x".repeat(76)))
@@ -291,7 +291,7 @@ async fn count(module: &Module, state: &Json, commands: &[(&str, &str)]) -> (Vec
 }
 
 #[tokio::test]
-async fn changes_are_told_from_the_first_command_on() {
+async fn patches_are_returned_from_the_first_command() {
     let module = Module::new(COUNT).await;
     let Ran { outcomes, .. } =
         module.handlers.run(on(&large(20_000, 0), &[COUNT_FIRST; 3])).await.unwrap();
@@ -312,7 +312,7 @@ async fn changes_are_told_from_the_first_command_on() {
 }
 
 #[tokio::test]
-async fn a_state_that_its_process_has_lost_is_not_missed() {
+async fn losing_a_resident_state_does_not_affect_results() {
     let module = Module::with(COUNT, &Options { processes: NonZeroUsize::MIN, ..options() }).await;
     let mut state = large(20_000, 0);
     for round in 0..4 {
@@ -320,8 +320,8 @@ async fn a_state_that_its_process_has_lost_is_not_missed() {
         assert_eq!(shown, [2 * round + 1, 2 * round + 2].map(|n| n.to_string()));
         state = after;
         if round % 2 == 0 {
-            // A promise has the realm made anew, and with it goes what was kept; the server does
-            // not know.
+            // A promise makes the process recreate its realm, which drops the resident state
+            // without the server's knowledge.
             let mut other = on(&Json::trusted(r#"{"a":1}"#), &[("later", "0")]);
             other.entities[0].id = EntityId::new("e-2", 20).unwrap();
             module.handlers.run(other).await.unwrap();
@@ -340,7 +340,7 @@ async fn small_batches_that_share_a_call_leave_large_states_in_the_process() {
         work.entities[0].id = EntityId::new(id, 20).unwrap();
         module.handlers.run(work)
     };
-    // The first takes the only process, and the others go together when it comes back.
+    // The first batch occupies the only process; the others share the next call.
     let (first, second, third) = tokio::join!(small("e-2"), small("e-3"), small("e-4"));
     for ran in [first, second, third] {
         let Outcome::Accepted { response, .. } = &ran.unwrap().outcomes[0] else { panic!() };
@@ -353,7 +353,7 @@ async fn small_batches_that_share_a_call_leave_large_states_in_the_process() {
 }
 
 #[tokio::test]
-async fn a_realm_that_is_made_anew_within_a_batch_loses_no_change() {
+async fn recreating_the_realm_within_a_batch_loses_no_change() {
     let module = Module::new(COUNT).await;
     let (shown, state) =
         count(&module, &large(20_000, 0), &[COUNT_FIRST, COUNT_FIRST, ("later", "0"), COUNT_FIRST])
@@ -366,7 +366,7 @@ async fn a_realm_that_is_made_anew_within_a_batch_loses_no_change() {
 }
 
 #[tokio::test]
-async fn a_state_is_not_known_by_version_length_or_text() {
+async fn a_resident_state_is_not_identified_by_version_length_or_content() {
     let module = Module::with(COUNT, &Options { processes: NonZeroUsize::MIN, ..options() }).await;
     let (first, second) = (large(20_000, 1), large(20_000, 5));
     assert_eq!(first.len(), second.len());
@@ -375,8 +375,8 @@ async fn a_state_is_not_known_by_version_length_or_text() {
     {
         let (shown, after) = count(&module, state, &[COUNT_FIRST]).await;
         assert_eq!(shown, [expected]);
-        // What one run left stays in the process; the next round runs on another state of the same
-        // version and length all the same.
+        // The result of this run stays resident, but the next round runs on a different state with
+        // the same version and length.
         let again = Json::trusted(after.as_str().to_owned());
         assert_eq!(
             count(&module, &again, &[COUNT_FIRST]).await.0,
@@ -386,7 +386,7 @@ async fn a_state_is_not_known_by_version_length_or_text() {
 }
 
 #[tokio::test]
-async fn commands_that_break_leave_large_states_alone() {
+async fn commands_that_exceed_a_limit_do_not_change_large_states() {
     let module = Module::new(COUNT).await;
     let breaks = [
         ("spin", "TimeLimit"),
@@ -408,7 +408,7 @@ async fn commands_that_break_leave_large_states_alone() {
 }
 
 #[tokio::test]
-async fn what_stays_is_bounded() {
+async fn resident_states_are_bounded() {
     let module = Module::with(
         COUNT,
         &Options { processes: NonZeroUsize::MIN, time_limit: Duration::from_secs(20), ..options() },
@@ -421,10 +421,10 @@ async fn what_stays_is_bounded() {
         outcomes
             .iter()
             .all(|outcome| matches!(outcome, Outcome::Accepted { state: Change::Whole(_), .. })),
-        "a document too large to stay"
+        "a document that is too large to stay resident"
     );
 
-    // More and larger ones than may stay, in one batch and over several.
+    // More and larger states than may be resident, in one batch and across several.
     for (entities, bytes) in [(80, 6_000), (9, 700_000)] {
         let mut work = on(&large(bytes, 0), &[]);
         work.bytes_left = 1 << 30;
@@ -473,7 +473,7 @@ async fn a_full_batch_still_makes_progress() {
 }
 
 #[tokio::test]
-async fn a_state_that_is_older_than_its_schema_is_refused_all_the_same() {
+async fn a_state_that_predates_its_schema_is_still_validated() {
     let source = "export const state = { properties: { a: { type: 'integer' } } }; export const commands = { run: { handle(state, request) { Object.assign(state, request); } } };";
     for options in small_and_large() {
         let module = Module::with(source, &options).await;
@@ -498,7 +498,7 @@ async fn a_state_that_is_older_than_its_schema_is_refused_all_the_same() {
     }
 }
 
-/// What a command leaves in the state, and what the next one finds.
+/// Code that leaves something in the state, code that looks for it, and the expected result.
 const LEAKS: &[(&str, &str, &str)] = &[
     ("state.f = () => 1; state.f.secret = 1", "typeof state.f", "\"undefined\""),
     ("state.list.secret = 1", "state.list.secret", "null"),
@@ -607,7 +607,7 @@ async fn nothing_but_the_document_passes_through_the_state() {
             } else {
                 show(&outcomes[1])
             };
-            // Over the border of two batches, too.
+            // Also across a batch boundary.
             let Ran { states, .. } =
                 module.handlers.run(on(&state, &[("leave", "0")])).await.unwrap();
             let Ran { outcomes, .. } = module
@@ -631,9 +631,9 @@ async fn nothing_but_the_document_passes_through_the_state() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// Values that show another text the second time they are written, and break the schema of the test
-/// below the first time.
-const FICKLE: &[&str] = &[
+/// Values that violate the schema of the test below when they are first serialized, and serialize
+/// differently the second time.
+const UNSTABLE: &[&str] = &[
     "let n = 0; state.a = { get x() { return n++; } }",
     "let n = 0; state.a.x = { toJSON() { return n++; } }",
     "let n = 0; class Fickle { toJSON() { return { x: n++ }; } } state.a = new Fickle()",
@@ -641,20 +641,20 @@ const FICKLE: &[&str] = &[
     "let n = 0; state.d = 1; state.c = { toJSON() { return n++ === 0 ? undefined : 1; } }",
     "let n = 0; state.list[1] = { toJSON() { return n++; } }",
     "let n = 0; state.list.shift(); state.list.push({ toJSON() { return n++; } })",
-    // So many that the array is told as a whole, and so much that the state is.
+    // Enough changes that the whole array is sent, and enough data that the whole state is.
     "let n = 0; for (let at = 0; at < 60; at += 1) state.list[at] = { toJSON() { return n++ < 60 ? 0 : 1; } }",
     "let n = 0; state.a = { get x() { return n++; } }; state.filler = 'y'.repeat(3000)",
 ];
 
 #[tokio::test]
-async fn the_state_that_is_kept_is_the_one_that_was_checked() {
+async fn the_stored_state_is_the_one_that_was_validated() {
     let schema = "{ properties: { a: { properties: { x: { minimum: 1 } }, required: ['x'] }, list: { items: { minimum: 1 } } }, dependentRequired: { d: ['c'] } }";
     let state = Json::trusted(format!(
         r#"{{"a":{{"x":1}},"filler":"{}","list":[1{}]}}"#,
         "x".repeat(2000),
         ",1".repeat(59)
     ));
-    for handle in FICKLE {
+    for handle in UNSTABLE {
         let source = format!(
             "export const state = {schema};
              export const commands = {{ touch: {{ handle(state) {{ state.a.y = 0; }} }}, run: {{ handle(state) {{ {handle}\n }} }} }};"
@@ -662,8 +662,8 @@ async fn the_state_that_is_kept_is_the_one_that_was_checked() {
         let mut shown = Vec::new();
         for options in small_and_large() {
             let module = Module::with(&source, &options).await;
-            // What stays of a state is checked as a whole by the first command, and by its changes
-            // from then on.
+            // The first command validates the whole resident state; later ones validate only their
+            // patches.
             for commands in [
                 &[("run", "0"), ("touch", "0")][..],
                 &[("touch", "0"), ("run", "0"), ("touch", "0")],

@@ -4,7 +4,7 @@ use super::*;
 use HandlerFaultKind::{Exception, MemoryLimit, StackLimit, TimeLimit};
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
-/// Bodies that must end in one of these ways.
+/// Handler bodies, each with the faults that it may end in.
 const BODIES: &[(&str, &[HandlerFaultKind])] = &[
     ("while (true) {}", &[TimeLimit]),
     ("for (;;) { try { for (;;); } catch {} finally { for (;;); } }", &[TimeLimit]),
@@ -19,7 +19,7 @@ const BODIES: &[(&str, &[HandlerFaultKind])] = &[
         "JSON.stringify(Array.from({ length: 4e5 }, () => ({ a: [1, 2, 3] })))",
         &[TimeLimit, MemoryLimit],
     ),
-    // Ran 198 s in the engine itself, under a limit of 100 ms.
+    // The engine cannot interrupt this: it takes 198 s despite a limit of 100 ms.
     ("'a'.repeat(4e5).indexOf('a'.repeat(2e5) + 'b')", &[TimeLimit]),
     ("new Float64Array(4e6).map((_, i) => -i).sort().join()", &[TimeLimit, MemoryLimit]),
     ("const a = []; for (;;) a.push(new Array(1000).fill(a.length))", &[MemoryLimit, TimeLimit]),
@@ -74,7 +74,7 @@ async fn every_handler_ends_within_its_limits() {
 }
 
 #[tokio::test]
-async fn a_value_that_explodes_when_it_is_written_ends_too() {
+async fn serializing_an_exponentially_large_value_terminates() {
     let outcome = Module::of_body("let x = [1]; for (let i = 0; i < 99; i++) x = [x, x]; return x")
         .await
         .one("{}", "0")
@@ -84,7 +84,7 @@ async fn a_value_that_explodes_when_it_is_written_ends_too() {
 }
 
 #[tokio::test]
-async fn memory_is_that_of_the_command() {
+async fn the_memory_limit_applies_per_command() {
     let body = "if (request > 0) { state.x = new Array(request).fill('x'.repeat(10)).join('') ; return state.x.length } return 0";
     let options =
         Options { memory_limit: 8 << 20, time_limit: Duration::from_secs(20), ..options() };
@@ -103,10 +103,9 @@ async fn memory_is_that_of_the_command() {
     assert_eq!(kinds, [None, Some(MemoryLimit), None, Some(MemoryLimit), None], "{outcomes:?}");
 }
 
-/// What the engine throws where it was refused memory can be anything, and so can what a handler
-/// throws by itself.
+/// When an allocation fails, the engine can throw any value, and so can a handler.
 #[tokio::test]
-async fn the_memory_limit_is_told_by_what_was_refused() {
+async fn the_memory_limit_is_detected_by_a_failed_allocation() {
     for (body, kind) in [
         ("throw null", Some(Exception)),
         ("throw new Error('out of memory')", Some(Exception)),
@@ -120,7 +119,7 @@ async fn the_memory_limit_is_told_by_what_was_refused() {
 }
 
 #[tokio::test]
-async fn one_bad_command_among_a_hundred_is_alone() {
+async fn one_bad_command_does_not_affect_the_rest_of_its_batch() {
     let source = r#"export const commands = {
         add: { handle(state) { return ++state.n; } },
         spin: { handle(state) { state.n = -1; 'a'.repeat(4e5).indexOf('a'.repeat(2e5) + 'b'); } },
@@ -141,10 +140,10 @@ async fn one_bad_command_among_a_hundred_is_alone() {
     }
 }
 
-/// Thirty entities whose handlers hang, each sent again and again, on two processes. In the order
-/// of their coming a healthy command would wait until all of them had used up their time once more.
+/// Thirty entities whose handlers hang get commands repeatedly, on two processes. In arrival order,
+/// a healthy command would wait until all of them had used up their time limit again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn handlers_that_hang_leave_room_for_healthy_ones() {
+async fn hanging_handlers_do_not_starve_healthy_ones() {
     let source = "export const commands = { read: { creates: 'if-missing', handle() { return 2; } },
         add: { creates: 'if-missing', handle(state, request) { while (request === 1); return 1; } } };";
     let module = Arc::new(Module::new(source).await);
@@ -167,7 +166,7 @@ async fn handlers_that_hang_leave_room_for_healthy_ones() {
         })
     };
     let hanging: Vec<_> = (0..30).map(hang).collect();
-    // How many commands that hang a healthy one waits for.
+    // Returns how many hanging commands a healthy one had to wait for.
     let wait = async |entity: String, command: &str| {
         let before = failures.load(SeqCst);
         let outcome =
@@ -182,7 +181,7 @@ async fn handlers_that_hang_leave_room_for_healthy_ones() {
     for number in 0..10 {
         waits.push(wait(format!("good-{number}"), "read").await);
     }
-    // The same command on other entities: once it is known on which ones it hangs.
+    // The same command on other entities, once the pool knows on which entities it hangs.
     while entities.load(SeqCst) < 30 {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }

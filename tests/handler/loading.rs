@@ -1,4 +1,4 @@
-//! Folders of modules: what loads, and what is said of those that do not.
+//! Loading a directory of modules, and the errors for modules that do not load.
 
 use super::*;
 use quokka::core::Creates;
@@ -6,7 +6,7 @@ use quokka::core::Creates;
 const FINE: &str = "export const commands = { open: { creates: true, handle() {} } };";
 
 #[tokio::test]
-async fn a_folder_of_modules_loads() {
+async fn a_directory_of_modules_loads() {
     let folder = Folder::new(&[
         (
             "account.js",
@@ -52,7 +52,7 @@ async fn a_folder_of_modules_loads() {
 }
 
 #[tokio::test]
-async fn a_reload_sees_what_changed_and_refuses_what_is_broken() {
+async fn a_reload_picks_up_changes_and_fails_on_broken_code() {
     let folder = Folder::new(&[
         (
             "account.js",
@@ -80,9 +80,9 @@ async fn a_reload_sees_what_changed_and_refuses_what_is_broken() {
 }
 
 #[tokio::test]
-async fn a_folder_without_modules_says_so() {
-    assert!(Folder::new(&[]).problems().await.contains("holds no module"));
-    assert!(Folder::new(&[("lib/money.js", FINE)]).problems().await.contains("holds no module"));
+async fn a_directory_without_modules_is_an_error() {
+    assert!(Folder::new(&[]).problems().await.contains("contains no module"));
+    assert!(Folder::new(&[("lib/money.js", FINE)]).problems().await.contains("contains no module"));
     let folder = Folder::new(&[]);
     let missing = load(&folder.path().join("missing"), &options()).await.err().unwrap().to_string();
     assert!(missing.contains("missing cannot be read"), "{missing}");
@@ -91,28 +91,33 @@ async fn a_folder_without_modules_says_so() {
     assert!(matches!(load(folder.path(), &program).await, Err(LoadError::Process(_))));
 }
 
-/// Modules, and all that is said of them.
+/// Invalid modules, each with all of its errors.
 const BROKEN: &[(&str, &[&str])] = &[
     ("", &["the module exports nothing"]),
-    ("export const state = {};", &["the module exports no `commands`"]),
+    ("export const state = {};", &["the module does not export `commands`"]),
     (
         "export const state = { type: 'int' }; export const commands = { a: { handle() {} } };",
         &["must be object, array, string, integer"],
     ),
-    ("export const commands = {};", &["1:14: commands: there is no command"]),
+    ("export const commands = {};", &["1:14: commands: must have at least one command"]),
     ("export const commands = [];", &["1:14: commands: must be an object of commands"]),
-    ("export default {};", &["1:8: default: unknown export", "the module exports no `commands`"]),
+    (
+        "export default {};",
+        &["1:8: default: unknown export", "the module does not export `commands`"],
+    ),
     (
         "export const command = {}; ",
         &[
-            "1:14: command: unknown export; there are `commands`, `state`, `id`, `reshape`, `unique`",
-            "exports no `commands`",
+            "1:14: command: unknown export; expected one of `commands`, `state`, `id`, \
+             `reshape`, `unique`",
+            "does not export `commands`",
         ],
     ),
     (
         "export const commands = {\n  open: { handel() {} },\n  close: { handle: 1 },\n};",
         &[
-            "2:11: commands.open.handel: unknown key; there are `handle`, `creates`, `reads`, `request`, `response`, `rejects`",
+            "2:11: commands.open.handel: unknown key; expected one of `handle`, `creates`, \
+             `reads`, `request`, `response`, `rejects`",
             "3:12: commands.close.handle: must be a function",
         ],
     ),
@@ -122,11 +127,11 @@ const BROKEN: &[(&str, &[&str])] = &[
     ),
     (
         "export const commands = { open: {} };",
-        &["1:27: commands.open: has no `handle(state, request, context)`"],
+        &["1:27: commands.open: is missing `handle(state, request, context)`"],
     ),
     (
         "export const commands = { Open: { handle() {} } };",
-        &["1:27: commands.Open: the command name may hold only"],
+        &["1:27: commands.Open: the command name may contain only"],
     ),
     (
         "export const commands = { quokka_x: { handle() {} } };",
@@ -138,7 +143,7 @@ const BROKEN: &[(&str, &[&str])] = &[
     ),
     (
         "export const commands = { open: { handle() {},\n  request: { properties: {\n    a: { type: 'whole' } } } } };",
-        &["3:10: commands.open.request: the JSON Schema is wrong at /properties/a/type"],
+        &["3:10: commands.open.request: invalid JSON Schema at /properties/a/type"],
     ),
     (
         "export const state = 5; export const commands = { open: { handle() {} } };",
@@ -146,15 +151,15 @@ const BROKEN: &[(&str, &[&str])] = &[
     ),
     (
         "export const state = { $ref: 'https://example.com/x' }; export const commands = { open: { handle() {} } };",
-        &["1:14: state: the JSON Schema is wrong"],
+        &["1:14: state: invalid JSON Schema"],
     ),
     (
         "export const state = { pattern: '(?=x)' }; export const commands = { open: { handle() {} } };",
-        &["1:24: state: the JSON Schema is wrong at /pattern"],
+        &["1:24: state: invalid JSON Schema at /pattern"],
     ),
     (
         "export const id = { maxLength: 65 }; export const commands = { open: { handle() {} } };",
-        &["1:21: id.maxLength: must be a whole number from 1 to 64"],
+        &["1:21: id.maxLength: must be an integer from 1 to 64"],
     ),
     (
         "export const id = { max: 5 }; export const commands = { open: { handle() {} } };",
@@ -178,10 +183,7 @@ const BROKEN: &[(&str, &[&str])] = &[
         "const dice = Math.random();",
         &["1:18: TypeError: random numbers are known only while a command runs"],
     ),
-    (
-        "await new Promise(() => {});",
-        &["the module waits at its top level for something that never comes"],
-    ),
+    ("await new Promise(() => {});", &["a top-level await in the module never completes"]),
     ("await Promise.reject(new Error('later'));", &["Error: later"]),
     ("\nimport x from 'fs';", &["2:16: cannot import \"fs\": only files of this folder"]),
     (
@@ -202,7 +204,7 @@ const BROKEN: &[(&str, &[&str])] = &[
 ];
 
 #[tokio::test]
-async fn all_that_is_wrong_is_told_with_its_place() {
+async fn every_error_is_reported_with_its_location() {
     let checks = BROKEN.iter().map(|(source, expected)| async move {
         let folder =
             Folder::new(&[("thing.js", source), ("lib/fine.js", "export const fine = 1;")]);
@@ -220,7 +222,7 @@ async fn all_that_is_wrong_is_told_with_its_place() {
 }
 
 #[tokio::test]
-async fn the_problems_of_all_modules_are_told() {
+async fn the_errors_of_all_modules_are_reported() {
     let folder = Folder::new(&[
         ("first.js", "export const commands = {"),
         ("fine.js", FINE),
@@ -238,7 +240,7 @@ async fn the_problems_of_all_modules_are_told() {
 }
 
 #[tokio::test]
-async fn imported_values_cannot_carry_anything_over() {
+async fn imported_values_keep_no_state_between_commands() {
     let folder = Folder::new(&[
         (
             "thing.js",

@@ -1,10 +1,9 @@
-//! No memory between commands: whatever a module keeps, each command finds it as it was when the
-//! module was loaded.
+//! Modules keep no state between commands: each command sees the module as it was after loading.
 
 use super::*;
 
-/// Modules whose command `hit` counts its calls in some way that is no state, and answers with the
-/// count.
+/// Modules whose command `hit` counts its calls somewhere outside the entity's state, and returns
+/// the count.
 const COUNTERS: &[(&str, &str)] = &[
     ("a variable", "let n = 0; const hit = () => ++n;"),
     ("an object", "const memo = { n: 0 }; const hit = () => ++memo.n;"),
@@ -19,12 +18,12 @@ const COUNTERS: &[(&str, &str)] = &[
         "a generator",
         "const numbers = (function* () { for (let n = 1; ; n++) yield n; })(); const hit = () => numbers.next().value;",
     ),
-    ("a static member", "class Counter { static n = 0; } const hit = () => ++Counter.n;"),
+    ("a static field", "class Counter { static n = 0; } const hit = () => ++Counter.n;"),
     (
-        "a private static member",
+        "a private static field",
         "class Counter { static #n = 0; static hit() { return ++Counter.#n; } } const hit = () => Counter.hit();",
     ),
-    ("a member of a function", "function hit() { hit.n = (hit.n ?? 0) + 1; return hit.n; }"),
+    ("a function property", "function hit() { hit.n = (hit.n ?? 0) + 1; return hit.n; }"),
     (
         "a default value",
         "const memo = { n: 0 }; const hit = (state, request, context, cache = memo) => ++cache.n;",
@@ -45,28 +44,25 @@ const COUNTERS: &[(&str, &str)] = &[
     ),
     ("a default import", "import count from './lib/count.js'; const hit = () => count.hit();"),
     (
-        "an import of everything",
+        "a namespace import",
         "import * as all from './lib/count.js'; const hit = () => { all.count(); return all.n; };",
     ),
     (
         "an import of an import",
         "import { again } from './lib/again.js'; const hit = () => again();",
     ),
-    (
-        "an export of an import",
-        "import { count } from './lib/again.js'; const hit = () => count();",
-    ),
-    ("a slash that may be two things", "const f = {} / 2; let n = 0; const hit = () => ++n;"),
-    // What cannot be evaluated anew in the same realm.
+    ("a re-export", "import { count } from './lib/again.js'; const hit = () => count();"),
+    ("an ambiguous slash", "const f = {} / 2; let n = 0; const hit = () => ++n;"),
+    // Modules that cannot be re-evaluated in the same realm.
     (
         "an import that changes",
         "import { n, count } from './lib/count.js'; const hit = () => { count(); return n; };",
     ),
     (
-        "a ring of imports",
+        "circular imports",
         "import { ring } from './lib/ring.js'; export const start = 0; const hit = () => ring();",
     ),
-    ("waiting at the top level", "let n = await 0; const hit = () => ++n;"),
+    ("top-level await", "let n = await 0; const hit = () => ++n;"),
     (
         "a promise at the top level",
         "let n = 7; Promise.resolve().then(() => { n = 0; }); const hit = () => ++n;",
@@ -135,7 +131,7 @@ async fn no_command_sees_what_another_kept() {
 }
 
 #[tokio::test]
-async fn the_engine_keeps_nothing_either() {
+async fn the_engine_keeps_no_state_between_commands() {
     for (body, expected) in [
         (
             "Error.prepareStackTrace = () => 1",
@@ -157,7 +153,7 @@ async fn the_engine_keeps_nothing_either() {
     }
 }
 
-/// Looks at all that can be reached without a name of the module's own, and tells what is not
+/// Visits everything that is reachable without the module's own bindings, and reports what is not
 /// frozen.
 const SHARED: &str = "
     const samples = [
@@ -191,7 +187,7 @@ async fn nothing_that_commands_share_can_be_changed() {
 }
 
 #[tokio::test]
-async fn places_of_errors_are_those_of_the_files() {
+async fn error_locations_refer_to_the_source_files() {
     let folder = Folder::new(&[
         (
             "thing.js",
@@ -216,7 +212,7 @@ async fn places_of_errors_are_those_of_the_files() {
 }
 
 #[tokio::test]
-async fn the_top_level_knows_neither_time_nor_dice() {
+async fn the_top_level_has_no_time_or_random_numbers() {
     let source = "const tried = (f) => { try { return f(); } catch { return 'unknown'; } };
         const early = [tried(() => Date.now()), tried(() => Math.random()), tried(() => new Date())];
         export const commands = { run: { creates: 'if-missing', handle() { Math.random(); return [...early, Date.now()]; } } };";

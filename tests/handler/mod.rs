@@ -21,7 +21,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A folder of modules.
+/// A directory of modules.
 pub struct Folder(tempfile::TempDir);
 
 impl Folder {
@@ -47,10 +47,10 @@ impl Folder {
         load(self.path(), &options()).await
     }
 
-    /// What is wrong with the folder, one problem a line.
+    /// The load errors of the directory, one per line.
     pub async fn problems(&self) -> String {
         match self.load().await {
-            Ok(_) => panic!("the folder loads"),
+            Ok(_) => panic!("expected the modules not to load"),
             Err(error) => error.to_string(),
         }
     }
@@ -66,7 +66,7 @@ pub fn options() -> Options {
     }
 }
 
-/// States are read anew for every command, or stay in the process however small they are.
+/// Two sets of options: states are parsed for every command, or are resident however small.
 pub fn small_and_large() -> [Options; 2] {
     [usize::MAX, 1].map(|resident_min| Options {
         resident_min,
@@ -113,13 +113,13 @@ impl Module {
     }
 }
 
-/// Runs a batch on one entity and tells every state as a whole.
+/// Runs a batch on one entity and returns full states instead of patches.
 pub async fn run_whole(handlers: &Arc<dyn Handlers>, work: Work) -> Ran {
     let ran = handlers.run(work.clone()).await.unwrap();
     whole(&work, ran)
 }
 
-/// The same run with every state as a whole.
+/// Converts the patches of a run to full states.
 pub fn whole(work: &Work, mut ran: Ran) -> Ran {
     let mut text = work.entities[0].state.as_ref().and_then(State::text).cloned();
     for outcome in &mut ran.outcomes {
@@ -142,7 +142,7 @@ pub fn whole(work: &Work, mut ran: Ran) -> Ran {
     ran
 }
 
-/// Runs a body once on a state: shows the outcome.
+/// Runs a handler body once on a state and formats the outcome.
 pub async fn run_body(body: &str, state: &str, request: &str) -> String {
     show(&Module::of_body(body).await.one(state, request).await)
 }

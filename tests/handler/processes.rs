@@ -1,4 +1,4 @@
-//! Handler processes that die, stop, or are asked for much at once.
+//! Handler processes that die, are stopped, or get many batches concurrently.
 
 use super::*;
 use rustix::process::{Pid, Signal, kill_process};
@@ -9,7 +9,7 @@ const ADD: &str = "export const commands = {
     spin: { handle() { 'a'.repeat(4e5).indexOf('a'.repeat(2e5) + 'b'); } },
 };";
 
-/// The living handler processes of a folder, by what they are called in the list of processes.
+/// The running handler processes of a directory, found by their command line.
 fn processes(folder: &Folder) -> Vec<Pid> {
     let label = folder.path().display().to_string();
     let entries = std::fs::read_dir("/proc").unwrap().filter_map(Result::ok);
@@ -23,12 +23,12 @@ fn processes(folder: &Folder) -> Vec<Pid> {
 
 fn signal(pids: &[Pid], signal: Signal) {
     for pid in pids {
-        // One may have come to its end by itself.
+        // The process may have exited already.
         let _ = kill_process(*pid, signal);
     }
 }
 
-/// How many bytes the handler processes of a folder have read.
+/// How many bytes the handler processes of a directory have read.
 pub fn bytes_read(folder: &Folder) -> u64 {
     let of_one = |pid: &Pid| {
         let io = std::fs::read_to_string(format!("/proc/{}/io", pid.as_raw_nonzero())).unwrap();
@@ -37,7 +37,7 @@ pub fn bytes_read(folder: &Folder) -> u64 {
     processes(folder).iter().map(of_one).sum()
 }
 
-/// Kills the handler processes of a folder.
+/// Kills the handler processes of a directory.
 pub fn kill_all(folder: &Folder) {
     signal(&processes(folder), Signal::KILL);
 }
@@ -48,13 +48,13 @@ async fn until(condition: impl Fn() -> bool) {
     }
 }
 
-/// The CPU time that a process has used, in the system's ticks of 10 ms; none where it is gone.
+/// The CPU time that a process has used, in ticks of 10 ms, or `None` if it has exited.
 fn cpu_ticks(pid: Pid) -> Option<u64> {
     let stat = std::fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero())).ok()?;
     stat.rsplit(')').next()?.split_whitespace().nth(11)?.parse().ok()
 }
 
-/// Waits until a process of the folder is busy, beyond what it used to load.
+/// Waits until a process has used noticeably more CPU time than it needed to load.
 async fn until_busy(pid: Pid, before: Option<u64>) {
     until(|| cpu_ticks(pid) >= before.map(|before| before + 3)).await;
 }
@@ -92,7 +92,7 @@ async fn generous(source: &str) -> Module {
 }
 
 #[tokio::test]
-async fn a_process_that_is_killed_between_batches_is_not_missed() {
+async fn a_process_that_is_killed_between_batches_is_replaced() {
     let module = Module::new(ADD).await;
     for _ in 0..3 {
         assert_eq!(show(&module.run(&[("add", "1")]).await[0]), r#"1 {"n":1}"#);
@@ -100,8 +100,8 @@ async fn a_process_that_is_killed_between_batches_is_not_missed() {
     }
 }
 
-/// Sends a signal to the process of a module while it runs a long batch, which has to be answered
-/// all the same. The processes before and after.
+/// Signals the process of a module during a long batch, which must still succeed. Returns the
+/// processes before and after.
 async fn signal_in_a_long_batch(module: &Module, what: Signal) -> [Vec<Pid>; 2] {
     let before = processes(&module.folder);
     let ticks = cpu_ticks(before[0]);
@@ -125,9 +125,9 @@ async fn a_batch_outlives_a_process_that_is_stopped() {
 }
 
 #[tokio::test]
-async fn a_command_that_crashes_its_process_is_found_out() {
-    // What no handler can do by itself here: die. A command that works until someone kills its
-    // process stands for it.
+async fn a_command_that_crashes_its_process_is_identified() {
+    // A handler cannot crash its process, so simulate that with a command that loops until the test
+    // kills the process.
     let module =
         generous(&ADD.replace("let x = 0;", "let x = 0; if (request === 0) while (true) {}")).await;
     let handlers = module.handlers.clone();
@@ -135,7 +135,7 @@ async fn a_command_that_crashes_its_process_is_found_out() {
     let batch =
         tokio::spawn(async move { handlers.run(work(None, &commands)).await.unwrap().outcomes });
     while !batch.is_finished() {
-        // Far more than loading takes: the endless command runs.
+        // Far more than loading takes, so the endless command is running.
         let running: Vec<Pid> = processes(&module.folder)
             .into_iter()
             .filter(|pid| cpu_ticks(*pid) > Some(30))
@@ -150,14 +150,14 @@ async fn a_command_that_crashes_its_process_is_found_out() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn many_batches_at_once_keep_apart() {
+async fn concurrent_batches_are_isolated() {
     let module = Module::new(ADD).await;
     let batches = (0..64_u64).map(|number| {
         let handlers = module.handlers.clone();
         tokio::spawn(async move {
             let request = number.to_string();
             let mut commands = vec![("add", request.as_str()); 20];
-            // Some of them lose their process on the way.
+            // Some batches get their process killed.
             if number % 16 == 5 {
                 commands[10].0 = "spin";
             }
@@ -177,7 +177,7 @@ async fn many_batches_at_once_keep_apart() {
 }
 
 #[tokio::test]
-async fn a_large_batch_goes_through() {
+async fn a_large_batch_succeeds() {
     let module = Module::with(
         "export const commands = { put: { creates: 'if-missing', handle(state, request) { state.text = request; return request; } } };",
         &Options { time_limit: Duration::from_secs(5), ..options() },
@@ -192,7 +192,7 @@ async fn a_large_batch_goes_through() {
 }
 
 #[tokio::test]
-async fn a_batch_that_is_given_up_leaves_no_confusion() {
+async fn a_cancelled_batch_does_not_affect_the_next() {
     let module = generous(ADD).await;
     let first = processes(&module.folder)[0];
     let before = cpu_ticks(first);

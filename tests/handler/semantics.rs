@@ -1,4 +1,4 @@
-//! What handlers see and what becomes of what they do.
+//! The inputs that handlers get, and the outcomes of what they do.
 
 use super::*;
 
@@ -40,9 +40,9 @@ async fn a_command_gets_state_request_and_context() {
     );
 }
 
-/// Who sent a command is known to its handler, which can change nothing of it.
+/// A handler can read the caller of a command, but cannot modify it.
 #[tokio::test]
-async fn a_command_knows_who_sent_it() {
+async fn a_handler_gets_the_caller() {
     let source = r#"export const commands = {
         open: { creates: true, handle(state, request, { caller }) { state.owner = caller; } },
         promote: { handle(state, request, { caller }) { caller.claims.roles.push("admin"); } },
@@ -99,7 +99,7 @@ const BODIES: &[(&str, &str)] = &[
         "throw Object.create(Object.getPrototypeOf(reject('no', '')))",
         "Exception thing.js: threw {}",
     ),
-    ("throw reject('no', 'x', { b: NaN })", "response /details/b: NaN is no JSON"),
+    ("throw reject('no', 'x', { b: NaN })", "response /details/b: NaN is not valid JSON"),
     (
         "throw reject('two words', '')",
         "Exception thing.js:2: TypeError: reject: the code must be a letter followed by at most 63 letters, digits and _ . : -",
@@ -120,18 +120,19 @@ const BODIES: &[(&str, &str)] = &[
     ("throw null", "Exception thing.js: threw a value of type null"),
     ("throw undefined", "Exception thing.js: threw a value of type undefined"),
     ("null.x", "Exception thing.js:2: TypeError: cannot read property 'x' of null"),
-    // Waiting.
+    // Promises.
     (
         "return (async () => 1)()",
-        "Exception thing.js: the handler gave a promise (is it async?); handlers run to their end without waiting",
+        "Exception thing.js: the handler returned a promise (is it async?); \
+         handlers must be synchronous",
     ),
     (
         "return { p: Promise.resolve(1) }",
-        "response /p: a promise is no JSON; handlers run to their end without waiting",
+        "response /p: a promise is not valid JSON; handlers must be synchronous",
     ),
     ("Promise.resolve().then(() => { state.a = 9 }); return 1", r#"1 {"a":1}"#),
     ("import('./thing.js').then(() => {}); return 1", r#"1 {"a":1}"#),
-    // Keys that mean something to JavaScript are data.
+    // Keys that are special in JavaScript are plain data.
     (
         "state[request.name] = { admin: true }; return state.admin === undefined",
         r#"true {"__proto__":{"admin":true},"a":1}"#,
@@ -168,7 +169,7 @@ const BODIES: &[(&str, &str)] = &[
         "[].values().__proto__ = 1; return Object.getPrototypeOf([].values()).next.x = 1",
         "Exception thing.js:2: TypeError: object is not extensible",
     ),
-    // Nothing of the outside is there.
+    // There is no access to the outside world.
     (
         "return ['eval', 'Atomics', 'SharedArrayBuffer', 'WeakRef', 'FinalizationRegistry', 'queueMicrotask', 'performance', 'setTimeout', 'fetch', 'process', 'require', 'std', 'os'].filter((name) => name in globalThis)",
         r#"[] {"a":1}"#,
@@ -201,32 +202,35 @@ const BODIES: &[(&str, &str)] = &[
         "return [new Date(2020, 0).getTime(), new Date().constructor === Date, Date.length, Date.name]",
         r#"[1577836800000,true,7,"Date"] {"a":1}"#,
     ),
-    // Values on their way out.
-    ("state.n = NaN", "state /n: NaN is no JSON"),
-    ("return [1, { b: [Infinity] }]", "response /1/b/0: Infinity is no JSON"),
-    ("state.s = '😀'[0]", "state /s: a string holds half of a surrogate pair"),
-    ("state['😀'[0]] = 1", "state : a key holds half of a surrogate pair"),
+    // Serialization.
+    ("state.n = NaN", "state /n: NaN is not valid JSON"),
+    ("return [1, { b: [Infinity] }]", "response /1/b/0: Infinity is not valid JSON"),
+    ("state.s = '😀'[0]", "state /s: a string contains an unpaired surrogate"),
+    ("state['😀'[0]] = 1", "state : a key contains an unpaired surrogate"),
     (
         "return { 'a/b': { '~': '😀'[1] } }",
-        "response /a~1b/~0: a string holds half of a surrogate pair",
+        "response /a~1b/~0: a string contains an unpaired surrogate",
     ),
     (
         "return { u: undefined, f() {}, s: Symbol(), l: [undefined, () => 1, Symbol(), , 5] }",
         r#"{"l":[null,null,null,null,5]} {"a":1}"#,
     ),
-    ("context.replaceState(undefined)", "state : undefined, functions and symbols are no JSON"),
-    ("return () => 1", "response : undefined, functions and symbols are no JSON"),
+    (
+        "context.replaceState(undefined)",
+        "state : undefined, functions and symbols are not valid JSON",
+    ),
+    ("return () => 1", "response : undefined, functions and symbols are not valid JSON"),
     (
         "return [new Number(1), new String('x'), new Boolean(false), Object(5n)]",
         r#"[1,"x",false,5] {"a":1}"#,
     ),
     (
         "return new Map()",
-        "response : a Map or Set holds nothing that JSON shows; use a plain object or an array",
+        "response : a Map or Set is not valid JSON; use a plain object or an array",
     ),
     (
         "return { b: [new Set([1])] }",
-        "response /b/0: a Map or Set holds nothing that JSON shows; use a plain object or an array",
+        "response /b/0: a Map or Set is not valid JSON; use a plain object or an array",
     ),
     (
         "return new (class { constructor() { this.x = 1 } get y() { return 2 } })()",
@@ -242,7 +246,7 @@ const BODIES: &[(&str, &str)] = &[
     ("return { get x() { state.a = 5; return 1 } }", r#"{"x":1} {"a":5}"#),
     (
         "return new Proxy({ x: 1 }, {})",
-        "response : a Proxy is no JSON; copy it into a plain object or an array",
+        "response : a Proxy is not valid JSON; copy it into a plain object or array",
     ),
     ("return { ...new Proxy({ x: 1 }, {}) }", r#"{"x":1} {"a":1}"#),
     ("return Object.assign([1], { x: 1 })", r#"[1] {"a":1}"#),
@@ -257,7 +261,7 @@ const BODIES: &[(&str, &str)] = &[
         "let x = []; for (let i = 0; i < 99; i++) x = [x]; return JSON.stringify(x).length",
         r#"200 {"a":1}"#,
     ),
-    ("return new Array(1e9)", "response : the document takes more than"),
+    ("return new Array(1e9)", "response : the document is larger than"),
     ("return 'a\\u0000\\n\\u001f\"\\\\'", r#""a\u0000\n\u001f\"\\" {"a":1}"#),
     // Numbers.
     (
@@ -268,9 +272,9 @@ const BODIES: &[(&str, &str)] = &[
         "return [2n ** 64n - 1n, -(2n ** 63n), 5n]",
         r#"[18446744073709551615,-9223372036854775808,5] {"a":1}"#,
     ),
-    ("return [2n ** 64n]", "response /0: an integer beyond 64 bits is no JSON here"),
-    ("state.b = -(2n ** 63n) - 1n", "state /b: an integer beyond 64 bits is no JSON here"),
-    // The log.
+    ("return [2n ** 64n]", "response /0: the integer does not fit in 64 bits"),
+    ("state.b = -(2n ** 63n) - 1n", "state /b: the integer does not fit in 64 bits"),
+    // Logging.
     (
         "console.log('a', { b: 1n }, [undefined], new Error('x'), Symbol('s')); for (let i = 0; i < 1e3; i++) console.error('again'); return 1",
         r#"1 {"a":1}"#,
@@ -280,7 +284,7 @@ const BODIES: &[(&str, &str)] = &[
 ];
 
 #[tokio::test]
-async fn handlers_do_what_they_may_and_nothing_else() {
+async fn handler_bodies_have_the_expected_outcomes() {
     let commands: Vec<String> = BODIES
         .iter()
         .enumerate()
@@ -300,7 +304,7 @@ async fn handlers_do_what_they_may_and_nothing_else() {
 async fn outcomes_are_as_expected(module: &Module) {
     let mut wrong = Vec::new();
     for (number, (body, expected)) in BODIES.iter().enumerate() {
-        // Each among two others, which must not notice.
+        // Each runs between two other commands, which must be unaffected.
         let name = format!("run{number}");
         let outcomes = module
             .run_on(
@@ -328,9 +332,9 @@ fn is_expected(shown: &str, expected: &str) -> bool {
     if is_prefix { shown.starts_with(expected) } else { shown == expected }
 }
 
-/// Most of these modules surely keep nothing, and so are not evaluated anew for each command.
+/// Most of these modules provably keep no state, so they are not re-evaluated for each command.
 #[tokio::test]
-async fn handlers_do_the_same_in_a_module_of_their_own() {
+async fn handler_bodies_have_the_same_outcomes_in_separate_modules() {
     let folder = Folder::new(&[]);
     for (number, (body, _)) in BODIES.iter().enumerate() {
         let source = format!(
@@ -356,8 +360,8 @@ async fn handlers_do_the_same_in_a_module_of_their_own() {
     }
 }
 
-/// A text that starts with a place in a file, without the column: it is the engine's choice which
-/// part of an expression is to blame.
+/// Removes the column from a message that starts with a source location, because the engine chooses
+/// which part of an expression to report.
 fn without_column(shown: &str) -> String {
     let parts: Vec<&str> = shown.splitn(4, ':').collect();
     match parts[..] {
@@ -369,7 +373,7 @@ fn without_column(shown: &str) -> String {
 }
 
 #[tokio::test]
-async fn what_failed_leaves_no_trace() {
+async fn a_failed_command_leaves_no_trace() {
     for options in small_and_large() {
         check_no_trace(&options).await;
     }
@@ -425,9 +429,10 @@ async fn check_no_trace(options: &Options) {
             r#"rejected {"code":"no","message":""}"#,
             r#"state /a: "text" is not of type "integer""#,
             r#"response : 1 is not of type "string""#,
-            "response /n: NaN is no JSON",
+            "response /n: NaN is not valid JSON",
             r#"request : "x" is a required property; /y: "1" is not of type "integer""#,
-            "Exception thing.js: the handler gave a promise (is it async?); handlers run to their end without waiting",
+            "Exception thing.js: the handler returned a promise (is it async?); \
+             handlers must be synchronous",
             r#"null {"a":1,"list":[1]}"#,
             "Exception thing.js:13: TypeError: cannot set property 'a' of undefined",
         ]
@@ -485,7 +490,7 @@ async fn random_numbers_depend_on_the_command_alone() {
 }
 
 #[tokio::test]
-async fn a_full_batch_says_so() {
+async fn a_full_batch_reports_no_room() {
     let module = Module::of_body("return 'x'.repeat(request)").await;
     let mut work =
         work(Some("{}"), &[("run", "10"), ("run", "20000"), ("run", "10"), ("run", "10")]);
@@ -496,7 +501,7 @@ async fn a_full_batch_says_so() {
         shown,
         [
             r#""xxxxxxxxxx" {}"#,
-            "state : the event would take 20268 bytes; at most 10000 are allowed",
+            "state : the event would be 20268 bytes; the limit is 10000",
             r#""xxxxxxxxxx" {}"#,
             "no room"
         ]

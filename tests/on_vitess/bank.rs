@@ -1,5 +1,5 @@
-//! The bank on two nodes, with transfers, a follower of the feed and a view, while the database
-//! changes under it.
+//! The bank example on two nodes, with transfers, a feed consumer and a view, while the database
+//! topology changes.
 
 use crate::e2e::load::{Load, check};
 use crate::store::until;
@@ -12,14 +12,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-/// Accounts between which money is moved, and what each begins with.
+/// The number of accounts that transfer money, and their opening balance.
 const ACCOUNTS: usize = 12;
 const OPENING: i64 = 1_000_000;
 
-/// Sends until the answer is not one of those that ask for another try.
-async fn patiently(request: impl Fn() -> reqwest::RequestBuilder) -> Reply {
+/// Retries a request until its status is neither 503 nor 504.
+async fn with_retries(request: impl Fn() -> reqwest::RequestBuilder) -> Reply {
     let mut answered = None;
-    until("a request is answered", async || {
+    until("a request gets a final response", async || {
         answered = Some(send(request()).await.unwrap());
         answered.as_ref().is_some_and(|reply| !matches!(reply.status, 503 | 504))
     })
@@ -29,7 +29,8 @@ async fn patiently(request: impl Fn() -> reqwest::RequestBuilder) -> Reply {
     reply
 }
 
-/// Moves 1 from one account to another until told to stop; from where to where each went.
+/// Transfers 1 between accounts until `stop` is set. Returns the source and target of each
+/// transfer.
 async fn transfer(
     base: &str,
     number: usize,
@@ -49,20 +50,21 @@ async fn transfer(
         let body = json!({ "commands": [part(from, "charge"), part(to, "deposit")] }).to_string();
         let request =
             || client.post(format!("{base}/v1/bundles")).header("content-type", "application/json");
-        patiently(|| request().body(body.clone())).await;
+        with_retries(|| request().body(body.clone())).await;
         done.push([from, to]);
         count.fetch_add(1, Ordering::Relaxed);
     }
     done
 }
 
-/// Follows the feed until its end after `stop`; the last version and balance of each account.
+/// Follows the feed to its end after `stop` is set. Returns each account's last version and
+/// balance.
 async fn follow(base: &str, stop: &AtomicBool) -> HashMap<String, (u64, i64)> {
     let (client, mut since, mut accounts) = (client(), String::new(), HashMap::new());
     loop {
         let is_last = stop.load(Ordering::Relaxed);
         let url = format!("{base}/v1/feed?types=account&limit=1000{since}");
-        let page = patiently(|| client.get(&url)).await.json();
+        let page = with_retries(|| client.get(&url)).await.json();
         let events = page["events"].as_array().unwrap();
         for event in events {
             let now =
@@ -78,8 +80,8 @@ async fn follow(base: &str, stop: &AtomicBool) -> HashMap<String, (u64, i64)> {
     }
 }
 
-/// Nothing is lost or doubled while these commands of the tool run, one after the other.
-async fn bank_goes_on(vitess: &Vitess, changes: &[(&str, &[&str])]) {
+/// Asserts that nothing is lost or duplicated while these tool commands run, one after another.
+async fn run_bank_during(vitess: &Vitess, changes: &[(&str, &[&str])]) {
     let views = tempfile::tempdir().unwrap();
     std::fs::copy("examples/views/account_by_owner.js", views.path().join("account_by_owner.js"))
         .unwrap();
@@ -98,17 +100,17 @@ async fn bank_goes_on(vitess: &Vitess, changes: &[(&str, &[&str])]) {
     let transfers = AtomicUsize::new(0);
     let load = Load::start("d", &bases, 2, 16);
     let change = async {
-        let goes_on = async || {
+        let makes_progress = async || {
             let before = transfers.load(Ordering::Relaxed);
             load.until(load.answered.load(Ordering::Relaxed) + 50).await;
-            until("transfers go on", async || transfers.load(Ordering::Relaxed) > before + 20)
+            until("transfers continue", async || transfers.load(Ordering::Relaxed) > before + 20)
                 .await;
         };
         for (command, arguments) in changes {
-            goes_on().await;
+            makes_progress().await;
             vitess.tool(command, arguments).await;
         }
-        goes_on().await;
+        makes_progress().await;
         stops_moving.store(true, Ordering::Relaxed);
         load.finish().await
     };
@@ -145,28 +147,28 @@ async fn bank_goes_on(vitess: &Vitess, changes: &[(&str, &[&str])]) {
     let (is_whole, report) = setup.run(&["verify"]);
     assert!(is_whole, "{report}");
     for node in nodes {
-        assert!(!node.log().contains("went back"), "{}", node.log());
+        assert!(!node.log().contains("the log was rolled back"), "{}", node.log());
     }
 }
 
-/// The one server of a small database becomes two, and the second of those two again.
+/// A single database shard is split in two, and the second half is split again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_is_lost_or_doubled_while_shards_are_split() {
+async fn nothing_is_lost_or_duplicated_while_shards_are_split() {
     let Some(vitess) = Vitess::start(&["-"], "") else { return };
     let splits: [(&str, &[&str]); 2] =
         [("split", &["-", "-80", "80-"]), ("split", &["80-", "80-c0", "c0-"])];
-    bank_goes_on(&vitess, &splits).await;
+    run_bank_during(&vitess, &splits).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_is_lost_or_doubled_where_the_primary_of_a_shard_is_killed() {
+async fn nothing_is_lost_or_duplicated_when_the_primary_of_a_shard_is_killed() {
     let Some(vitess) = Vitess::start(&["-80", "80-"], "") else { return };
     vitess.tool("replicate", &["80-"]).await;
-    bank_goes_on(&vitess, &[("fail-over", &["80-"])]).await;
+    run_bank_during(&vitess, &[("fail-over", &["80-"])]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_shard_that_is_away_stops_only_its_own_entities() {
+async fn an_unavailable_shard_affects_only_its_own_entities() {
     let Some(vitess) = Vitess::start(&["-80", "80-"], "") else { return };
     let node = Setup::on(vitess.url()).set("commands.timeout", "3s").start();
     let (client, [here, away]) = (client(), super::store::one_in_each());

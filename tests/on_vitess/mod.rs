@@ -1,5 +1,5 @@
-//! What only Vitess can be made to do, and the suites of every store on it. Tests of the other
-//! folders that run on it as well say so where they are made.
+//! Vitess-specific tests, and the conformance suites on Vitess. Tests in other directories that
+//! also run on Vitess declare that with `on_vitess`.
 
 mod bank;
 mod store;

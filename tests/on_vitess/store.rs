@@ -39,7 +39,7 @@ async fn versions(store: &dyn Store, names: &[String]) -> Vec<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn entities_are_where_their_vindex_says_and_are_read_as_from_one_server() {
+async fn entities_are_placed_by_their_vindex_and_read_as_from_one_server() {
     let Some(keyspace) = Keyspace::of_two_shards().await else { return };
     let store = store(keyspace.url()).await;
     let names: Vec<String> = (0..100).map(|number| format!("e{number:02}")).collect();
@@ -48,7 +48,7 @@ async fn entities_are_where_their_vindex_says_and_are_read_as_from_one_server() 
         let next = store.head(&partition).await.unwrap() + 1;
         store.append(&partition, &[event(next, name, 1, "k")]).await.unwrap();
     }
-    // vtgate plans these itself, and refuses what would ask all shards.
+    // vtgate plans these queries itself, and fails those that would scatter to all shards.
     let mut gateway = keyspace.gateway().await;
     for name in &names {
         let shard = partition_of(name).shard;
@@ -80,7 +80,7 @@ async fn entities_are_where_their_vindex_says_and_are_read_as_from_one_server() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn appends_over_two_shards_happen_together_or_not_at_all() {
+async fn appends_across_two_shards_are_atomic() {
     let Some(keyspace) = Keyspace::of_two_shards().await else { return };
     let (store, names) = (store(keyspace.url()).await, one_in_each());
     store.append_all(&appends(&names, [1, 1])).await.unwrap();
@@ -97,7 +97,7 @@ async fn appends_over_two_shards_happen_together_or_not_at_all() {
 
 /// The decision is written in the first shard, and the second one fails to prepare.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_commit_that_fails_is_not_said_to_have_left_nothing() {
+async fn a_failed_two_phase_commit_has_an_unknown_outcome() {
     let Some(keyspace) = Keyspace::of_two_shards().await else { return };
     let (store, names) = (store(keyspace.url()).await, one_in_each());
     let mut server = keyspace.server("80-").await;
@@ -109,9 +109,9 @@ async fn a_commit_that_fails_is_not_said_to_have_left_nothing() {
     store.append_all(&appends(&names, [1, 1])).await.unwrap();
 }
 
-/// A transaction that is left open stands for one that is prepared.
+/// An open transaction simulates a prepared one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_decides_about_a_bundle_waits_for_the_second_half_of_a_commit() {
+async fn reads_that_decide_a_bundle_wait_for_the_second_phase_of_a_commit() {
     let Some(keyspace) = Keyspace::of_two_shards().await else { return };
     let (store, [_, name]) = (store(keyspace.url()).await, one_in_each());
     let partition = partition_of(&name);
@@ -144,7 +144,7 @@ async fn what_decides_about_a_bundle_waits_for_the_second_half_of_a_commit() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn transparent_archive_that_each_shard_has_its_own_copy_of_the_edition() {
+async fn transparent_archive_each_shard_has_its_own_copy_of_the_fence() {
     let Some(keyspace) = Keyspace::of_two_shards().await else { return };
     let (store, names) = (store(keyspace.url()).await, one_in_each());
     let append = async |name: &str, version, edition| {
@@ -161,21 +161,21 @@ async fn transparent_archive_that_each_shard_has_its_own_copy_of_the_edition() {
     }
     assert!(matches!(store.append_all(&appends(&names, [2, 2])).await, Err(AppendError::Outdated)));
 
-    // It is not changed while a shard could not follow.
+    // The fence does not change while a shard cannot update its copy.
     let mut second = keyspace.server("80-").await;
     second.query_drop("BEGIN; SELECT 1 FROM quokka_editions LIMIT 1 FOR SHARE").await.unwrap();
     assert!(list.renew().await.is_err());
     second.query_drop("COMMIT").await.unwrap();
     assert_eq!(list.edition().await.unwrap().0, edition);
 
-    // Whoever changed it has died before the copies followed. Who reads the rules has them follow.
+    // A node changed the fence and died before updating the copies. Reading the rules updates them.
     let mut first = keyspace.server("-80").await;
     first.query_drop("UPDATE quokka_log SET edition = 7").await.unwrap();
     quokka::store::rules::prepare(&*store, &account()).await.unwrap();
     quokka::store::rules::read(&*store).await.unwrap();
     assert!(matches!(append(&names[1], 2, edition).await, Err(AppendError::Outdated)));
 
-    // A shard that has lost its copies gets them back from the first writer who misses them.
+    // If a shard has lost its copies, the first writer that misses them restores them.
     second.query_drop("DELETE FROM quokka_editions").await.unwrap();
     assert!(matches!(append(&names[1], 2, 7).await, Err(AppendError::KeyTaken)));
     append(&names[1], 2, 7).await.unwrap();
@@ -204,12 +204,12 @@ async fn more_is_read_and_deleted_than_vitess_allows_by_default() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_cannot_work_is_refused_in_words() {
+async fn unsupported_setups_fail_with_a_clear_message() {
     let Some(keyspace) = Keyspace::of_two_shards().await else { return };
     for (end, expected) in [
         ("_other", "Vitess has no keyspace quokka_other"),
-        (":-80", "name the keyspace without a shard"),
-        ("@primary", "name the keyspace without a shard"),
+        (":-80", "specify the keyspace without a shard"),
+        ("@primary", "specify the keyspace without a shard"),
     ] {
         let refusal = open(&options(&format!("{}{end}", keyspace.url()))).await.err().unwrap();
         assert!(refusal.to_string().contains(expected), "{refusal}");
@@ -219,10 +219,10 @@ async fn what_cannot_work_is_refused_in_words() {
     let other = "ALTER VSCHEMA ON hashed ADD VINDEX by_hash (entity_id) USING xxhash";
     let mut gateway = keyspace.gateway().await;
     gateway.query_drop(other).await.unwrap();
-    until("vtgate knows it", async || {
+    until("vtgate knows the vindex", async || {
         gateway.query_drop("SHOW VSCHEMA VINDEXES ON hashed").await.is_ok()
     })
     .await;
     let refusal = store.create_type(&EntityType::new("hashed").unwrap()).await.unwrap_err();
-    assert!(refusal.to_string().contains("it has to be reverse_bits on shard"), "{refusal}");
+    assert!(refusal.to_string().contains("it must be reverse_bits on shard"), "{refusal}");
 }

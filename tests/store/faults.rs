@@ -1,5 +1,5 @@
-//! Every way for an append to fail says truly whether it happened, and appending again decides
-//! where it cannot be said.
+//! Every append failure reports correctly whether the append was committed. If that is unknown,
+//! repeating the append determines it.
 
 use super::{until, waiting_inserts};
 use crate::support::proxy::{Fault, Proxy};
@@ -15,21 +15,21 @@ super::on_both_servers! { database:
     a_request_that_never_arrived_is_unknown
     half_a_request_is_unknown
     a_lost_reply_is_unknown
-    silence_is_unknown
-    no_connection_means_not_done
-    a_key_that_a_stranger_holds_interrupts
-    a_holder_that_gives_up_lets_one_through
-    a_strangers_lock_holds_up_its_own_partition_alone
-    appends_in_company_hear_each_their_own_outcome
+    a_timeout_is_unknown
+    no_connection_means_not_committed
+    a_key_locked_by_another_client_interrupts_the_append
+    one_waiting_append_succeeds_when_the_lock_is_released
+    another_clients_lock_blocks_only_its_partition
+    appends_that_share_a_statement_each_get_their_own_outcome
     appends_too_large_to_share_a_statement_all_get_their_turn
     a_slow_disk_gets_fewer_statements
-    a_killed_query_is_surely_not_done
+    a_killed_query_is_not_committed
     a_killed_connection_is_unknown
 }
 
 const INSERT: &str = "INSERT INTO `account`";
 
-/// A store behind a proxy, with little patience.
+/// A store behind a proxy, with a short statement timeout.
 async fn behind_proxy(database: &Database) -> (Proxy, Arc<dyn Store>) {
     let proxy = Proxy::start(database.server().port()).await;
     let options = Options {
@@ -83,7 +83,7 @@ async fn a_lost_reply_is_unknown(database: Database) {
     assert!(matches!(again, Err(AppendError::PositionTaken)), "{again:?}");
 }
 
-async fn silence_is_unknown(database: Database) {
+async fn a_timeout_is_unknown(database: Database) {
     let (proxy, store) = behind_proxy(&database).await;
     let connections = proxy.connections();
     proxy.set(Fault::BlackHole);
@@ -95,12 +95,12 @@ async fn silence_is_unknown(database: Database) {
     assert!(proxy.connections() > connections, "the silent connection is not used again");
 }
 
-async fn no_connection_means_not_done(database: Database) {
+async fn no_connection_means_not_committed(database: Database) {
     let (proxy, store) = behind_proxy(&database).await;
     proxy.set(Fault::RefuseConnections);
     assert!(
         matches!(store.ready().await, Err(StoreError::Unavailable(_))),
-        "the last connection that was open goes"
+        "the last open connection is closed"
     );
     let outcome = store.append(&partition(7), &second()).await;
     assert!(matches!(outcome, Err(AppendError::Unavailable(_))), "{outcome:?}");
@@ -108,32 +108,32 @@ async fn no_connection_means_not_done(database: Database) {
     store.append(&partition(7), &second()).await.unwrap();
 }
 
-/// A transaction of somebody else that holds the next event id.
-async fn stranger(database: &Database) -> mysql_async::Conn {
-    let mut stranger = database.admin().await;
-    stranger.query_drop("BEGIN").await.unwrap();
+/// A transaction of another client that locks the next event id.
+async fn other_client(database: &Database) -> mysql_async::Conn {
+    let mut other_client = database.admin().await;
+    other_client.query_drop("BEGIN").await.unwrap();
     let row = "INSERT INTO account (shard, event_id, entity_id, version, command_id, command_name, outcome, handler_version, response, handled_at, committed_at) \
         VALUES (7, 1, 's', 1, 'k', 'open', 'accepted', 'v', '{}', 0, UTC_TIMESTAMP(6))";
-    stranger.query_drop(row).await.unwrap();
-    stranger
+    other_client.query_drop(row).await.unwrap();
+    other_client
 }
 
-async fn a_key_that_a_stranger_holds_interrupts(database: Database) {
+async fn a_key_locked_by_another_client_interrupts_the_append(database: Database) {
     let store = store(database.url()).await;
-    let mut stranger = stranger(&database).await;
+    let mut other_client = other_client(&database).await;
     let outcome = store.append(&partition(7), &[event(1, "a", 1, "k")]).await;
     assert!(
         matches!(&outcome, Err(AppendError::Interrupted(text)) if text.contains("1205")),
         "{outcome:?}"
     );
-    stranger.query_drop("ROLLBACK").await.unwrap();
+    other_client.query_drop("ROLLBACK").await.unwrap();
     store.append(&partition(7), &[event(1, "a", 1, "k")]).await.unwrap();
 }
 
-async fn a_holder_that_gives_up_lets_one_through(database: Database) {
+async fn one_waiting_append_succeeds_when_the_lock_is_released(database: Database) {
     let store = store(database.url()).await;
     let mut admin = database.admin().await;
-    let mut stranger = stranger(&database).await;
+    let mut other_client = other_client(&database).await;
     let appends: Vec<_> = (0..3)
         .map(|number| {
             let store = store.clone();
@@ -144,7 +144,7 @@ async fn a_holder_that_gives_up_lets_one_through(database: Database) {
         .collect();
     until("three appends wait", async || waiting_inserts(&database, &mut admin).await.len() == 3)
         .await;
-    stranger.query_drop("ROLLBACK").await.unwrap();
+    other_client.query_drop("ROLLBACK").await.unwrap();
     let mut written = 0;
     for append in appends {
         match append.await.unwrap() {
@@ -157,16 +157,16 @@ async fn a_holder_that_gives_up_lets_one_through(database: Database) {
     assert_eq!(store.list(&account(), None, 10).await.unwrap().entities.len(), 1);
 }
 
-async fn a_strangers_lock_holds_up_its_own_partition_alone(database: Database) {
+async fn another_clients_lock_blocks_only_its_partition(database: Database) {
     let store = store(database.url()).await;
-    let mut stranger = stranger(&database).await;
+    let mut other_client = other_client(&database).await;
     let append = |shard: u16, round: u64| {
         let store = store.clone();
         let event = event(round, &format!("e{shard}"), round, &format!("k{round}"));
         tokio::spawn(async move { store.append(&partition(shard), &[event]).await })
     };
-    // More than go at once, so that they share statements; the stranger holds the first key of
-    // partition 7.
+    // More appends than run concurrently, so that they share statements. The other client locks the
+    // first key of partition 7.
     let mut others: Vec<_> = (0..40).map(|shard| append(shard, 1)).collect();
     let held = others.remove(7);
     for round in 2..=4 {
@@ -179,16 +179,16 @@ async fn a_strangers_lock_holds_up_its_own_partition_alone(database: Database) {
     for other in others {
         other.await.unwrap().unwrap();
     }
-    stranger.query_drop("ROLLBACK").await.unwrap();
+    other_client.query_drop("ROLLBACK").await.unwrap();
     held.await.unwrap().unwrap();
     assert_eq!(store.list(&account(), None, 100).await.unwrap().entities.len(), 40);
 }
 
-async fn appends_in_company_hear_each_their_own_outcome(database: Database) {
+async fn appends_that_share_a_statement_each_get_their_own_outcome(database: Database) {
     let store = store(database.url()).await;
     store.append(&partition(3), &[event(1, "e3", 1, "k1")]).await.unwrap();
     store.append(&partition(5), &[event(1, "e5", 1, "k1")]).await.unwrap();
-    // Partition 3 meets a taken position, 5 a taken key.
+    // Partition 3 conflicts on a position, and partition 5 on a key.
     let appends: Vec<_> = (0..40)
         .map(|shard| {
             let store = store.clone();
@@ -231,8 +231,8 @@ async fn appends_too_large_to_share_a_statement_all_get_their_turn(database: Dat
     }
 }
 
-/// Twenty partitions that write at the same time, on a disk that takes long for each commit, go on
-/// sharing their commits.
+/// Twenty partitions that write concurrently to a disk with slow commits keep sharing their
+/// commits.
 async fn a_slow_disk_gets_fewer_statements(database: Database) {
     let (proxy, store) = behind_proxy(&database).await;
     proxy.set(Fault::Delay(INSERT));
@@ -256,12 +256,12 @@ async fn a_slow_disk_gets_fewer_statements(database: Database) {
     assert!(proxy.delays() < 100, "200 appends took {} statements", proxy.delays());
 }
 
-/// An append that waits for a stranger's key, killed with the statement given; then the stranger
-/// gives up.
+/// Kills an append that waits for another client's lock with the statement `how`, and then rolls
+/// that client back.
 async fn killed(database: &Database, how: &str) -> (Arc<dyn Store>, Result<(), AppendError>) {
     let store = store(database.url()).await;
     let mut admin = database.admin().await;
-    let mut stranger = stranger(database).await;
+    let mut other_client = other_client(database).await;
     let append = tokio::spawn({
         let store = store.clone();
         async move { store.append(&partition(7), &[event(1, "a", 1, "k")]).await }
@@ -271,11 +271,11 @@ async fn killed(database: &Database, how: &str) -> (Arc<dyn Store>, Result<(), A
     let session = waiting_inserts(database, &mut admin).await[0];
     admin.query_drop(format!("{how} {session}")).await.unwrap();
     let outcome = append.await.unwrap();
-    stranger.query_drop("ROLLBACK").await.unwrap();
+    other_client.query_drop("ROLLBACK").await.unwrap();
     (store, outcome)
 }
 
-async fn a_killed_query_is_surely_not_done(database: Database) {
+async fn a_killed_query_is_not_committed(database: Database) {
     let (store, outcome) = killed(&database, "KILL QUERY").await;
     assert!(
         matches!(&outcome, Err(AppendError::Interrupted(text)) if text.contains("1317")),
@@ -287,7 +287,7 @@ async fn a_killed_query_is_surely_not_done(database: Database) {
 
 async fn a_killed_connection_is_unknown(database: Database) {
     let (store, outcome) = killed(&database, "KILL CONNECTION").await;
-    // A server may still say that it interrupted the statement before it closes the connection.
+    // A server may report that it interrupted the statement before it closes the connection.
     assert!(
         matches!(outcome, Err(AppendError::Unknown(_) | AppendError::Interrupted(_))),
         "{outcome:?}"

@@ -1,5 +1,4 @@
-//! Whatever text an event holds, the server stores exactly that: no literal ever ends early or
-//! changes on its way.
+//! The database stores every string of an event exactly: no SQL literal ends early or is altered.
 
 use crate::support::server::Database;
 use mysql_async::prelude::Queryable;
@@ -9,7 +8,7 @@ use quokka::core::{EntityType, Event, Json, Partition};
 use quokka::store::conformance::{account, event, id, partition, store};
 use std::cell::Cell;
 
-super::on_both_servers! { database: arbitrary_texts_are_read_back bundles_stay_texts_whoever_has_made_the_procedure }
+super::on_both_servers! { database: arbitrary_strings_are_read_back bundles_are_escaped_even_if_the_procedure_has_an_unsafe_sql_mode }
 
 fn text() -> impl Strategy<Value = String> {
     let nasty = prop::sample::select(vec![
@@ -19,13 +18,12 @@ fn text() -> impl Strategy<Value = String> {
     prop_oneof![any::<String>(), prop::collection::vec(nasty, 0..40).prop_map(String::from_iter)]
 }
 
-async fn arbitrary_texts_are_read_back(database: Database) {
+async fn arbitrary_strings_are_read_back(database: Database) {
     let store = store(database.url()).await;
     let runtime = tokio::runtime::Handle::current();
     let property = move || {
         let head = Cell::new(0);
-        // A failing case is printed; what it shows then becomes a named test, so no file of seeds
-        // is kept.
+        // A failing case is printed and should become a named test, so no seed file is kept.
         let mut runner =
             TestRunner::new(Config { cases: 20, failure_persistence: None, ..Config::default() });
         runner.run(
@@ -54,8 +52,8 @@ async fn arbitrary_texts_are_read_back(database: Database) {
     tokio::task::spawn_blocking(property).await.unwrap().unwrap();
 }
 
-/// As an earlier version made it, by hand, where a backslash is a letter as any other.
-async fn bundles_stay_texts_whoever_has_made_the_procedure(database: Database) {
+/// Creates the procedure as an earlier version did, in a mode in which backslashes do not escape.
+async fn bundles_are_escaped_even_if_the_procedure_has_an_unsafe_sql_mode(database: Database) {
     let made = include_str!("../../schema/mysql/quokka_append_all.sql");
     let made: Vec<&str> = made
         .lines()
@@ -74,8 +72,8 @@ async fn bundles_stay_texts_whoever_has_made_the_procedure(database: Database) {
     );
     let appends = [(partition(7), vec![event(1, "a", 1, "k")]), of_transfer];
     if let Err(error) = store.append_all(&appends).await {
-        // MySQL lets nobody else drop what an administrator has made.
-        assert!(error.to_string().contains("wait until somebody drops it"), "{error}");
+        // On MySQL, other users cannot drop a procedure that an administrator created.
+        assert!(error.to_string().contains("drop it to enable bundles"), "{error}");
         admin.query_drop("DROP PROCEDURE quokka_append_all").await.unwrap();
         store.append_all(&appends).await.unwrap();
     }

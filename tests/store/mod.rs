@@ -1,5 +1,4 @@
-//! Stores on real engines: the conformance suite, and what only one kind of engine can be made to
-//! do.
+//! Stores on real engines: the conformance suite, and engine-specific tests.
 
 mod faults;
 mod literals;
@@ -12,8 +11,8 @@ mod under_load;
 
 use crate::support::server::{Database, Engine, Settings};
 
-/// Makes a test for each server of a function that takes a database; `alone` ones have the whole
-/// server.
+/// Generates a test on each database server for functions that take a database. With
+/// `database_alone`, a test has the whole server to itself.
 macro_rules! on_both_servers {
     ($make:ident: $($case:ident)*) => {
         mod mariadb {
@@ -64,7 +63,7 @@ mod mysql_with_defaults {
 pub async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
     let give_up = std::time::Instant::now() + std::time::Duration::from_secs(60);
     while !holds().await {
-        assert!(std::time::Instant::now() < give_up, "never: {what}");
+        assert!(std::time::Instant::now() < give_up, "timed out waiting until: {what}");
         tokio::time::sleep(std::time::Duration::from_millis(10)).await;
     }
 }

@@ -1,6 +1,5 @@
-//! Databases made with earlier versions of the schema, as their own statements made them: what they
-//! hold stays, what is new works on them, and programs of version 2 that still run may go on
-//! writing.
+//! Databases created by the statements of earlier schema versions. Their data is preserved, new
+//! features work on them, and running binaries of schema 2 can still write.
 
 use super::sqlite::File;
 use crate::support::server::{Database, Engine};
@@ -10,7 +9,7 @@ use quokka::log::{Log, Order};
 use quokka::store::conformance::{account, event, id, options, partition, store};
 use quokka::store::{Content, OpenError, Options, Sql, StoreError, open};
 
-/// The table as version 1 made it; only its comments are left out.
+/// The table as schema 1 created it, without its comments.
 const MYSQL: &str = "CREATE TABLE `account` (
   shard           SMALLINT UNSIGNED NOT NULL,
   event_id        BIGINT UNSIGNED NOT NULL,
@@ -50,15 +49,15 @@ const SQLITE: &str = r#"CREATE TABLE "account" (
   CONSTRAINT primary_position PRIMARY KEY (shard, event_id)
 ) STRICT"#;
 
-/// Version 1 of the entity `a`; `{time}` is when.
+/// Version 1 of the entity `a`. `{time}` is the commit time.
 const ROW: &str = r#"INSERT INTO account (shard, event_id, entity_id, version, command_id, command_name, outcome, handler_version, request, response, state,
   handled_at, committed_at) VALUES (7, 1, 'a', 1, 'k1', 'charge', 'accepted', '0123456789abcdef', '{"amount":10}', '{"balance":90}', '{"version":1}',
   1700000000123, {time})"#;
 
 super::on_both_servers! { database:
-    tables_of_earlier_schemas_are_brought_up_to_date
-    what_the_bundle_columns_hold_belongs_together
-    a_base_with_no_change_is_corrupt
+    tables_of_earlier_schemas_are_upgraded
+    inconsistent_bundle_columns_are_corrupt
+    a_base_without_a_patch_is_corrupt
 }
 
 /// What version 2 added to the table.
@@ -69,23 +68,23 @@ pub const ROW_OF_VERSION_2: &str = r#"INSERT INTO account (shard, event_id, enti
   response, state, state_base, handled_at, committed_at) VALUES (8, 1, 'b', 1, 'k1', 'charge', 'accepted', '0123456789abcdef', '{"amount":10}',
   '{"balance":90}', '{"version":1}', NULL, 1700000000123, {time})"#;
 
-/// What version 3 added. Programs of version 5 that do not know of callers have the same table.
+/// What version 3 added. Binaries of schema 5 that do not record callers use the same table.
 const VERSION_3: [&str; 3] = [
     "ALTER TABLE account ADD COLUMN bundle_id TEXT NULL",
     "ALTER TABLE account ADD COLUMN bundle_size INT NULL",
     "ALTER TABLE account ADD COLUMN bundle_index INT NULL",
 ];
 
-/// A row as those programs write it.
+/// A row as those binaries write it.
 pub const ROW_OF_VERSION_5: &str = r#"INSERT INTO account (committed_at, shard, event_id, entity_id, version, command_id, command_name, outcome,
   handler_version, request, response, state, state_base, bundle_id, bundle_size, bundle_index, handled_at) VALUES ({time},9,1,'c',1,'k1','charge','accepted',
   '0123456789abcdef','{"amount":10}','{"balance":90}','{"version":1}',NULL,'0vn4gv9pq00n3rvagu60',2,1,1700000000123)"#;
 
-/// What the row of `quokka_meta` says, and the version of the table. The first is the higher one
-/// where an earlier start was interrupted before it came to the table.
+/// The schema version in `quokka_meta`, and that of the table. The first is higher if an earlier
+/// start was interrupted before it migrated the table.
 const CASES: [(u32, u32); 8] = [(1, 1), (2, 1), (3, 1), (4, 1), (2, 2), (3, 2), (4, 3), (5, 3)];
 
-/// What makes a table of this version of one of version 1, as SQLite takes it.
+/// The statements that upgrade a table from version 1 to this version, in SQLite syntax.
 fn alterations(table: u32) -> Vec<&'static str> {
     match table {
         1 => Vec::new(),
@@ -94,7 +93,7 @@ fn alterations(table: u32) -> Vec<&'static str> {
     }
 }
 
-async fn tables_of_earlier_schemas_are_brought_up_to_date(database: Database) {
+async fn tables_of_earlier_schemas_are_upgraded(database: Database) {
     let mut admin = database.admin().await;
     drop(open(&options(database.url())).await.unwrap());
     for (meta, table) in CASES {
@@ -109,22 +108,22 @@ async fn tables_of_earlier_schemas_are_brought_up_to_date(database: Database) {
         }
         admin.query_drop(ROW.replace("{time}", "'2024-01-02 03:04:05.678901'")).await.unwrap();
         admin.query_drop(format!("UPDATE quokka_meta SET schema_version = {meta}")).await.unwrap();
-        a_refused_node_is(database.url()).await;
+        assert_wrong_shard_count_fails(database.url()).await;
         let version: Option<u32> =
             admin.query_first("SELECT schema_version FROM quokka_meta").await.unwrap();
-        assert_eq!(version, Some(meta), "a node that was refused changed the version");
+        assert_eq!(version, Some(meta), "a node that failed to start changed the version");
         let space = table_space(&database, &mut admin).await;
-        is_brought_up_to_date(database.url()).await;
-        assert_eq!(table_space(&database, &mut admin).await, space, "the rows were written anew");
+        assert_upgrade_works(database.url()).await;
+        assert_eq!(table_space(&database, &mut admin).await, space, "the table was rebuilt");
         let version: Option<u32> =
             admin.query_first("SELECT schema_version FROM quokka_meta").await.unwrap();
         assert_eq!(version, Some(5));
         admin.query_drop(ROW_OF_VERSION_2.replace("{time}", "UTC_TIMESTAMP(6)")).await.unwrap();
         let time = "IF((SELECT edition FROM quokka_log WHERE id = 1 LOCK IN SHARE MODE) = 0, UTC_TIMESTAMP(6), NULL)";
         admin.query_drop(ROW_OF_VERSION_5.replace("{time}", time)).await.unwrap();
-        what_earlier_programs_wrote_is_read(database.url()).await;
+        assert_old_rows_are_readable(database.url()).await;
         fencing_changes_no_row(database.url()).await;
-        assert_eq!(table_space(&database, &mut admin).await, space, "the rows were written anew");
+        assert_eq!(table_space(&database, &mut admin).await, space, "the table was rebuilt");
         let there: &[&str] = match table {
             1 => &[],
             2 => &["state_base"],
@@ -138,7 +137,7 @@ async fn tables_of_earlier_schemas_are_brought_up_to_date(database: Database) {
     }
 }
 
-/// Where InnoDB keeps the table: another place once its rows were written anew.
+/// The table's InnoDB tablespace id, which changes when the table is rebuilt.
 async fn table_space(database: &Database, admin: &mut mysql_async::Conn) -> u64 {
     let tables = match database.server().engine() {
         Engine::MariaDb => "INNODB_SYS_TABLES",
@@ -150,7 +149,7 @@ async fn table_space(database: &Database, admin: &mut mysql_async::Conn) -> u64 
     admin.query_first(space).await.unwrap().unwrap()
 }
 
-/// How the columns are defined that came after version 1, without those that were `there`.
+/// The definitions of the columns added after version 1, except those in `there`.
 async fn added_columns(
     admin: &mut mysql_async::Conn,
     there: &[&str],
@@ -165,7 +164,7 @@ async fn added_columns(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn files_of_earlier_schemas_are_brought_up_to_date() {
+async fn files_of_earlier_schemas_are_upgraded() {
     let file = File::fresh().unwrap();
     drop(open(&options(file.url())).await.unwrap());
     for (meta, table) in CASES {
@@ -180,14 +179,14 @@ async fn files_of_earlier_schemas_are_brought_up_to_date() {
             raw.query_row("SELECT schema_version FROM quokka_meta", [], |row| row.get::<_, u32>(0))
                 .unwrap()
         };
-        a_refused_node_is(file.url()).await;
-        assert_eq!(version(), meta, "a node that was refused changed the version");
-        is_brought_up_to_date(file.url()).await;
+        assert_wrong_shard_count_fails(file.url()).await;
+        assert_eq!(version(), meta, "a node that failed to start changed the version");
+        assert_upgrade_works(file.url()).await;
         assert_eq!(version(), 5);
         for row in [ROW_OF_VERSION_2, ROW_OF_VERSION_5] {
             raw.execute_batch(&row.replace("{time}", "1704164645678901")).unwrap();
         }
-        what_earlier_programs_wrote_is_read(file.url()).await;
+        assert_old_rows_are_readable(file.url()).await;
         fencing_changes_no_row(file.url()).await;
         raw.execute_batch("VACUUM").unwrap();
         let checked = raw.query_row("PRAGMA integrity_check", [], |row| row.get::<_, String>(0));
@@ -195,7 +194,7 @@ async fn files_of_earlier_schemas_are_brought_up_to_date() {
     }
 }
 
-/// Not even those that are older than the column whose default it changes.
+/// This includes rows that are older than the column whose default the fence changes.
 async fn fencing_changes_no_row(url: &str) {
     let store = store(url).await;
     let rows =
@@ -205,8 +204,8 @@ async fn fencing_changes_no_row(url: &str) {
     assert_eq!(rows().await, before);
 }
 
-/// The rows that programs of versions 2 and 5 wrote beside this one.
-async fn what_earlier_programs_wrote_is_read(url: &str) {
+/// Reads the rows that binaries of schemas 2 and 5 wrote alongside this one.
+async fn assert_old_rows_are_readable(url: &str) {
     let store = store(url).await;
     let read = store.newest(&account(), &[id("b"), id("c")], usize::MAX).await.unwrap();
     let read: Vec<Event> = read.into_iter().map(|stored| stored.unwrap().event).collect();
@@ -215,7 +214,7 @@ async fn what_earlier_programs_wrote_is_read(url: &str) {
     assert_eq!(read, [event(1, "b", 1, "k1"), bundled]);
 }
 
-async fn a_refused_node_is(url: &str) {
+async fn assert_wrong_shard_count_fails(url: &str) {
     let other = Options { shards: ShardCount::new(32).unwrap(), ..options(url) };
     assert!(matches!(
         open(&other).await.map(|_| ()),
@@ -224,7 +223,7 @@ async fn a_refused_node_is(url: &str) {
 }
 
 /// Four nodes start at once, on a table that holds version 1 of the entity `a`.
-async fn is_brought_up_to_date(url: &str) {
+async fn assert_upgrade_works(url: &str) {
     let starts: Vec<_> = (0..4)
         .map(|_| {
             tokio::spawn({
@@ -263,43 +262,43 @@ async fn is_brought_up_to_date(url: &str) {
     }
 }
 
-/// No append writes such a row. Read as whole, it would say that the entity does not exist.
-const BASE_WITH_NO_CHANGE: &str =
+/// No append writes such a row. Read as a full state, it would mean that the entity does not exist.
+const BASE_WITHOUT_PATCH: &str =
     "UPDATE account SET state = NULL, state_base = 1 WHERE version = 2";
 
-async fn a_base_with_no_change_is_corrupt(database: Database) {
+async fn a_base_without_a_patch_is_corrupt(database: Database) {
     let store = store(database.url()).await;
     store.append(&partition(7), &[event(1, "a", 1, "k1"), event(2, "a", 2, "k2")]).await.unwrap();
-    database.admin().await.query_drop(BASE_WITH_NO_CHANGE).await.unwrap();
+    database.admin().await.query_drop(BASE_WITHOUT_PATCH).await.unwrap();
     assert!(matches!(store.newest(&account(), &[id("a")], 1).await, Err(StoreError::Corrupt(_))));
 }
 
 #[tokio::test]
-async fn a_base_with_no_change_in_a_file_is_corrupt() {
+async fn a_base_without_a_patch_in_a_file_is_corrupt() {
     let file = File::fresh().unwrap();
     let store = store(file.url()).await;
     store.append(&partition(7), &[event(1, "a", 1, "k1"), event(2, "a", 2, "k2")]).await.unwrap();
-    file.raw().execute_batch(BASE_WITH_NO_CHANGE).unwrap();
+    file.raw().execute_batch(BASE_WITHOUT_PATCH).unwrap();
     assert!(matches!(store.newest(&account(), &[id("a")], 1).await, Err(StoreError::Corrupt(_))));
 }
 
 /// No append writes such rows.
-const BUNDLES_OF_HALVES: [&str; 4] = [
+const INCONSISTENT_BUNDLES: [&str; 4] = [
     "UPDATE account SET bundle_id = 'x'",
     "UPDATE account SET bundle_size = 2, bundle_index = 1",
     "UPDATE account SET bundle_id = 'x', bundle_size = 2",
     "UPDATE account SET bundle_id = 'x', bundle_size = 2, bundle_index = 2",
 ];
 
-const BUNDLE_OF_NOTHING: &str =
+const NO_BUNDLE: &str =
     "UPDATE account SET bundle_id = NULL, bundle_size = NULL, bundle_index = NULL";
 
-async fn what_the_bundle_columns_hold_belongs_together(database: Database) {
+async fn inconsistent_bundle_columns_are_corrupt(database: Database) {
     let store = store(database.url()).await;
     store.append(&partition(7), &[event(1, "a", 1, "k1")]).await.unwrap();
     let mut admin = database.admin().await;
-    for update in BUNDLES_OF_HALVES {
-        admin.query_drop(BUNDLE_OF_NOTHING).await.unwrap();
+    for update in INCONSISTENT_BUNDLES {
+        admin.query_drop(NO_BUNDLE).await.unwrap();
         assert!(store.newest(&account(), &[id("a")], 1).await.is_ok());
         admin.query_drop(update).await.unwrap();
         assert!(
@@ -310,12 +309,12 @@ async fn what_the_bundle_columns_hold_belongs_together(database: Database) {
 }
 
 #[tokio::test]
-async fn what_the_bundle_columns_of_a_file_hold_belongs_together() {
+async fn inconsistent_bundle_columns_in_a_file_are_corrupt() {
     let file = File::fresh().unwrap();
     let store = store(file.url()).await;
     store.append(&partition(7), &[event(1, "a", 1, "k1")]).await.unwrap();
-    for update in BUNDLES_OF_HALVES {
-        file.raw().execute_batch(BUNDLE_OF_NOTHING).unwrap();
+    for update in INCONSISTENT_BUNDLES {
+        file.raw().execute_batch(NO_BUNDLE).unwrap();
         assert!(store.newest(&account(), &[id("a")], 1).await.is_ok());
         file.raw().execute_batch(update).unwrap();
         assert!(

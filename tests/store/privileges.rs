@@ -1,4 +1,4 @@
-//! Users of a database who may do little, and users with odd passwords.
+//! Database users with few privileges, and with unusual passwords.
 
 use crate::support::quokka::{Setup, client, post, send};
 use crate::support::server::{Database, Engine, PASSWORD};
@@ -8,8 +8,8 @@ use quokka::store::conformance::{event, options, partition, store};
 use quokka::store::{OpenError, open};
 
 super::on_both_servers! { database:
-    a_privilege_that_is_missing_is_named
-    passwords_may_hold_any_character
+    a_missing_privilege_is_reported
+    passwords_may_contain_any_character
 }
 
 /// A user with these privileges in the database, and no others; returns the URL.
@@ -25,54 +25,54 @@ async fn user(database: &Database, name: &str, privileges: &str) -> String {
     database.server().url(&user, database.name())
 }
 
-/// What the program says where it does not start.
-fn refused(url: &str) -> String {
-    Setup::on(url).try_start().err().expect("it starts")
+/// The output of a server that fails to start.
+fn startup_error(url: &str) -> String {
+    Setup::on(url).try_start().err().expect("the server should fail to start")
 }
 
-async fn a_privilege_that_is_missing_is_named(database: Database) {
+async fn a_missing_privilege_is_reported(database: Database) {
     let little = user(&database, "little", "SELECT, INSERT").await;
-    let log = refused(&little);
+    let log = startup_error(&little);
     assert!(
-        log.contains("its user lacks the privilege CREATE (") && log.contains("quokka_meta"),
+        log.contains("the user lacks the privilege CREATE (") && log.contains("quokka_meta"),
         "{log}"
     );
     assert!(!log.contains("S3cret"), "{log}");
 
-    // An administrator makes the tables, all but those of one entity type.
+    // An administrator creates all tables except that of one entity type.
     drop(Setup::on(database.url()).start());
     let mut admin = database.admin().await;
     admin.query_drop("DROP TABLE message").await.unwrap();
-    let log = refused(&little);
+    let log = startup_error(&little);
     assert!(
-        log.contains("its user lacks the privilege UPDATE (") && log.contains("quokka_barrier"),
+        log.contains("the user lacks the privilege UPDATE (") && log.contains("quokka_barrier"),
         "{log}"
     );
     let reader = user(&database, "reader", "SELECT").await;
-    let log = refused(&reader);
+    let log = startup_error(&reader);
     assert!(
-        log.contains("its user lacks the privilege INSERT (") && log.contains("quokka_meta"),
+        log.contains("the user lacks the privilege INSERT (") && log.contains("quokka_meta"),
         "{log}"
     );
     let clerk = user(&database, "clerk", "SELECT, INSERT, UPDATE").await;
-    let log = refused(&clerk);
+    let log = startup_error(&clerk);
     assert!(
-        log.contains("its user lacks the privilege CREATE (") && log.contains("message"),
+        log.contains("the user lacks the privilege CREATE (") && log.contains("message"),
         "{log}"
     );
 
-    // A table of an earlier version is to be brought up to date by somebody who may.
+    // Upgrading a table of an earlier version requires a user with more privileges.
     drop(Setup::on(database.url()).start());
     let columns = "DROP COLUMN caller, DROP COLUMN shape, DROP COLUMN tasks";
     admin.query_drop(format!("ALTER TABLE message {columns}")).await.unwrap();
-    let log = refused(&clerk);
+    let log = startup_error(&clerk);
     assert!(
-        log.contains("its user lacks the privilege ALTER (") && log.contains("ADD COLUMN caller"),
+        log.contains("the user lacks the privilege ALTER (") && log.contains("ADD COLUMN caller"),
         "{log}"
     );
 
-    // With all tables there, no more than these three privileges are needed, except for bundles of
-    // several types.
+    // Once all tables exist, these three privileges are enough, except for bundles of several
+    // types.
     drop(Setup::on(database.url()).start());
     let setup =
         Setup::on(&clerk).set("storage.retry_for", "0s").set("commands.bundle_timeout", "1s");
@@ -98,12 +98,12 @@ async fn a_privilege_that_is_missing_is_named(database: Database) {
         .unwrap()
     };
     if database.server().engine() == Engine::MariaDb {
-        // It takes the statements of several tables as one text.
+        // MariaDB accepts the statements for several tables as a single statement.
         assert_eq!(bundle(&server, "b-1").await.status, 200);
     } else {
         assert_eq!(bundle(&server, "b-1").await.told(), "503 storage-unavailable");
-        crate::store::until("its user lacks the privilege EXECUTE (", async || {
-            server.log().contains("its user lacks the privilege EXECUTE (")
+        crate::store::until("the user lacks the privilege EXECUTE (", async || {
+            server.log().contains("the user lacks the privilege EXECUTE (")
         })
         .await;
         admin
@@ -117,7 +117,7 @@ async fn a_privilege_that_is_missing_is_named(database: Database) {
             server.log().contains("need the privileges CREATE ROUTINE and EXECUTE")
         })
         .await;
-        // Once somebody else has made the procedure, running it is enough.
+        // Once another user has created the procedure, EXECUTE is enough.
         let other = Setup::on(database.url()).start();
         for (server, id) in [(&other, "b-2"), (&server, "b-1")] {
             let done = bundle(server, id).await;
@@ -129,7 +129,7 @@ async fn a_privilege_that_is_missing_is_named(database: Database) {
     }
 }
 
-async fn passwords_may_hold_any_character(database: Database) {
+async fn passwords_may_contain_any_character(database: Database) {
     let mut admin = database.admin().await;
     store(database.url()).await.append(&partition(7), &[event(1, "a", 1, "k")]).await.unwrap();
     let long = "p@ss/".repeat(30);

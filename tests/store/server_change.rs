@@ -1,4 +1,4 @@
-//! A job never writes to another server process than the one that it started on, whatever the table.
+//! A job writes only to the database server process that it started on, whatever the table.
 
 use super::until;
 use crate::support::server::Database;
@@ -23,9 +23,9 @@ async fn same_server_a_job_cannot_write_after_a_restart(database: Database) {
     job.scope(run(store, "CREATE TABLE added_later (n INT NOT NULL)")).await.unwrap();
     assert_eq!(job.scope(run(store, "INSERT INTO added_later VALUES (1), (2)")).await.unwrap(), 2);
     job.scope(run(store, "INSERT INTO added_later VALUES (NULL)")).await.unwrap_err();
-    assert!(!store.has_server_changed(job), "a statement's own error is no change of server");
+    assert!(!store.has_server_changed(job), "a statement error is not a server change");
 
-    // A restart shows in the second of the start.
+    // A restart is detected by the server's start time, which has a resolution of one second.
     let uptime = || store.select(Sql::plain("SHOW GLOBAL STATUS LIKE 'Uptime'"), usize::MAX);
     until("the server is two seconds old", async || {
         uptime().await.unwrap()[0][1].as_ref().unwrap().parse::<u64>().unwrap() >= 2

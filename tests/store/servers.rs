@@ -1,4 +1,4 @@
-//! Opening on a server, and what its settings are allowed to change.
+//! Opening a store on a database server, and the effects of the server's settings.
 
 use super::until;
 use crate::support::server::{Database, Engine, PASSWORD};
@@ -9,23 +9,23 @@ use quokka::store::{AppendError, OpenError, StoreError, open};
 use std::collections::HashMap;
 
 super::on_both_servers! { database:
-    a_missing_database_is_made_where_that_is_allowed
-    errors_of_opening_never_show_the_password
-    a_newer_schema_is_refused
-    a_strangers_table_is_refused
-    values_that_do_not_fit_are_refused_and_never_cut
-    a_table_that_is_gone_means_not_done
-    a_server_without_tls_is_refused_where_tls_is_wanted
+    a_missing_database_is_created_if_permitted
+    open_errors_never_show_the_password
+    a_newer_schema_fails_to_open
+    an_unrelated_table_with_the_same_name_is_an_error
+    values_that_do_not_fit_fail_and_are_never_truncated
+    a_missing_table_means_not_committed
+    a_server_without_tls_fails_to_open_if_tls_is_required
 }
 
-async fn refused(url: &str) -> String {
+async fn open_error(url: &str) -> String {
     open(&options(url)).await.map(|_| ()).unwrap_err().to_string()
 }
 
-async fn a_missing_database_is_made_where_that_is_allowed(database: Database) {
+async fn a_missing_database_is_created_if_permitted(database: Database) {
     let new = format!("{}-new`", database.name());
     let url = database.server().url(database.name(), &new.replace('`', "%60"));
-    let error = refused(&url).await;
+    let error = open_error(&url).await;
     assert!(error.contains("server error 1044"), "{error}");
     let mut admin = database.admin().await;
     admin
@@ -41,10 +41,10 @@ async fn a_missing_database_is_made_where_that_is_allowed(database: Database) {
     admin.query_drop(format!("DROP DATABASE `{}`", new.replace('`', "``"))).await.unwrap();
 }
 
-async fn errors_of_opening_never_show_the_password(database: Database) {
+async fn open_errors_never_show_the_password(database: Database) {
     let url = database.url();
     let wrong = url.replace("S3cret", "S3cretWRONG");
-    let error = refused(&wrong).await;
+    let error = open_error(&wrong).await;
     assert!(error.contains("server error 1045"), "{error}");
     let port = format!(":{}/", database.server().port());
     let cases = [
@@ -66,7 +66,7 @@ async fn errors_of_opening_never_show_the_password(database: Database) {
     }
 }
 
-async fn a_newer_schema_is_refused(database: Database) {
+async fn a_newer_schema_fails_to_open(database: Database) {
     drop(store(database.url()).await);
     database.admin().await.query_drop("UPDATE quokka_meta SET schema_version = 99").await.unwrap();
     assert!(matches!(
@@ -75,7 +75,7 @@ async fn a_newer_schema_is_refused(database: Database) {
     ));
 }
 
-async fn a_strangers_table_is_refused(database: Database) {
+async fn an_unrelated_table_with_the_same_name_is_an_error(database: Database) {
     let store = store(database.url()).await;
     let table = "CREATE TABLE person (shard INT, event_id INT, entity_id VARCHAR(64), version INT, command_id VARCHAR(9), PRIMARY KEY (shard, event_id))";
     database.admin().await.query_drop(table).await.unwrap();
@@ -83,8 +83,8 @@ async fn a_strangers_table_is_refused(database: Database) {
     assert!(matches!(outcome, Err(StoreError::Corrupt(_))), "{outcome:?}");
 }
 
-/// The server's own `sql_mode` would cut them to what fits.
-async fn values_that_do_not_fit_are_refused_and_never_cut(database: Database) {
+/// The server's default `sql_mode` would truncate them.
+async fn values_that_do_not_fit_fail_and_are_never_truncated(database: Database) {
     let store = store(database.url()).await;
     let long = EntityId::trusted(&"x".repeat(65));
     for broken in [
@@ -98,7 +98,7 @@ async fn values_that_do_not_fit_are_refused_and_never_cut(database: Database) {
     assert_eq!(store.head(&partition(7)).await.unwrap(), 0);
 }
 
-async fn a_table_that_is_gone_means_not_done(database: Database) {
+async fn a_missing_table_means_not_committed(database: Database) {
     let store = store(database.url()).await;
     database.admin().await.query_drop("DROP TABLE account").await.unwrap();
     let outcome = store.append(&partition(7), &[event(1, "a", 1, "k")]).await;
@@ -106,19 +106,19 @@ async fn a_table_that_is_gone_means_not_done(database: Database) {
     assert!(matches!(store.head(&partition(7)).await, Err(StoreError::Unavailable(_))));
 }
 
-/// MySQL comes with a certificate of its own making, MariaDB with none; nobody falls back to plain
-/// text.
-async fn a_server_without_tls_is_refused_where_tls_is_wanted(database: Database) {
+/// MySQL comes with a self-signed certificate, and MariaDB with none. The store never falls back to
+/// plaintext.
+async fn a_server_without_tls_fails_to_open_if_tls_is_required(database: Database) {
     let unverified =
         format!("{}?require_ssl=true&verify_ca=false&verify_identity=false", database.url());
     match database.server().engine() {
         Engine::MySql => {
             store(&unverified).await.append(&partition(7), &[event(1, "a", 1, "k")]).await.unwrap();
-            let error = refused(&format!("{}?require_ssl=true", database.url())).await;
+            let error = open_error(&format!("{}?require_ssl=true", database.url())).await;
             assert!(error.to_lowercase().contains("certificate"), "{error}");
         }
         Engine::MariaDb => {
-            let error = refused(&unverified).await;
+            let error = open_error(&unverified).await;
             assert!(error.contains("SSL"), "{error}");
         }
     }
@@ -128,14 +128,14 @@ mod alone {
     use super::*;
 
     crate::store::on_both_servers! { database_alone:
-        a_server_that_turns_read_only_is_noticed_and_forgiven
+        a_read_only_server_is_detected_and_used_again_once_writable
         a_server_that_crashes_and_comes_back_is_used_again
         reads_touch_few_rows
-        settings_that_endanger_commits_are_told_aloud
-        the_barrier_writes_only_where_rows_can_be_seen_too_early
+        settings_that_endanger_commits_log_a_warning
+        the_barrier_writes_only_if_rows_can_be_visible_before_they_are_durable
     }
 
-    async fn a_server_that_turns_read_only_is_noticed_and_forgiven(database: Database) {
+    async fn a_read_only_server_is_detected_and_used_again_once_writable(database: Database) {
         let store = store(database.url()).await;
         let mut admin = database.admin().await;
         store.append(&partition(7), &[event(1, "a", 1, "k")]).await.unwrap();
@@ -147,7 +147,7 @@ mod alone {
         assert!(matches!(append, Err(AppendError::Unavailable(_))), "{append:?}");
         assert!(matches!(ready, Err(StoreError::Unavailable(_))), "{ready:?}");
         assert!(matches!(opened, Err(OpenError::Unavailable(_))), "{opened:?}");
-        assert_eq!(head.unwrap(), 1, "reads go on");
+        assert_eq!(head.unwrap(), 1, "reads still work");
         store.ready().await.unwrap();
         store.append(&partition(7), &[event(2, "b", 1, "k")]).await.unwrap();
     }
@@ -160,7 +160,7 @@ mod alone {
         let first_try = store.append(&partition(7), &second).await;
         assert!(
             matches!(first_try, Err(AppendError::Unknown(_))),
-            "it went to a connection that was thought alive: {first_try:?}"
+            "the append used a connection that was presumed alive: {first_try:?}"
         );
         let second_try = store.append(&partition(7), &second).await;
         assert!(matches!(second_try, Err(AppendError::Unavailable(_))), "{second_try:?}");
@@ -174,7 +174,7 @@ mod alone {
         assert_eq!(
             store.head(&partition(7)).await.unwrap(),
             1,
-            "what was acknowledged is there, what never arrived is not"
+            "the acknowledged event exists, and the one that never arrived does not"
         );
         store.append(&partition(7), &second).await.unwrap();
     }
@@ -188,7 +188,7 @@ mod alone {
         counts.values().sum()
     }
 
-    /// Rows touched are counted, not time: a plan that walks the table touches fifty thousand.
+    /// Counts rows touched instead of time: a table scan touches fifty thousand.
     async fn reads_touch_few_rows(database: Database) {
         let store = store(database.url()).await;
         let mut events = Vec::new();
@@ -264,7 +264,7 @@ mod alone {
             );
             cost.insert(what, touched(&mut admin).await - before);
         }
-        // Asking for the counts touches up to a few thousand rows itself.
+        // The query for the counts itself touches up to a few thousand rows.
         let idle = touched(&mut admin).await;
         let own = touched(&mut admin).await - idle;
         for (what, rows) in &cost {
@@ -290,7 +290,7 @@ mod alone {
         }
     }
 
-    async fn settings_that_endanger_commits_are_told_aloud(database: Database) {
+    async fn settings_that_endanger_commits_log_a_warning(database: Database) {
         use tracing::instrument::WithSubscriber;
         let mut admin = database.admin().await;
         let mut warnings = async |setting: &str| {
@@ -309,11 +309,13 @@ mod alone {
         assert_eq!((unsafe_setting, safe_setting), (1, 0), "one warning, once");
     }
 
-    async fn the_barrier_writes_only_where_rows_can_be_seen_too_early(database: Database) {
+    async fn the_barrier_writes_only_if_rows_can_be_visible_before_they_are_durable(
+        database: Database,
+    ) {
         let store = store(database.url()).await;
         let mut admin = database.admin().await;
         for _ in 0..5 {
-            // No write ends before all have called: who calls after one needs another.
+            // No write finishes before all have called, because a later caller needs another write.
             admin.query_drop("LOCK TABLES quokka_barrier WRITE").await.unwrap();
             let mut waiting = Vec::new();
             for mut caller in (0..40).map(|_| store.barrier()) {

@@ -5,7 +5,7 @@ use quokka::store::conformance::{event, options, partition, store};
 use quokka::store::{AppendError, OpenError, Options, StoreError, open};
 use std::time::Duration;
 
-/// A file in a folder that does not exist yet.
+/// A file in a directory that does not exist yet.
 pub struct File {
     url: String,
     folder: tempfile::TempDir,
@@ -34,7 +34,7 @@ quokka::store_conformance! { sql: super::sqlite::File::fresh() }
 quokka::log_conformance! { super::sqlite::File::fresh() }
 
 #[tokio::test]
-async fn new_folders_are_for_their_owner_only() {
+async fn new_directories_are_accessible_only_to_their_owner() {
     use std::os::unix::fs::PermissionsExt;
     let file = File::fresh().unwrap();
     store(file.url()).await;
@@ -45,7 +45,7 @@ async fn new_folders_are_for_their_owner_only() {
 }
 
 #[tokio::test]
-async fn a_newer_schema_is_refused() {
+async fn a_newer_schema_fails_to_open() {
     let file = File::fresh().unwrap();
     drop(store(file.url()).await);
     file.raw().execute("UPDATE quokka_meta SET schema_version = 99", []).unwrap();
@@ -56,7 +56,7 @@ async fn a_newer_schema_is_refused() {
 }
 
 #[tokio::test]
-async fn a_strangers_table_is_refused() {
+async fn an_unrelated_table_with_the_same_name_is_an_error() {
     let file = File::fresh().unwrap();
     let store = open(&options(file.url())).await.unwrap();
     file.raw().execute("CREATE TABLE person (shard, event_id, entity_id, version, command_id, PRIMARY KEY (shard, event_id))", []).unwrap();
@@ -64,10 +64,10 @@ async fn a_strangers_table_is_refused() {
     assert!(matches!(outcome, Err(StoreError::Corrupt(_))), "{outcome:?}");
 }
 
-/// A backup may take the place of the file under a running server. What is written goes on from
-/// what is there.
+/// A backup may replace the file while a server is running. Writes continue from the contents of
+/// the new file.
 #[tokio::test]
-async fn a_file_that_takes_the_place_of_another_is_noticed() {
+async fn a_replaced_file_is_detected() {
     let file = File::fresh().unwrap();
     let (path, copy) =
         (file.folder.path().join("data/deep/quokka.db"), file.folder.path().join("copy.db"));
@@ -96,28 +96,28 @@ async fn a_file_that_takes_the_place_of_another_is_noticed() {
     assert_eq!(store.head(&partition(7)).await.unwrap(), 2);
 }
 
-/// Another process may hold the file's only lock for writing; reads go on.
+/// Another process may hold the file's only write lock. Reads still work.
 #[tokio::test]
-async fn a_locked_file_means_not_done() {
+async fn a_locked_file_means_not_committed() {
     let file = File::fresh().unwrap();
     drop(store(file.url()).await);
     let store = open(&Options { statement_timeout: Duration::from_secs(1), ..options(file.url()) })
         .await
         .unwrap();
-    let stranger = file.raw();
-    stranger.execute_batch("BEGIN IMMEDIATE").unwrap();
+    let other_client = file.raw();
+    other_client.execute_batch("BEGIN IMMEDIATE").unwrap();
     let outcome = store.append(&partition(7), &[event(1, "a", 1, "k")]).await;
     assert!(matches!(outcome, Err(AppendError::Interrupted(_))), "{outcome:?}");
     assert!(matches!(store.ready().await, Err(StoreError::Unavailable(_))));
     assert_eq!(store.head(&partition(7)).await.unwrap(), 0);
-    stranger.execute_batch("ROLLBACK").unwrap();
+    other_client.execute_batch("ROLLBACK").unwrap();
     store.append(&partition(7), &[event(1, "a", 1, "k")]).await.unwrap();
     store.ready().await.unwrap();
 }
 
-/// What does not fit a column, or a table that is gone, leaves nothing behind.
+/// An append writes nothing if a value does not fit its column or the table is missing.
 #[tokio::test]
-async fn what_cannot_be_written_is_refused() {
+async fn an_append_that_cannot_be_written_fails() {
     let file = File::fresh().unwrap();
     let store = store(file.url()).await;
     let outcome =
@@ -130,7 +130,7 @@ async fn what_cannot_be_written_is_refused() {
 }
 
 #[tokio::test]
-async fn a_file_that_is_no_database_is_not_opened() {
+async fn a_file_that_is_not_a_database_is_not_opened() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("notes.txt");
     std::fs::write(&path, "these are notes, not a database, ".repeat(100)).unwrap();

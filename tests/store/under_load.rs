@@ -1,6 +1,6 @@
-//! What operators do to a database while quokka works on it, from outside: a whole server under
-//! load meets each fault, tells it, leaves it by itself, and in the end every answered command is
-//! in the history once, as it was answered.
+//! Database faults that operators cause while quokka is running. A server under load reports each
+//! fault and recovers automatically. In the end, every acknowledged command is in the history
+//! exactly once, matching its response.
 
 use crate::e2e::load::{Load, check};
 use crate::support::quokka::{Server, Setup, client, get, limit_files, post, send};
@@ -15,16 +15,16 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 crate::store::on_both_servers! { database_alone:
-    locks_and_lost_writes_are_told_and_left
+    locks_and_failed_writes_are_reported_and_recovered_from
     odd_settings_change_nothing
 }
 
-/// A server with clients that send until they are answered.
+/// A server with clients that retry until they get a final response.
 struct Trial {
     server: Server,
     load: Load,
     client: reqwest::Client,
-    /// Commands of which the outcome was asked while a fault lasted.
+    /// The commands that were sent during a fault.
     asked: Vec<String>,
 }
 
@@ -41,7 +41,7 @@ impl Trial {
         Trial { server, load, client: client(), asked: Vec::new() }
     }
 
-    /// Whether the server says that it is ready. Where it is not, it is the database.
+    /// Whether the server reports that it is ready. If it does not, the database must be the cause.
     async fn is_ready(&self) -> bool {
         let ready = get(&self.client, &self.server.base, "/health/ready").await.unwrap();
         assert!(ready.status == 200 || ready.body.contains("storage-unavailable"), "{ready:?}");
@@ -60,8 +60,9 @@ impl Trial {
         }
     }
 
-    /// While the fault lasts: readiness tells it, and a command hears one of the answers allowed.
-    async fn is_told(&mut self, fault: &str, allowed: &[&str]) {
+    /// Asserts that the readiness check reports the fault, and that a command gets an allowed
+    /// response.
+    async fn expect_fault(&mut self, fault: &str, allowed: &[&str]) {
         self.until_ready(false, fault).await;
         let id = format!("asked-{}", self.asked.len());
         let reply = post(
@@ -78,13 +79,13 @@ impl Trial {
         assert!(!self.is_ready().await, "{fault} still lasts");
     }
 
-    /// The fault is over: the server is ready again, and answers.
-    async fn is_left(&self, fault: &str) {
+    /// Asserts that the server becomes ready and handles commands again after the fault.
+    async fn expect_recovery(&self, fault: &str) {
         self.until_ready(true, fault).await;
         self.load.until(self.load.answered.load(Ordering::Relaxed) + 100).await;
     }
 
-    /// Nothing was lost, and nothing happened twice.
+    /// Asserts that nothing was lost or duplicated.
     async fn finish(self) {
         let deposits = self.load.finish().await;
         check(&self.server.base, &deposits).await;
@@ -109,7 +110,7 @@ impl Trial {
 }
 
 const NOT_DONE: &[&str] = &["503 storage-unavailable"];
-/// A statement that was under way when the fault came may have got through.
+/// A statement that was in flight when the fault began may have been committed.
 const NOT_DONE_OR_UNKNOWN: &[&str] = &["503 storage-unavailable", "504 outcome-unknown"];
 
 async fn set(admin: &mut Conn, statements: &[&str]) {
@@ -118,7 +119,7 @@ async fn set(admin: &mut Conn, statements: &[&str]) {
     }
 }
 
-/// How many connections quokka's user has, and closes them.
+/// The connection ids of quokka's database user.
 async fn sessions(admin: &mut Conn, database: &Database) -> Vec<u64> {
     admin
         .query(format!(
@@ -136,7 +137,7 @@ async fn close_sessions(admin: &mut Conn, database: &Database) {
     }
 }
 
-/// Runs a test, and restores the server whatever becomes of it: other tests use it next.
+/// Runs a test and restores the server even if it fails, because other tests use the server next.
 async fn restoring(database: &Database, restore: &[String], test: impl Future<Output = ()>) {
     let outcome = AssertUnwindSafe(test).catch_unwind().await;
     database.server().limit_files(None).await;
@@ -149,7 +150,7 @@ async fn restoring(database: &Database, restore: &[String], test: impl Future<Ou
     }
 }
 
-async fn locks_and_lost_writes_are_told_and_left(database: Database) {
+async fn locks_and_failed_writes_are_reported_and_recovered_from(database: Database) {
     let restore =
         ["SET GLOBAL read_only = 0", "SET GLOBAL max_connections = 400"].map(str::to_owned);
     restoring(&database, &restore, locks_and_lost_writes(&database)).await;
@@ -166,9 +167,9 @@ async fn locks_and_lost_writes(database: &Database) {
         "SET GLOBAL read_only = 1"
     };
     set(&mut admin, &[read_only]).await;
-    trial.is_told(read_only, NOT_DONE).await;
+    trial.expect_fault(read_only, NOT_DONE).await;
     set(&mut admin, &["SET GLOBAL read_only = 0"]).await;
-    trial.is_left(read_only).await;
+    trial.expect_recovery(read_only).await;
 
     let mut locks = vec![("FLUSH TABLES WITH READ LOCK", "UNLOCK TABLES")];
     if engine == Engine::MariaDb {
@@ -181,9 +182,9 @@ async fn locks_and_lost_writes(database: &Database) {
             set(&mut admin, &["BACKUP STAGE START"]).await;
         }
         set(&mut admin, &[lock]).await;
-        trial.is_told(lock, NOT_DONE_OR_UNKNOWN).await;
-        // Longer than a statement waits for a lock: whoever gave up is gone, and does not pile up
-        // on the server.
+        trial.expect_fault(lock, NOT_DONE_OR_UNKNOWN).await;
+        // Longer than the lock wait timeout: abandoned statements must not accumulate on the
+        // server.
         tokio::time::sleep(Duration::from_secs(3)).await;
         let open = sessions(&mut admin, database).await.len();
         assert!(open <= 12, "{open} connections under {lock}");
@@ -191,27 +192,27 @@ async fn locks_and_lost_writes(database: &Database) {
             get(&trial.client, &trial.server.base, "/v1/entities/account/busy0").await.unwrap();
         assert!(read.status == 200 || read.status == 503, "{lock}: {read:?}");
         set(&mut admin, &[unlock]).await;
-        trial.is_left(lock).await;
+        trial.expect_recovery(lock).await;
     }
 
-    // Others take all connections that the server allows, and quokka loses its own.
-    let mut strangers = Vec::new();
+    // Other clients use all the connections that the server allows, and quokka loses its own.
+    let mut other_clients = Vec::new();
     for _ in 0..12 {
-        strangers.push(database.admin().await);
+        other_clients.push(database.admin().await);
     }
     set(&mut admin, &["SET GLOBAL max_connections = 10"]).await;
     close_sessions(&mut admin, database).await;
-    trial.is_told("max_connections", NOT_DONE_OR_UNKNOWN).await;
-    for stranger in strangers {
-        stranger.disconnect().await.unwrap();
+    trial.expect_fault("max_connections", NOT_DONE_OR_UNKNOWN).await;
+    for other_client in other_clients {
+        other_client.disconnect().await.unwrap();
     }
     set(&mut admin, &["SET GLOBAL max_connections = 400"]).await;
-    trial.is_left("max_connections").await;
+    trial.expect_recovery("max_connections").await;
     trial.finish().await;
 }
 
-/// Settings that a session inherits: a value under which a careless program would lose or bend
-/// something, and the one that tests start with.
+/// Settings that a session inherits, each with a value that could make a careless client lose or
+/// alter data, and with the value that tests start with.
 const ODD: &[(&str, &str, &str)] = &[
     (
         "sql_mode",
@@ -267,20 +268,20 @@ async fn odd_settings(database: &Database) {
     for (name, value, _) in odd(engine) {
         set(&mut admin, &[&format!("SET GLOBAL {name} = {value}")]).await;
     }
-    // New connections take the settings over.
+    // New connections inherit the settings.
     close_sessions(&mut admin, database).await;
-    trial.is_left("odd settings").await;
-    // Another server opens the database under them.
+    trial.expect_recovery("odd settings").await;
+    // Another server opens the database with these settings.
     let other = Setup::on(database.url()).start();
     let bundles = bundles(&trial, &other).await;
     for statement in usual(engine) {
         set(&mut admin, &[&statement]).await;
     }
     close_sessions(&mut admin, database).await;
-    trial.is_left("usual settings").await;
+    trial.expect_recovery("usual settings").await;
     for base in [&trial.server.base, &other.base] {
-        // The first one to use a connection that was closed hears so.
-        crate::store::until("reads are answered", async || {
+        // The first request to use a closed connection fails.
+        crate::store::until("reads succeed", async || {
             get(&trial.client, base, "/v1/entities/account/saver").await.unwrap().status == 200
         })
         .await;
@@ -296,14 +297,14 @@ async fn odd_settings(database: &Database) {
         listed.body
     );
     if engine == Engine::MySql {
-        statements_alone_in_the_binary_log(trial, database, &mut admin).await;
+        statement_based_binary_log(trial, database, &mut admin).await;
     } else {
         trial.finish().await;
     }
 }
 
-/// Bundles of two entity types, each followed by single commands that meet the connections that the
-/// bundles used. Returns how many there were.
+/// Sends bundles of two entity types, each followed by single commands that reuse the bundle's
+/// connections. Returns the number of bundles.
 async fn bundles(trial: &Trial, other: &Server) -> u64 {
     let count = 12;
     for number in 0..count {
@@ -348,19 +349,15 @@ async fn bundles(trial: &Trial, other: &Server) -> u64 {
     count
 }
 
-/// A binary log that holds statements takes nothing at this isolation level: no event is written,
-/// and that is told.
-async fn statements_alone_in_the_binary_log(
-    mut trial: Trial,
-    database: &Database,
-    admin: &mut Conn,
-) {
+/// A statement-based binary log accepts no writes at this isolation level. No event is written, and
+/// the server reports the fault.
+async fn statement_based_binary_log(mut trial: Trial, database: &Database, admin: &mut Conn) {
     set(admin, &["SET GLOBAL binlog_format = 'STATEMENT'"]).await;
     close_sessions(admin, database).await;
-    trial.is_told("binlog_format", NOT_DONE_OR_UNKNOWN).await;
+    trial.expect_fault("binlog_format", NOT_DONE_OR_UNKNOWN).await;
     set(admin, &["SET GLOBAL binlog_format = 'ROW'"]).await;
     close_sessions(admin, database).await;
-    trial.is_left("binlog_format").await;
+    trial.expect_recovery("binlog_format").await;
     trial.finish().await;
 }
 
@@ -378,12 +375,12 @@ export const commands = {
 };
 "#;
 
-/// Files of a new server that are written all the time and must not meet the limit, the redo log
-/// above all, are smaller than this. Those of a shared one grow with every test.
+/// On a new server, the files that are written constantly and must not reach the limit, above all
+/// the redo log, are smaller than this. On a shared server they grow with every test.
 const FILE_MAX: u64 = 36 << 20;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_disk_is_told_and_left() {
+async fn a_full_disk_is_reported_and_recovered_from() {
     for engine in [Engine::MariaDb, Engine::MySql] {
         if let Some(database) = engine.database_on_new_server().await {
             a_full_disk(&database).await;
@@ -413,7 +410,7 @@ async fn a_full_disk(database: &Database) {
         assert_eq!(answer["code"], "storage-unavailable", "{answer}\n{}", server.log());
     }
     assert_eq!(ready.told(), "503", "{ready:?}");
-    crate::store::until("there is room again", async || {
+    crate::store::until("there is disk space again", async || {
         get(&client, &server.base, "/health/ready").await.unwrap().status == 200
     })
     .await;
@@ -432,8 +429,8 @@ async fn a_full_disk(database: &Database) {
 /// How many notes one request writes.
 const NOTES: usize = 300;
 
-/// Writes notes of new entities, from a number on. Each is small enough to be kept within a page:
-/// one of the servers gives up altogether where it finds no room for more than that.
+/// Writes notes to new entities, numbered from `from`. Each fits in a page, because one of the
+/// database servers aborts if it has no space for a larger value.
 async fn write_notes(client: &reqwest::Client, base: &str, from: usize) -> Vec<Value> {
     let text = "x".repeat(3000);
     let note = |number| json!({ "entity_type": "note", "entity_id": format!("n{number}"), "command": "write", "command_id": "w", "request": { "text": text } });
@@ -449,17 +446,17 @@ async fn write_notes(client: &reqwest::Client, base: &str, from: usize) -> Vec<V
     reply.body.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
-/// No write gets to the files any more, and then all do.
+/// All writes to the files fail for a while, and then succeed again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_disk_of_an_embedded_database_is_told_and_left() {
+async fn a_full_disk_of_an_embedded_database_is_reported_and_recovered_from() {
     let folder = tempfile::tempdir().unwrap();
     let mut trial =
         Trial::start(&format!("sqlite:{}", folder.path().join("q.sqlite").display())).await;
     for _ in 0..2 {
         limit_files(trial.server.pid(), Some(4096));
-        trial.is_told("a full disk", NOT_DONE_OR_UNKNOWN).await;
+        trial.expect_fault("a full disk", NOT_DONE_OR_UNKNOWN).await;
         limit_files(trial.server.pid(), None);
-        trial.is_left("a full disk").await;
+        trial.expect_recovery("a full disk").await;
     }
     trial.finish().await;
 }

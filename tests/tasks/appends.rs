@@ -1,4 +1,4 @@
-//! What each store does with the tasks of an append.
+//! How each store applies the task changes of an append.
 
 use crate::support::place::{Place, on_each_engine};
 use quokka::core::tasks::{Cause, Effects, Firing, PendingTasks};
@@ -67,7 +67,7 @@ async fn needs_its_task(place: Place) {
     let are_pending = store.are_pending(&[call.clone(), once.clone(), tick]).await.unwrap();
     assert_eq!(are_pending, [false, true, false]);
 
-    // All of a bundle, or nothing.
+    // A bundle is atomic.
     let mut both = [
         next(store, "a", None, r#"{"tick":null}"#).await,
         next(store, other, Some(&call), "").await,
@@ -81,12 +81,12 @@ async fn needs_its_task(place: Place) {
 }
 
 on_each_engine!(
-    the_event_of_a_fired_command_needs_its_task_and_takes_it,
+    the_event_of_a_fired_command_requires_and_consumes_its_task,
     needs_its_task,
     on_vitess
 );
 
-/// However events share a commit, a store does what they would do one after another.
+/// However events are grouped into commits, the result is the same as applying them one by one.
 async fn in_any_batches(place: Place) {
     let store = &*store(&place.url()).await;
     tasks::create(store).await.unwrap();

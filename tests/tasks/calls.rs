@@ -1,4 +1,4 @@
-//! Calls of real servers to a provider of the test. docs/guides/calls.md has the promises.
+//! Outgoing calls from real servers to a mock provider. docs/guides/calls.md has the guarantees.
 
 use super::provider::Provider;
 use crate::store::until;
@@ -56,7 +56,7 @@ impl Shop {
         shop
     }
 
-    /// No try ends by itself while a test runs.
+    /// The timeout is long enough that no attempt times out during a test.
     fn section(&self, name: &str, secret: &str, more: &str) -> String {
         let url = &self.provider.url;
         format!("[calls.{name}]\nurl = '{url}'\nsecret = '{secret}'\ntimeout = '5m'\n{more}\n")
@@ -71,8 +71,8 @@ impl Shop {
         Setup { config, ..place.setup().entities(&self.folder.path().join("entities")) }
     }
 
-    /// A server whose clock can be moved. Killed, it leaves its data in TMPDIR.
-    fn throw_away_server(&self) -> Server {
+    /// A server whose clock can be moved. If it is killed, it leaves its data in TMPDIR.
+    fn temporary_server(&self) -> Server {
         let program = "echo quokka listens on $QUOKKA_URL; while kill -0 $PPID; do sleep 0.1; done";
         let mut command = Command::new(env!("CARGO_BIN_EXE_quokka"));
         command.current_dir(&self.folder).env("TMPDIR", self.folder.path());
@@ -103,7 +103,7 @@ impl Table {
     }
 
     async fn once(&self, id: &str, is_so: impl Fn(&Row) -> bool) -> Row {
-        until("the row is so", async || self.row(id).await.is_some_and(|row| is_so(&row))).await;
+        until("the row matches", async || self.row(id).await.is_some_and(|row| is_so(&row))).await;
         self.row(id).await.unwrap()
     }
 
@@ -111,8 +111,8 @@ impl Table {
         until("the row is gone", async || self.row(id).await.is_none()).await;
     }
 
-    /// Spares the test the time until the next try.
-    async fn hurry(&self, id: &str) {
+    /// Makes the next attempt due now.
+    async fn make_due(&self, id: &str) {
         assert!(tasks::take(&*self.0, &self.row(id).await.unwrap(), 0).await.unwrap());
     }
 }
@@ -131,8 +131,8 @@ async fn read(server: &Server, path: &str) -> String {
     get(&client(), &server.base, path).await.unwrap().body
 }
 
-/// What `paid` has got, each with how many milliseconds after the call that was.
-async fn heard_after(server: &Server, id: &str) -> Vec<(Value, i64)> {
+/// The outcomes that `paid` received, each with the milliseconds since the call was scheduled.
+async fn received_after(server: &Server, id: &str) -> Vec<(Value, i64)> {
     let document = read(server, &format!("/v1/entities/invoice/{id}")).await;
     let document: Value = serde_json::from_str(&document).unwrap();
     let mut all = Vec::new();
@@ -143,15 +143,15 @@ async fn heard_after(server: &Server, id: &str) -> Vec<(Value, i64)> {
     all
 }
 
-async fn heard(server: &Server, id: &str) -> Vec<Value> {
-    heard_after(server, id).await.into_iter().map(|(outcome, _)| outcome).collect()
+async fn received(server: &Server, id: &str) -> Vec<Value> {
+    received_after(server, id).await.into_iter().map(|(outcome, _)| outcome).collect()
 }
 
 async fn has_counted(server: &Server, line: &str) {
     until(line, async || read(server, "/metrics").await.lines().any(|one| one == line)).await;
 }
 
-on_each_engine!(a_call_is_signed_tried_again_and_answered_once, answered, on_vitess);
+on_each_engine!(a_call_is_signed_and_retried_and_its_response_recorded_once, answered, on_vitess);
 async fn answered(place: Place) {
     let mut shop = Shop::new("headers = 'authorization=Bearer hush'").await;
     let (server, table) = (shop.setup(&place).start(), Table::of(&place).await);
@@ -166,16 +166,17 @@ async fn answered(place: Place) {
     let row = table.once("a", |row| row.reason.is_some()).await;
     assert_eq!((row.attempts, row.reason.as_deref()), (1, Some("status 429")));
     assert!(row.due_at.unwrap() >= row.planned_at + 3_600_000, "{row:?}");
-    table.hurry("a").await;
+    table.make_due("a").await;
     assert_eq!(shop.provider.next().await.answer(201, r#"{"charge": 7}"#), id);
     table.is_done("a").await;
     assert_eq!(
-        heard(&server, "a").await,
+        received(&server, "a").await,
         [json!({"status": 201, "body": {"charge": 7}, "attempts": 2})]
     );
     has_counted(&server, r#"quokka_calls_total{to="bank",status="429"} 1"#).await;
 
-    // A no is an answer. Where its command fails, it is kept, and nobody is asked again.
+    // A 4xx is a final response. If its command fails, the response is kept and the call is not
+    // repeated.
     command(&server, "b/break", json!(true)).await;
     pay(&server, "b").await;
     assert_ne!(shop.provider.next().await.answer(402, "no funds"), id);
@@ -183,7 +184,7 @@ async fn answered(place: Place) {
     command(&server, "b/break", json!(false)).await;
     table.is_done("b").await;
     let declined = json!({"status": 402, "body": "no funds", "attempts": 1});
-    assert_eq!(heard(&server, "b").await, [declined]);
+    assert_eq!(received(&server, "b").await, [declined]);
 
     command(&server, "c/pay", json!({})).await;
     shop.provider.next().await.answer(204, "");
@@ -192,12 +193,12 @@ async fn answered(place: Place) {
     command(&server, "d/pay", json!({"then": "paid", "path": "/%2e%2e/admin"})).await;
     table.is_done("d").await;
     let refused = json!({"failed": "the path has . or .. as a part", "attempts": 0});
-    assert_eq!(heard(&server, "d").await, [refused]);
+    assert_eq!(received(&server, "d").await, [refused]);
     assert!(shop.provider.is_idle());
     assert!(!server.log().contains("hush") && !server.log().contains(SECRET), "{}", server.log());
 }
 
-on_each_engine!(what_is_cancelled_erased_or_refused_has_no_answer_recorded, unwanted);
+on_each_engine!(no_response_is_recorded_after_cancellation_erasure_or_rejection, unwanted);
 async fn unwanted(place: Place) {
     let mut shop = Shop::new("").await;
     let (server, table) = (shop.setup(&place).start(), Table::of(&place).await);
@@ -213,20 +214,20 @@ async fn unwanted(place: Place) {
     assert_eq!(table.row("refused").await, None);
 
     assert_eq!(bundle(json!([part("cancelled", "pay"), part("erased", "pay")])).await, 200);
-    let under_way = [shop.provider.next().await, shop.provider.next().await];
+    let in_flight = [shop.provider.next().await, shop.provider.next().await];
     command(&server, "cancelled/cancel", json!(null)).await;
     let erased = format!("{}/v1/entities/invoice/erased", server.base);
     assert!(send(client().delete(&erased)).await.unwrap().status < 300);
-    for request in under_way {
+    for request in in_flight {
         assert!(!request.body.contains("refused"));
         request.answer(200, "");
     }
     has_counted(&server, r#"quokka_tasks_total{outcome="dropped"} 2"#).await;
-    assert!(heard(&server, "cancelled").await.is_empty());
+    assert!(received(&server, "cancelled").await.is_empty());
     assert_eq!(send(client().get(&erased)).await.unwrap().told(), "410 erased");
     assert_eq!((table.row("cancelled").await, table.row("erased").await), (None, None));
 
-    // The answer to a call that was replaced is not taken for that of the new one.
+    // The response to a replaced call is not mistaken for that of the new one.
     pay(&server, "twice").await;
     let old = shop.provider.next().await;
     pay(&server, "twice").await;
@@ -234,7 +235,7 @@ async fn unwanted(place: Place) {
     assert_ne!(shop.provider.next().await.answer(200, "new"), old);
     table.is_done("twice").await;
     let new = json!({"status": 200, "body": "new", "attempts": 1});
-    assert_eq!(heard(&server, "twice").await, [new]);
+    assert_eq!(received(&server, "twice").await, [new]);
     assert!(shop.provider.is_idle());
 }
 
@@ -244,15 +245,16 @@ async fn interrupted(place: Place) {
     let (server, table) = (shop.setup(&place).start(), Table::of(&place).await);
     pay(&server, "a").await;
     let first = shop.provider.next().await;
-    // So the answer arrives, and its command does not run.
+    // Stop the server, so that the response arrives but its command does not run.
     server.signal(Signal::STOP);
     let stat = format!("/proc/{}/stat", server.pid());
-    until("it stands", async || std::fs::read_to_string(&stat).unwrap().contains(") T ")).await;
+    let is_stopped = async || std::fs::read_to_string(&stat).unwrap().contains(") T ");
+    until("the server is stopped", is_stopped).await;
     let id = first.answer(200, "first");
     server.kill();
     let row = table.row("a").await.unwrap();
     assert!(row.due_at.unwrap() > row.planned_at + 300_000, "{row:?}");
-    table.hurry("a").await;
+    table.make_due("a").await;
 
     let restored = Sql::plain("UPDATE quokka_log SET restored = restored + 1");
     table.0.execute(vec![restored]).await.unwrap();
@@ -264,14 +266,14 @@ async fn interrupted(place: Place) {
     assert!(shop.provider.is_idle());
 
     tasks::release(&*table.0).await.unwrap();
-    // The first attempt counts although its node never noted a response.
+    // The first attempt counts although its node never recorded a response.
     assert_eq!(shop.provider.next().await.answer(409, "in progress"), id);
     table.once("a", |row| row.reason.as_deref() == Some("status 409")).await;
-    table.hurry("a").await;
+    table.make_due("a").await;
     assert_eq!(shop.provider.next().await.answer(200, "second"), id);
     table.is_done("a").await;
     let second = json!({"status": 200, "body": "second", "attempts": 3});
-    assert_eq!(heard(&server, "a").await, [second]);
+    assert_eq!(received(&server, "a").await, [second]);
 }
 
 on_each_engine!(two_owners_make_each_call_once, two_owners);
@@ -291,12 +293,12 @@ async fn two_owners(place: Place) {
     for id in &ids {
         table.is_done(id).await;
         let own = json!({"status": 200, "body": {"of": id}, "attempts": 1});
-        assert_eq!(heard(&servers[0], id).await, [own]);
+        assert_eq!(received(&servers[0], id).await, [own]);
     }
     assert!(shop.provider.is_idle());
 }
 
-on_each_engine!(a_call_is_stuck_until_its_address_is_known_or_once_it_is_given_up, stuck);
+on_each_engine!(a_call_is_stuck_while_its_address_is_unknown_and_after_its_deadline, stuck);
 async fn stuck(place: Place) {
     let mut shop = Shop::new("").await;
     shop.configure("");
@@ -308,7 +310,7 @@ async fn stuck(place: Place) {
         assert!(row.reason.unwrap().contains("no section [calls."));
     }
 
-    // Without `then`, a no is a failure.
+    // Without `then`, a 4xx is a failure.
     let bank = shop.section("bank", &format!("{NEW_SECRET} {SECRET}"), "give_up = '1s'");
     shop.configure(&bank);
     server.signal(Signal::HUP);
@@ -374,7 +376,7 @@ async fn unnamed_calls_all_arrive_and_end_with_their_true_outcome() {
         });
     }
     table.is_done("a").await;
-    let mut outcomes = heard(&server, "a").await;
+    let mut outcomes = received(&server, "a").await;
     outcomes.sort_by_key(|outcome| outcome["status"].as_u64());
     let expected = [
         json!({"status": 200, "body": [1], "attempts": 1}),
@@ -391,10 +393,10 @@ async fn unnamed_calls_all_arrive_and_end_with_their_true_outcome() {
     let row = table.once("b", |row| row.reason.is_some()).await;
     assert!(row.due_at.unwrap() <= row.now + 2 * 3_600_000, "{row:?}");
     command(&server, "b/remove", json!(null)).await;
-    table.hurry("b").await;
+    table.make_due("b").await;
     shop.provider.next().await.answer(200, "");
     table.is_done("b").await;
-    server.has_logged("the outcome of a call is dropped").await;
+    server.has_logged("dropping the outcome of a call").await;
     let (is_whole, said) = shop.setup(&place).run(&["verify"]);
     assert!(is_whole, "{said}");
 }
@@ -428,12 +430,12 @@ async fn a_host_that_keeps_failing_gets_one_call_at_a_time() {
     }
     assert!(shop.provider.is_idle());
 
-    // Those who wait are given up at their time.
+    // Waiting calls still fail at their deadline.
     let long_ago = "UPDATE quokka_tasks SET planned_at = 1 WHERE entity_id = 'f'";
     table.0.execute(vec![Sql::plain(long_ago)]).await.unwrap();
     table.is_done("f").await;
     let failed = "not tried, since other calls to its host were failing";
-    assert_eq!(heard(&server, "f").await, [json!({"failed": failed, "attempts": 0})]);
+    assert_eq!(received(&server, "f").await, [json!({"failed": failed, "attempts": 0})]);
 
     probe.answer(200, "");
     table.is_done("probe").await;
@@ -444,7 +446,7 @@ async fn a_host_that_keeps_failing_gets_one_call_at_a_time() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_stops_records_the_answer_of_a_call_under_way() {
+async fn shutdown_records_the_response_of_a_call_in_flight() {
     let (mut shop, place) = (Shop::new("").await, Place::sqlite().unwrap());
     let server = shop.setup(&place).set("shutdown.grace", "5m").start();
     pay(&server, "a").await;
@@ -455,13 +457,13 @@ async fn a_server_that_stops_records_the_answer_of_a_call_under_way() {
     let (status, log) = server.ended().await;
     assert!(status.success(), "{log}");
     let server = shop.setup(&place).start();
-    assert_eq!(heard(&server, "a").await, [json!({"status": 200, "body": "", "attempts": 1})]);
+    assert_eq!(received(&server, "a").await, [json!({"status": 200, "body": "", "attempts": 1})]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_clock_of_a_test_runs_through_three_days_of_tries() {
+async fn the_test_clock_runs_through_three_days_of_retries() {
     let mut shop = Shop::new("").await;
-    let server = shop.throw_away_server();
+    let server = shop.temporary_server();
     pay(&server, "a").await;
     let clock = client().post(format!("{}/v1/admin/clock", server.base));
     let mut moved = Box::pin(send(clock.json(&json!({"advance": "4days"}))));
@@ -476,7 +478,9 @@ async fn the_clock_of_a_test_runs_through_three_days_of_tries() {
         }
     };
     assert_eq!(moved.status, 200, "{}", moved.body);
-    let [(outcome, after)] = &heard_after(&server, "a").await[..] else { panic!("not once") };
+    let [(outcome, after)] = &received_after(&server, "a").await[..] else {
+        panic!("expected exactly one outcome")
+    };
     assert_eq!(outcome, &json!({"failed": "status 500", "attempts": ids.len()}));
     assert_eq!(after / 3_600_000, 72);
     assert!((45..=56).contains(&ids.len()) && ids.iter().all(|id| *id == ids[0]), "{ids:?}");
@@ -487,7 +491,7 @@ async fn the_clock_of_a_test_runs_through_three_days_of_tries() {
         let events = read(&server, "/v1/entities/invoice/b/events").await;
         events.contains(r#"{"attempts":1,"body":{"id":9007199254740993},"status":200}"#)
     };
-    until("the answer is recorded as it came", is_exact).await;
+    until("the response is recorded exactly", is_exact).await;
 }
 
 #[tokio::test]

@@ -28,7 +28,7 @@ async fn set_again(place: Place) {
     let next = format!("planned_at = {}", anchor + 53 * 168 * HOUR);
     assert_eq!((pending(&place, &next).await, bells.rung("weekly", 1).await.len()), (1, 1));
 
-    // Stuck, so that each is surely overdue when it is set again.
+    // Make them stuck, so that each is certainly overdue when it is set again.
     let timers =
         [("daily", json!({"daily": "03:00", "zone": "UTC"})), ("every", json!({"every": "1day"}))];
     for (id, timer) in timers {
@@ -123,7 +123,7 @@ async fn long_names(place: Place) {
     assert_eq!(pending(&place, "1 = 1").await, 4);
 }
 
-on_each_engine!(task_names_take_ids_also_in_a_table_of_an_earlier_version, long_names, on_vitess);
+on_each_engine!(task_names_can_be_ids_even_in_a_table_of_an_earlier_version, long_names, on_vitess);
 
 const SEAT: &str = r#"export const commands = {
   expire: { creates: "if-missing", request: { type: "array" }, handle() {} },
@@ -141,10 +141,10 @@ async fn a_timer_that_cannot_run_fails_its_command_and_no_other() {
         (timer("saet", "s", "expire", json!([])), "there is no entity type saet"),
         (timer("seat", "s", "expier", json!([])), "seat has no command expier"),
         (timer("seat", "s", "look", json!([])), "seat has no command look that writes"),
-        (timer("seat", "s", "expire", json!("A1")), "does not fit the schema of seat.expire"),
-        (timer("seat", "s", "expire", Value::Null), "does not fit the schema of seat.expire"),
+        (timer("seat", "s", "expire", json!("A1")), "does not match the schema of seat.expire"),
+        (timer("seat", "s", "expire", Value::Null), "does not match the schema of seat.expire"),
         (timer("seat", &"s".repeat(21), "expire", json!([])), "at most 20 characters"),
-        (json!({"count": {"in": "1h", "request": 7}}), "does not fit the schema of bell.count"),
+        (json!({"count": {"in": "1h", "request": 7}}), "does not match the schema of bell.count"),
         (json!({"Order-7": {"in": "1h"}}), "it needs the option run"),
     ] {
         let reply = bells.send("a/change", tasks).await;
@@ -157,7 +157,7 @@ async fn a_timer_that_cannot_run_fails_its_command_and_no_other() {
     };
     let lines: String = (0..40).map(|at| format!("{}\n", line("a", "count", tasks(at)))).collect();
     let answers = bells.post("commands", "application/x-ndjson", lines).await.body;
-    assert_eq!(answers.matches("does not fit the schema").count(), 20, "{answers}");
+    assert_eq!(answers.matches("does not match the schema").count(), 20, "{answers}");
     let counts: Vec<Value> =
         bells.events("a").await.iter().map(|it| it["response"].clone()).collect();
     assert_eq!(counts, (1..=20).map(Value::from).collect::<Vec<_>>());
@@ -166,7 +166,7 @@ async fn a_timer_that_cannot_run_fails_its_command_and_no_other() {
     let bundle =
         bells.post("bundles", "application/json", json!({"commands": commands}).to_string());
     let refused = bundle.await;
-    assert!(refused.status == 422 && refused.body.contains("does not fit"), "{}", refused.body);
+    assert!(refused.status == 422 && refused.body.contains("does not match"), "{}", refused.body);
     assert_eq!(rows(&place, "bell WHERE entity_id = 'b'").await, 0);
 }
 
@@ -192,7 +192,7 @@ async fn stranded(place: Place) {
     let reloaded = bells.post("admin/handlers/reload", "application/json", "".into()).await.body;
     assert!(reloaded.contains("toLocaleString ignores its locale"), "{reloaded}");
     code.write("seat.js", &SEAT.replace("array", "object"));
-    warns_of(&["expire: the request does not fit the schema of seat.expire"]).await;
+    warns_of(&["expire: the request does not match the schema of seat.expire"]).await;
     code.write("seat.js", &SEAT.replace("expire", "end"));
     code.write("bell.js", &include_str!("timed.js").replace("count: {", "tally: {"));
     warns_of(&["2 pending tasks, such as bell/", "bell/c mail: bell has no command count"]).await;

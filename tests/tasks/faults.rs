@@ -1,4 +1,4 @@
-//! Two owners, a frozen one, a killed one, clocks that are off: a timer runs once or is cancelled.
+//! A timer runs once or is cancelled, despite two owners, a frozen or killed owner, or clock skew.
 
 use super::timed::*;
 use crate::archive::{execute, rows};
@@ -15,20 +15,20 @@ async fn runs(place: &Place) -> u64 {
     rows(place, "bell WHERE command_name = 'ring'").await
 }
 
-/// Sets so many timers, ten on each entity, that are all due an hour from now.
+/// Sets `count` timers, ten per entity, that are all due in an hour.
 async fn set_many(bells: &Bells, count: u64) {
     let timers = (0..10).map(|at| (format!("t{at}"), json!({"in": "1h", "run": "ring"})));
     let timers = Value::Object(timers.collect());
     bells.change_all((0..count / 10).map(|number| (format!("e{number}"), timers.clone()))).await;
 }
 
-/// As if the hour had passed, and `more` milliseconds.
+/// Makes all timers overdue by `more` milliseconds.
 async fn make_due(place: &Place, more: i64) {
     let due = now() - more;
     execute(place, &format!("UPDATE quokka_tasks SET planned_at = {due}, due_at = {due}")).await;
 }
 
-/// Both fire all timers, while each is cancelled or replaced at about its time.
+/// Both owners fire all timers, while each timer is cancelled or replaced around its due time.
 async fn both_fire(place: Place) {
     let code = Code::new();
     let nodes = two_owners(code.on(&place)).await;
@@ -58,7 +58,7 @@ async fn both_fire(place: Place) {
     until_pending(&place, "1 = 1", 0).await;
     assert_eq!(runs(&place).await, raced + 200);
     for number in 0..12 {
-        // The version that has set the timer which is pending, and the time of its last run.
+        // The version that set the pending timer, and the time of its last run.
         let (mut set_by, mut last) = (None, 0);
         for event in bells[0].events(&format!("r{number}")).await {
             if event["command"] == "change" {
@@ -77,7 +77,7 @@ async fn both_fire(place: Place) {
     }
 }
 
-on_each_engine!(two_owners_run_a_timer_once_and_never_after_its_cancelling, both_fire, on_vitess);
+on_each_engine!(two_owners_run_a_timer_once_and_never_after_its_cancellation, both_fire, on_vitess);
 
 /// `TEST_LONG` makes it 10,000 timers.
 async fn frozen_and_killed(place: Place) {
@@ -89,7 +89,7 @@ async fn frozen_and_killed(place: Place) {
     set_many(&Bells::at(&nodes.nodes[0].base), count).await;
     make_due(&place, 0).await;
     until("timers run", async || runs(&place).await > 0).await;
-    // A process that is frozen while it writes to SQLite keeps all others from writing.
+    // A process that is frozen during a write to SQLite blocks all other writers.
     if !matches!(place, Place::Sqlite(_)) {
         nodes.signal(1, Signal::STOP);
         nodes.agree(&[0]).await;
@@ -100,11 +100,11 @@ async fn frozen_and_killed(place: Place) {
     assert_eq!(runs(&place).await, count, "{}", nodes.logs());
 }
 
-on_each_engine!(timers_go_on_when_their_owner_is_frozen_or_killed, frozen_and_killed);
+on_each_engine!(timers_still_run_when_their_owner_is_frozen_or_killed, frozen_and_killed);
 
-/// In a static cluster, a node that is gone keeps its shards.
+/// In a static cluster, a node that is down keeps its shards.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn timers_cross_nodes_and_any_takes_what_is_overdue_by_a_minute() {
+async fn timers_cross_nodes_and_any_node_runs_those_overdue_by_a_minute() {
     let (place, code) = (Place::sqlite().unwrap(), Code::new());
     let setup = code.on(&place).set("cluster.topology", "static");
     let mut nodes = Nodes::start_knowing(vec![setup; 2], |_, setup, urls| {
@@ -114,7 +114,7 @@ async fn timers_cross_nodes_and_any_takes_what_is_overdue_by_a_minute() {
     .await;
     let bells = Bells::at(&nodes.nodes[0].base);
     set_many(&bells, 300).await;
-    // A bundle runs where it arrives, whoever owns its entities.
+    // A bundle runs on the node that receives it, whichever node owns its entities.
     let on_next = |number: u64| {
         let timer = json!({"in": 0, "on": ["bell", format!("e{}", number + 1)]});
         line(&format!("e{number}"), "change", json!({"ring": timer}))
@@ -137,7 +137,7 @@ async fn clocks_are_off(place: Place) {
         let setup = code.on(&place).env("LD_PRELOAD", library).env("FAKETIME", shift);
         let server = setup.env("FAKETIME_DONT_FAKE_MONOTONIC", "1").start();
         let bells = Bells::at(&server.base);
-        // SQLite has no clock but that of the node.
+        // SQLite uses the node's clock.
         let soon = match place {
             Place::Sqlite(_) => json!({"in": "30m", "run": "ring"}),
             _ => json!({"at": now() + 1_800_000, "run": "ring"}),

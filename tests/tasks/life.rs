@@ -1,4 +1,4 @@
-//! What erasing, deleting, the archive and a move mean for timers.
+//! How erasure, deletion, archiving, export and restore affect timers.
 
 use super::timed::*;
 use crate::archive::{archive, execute, rows, with_archive};
@@ -51,7 +51,7 @@ async fn erased_deleted_archived(place: Place) {
 
 on_each_engine!(timers_outlast_the_archive_and_end_with_their_entity, erased_deleted_archived);
 
-/// Timers are set, run and cancelled all the time while the export is made.
+/// Timers are set, run and cancelled continuously during the export.
 async fn moved(place: Place) {
     let (code, folder, old) = (Code::new(), tempfile::tempdir().unwrap(), Place::sqlite().unwrap());
     let server = code.on(&old).start();
@@ -75,7 +75,7 @@ async fn moved(place: Place) {
     let (has_imported, said) = code.on(&place).run(&["import", &file]);
     assert!(has_imported, "{said}");
 
-    // The newest event of each entity says what is pending.
+    // The newest event of each entity determines what is pending.
     let mut newest = std::collections::BTreeMap::new();
     for line in std::fs::read_to_string(&file).unwrap().lines() {
         let event: Value = serde_json::from_str(line).unwrap();
@@ -102,9 +102,9 @@ async fn moved(place: Place) {
     assert_eq!(bells.rung("w39", 1).await[0]["request"], waits["ring"]["request"]);
 }
 
-on_each_engine!(an_export_has_the_timers_that_were_pending_at_its_moment, moved, on_vitess);
+on_each_engine!(an_export_has_the_timers_that_were_pending_in_its_snapshot, moved, on_vitess);
 
-/// Timers go on, since the documents went back as well; calls were made already.
+/// Timers still run, because the documents were rolled back too. Calls may already have been sent.
 async fn restored(place: Place) {
     let code = Code::new();
     let setup = code.on(&place);
@@ -128,22 +128,22 @@ async fn restored(place: Place) {
     assert!(are_held().await);
     store::tasks::release(&*store).await.unwrap();
 
-    // A failover that has lost the run, and that the server notices by itself.
+    // A failover loses the run, and the server detects that automatically.
     execute(&place, "DELETE FROM bell WHERE version = 2").await;
     bells.ok("a/set", Value::Null).await;
-    server.has_logged("the log went back").await;
-    crate::store::until("all are told", async || {
+    server.has_logged("the log was rolled back").await;
+    crate::store::until("the rollback is recorded", async || {
         rows(&place, "quokka_log WHERE restored > 1").await == 1
     })
     .await;
     assert!(!are_held().await);
 }
 
-on_each_engine!(after_a_restore_timers_go_on_and_calls_are_held, restored);
+on_each_engine!(after_a_restore_timers_run_and_calls_are_held, restored);
 
-/// An imported copy stands for a database that went back: the same command leads to the same calls,
-/// at other times and versions. In an unrelated database they are other calls. Nobody knows their
-/// address, so they stay.
+/// An imported copy simulates a database that was rolled back: the same command leads to the same
+/// calls, at other times and versions. In an unrelated database, the calls have other ids. Their
+/// address is not configured, so they stay pending.
 async fn handled_again(copy: Place) {
     let (code, mut ids) = (Code::new(), Vec::new());
     let (original, folder) = (Place::sqlite().unwrap(), tempfile::tempdir().unwrap());
@@ -177,8 +177,4 @@ async fn handled_again(copy: Place) {
     assert!(ids[4..].iter().all(|id| !ids[..2].contains(id)), "{ids:?}");
 }
 
-on_each_engine!(
-    a_call_behind_timers_has_the_same_id_when_all_happens_again,
-    handled_again,
-    on_vitess
-);
+on_each_engine!(a_call_made_by_a_timer_has_the_same_id_after_a_rollback, handled_again, on_vitess);

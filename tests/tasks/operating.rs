@@ -1,4 +1,4 @@
-//! What operators do to tasks: lists, cancelling, running now, releasing calls, and who may.
+//! Operator actions on tasks (list, cancel, run now, release calls), and their permissions.
 
 use super::provider::Provider;
 use crate::e2e::access::new_token;
@@ -25,14 +25,14 @@ export const commands = {
   jam: { handle() { throw new Error("the bell is jammed"); } },
   tasks: { creates: "if-missing", handle: () => "my own" },
 };"#;
-/// So far ahead that nothing runs by itself.
+/// Far enough ahead that no timer becomes due.
 const LATER: &str = "100days";
 
 /// A server with the types `alarm` and `bell`.
 struct Stage {
     server: Server,
     client: reqwest::Client,
-    /// Who asks, where the server wants to know.
+    /// The bearer token, if the server requires one.
     token: String,
     place: Place,
     folder: TempDir,
@@ -124,7 +124,7 @@ impl Stage {
     }
 }
 
-/// Does to all tasks of an alarm what a day of failures would.
+/// Marks all tasks of an alarm as stuck, as a day of failures would.
 async fn make_stuck(store: &dyn Store, id: &str) {
     let entity =
         EntityKey { entity_type: EntityType::trusted("alarm"), entity_id: EntityId::trusted(id) };
@@ -134,7 +134,7 @@ async fn make_stuck(store: &dyn Store, id: &str) {
     }
 }
 
-/// Says what an operator says after a restore.
+/// Runs the statement that an operator runs after a restore.
 async fn restore(store: &dyn Store) {
     let update = Sql::plain("UPDATE quokka_log SET restored = restored + 1");
     store.execute(vec![update]).await.unwrap();
@@ -163,7 +163,7 @@ async fn operate(place: Place) {
     cancel(&stage).await;
     run_now(&stage).await;
 
-    until("the gauges show it", async || {
+    until("the gauges are updated", async || {
         stage.metric("quokka_tasks_stuck").await == 3.0
             && stage.metric("quokka_calls_held").await == 1.0
             && stage.metric("quokka_tasks_overdue_seconds").await > 0.0
@@ -181,11 +181,11 @@ async fn operate(place: Place) {
     }
     assert_eq!(provider.next().await.answer(200, ""), call["webhook_id"]);
     until("the call ends", async || stage.task("alarm/caller").await.is_null()).await;
-    assert!(provider.is_idle(), "what was cancelled while it was held is not sent");
+    assert!(provider.is_idle(), "a call that was cancelled while held is not sent");
 }
 
 async fn list(stage: &Stage) {
-    // Many are due at one moment, so pages end between tasks that only their keys tell apart.
+    // Many tasks have the same due time, so pages end between tasks that differ only in their keys.
     let at = jiff::Timestamp::now().as_millisecond() + 200 * 86_400_000;
     let (mut tied, mut bells) = (Vec::new(), Vec::new());
     for entity in ["bell/b", "alarm/b", "bell/B", "alarm/a-1", "bell/a", "alarm/a", "bell/_"] {
@@ -243,7 +243,7 @@ async fn cancel(stage: &Stage) {
     let (is_same, said) = setup.run(&["replay"]);
     assert!(is_same, "{said}");
 
-    // Whoever is told "cancelled" has stopped it, and whoever is not has come too late.
+    // A cancellation that returns 200 has stopped the timer. Any other came too late.
     for id in 0..8 {
         let entity = format!("alarm/race-{id}");
         stage.set(&entity, json!({"now": {"in": id * 3}})).await;
@@ -272,11 +272,11 @@ async fn run_now(stage: &Stage) {
     let first = planned().await;
     stage.told("POST /v1/entities/alarm/again/tasks/tick/run").await;
     until("it runs", async || stage.rung("alarm/again").await == json!(["tick"])).await;
-    assert_eq!(planned().await.duration_since(first).as_hours(), 2400, "in place of its next time");
+    assert_eq!(planned().await.duration_since(first).as_hours(), 2400, "replaces the next run");
 }
 
 #[tokio::test]
-async fn what_is_asked_wrongly_is_refused_and_a_command_may_be_named_tasks() {
+async fn invalid_requests_fail_and_a_command_may_be_named_tasks() {
     let stage = Stage::new(Place::sqlite().unwrap(), "");
     assert_eq!(stage.told("POST /v1/entities/alarm/a/tasks").await["response"], "my own");
     stage.set("alarm/a", json!({"x": {"in": LATER}})).await;
@@ -298,7 +298,7 @@ async fn what_is_asked_wrongly_is_refused_and_a_command_may_be_named_tasks() {
         assert_eq!(stage.ask(asked).await.told(), expected, "{asked}");
     }
     let forged = stage.ask("POST /v1/entities/alarm/a/CANCELLED").await;
-    assert_eq!(forged.told(), "404 unknown-command", "only an operator's cancelling has that name");
+    assert_eq!(forged.told(), "404 unknown-command", "the name is reserved for cancellations");
     assert_eq!(stage.listed("/v1/tasks?").await, ["alarm/a x"]);
     let path = &stage.told("GET /v1/openapi.json").await["paths"]["/v1/entities/alarm/{id}/tasks"];
     let ids = ["get", "post"].map(|method| path[method]["operationId"].clone());
@@ -306,7 +306,7 @@ async fn what_is_asked_wrongly_is_refused_and_a_command_may_be_named_tasks() {
 }
 
 #[tokio::test]
-async fn pages_end_early_where_tasks_are_large_or_seldom() {
+async fn pages_end_early_if_tasks_are_large_or_matches_are_rare() {
     let stage = Stage::new(Place::sqlite().unwrap(), "");
     let large = json!({"in": LATER, "request": "x".repeat(60_000)});
     for id in 0..4 {
@@ -322,7 +322,7 @@ async fn pages_end_early_where_tasks_are_large_or_seldom() {
     stage.store().await.execute(vec![Sql::plain(earlier)]).await.unwrap();
     let stuck_bells = stage.told("GET /v1/tasks?type=bell&state=stuck").await;
     assert!(stuck_bells["tasks"] == json!([]) && stuck_bells["next"].is_string());
-    says(stage.quokka("list --type bell --state stuck"), true, &["no such tasks are pending"]);
+    says(stage.quokka("list --type bell --state stuck"), true, &["no pending tasks match"]);
     let mut bells = sorted(stage.listed("/v1/tasks?type=bell&state=waiting").await);
     assert_eq!(bells.len(), 40);
     bells.dedup();
@@ -338,7 +338,7 @@ async fn the_command_line_lists_runs_cancels_and_releases() {
     make_stuck(&*store, "a").await;
     restore(&*store).await;
     says(stage.quokka("list"), true, &["alarm/a", "it broke", "bell/b", "calls are held"]);
-    says(stage.quokka("release"), true, &["calls go on"]);
+    says(stage.quokka("release"), true, &["calls released"]);
     says(stage.quokka("release"), true, &["no calls were held"]);
 
     says(stage.quokka("run alarm/a broken"), true, &["broken of alarm/a is due now"]);
@@ -346,7 +346,7 @@ async fn the_command_line_lists_runs_cancels_and_releases() {
     assert_eq!(stage.metric("quokka_task_commands_failed_total").await, 1.0);
     let stuck = says(stage.quokka("list --state stuck"), true, &["the bell is jammed"]);
     assert!(!stuck.contains("bell/b") && !stuck.contains("held"), "{stuck}");
-    says(stage.quokka("cancel alarm/a broken"), true, &["is cancelled, by version 2"]);
+    says(stage.quokka("cancel alarm/a broken"), true, &["was cancelled at version 2"]);
     says(stage.quokka("cancel alarm/a broken"), false, &["404 task-not-found"]);
     says(stage.quokka("cancel alarm broken"), false, &["type/id"]);
 
@@ -357,7 +357,7 @@ async fn the_command_line_lists_runs_cancels_and_releases() {
 }
 
 #[tokio::test]
-async fn options_are_for_readers_of_histories_and_reasons_for_operators() {
+async fn options_are_visible_to_history_readers_and_reasons_to_operators() {
     let [admin, service, operator] =
         ["admin", "service", "operator"].map(|name| new_token(name, name));
     let operators = format!("127.0.0.1:{}", crate::support::port::free());

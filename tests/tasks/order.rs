@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 const TARGETS: usize = 40;
 const HOURS: [i64; 3] = [1, 5, 9];
 
-/// Each target gets its timers from entities in other shards, and more are due than can begin.
+/// Each target gets its timers from entities in other shards, and more are due than can run at
+/// once.
 async fn after_a_pause(place: &Place, mut nodes: Nodes) {
     let bells = Bells::at(&nodes.nodes[0].base);
     bells.change_all((0..TARGETS).map(|target| (format!("t{target}"), Value::Null))).await;

@@ -1,4 +1,5 @@
-//! Whom calls go to in tests. It hands each request to the test, which answers it or does not.
+//! A mock receiver of outgoing calls. It hands each request to the test, which may or may not
+//! respond.
 
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
@@ -38,10 +39,10 @@ impl Provider {
 
     pub async fn next(&mut self) -> Request {
         let next = tokio::time::timeout(Duration::from_secs(60), self.requests.recv());
-        next.await.expect("no call comes").unwrap()
+        next.await.expect("no call arrived").unwrap()
     }
 
-    /// Whether no request has come that the test has not taken.
+    /// Whether the test has taken every request that has arrived.
     pub fn is_idle(&self) -> bool {
         self.requests.is_empty()
     }
@@ -52,7 +53,7 @@ impl Request {
         self.headers[name].to_str().unwrap()
     }
 
-    /// As docs/guides/calls.md tells receivers to.
+    /// Verifies the signature as docs/guides/calls.md describes.
     pub fn is_signed_with(&self, secret: &str) -> bool {
         let key = BASE64.decode(secret.trim_start_matches("whsec_").as_bytes()).unwrap();
         let key = hmac::Key::new(hmac::HMAC_SHA256, &key);
@@ -65,7 +66,7 @@ impl Request {
             && now.abs_diff(sent.parse().unwrap()) < 300
     }
 
-    /// Returns its `webhook-id`.
+    /// Responds to the request and returns its `webhook-id`.
     pub fn answer(self, status: u16, body: &str) -> String {
         self.answer_with((StatusCode::from_u16(status).unwrap(), body.to_owned()))
     }

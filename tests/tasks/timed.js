@@ -1,4 +1,4 @@
-// `change` sets and cancels the tasks that its request names; `ring` notes each run.
+// `change` sets and cancels the tasks that its request names; `ring` records each run.
 const change = (tasks, context) => {
   for (const [name, options] of Object.entries(tasks ?? {})) {
     if (options === null) context.cancel(name);

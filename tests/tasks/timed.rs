@@ -1,4 +1,4 @@
-//! Entities of the type `bell`, which do with timers what they are told.
+//! The entity type `bell`, which sets and cancels the tasks that a request describes.
 
 use crate::archive::rows;
 use crate::e2e::load::history;
@@ -7,7 +7,7 @@ use crate::support::place::Place;
 use crate::support::quokka::{Reply, Setup, client, post, send};
 use serde_json::{Value, json};
 
-/// The folder with its module.
+/// The directory that contains the module.
 pub struct Code(tempfile::TempDir);
 
 impl Code {
@@ -27,7 +27,7 @@ impl Code {
     }
 }
 
-/// Asks one node.
+/// A client for one node.
 pub struct Bells(reqwest::Client, String);
 
 impl Bells {
@@ -50,7 +50,7 @@ impl Bells {
         send(request.body(body)).await.unwrap()
     }
 
-    /// Changes the tasks of entities by one stream.
+    /// Changes the tasks of several entities in one bulk request.
     pub async fn change_all(&self, changes: impl Iterator<Item = (String, Value)>) {
         let lines: Vec<String> =
             changes.map(|(id, tasks)| format!("{}\n", line(&id, "change", tasks))).collect();
@@ -62,7 +62,7 @@ impl Bells {
         history(&self.0, &self.1, &format!("bell/{id}")).await
     }
 
-    /// The events of `ring`, once there are so many.
+    /// Waits until there are at least `count` events of `ring`, and returns them.
     pub async fn rung(&self, id: &str, count: usize) -> Vec<Value> {
         let mut rung = Vec::new();
         until(&format!("{id} has rung {count} times"), async || {
@@ -80,7 +80,7 @@ pub fn line(id: &str, command: &str, request: Value) -> Value {
     json!({"entity_type": "bell", "entity_id": id, "command": command, "request": request})
 }
 
-/// How many tasks there are for which a condition holds.
+/// The number of tasks that match an SQL condition.
 pub async fn pending(place: &Place, condition: &str) -> u64 {
     rows(place, &format!("quokka_tasks WHERE {condition}")).await
 }
@@ -96,7 +96,7 @@ pub fn committed_at(event: &Value) -> i64 {
     time.as_millisecond()
 }
 
-/// What `context.task` and `context.now` were in a run.
+/// A field of `context.task`, or `context.now`, as a run saw it.
 pub fn seen(event: &Value, member: &str) -> i64 {
     event["response"][member].as_i64().unwrap_or_else(|| panic!("{event}"))
 }

@@ -1,4 +1,4 @@
-//! What handlers can ask for.
+//! The timers that handlers can schedule.
 
 use super::timed::*;
 use crate::archive::execute;
@@ -29,11 +29,11 @@ async fn own_and_other(place: Place) {
     assert_eq!((&rung["response"]["caller"], rung.get("tasks")), (&Value::Null, None));
     assert_eq!(pending(&place, "name = 'ring'").await, 0);
 
-    // The same name replaces, and a time that has passed is now.
+    // The same name replaces a timer, and a time in the past is due immediately.
     bells.ok("a/change", json!({"later": {"at": "2020-01-01T00:00:00Z", "run": "ring"}})).await;
     assert_eq!(seen(&bells.rung("a", 2).await[1], "planned"), 1_577_836_800_000);
 
-    // Some of these are on another server of the database than their setter.
+    // Some of these are on a different database server than the entity that sets the timer.
     let others: Vec<String> = (0..6).map(|number| format!("o{number}")).collect();
     bells.change_all(others.iter().map(|id| (id.clone(), Value::Null))).await;
     let on = |id: &String| (id.clone(), json!({"in": 0, "on": ["bell", id], "run": "ring"}));
@@ -42,7 +42,7 @@ async fn own_and_other(place: Place) {
         assert_eq!(bells.rung(id, 1).await[0]["response"]["name"], **id);
     }
 
-    // A rejection is an answer, and ends the timer.
+    // A rejection is a final outcome, and ends the timer.
     bells.ok("b/change", json!({"ring": {"in": 0, "request": {"refuse": true}}})).await;
     assert_eq!(bells.rung("b", 1).await[0]["rejected"], true);
     assert_eq!(bells.send("b/refuse", json!({"ring": {"in": "1h"}})).await.status, 422);
@@ -68,7 +68,11 @@ async fn own_and_other(place: Place) {
     assert_eq!(pending(&place, "name = 'ring'").await, 1);
 }
 
-on_each_engine!(a_timer_runs_its_command_once_here_or_on_another_entity, own_and_other, on_vitess);
+on_each_engine!(
+    a_timer_runs_its_command_once_on_its_own_or_another_entity,
+    own_and_other,
+    on_vitess
+);
 
 async fn repeated(place: Place) {
     let code = Code::new();
@@ -106,7 +110,11 @@ async fn repeated(place: Place) {
     assert!(is_same, "{said}");
 }
 
-on_each_engine!(a_repeated_timer_keeps_its_beat_and_runs_once_after_a_pause, repeated, on_vitess);
+on_each_engine!(
+    a_repeating_timer_keeps_its_schedule_and_runs_once_after_a_pause,
+    repeated,
+    on_vitess
+);
 
 async fn failing(place: Place) {
     let code = Code::new();
@@ -126,8 +134,8 @@ async fn failing(place: Place) {
     }
     bells.ok("b/set", Value::Null).await;
     bells.ok("a/change", json!({"lost": null})).await;
-    // As if it had failed for a day. A try that is under way may count on from before.
-    crate::store::until("it is stuck", async || {
+    // As if it had failed for a day. An attempt in flight may overwrite the count, so repeat this.
+    crate::store::until("the task is stuck", async || {
         execute(&place, "UPDATE quokka_tasks SET attempts = 35 WHERE attempts < 35").await;
         pending(&place, "name = 'ring' AND due_at IS NULL").await == 1
     })
@@ -142,7 +150,7 @@ async fn failing(place: Place) {
     assert_eq!((bells.rung("a", 1).await.len(), bells.rung("b", 1).await.len()), (1, 1));
 }
 
-on_each_engine!(a_command_that_fails_is_tried_again_and_never_given_up_silently, failing);
+on_each_engine!(a_failing_command_is_retried_and_never_dropped_silently, failing);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_task_is_checked_and_copied_when_it_is_set() {
@@ -151,7 +159,7 @@ async fn a_task_is_checked_and_copied_when_it_is_set() {
     let bells = Bells::at(&server.base);
     bells.ok("a/set", json!({"kept": {"count": 0}, "pad": "x".repeat(100_000)})).await;
     for (command, tasks, said) in [
-        ("change", json!({"ring": {"delay": 5}}), "there is no option delay"),
+        ("change", json!({"ring": {"delay": 5}}), "unknown option delay"),
         ("change", json!({"rang": {"in": 5}}), "bell has no command rang"),
         ("change", json!({"look": {"in": 5}}), "bell has no command look that writes"),
         ("change", json!({"ring": 5}), "schedule takes a name and says when"),

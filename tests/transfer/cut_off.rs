@@ -1,4 +1,4 @@
-//! Exports and imports that are killed, and gone on with.
+//! Exports and imports that are interrupted and resumed.
 
 use super::*;
 use crate::archive::{execute, rows};
@@ -7,7 +7,7 @@ use crate::support::place::on_each_engine;
 use std::io::Write;
 use std::process::{Command, Stdio};
 
-on_each_engine!(complete_import_where_an_import_is_killed_and_goes_on, import_killed);
+on_each_engine!(complete_import_when_an_import_is_killed_and_resumed, import_killed);
 
 fn importer(setup: &Setup) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quokka"));
@@ -15,7 +15,7 @@ fn importer(setup: &Setup) -> Command {
     command
 }
 
-/// From the standard input, which cannot be checked beforehand.
+/// Imports from standard input, which cannot be validated in advance.
 pub fn import_piped(setup: &Setup, file: &str) -> (bool, String) {
     let output = importer(setup).stdin(std::fs::File::open(file).unwrap()).output().unwrap();
     (output.status.success(), String::from_utf8(output.stderr).unwrap())
@@ -39,23 +39,25 @@ async fn import_killed(place: Place) {
     importing.wait().unwrap();
     assert!((1..600).contains(&rows(&place, "note").await));
 
-    assert!(new.try_start().err().unwrap().contains("the import of its events has not ended"));
-    says(new.run(&["check"]), false, &["has not ended"]);
-    says(new.run(&["export", "--to", &folder.path("half")]), false, &["has not ended"]);
+    let log = new.try_start().err().unwrap();
+    assert!(log.contains("the import of its events has not finished"), "{log}");
+    says(new.run(&["check"]), false, &["has not finished"]);
+    says(new.run(&["export", "--to", &folder.path("half")]), false, &["has not finished"]);
     drop(folder.on(&other).start());
     let foreign = folder.export(&folder.on(&other), "other.jsonl", &[]);
-    says(new.run(&["import", &foreign]), false, &["an import of another export has not ended"]);
+    says(new.run(&["import", &foreign]), false, &["the import of another export has not finished"]);
     says(new.run(&["import", &earlier]), false, &["has more events than this export"]);
-    // A later export goes on with it, also where somebody was erased whose rows are there.
+    // A later export resumes the import, even if an entity with imported rows has been erased
+    // since.
     let first: Value = serde_json::from_str(text.lines().nth(1).unwrap()).unwrap();
     erase(&server, &format!("note/{}", first["entity_id"].as_str().unwrap())).await;
     let later = folder.export(&old, "later.jsonl.zst", &[]);
     let shift = |by: i32| format!("UPDATE note SET handled_at = handled_at + {by} WHERE shard = 1");
     execute(&place, &shift(1)).await;
-    says(new.run(&["import", &later]), false, &["note/1", "has other events there"]);
+    says(new.run(&["import", &later]), false, &["note/1", "has different events"]);
     execute(&place, &shift(-1)).await;
     execute(&place, "UPDATE note SET shard = 9 WHERE shard = 1 AND event_id = 2").await;
-    says(new.run(&["import", &later]), false, &["note/1", "has other events there"]);
+    says(new.run(&["import", &later]), false, &["note/1", "has different events"]);
     execute(&place, "UPDATE note SET shard = 1 WHERE shard = 9").await;
     says(import_piped(&new, &later), true, &["imported 601 events", "an earlier run had written"]);
     assert_eq!(event_lines(&folder.export(&new, "back.jsonl", &[])), event_lines(&later));
@@ -63,18 +65,18 @@ async fn import_killed(place: Place) {
 }
 
 #[test]
-fn what_a_pipe_has_brought_damaged_is_not_taken_for_imported() {
+fn corrupt_data_from_a_pipe_does_not_count_as_imported() {
     let (folder, whole) = (Folder::new(), "tests/samples/export-1.jsonl");
     for (old, new) in [("\"response\":2,", "\"response\":7,"), ("\"count\":1,", "\"count\":7,")] {
         let place = sqlite();
         std::fs::write(folder.path("changed"), text_of(whole).replacen(old, new, 1)).unwrap();
         says(import_piped(&place.setup(), &folder.path("changed")), false, &["checksum"]);
-        says(place.setup().run(&["import", whole]), false, &["note/4", "has other events there"]);
+        says(place.setup().run(&["import", whole]), false, &["note/4", "has different events"]);
     }
 }
 
 #[tokio::test]
-async fn an_import_does_not_end_where_the_database_has_lost_rows_meanwhile() {
+async fn an_import_fails_if_the_database_loses_rows_during_it() {
     let (place, text) = (sqlite(), text_of("tests/samples/export-1.jsonl"));
     let (most, last) = text.split_at(text.rfind("{\"events\"").unwrap());
     let mut command = importer(&place.setup());
@@ -90,7 +92,7 @@ async fn an_import_does_not_end_where_the_database_has_lost_rows_meanwhile() {
 }
 
 #[tokio::test]
-async fn an_export_goes_on_from_its_last_whole_piece_up_to_the_log_of_today() {
+async fn an_export_resumes_from_its_last_complete_frame_up_to_the_current_log() {
     let (folder, source) = (Folder::new(), sqlite());
     let setup = folder.on(&source);
     let server = setup.start();
@@ -98,28 +100,28 @@ async fn an_export_goes_on_from_its_last_whole_piece_up_to_the_log_of_today() {
     let file = folder.export(&setup, "all.jsonl.zst", &[]);
     let (whole, part) = (std::fs::read(&file).unwrap(), format!("{file}.part"));
     make_notes(&server, 2500..2510).await;
-    let go_on = |left: &[u8], expected: &[String]| {
+    let resume = |left: &[u8], expected: &[String]| {
         std::fs::write(&part, left).unwrap();
         let printed = says(setup.run(&["export", "--to", &file]), true, &[]);
         assert!(event_lines(&file) == expected && !Path::new(&part).exists());
-        printed.contains("going on behind")
+        printed.contains("resuming after")
     };
     let expected = event_lines(&folder.export(&setup, "expected.jsonl", &[]));
     let most = &whole[..whole.len() * 3 / 4];
     let torn = [most, &[0; 5000]].concat();
-    for (left, goes_on) in [(&whole[..20], false), (most, true), (&whole, true), (&torn, true)] {
-        assert_eq!(go_on(left, &expected), goes_on, "{} of {} bytes", left.len(), whole.len());
+    for (left, resumes) in [(&whole[..20], false), (most, true), (&whole, true), (&torn, true)] {
+        assert_eq!(resume(left, &expected), resumes, "{} of {} bytes", left.len(), whole.len());
     }
     says(folder.on(&sqlite()).run(&["import", &file]), true, &["imported 2510 events"]);
 
-    // It would notice, and say so in the database.
+    // A running server would detect the change and record a rollback in the database.
     drop(server);
     for (change, back) in [("+ 1", false), ("- 1", true)] {
         execute(&source, &format!("UPDATE note SET handled_at = handled_at {change}")).await;
         let expected = event_lines(&folder.export(&setup, "expected.jsonl", &[]));
-        assert_eq!(go_on(most, &expected), back, "only what the log still has is kept");
+        assert_eq!(resume(most, &expected), back, "only events that match the log are kept");
     }
     erase(&setup.start(), "note/n0").await;
     let expected = event_lines(&folder.export(&setup, "expected.jsonl", &[]));
-    assert!(!go_on(most, &expected), "what was left may hold who was erased");
+    assert!(!resume(most, &expected), "the partial file may contain the erased entity");
 }

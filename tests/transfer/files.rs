@@ -1,10 +1,10 @@
-//! What files hold, and which are refused.
+//! The contents of export files, and the files that cannot be imported.
 
 use super::*;
 use crate::archive::{archive, execute, with_archive};
 use std::os::unix::fs::PermissionsExt;
 
-/// Each format that was ever written has such a file.
+/// Every released export format has a sample file like this.
 const FORMAT_1: &str = "tests/samples/export-1.jsonl";
 
 #[tokio::test]
@@ -20,7 +20,7 @@ async fn a_stored_export_is_imported() {
 }
 
 #[test]
-fn nothing_is_written_of_a_file_that_is_not_whole() {
+fn nothing_is_imported_from_an_incomplete_or_invalid_file() {
     let (folder, place) = (Folder::new(), sqlite());
     let text = text_of(FORMAT_1);
     let lines: Vec<&str> = text.split_inclusive('\n').collect();
@@ -29,19 +29,19 @@ fn nothing_is_written_of_a_file_that_is_not_whole() {
     let with = |old: &str, new: &str| text.replacen(old, new, 1).into_bytes();
     let compressed = zstd::encode_all(text.as_bytes(), 0).unwrap();
     for (bytes, expected) in [
-        (Vec::new(), "it is empty"),
-        (b"id,name\n1,Ann\n".to_vec(), "`quokka send` takes data from elsewhere"),
-        (without(lines.len() - 1), "cut off"),
-        (text.as_bytes()[..text.len() / 2].to_vec(), "cut off"),
-        (compressed[..compressed.len() - 5].to_vec(), "cut off"),
-        (without(second), "has event 3 in the place of 2"),
-        (without(lines.len() - 2), "checksum does not fit"),
-        (with("\"two\"", "\"ten\""), "checksum does not fit"),
+        (Vec::new(), "the export is empty"),
+        (b"id,name\n1,Ann\n".to_vec(), "use `quokka send` to load other data"),
+        (without(lines.len() - 1), "is truncated"),
+        (text.as_bytes()[..text.len() / 2].to_vec(), "is truncated"),
+        (compressed[..compressed.len() - 5].to_vec(), "is truncated"),
+        (without(second), "has event 3 instead of 2"),
+        (without(lines.len() - 2), "checksum mismatch"),
+        (with("\"two\"", "\"ten\""), "checksum mismatch"),
         (with("\"entity_type\":\"note\"", "\"entity_type\":\"no`te\""), "is damaged"),
         (with("\"type\":\"note\"", "\"type\":\"quokka_meta\""), "is damaged"),
-        (with("\"quokka_export\":1", "\"quokka_export\":3"), "needs a program as new as that"),
-        (with("\"schema\":6", "\"schema\":600"), "needs a program as new as that"),
-        (text.repeat(2).into_bytes(), "goes on behind its last line"),
+        (with("\"quokka_export\":1", "\"quokka_export\":3"), "requires that version or a later"),
+        (with("\"schema\":6", "\"schema\":600"), "requires that version or a later"),
+        (text.repeat(2).into_bytes(), "unexpected data after the end of the export"),
     ] {
         std::fs::write(folder.path("file"), bytes).unwrap();
         says(folder.on(&place).run(&["import", &folder.path("file")]), false, &[expected]);
@@ -53,7 +53,7 @@ fn nothing_is_written_of_a_file_that_is_not_whole() {
 }
 
 #[tokio::test]
-async fn a_person_gets_whole_states_of_their_entities_and_nothing_of_others() {
+async fn an_export_of_entities_has_their_full_states_and_no_other_data() {
     let (folder, place) = (Folder::new(), sqlite());
     let setup = with_archive(folder.on(&place), Path::new(&folder.path("archive")));
     let server = setup.start();
@@ -72,21 +72,21 @@ async fn a_person_gets_whole_states_of_their_entities_and_nothing_of_others() {
     assert!(!text.contains("bob") && !text.contains("secret"), "{text}");
     assert_eq!(std::fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
     says(setup.run(&["export", "note/ann", "user/ann"]), true, &[&text, "exported 4 events"]);
-    says(folder.on(&sqlite()).run(&["import", &file]), false, &["single entities"]);
+    says(folder.on(&sqlite()).run(&["import", &file]), false, &["individual entities"]);
     for (what, expected) in [
         (&["note/gone"][..], "note/gone was erased"),
         (&["note/ann", "note/nobody"], "note/nobody has no events"),
         (&["notes"], "has no entity type notes"),
         (&["note", "user/ann"], "either types or entities"),
-        (&["all.jsonl.zst"], "--to names the file"),
-        (&["--to", &folder.path("entities")], "--to takes a file"),
+        (&["all.jsonl.zst"], "use --to for the output file"),
+        (&["--to", &folder.path("entities")], "--to requires a file"),
     ] {
         says(setup.run(&[&["export"], what].concat()), false, &[expected]);
     }
 }
 
 #[test]
-fn no_database_is_guessed_where_another_may_be_meant() {
+fn an_ambiguous_database_must_be_specified() {
     let folder = Folder::new();
     let sample = std::fs::canonicalize(FORMAT_1).unwrap().display().to_string();
     let run = |arguments: &[&str]| {
@@ -96,7 +96,7 @@ fn no_database_is_guessed_where_another_may_be_meant() {
     };
     let (of_dev, served) = ("sqlite:.quokka/quokka.sqlite", "sqlite:quokka-data/quokka.sqlite");
     std::fs::write(folder.path("quokka.toml"), "").unwrap();
-    says(run(&["import", &sample]), false, &["name the new database"]);
+    says(run(&["import", &sample]), false, &["specify the new database"]);
     says(run(&["import", &sample, "--storage", of_dev]), true, &[]);
     says(run(&["export"]), true, &[of_dev]);
     says(run(&["export", "--config", "quokka.toml"]), false, &["no file quokka-data/"]);
@@ -106,7 +106,7 @@ fn no_database_is_guessed_where_another_may_be_meant() {
 }
 
 #[tokio::test]
-async fn a_log_with_a_hole_makes_no_file() {
+async fn a_log_with_a_gap_produces_no_file() {
     let (folder, place) = (Folder::new(), sqlite());
     says(folder.on(&place).run(&["import", FORMAT_1]), true, &[]);
     execute(&place, "DELETE FROM note WHERE command_id = 'c2'").await;

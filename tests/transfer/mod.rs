@@ -13,7 +13,7 @@ use std::path::Path;
 const RULES: &str = "export const unique = { name: (state) => state.name };
 export const reshape = [(state) => { state.reshaped = (state.reshaped ?? 0) + 1; }];";
 
-/// The types `note` and `user`, and room for files.
+/// A directory with the types `note` and `user`, which also holds export files.
 struct Folder(tempfile::TempDir);
 
 impl Folder {
@@ -39,7 +39,7 @@ impl Folder {
         place.setup().entities(Path::new(&self.path("entities"))).set("storage.shards", "6")
     }
 
-    /// Exports to a file of this name; its path.
+    /// Exports to a file with this name and returns its path.
     fn export(&self, setup: &Setup, name: &str, what: &[&str]) -> String {
         let path = self.path(name);
         says(setup.run(&[&["export", "--to", &path], what].concat()), true, &["exported"]);
@@ -93,7 +93,7 @@ async fn bundle(client: &reqwest::Client, server: &Server, notes: [&str; 2], id:
     send(request.json(&json!({ "commands": commands }))).await.unwrap()
 }
 
-/// Makes notes of these numbers, each an event of more than a kilobyte.
+/// Creates the notes with these numbers, each with one event of more than a kilobyte.
 async fn make_notes(server: &Server, numbers: std::ops::Range<usize>) {
     let line = |number| {
         let note = format!("n{number}");

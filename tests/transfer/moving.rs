@@ -1,4 +1,4 @@
-//! What is the same after a move.
+//! What an export and import to another database preserves.
 
 use super::*;
 use crate::archive::{archive, execute, feed, with_archive};
@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 on_each_engine!(original_response_holds_across_a_move_from_sqlite, moved, on_vitess);
-on_each_engine!(an_export_beside_bundles_has_all_of_each_or_nothing, beside_bundles);
+on_each_engine!(an_export_during_bundles_contains_no_partial_bundle, during_bundles);
 
-/// Commands of every kind; what each is answered.
+/// Sends commands of every kind and returns their responses.
 async fn ask(server: &Server, rounds: std::ops::Range<u32>) -> Vec<Reply> {
     let mut replies = Vec::new();
     for round in rounds {
@@ -34,7 +34,7 @@ async fn sorted_feed(server: &Server) -> Vec<String> {
     events
 }
 
-/// What a follower asks next who has read all notes.
+/// The next request of a feed consumer that has read all notes.
 async fn end_of_feed(server: &Server) -> String {
     let page = read(server, "/v1/feed?types=note&limit=1000").await.json();
     format!("/v1/feed?types=note&since={}", page["next_batch"].as_str().unwrap())
@@ -68,17 +68,18 @@ async fn moved(place: Place) {
     drop(server);
 
     let new = folder.on(&place);
-    assert_eq!(before.len(), 44, "the two of the erased note are in no feed");
+    assert_eq!(before.len(), 44, "the feed omits the two events of the erased note");
     says(place.setup().run(&["import", &file]), true, &["46 events of 2 types", "shards = 6"]);
-    says(new.run(&["import", &file]), false, &["it has note, user already"]);
+    says(new.run(&["import", &file]), false, &["already has note, user,"]);
     says(
         new.run(&["verify", "--against", &saved]),
         true,
-        &["beginning of this one\n", "no faults"],
+        &["prefix of the current log\n", "no faults"],
     );
     assert_eq!(event_lines(&folder.export(&new, "back.jsonl", &[])), event_lines(&file));
     folder.give_users("");
-    assert!(new.try_start().err().unwrap().contains("reshape is shorter than the list in force"));
+    let log = new.try_start().err().unwrap();
+    assert!(log.contains("reshape has fewer functions than the active one"), "{log}");
     folder.give_users(RULES);
     let server = new.start();
     for (first, again) in first.iter().zip(ask(&server, 0..8).await) {
@@ -99,7 +100,7 @@ async fn moved(place: Place) {
     }
 }
 
-async fn beside_bundles(place: Place) {
+async fn during_bundles(place: Place) {
     let folder = Folder::new();
     let setup = folder.on(&place).set("storage.shards", "300");
     let (server, client) = (setup.start(), client());
@@ -131,7 +132,7 @@ async fn beside_bundles(place: Place) {
 }
 
 #[tokio::test]
-async fn a_type_comes_into_a_database_whose_servers_have_others() {
+async fn a_type_is_imported_while_servers_serve_other_types() {
     let (folder, source, target) = (Folder::new(), sqlite(), sqlite());
     let server = folder.on(&source).start();
     let first = command(&server, "user/ann/make", "c", json!({"name": "ann"})).await;
@@ -145,12 +146,12 @@ async fn a_type_comes_into_a_database_whose_servers_have_others() {
 
     let (text, half) = (text_of(&file), folder.path("half.jsonl"));
     std::fs::write(&half, &text[..text.len() - 10]).unwrap();
-    says(cut_off::import_piped(&setup, &half), false, &["cut off"]);
+    says(cut_off::import_piped(&setup, &half), false, &["is truncated"]);
     drop(setup.start());
     folder.give_users(RULES);
     let reload = || send(client().post(format!("{}/v1/admin/handlers/reload", server.base)));
     assert_eq!(reload().await.unwrap().status, 503);
-    assert!(setup.try_start().err().unwrap().contains("the import of user has not ended"));
+    assert!(setup.try_start().err().unwrap().contains("the import of user has not finished"));
 
     says(setup.run(&["import", &file]), true, &["imported 1 event of 1 type "]);
     assert_eq!(reload().await.unwrap().status, 200);
@@ -160,11 +161,11 @@ async fn a_type_comes_into_a_database_whose_servers_have_others() {
     assert_eq!(command(&server, "user/bob/make", "c", json!({"name": "ann"})).await.status, 422);
     assert_eq!(command(&setup.start(), "note/own/add", "c", json!("")).await.body, own.body);
     execute(&target, "DROP TABLE user").await;
-    says(setup.run(&["import", &file]), false, &["it has user already"]);
+    says(setup.run(&["import", &file]), false, &["already has user,"]);
 }
 
 #[tokio::test]
-async fn who_was_erased_during_an_export_is_wholly_erased_by_its_import() {
+async fn an_entity_erased_during_an_export_is_fully_erased_by_the_import() {
     let (folder, source, target) = (Folder::new(), sqlite(), sqlite());
     let server = folder.on(&source).start();
     for id in ["c1", "c2", "c3"] {

@@ -1,4 +1,4 @@
-//! Queries and documents as server-sent events.
+//! Live queries and rows as server-sent events.
 
 use super::served::{command, keys, with_views};
 use super::sinks::module;
@@ -20,7 +20,7 @@ fn request(server: &Server, path: &str) -> RequestBuilder {
     client().get(format!("{}/v1/views/{path}", server.base)).timeout(Duration::from_secs(120))
 }
 
-/// The next answer; null where the stream has come to its end.
+/// The next result, or null if the stream has ended.
 async fn next(stream: &mut Stream) -> Value {
     while let Some(block) = stream.block().await {
         if let Some(data) = block.strip_prefix("data: ") {
@@ -30,16 +30,16 @@ async fn next(stream: &mut Stream) -> Value {
     Value::Null
 }
 
-/// Opens an account; what waits for that in a query.
+/// Opens an account and returns the query parameters that wait for that event.
 async fn open(server: &Server, id: &str, owner: &str, amount: u64) -> String {
     let request = json!({ "owner": owner, "amount": amount });
     let answer = command(server, &format!("account/{id}/open"), &request).await;
     format!("min={}&wait=60s", answer["token"].as_str().unwrap())
 }
 
-/// On the node that updates a view and on another one, wherever its documents are.
+/// Covers the node that updates the view and another node, with the rows in different sinks.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_list_is_followed_as_documents_come_move_and_go() {
+async fn a_live_query_updates_as_rows_are_added_reordered_and_removed() {
     let search = SinkServer::opensearch().or_else(|| SinkServer::search().map(Arc::new));
     let (Some(place), Some(search)) = (Place::on(Engine::MariaDb).await, search) else { return };
     let views = tempfile::tempdir().unwrap();
@@ -64,7 +64,7 @@ async fn a_list_is_followed_as_documents_come_move_and_go() {
         }
     };
     all_see(&["a"]).await;
-    // What changes nothing of the answer is no event.
+    // A change that does not affect the result sends no event.
     open(server, "other", "eve", 99).await;
     open(server, "b", "bob", 21).await;
     all_see(&["b", "a"]).await;
@@ -78,7 +78,7 @@ async fn a_list_is_followed_as_documents_come_move_and_go() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn documents_and_sums_are_followed_through_a_new_version_of_the_view() {
+async fn live_rows_and_sums_survive_a_new_version_of_the_view() {
     let (place, views) = (Place::sqlite().unwrap(), tempfile::tempdir().unwrap());
     module(views.path(), "kept", "database");
     let server = with_views(place.setup(), views.path()).set("feed.followers_max", "2").start();
@@ -100,7 +100,7 @@ async fn documents_and_sums_are_followed_through_a_new_version_of_the_view() {
     };
     open(&server, "a", "bob", 7).await;
     both_see(7).await;
-    // The columns have other places then.
+    // The new column shifts the positions of the others.
     let file = views.path().join("kept.js");
     let text =
         std::fs::read_to_string(&file).unwrap().replace("columns: {", "columns: { a: 'json',");
@@ -111,9 +111,9 @@ async fn documents_and_sums_are_followed_through_a_new_version_of_the_view() {
     assert_eq!(next(&mut sum).await, Value::Null);
 }
 
-/// Those who ask the same share answers only where they may see the same.
+/// Identical subscriptions share results only if their callers may see the same rows.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn customers_follow_their_own_documents_while_their_tokens_hold() {
+async fn customers_follow_their_own_rows_while_their_tokens_are_valid() {
     let (place, folder) = (Place::sqlite().unwrap(), tempfile::tempdir().unwrap());
     module(folder.path(), "kept", "database");
     let role = "[auth.roles.customer]\nrules = ['command:account.*', 'view:kept.owner']\nentity = '{sub}'\n";
@@ -144,9 +144,9 @@ async fn customers_follow_their_own_documents_while_their_tokens_hold() {
     assert_eq!((next(&mut eves_list).await, next(&mut not_hers).await), (Value::Null, Value::Null));
 }
 
-/// Clients are not left to take an old answer for the newest.
+/// Otherwise clients would mistake a stale result for the current one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn streams_are_cut_off_when_their_sink_hangs() {
+async fn streams_are_aborted_when_their_sink_hangs() {
     let (Some(place), Some(redis)) = (Place::sqlite(), SinkServer::redis()) else { return };
     let views = tempfile::tempdir().unwrap();
     module(views.path(), "cached", "cache");

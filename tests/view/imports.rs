@@ -5,7 +5,7 @@ use crate::support::place::Place;
 use serde_json::json;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_view_imports_from_the_folder_of_entity_types_and_from_no_other() {
+async fn a_view_can_import_from_the_entities_directory_but_no_other() {
     for (views, up) in [("views", ".."), ("read/lists", "../..")] {
         let (place, folder) = (Place::sqlite().unwrap(), tempfile::tempdir().unwrap());
         let write = |name: &str, text: &str| {
@@ -29,7 +29,7 @@ async fn a_view_imports_from_the_folder_of_entity_types_and_from_no_other() {
         import_from("types/lib/money.js");
         let setup = place.setup().entities(&folder.path().join("types"));
         let setup = with_views(setup, &folder.path().join(views));
-        // A change of what it imports has it built anew.
+        // Changing an imported file rebuilds the view.
         for (rate, cents) in [(100, 300), (10, 30)] {
             write("types/lib/rate.js", &format!("export default {rate};"));
             let server = setup.start();

@@ -1,4 +1,4 @@
-//! Views on real servers: the conformance suite of sinks, and whole servers with views.
+//! Views on real servers: the conformance suite for sinks, and end-to-end tests.
 
 mod followed;
 mod imports;

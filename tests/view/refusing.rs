@@ -1,4 +1,4 @@
-//! Sinks that are there, and refuse something.
+//! Sinks that are reachable but fail some requests.
 
 use super::served::{admin, command, keys, until, view, with_views};
 use super::sinks::module;
@@ -21,7 +21,7 @@ fn bad_request(kind: &str) -> (u16, String) {
     (400, json!({ "error": { "type": kind, "reason": "no" }, "status": 400 }).to_string())
 }
 
-/// What Elasticsearch 8 and 9 refuse, and the stand-in takes.
+/// Fails the requests that Elasticsearch 8 and 9 reject but the mock server accepts.
 pub fn as_elasticsearch(request: &Parts, body: &[u8]) -> Option<(u16, String)> {
     let takes_no_body = request.uri.path().ends_with("/_refresh")
         || ["GET", "DELETE"].contains(&request.method.as_str());
@@ -36,7 +36,7 @@ fn serve(place: &Place, views: &Path, kind: &str, url: &str) -> Server {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_index_that_cannot_be_deleted_is_not_forgotten() {
+async fn an_index_that_cannot_be_deleted_blocks_erasure_until_it_is_gone() {
     let (Some(place), Some(search)) = (Place::sqlite(), SinkServer::search()) else { return };
     let is_busy = Arc::new(AtomicBool::new(true));
     let refuses = is_busy.clone();
@@ -60,7 +60,7 @@ async fn an_index_that_cannot_be_deleted_is_not_forgotten() {
     assert_eq!(status("/quokka-found-1/_doc/a1").await, 404);
     let give_up = Instant::now() + Duration::from_secs(60);
     while status("/_alias/quokka-found").await != 200 {
-        assert!(Instant::now() < give_up, "other programs are never led to the new index");
+        assert!(Instant::now() < give_up, "the alias for the new index was never created");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
@@ -101,7 +101,7 @@ async fn erased_stays_erased_when_a_paused_updater_writes_to_a_search_server() {
     assert_eq!(status("/quokka-found-1/_doc/a1").await, 404);
 }
 
-/// Only what is refused for what it holds is put aside.
+/// An event becomes a dead letter only if the sink rejects its content.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn requests_that_are_too_large_are_split_and_a_closed_index_is_waited_for() {
     let (Some(place), Some(search)) = (Place::sqlite(), SinkServer::search()) else { return };
@@ -125,7 +125,7 @@ async fn requests_that_are_too_large_are_split_and_a_closed_index_is_waited_for(
     let text = "export default { from: ['account'], sink: 'other', columns: { text: 'string' },
       map: ({ entity_id, state }) => ({ key: entity_id, set: { text: 'x'.repeat(state.balance) } }) };";
     std::fs::write(views.path().join("found.js"), text).unwrap();
-    // Before there is a view, so that it takes them together.
+    // Write before the view exists, so that it applies the events in one batch.
     let server = place.setup().start();
     for (id, amount) in [("a", 3000), ("b", 3000), ("large", 6000), ("unfit", 3000), ("z", 3000)] {
         command(&server, &format!("account/{id}/deposit"), &json!({ "amount": amount })).await;
@@ -137,7 +137,7 @@ async fn requests_that_are_too_large_are_split_and_a_closed_index_is_waited_for(
     assert_eq!(keys(&view(&server, &format!("found?min={min}&wait=60s")).await), ["a", "b", "z"]);
     let letters = until(&server, "/v1/admin/views/found/dead-letters", |_| true).await.to_string();
     assert!(
-        letters.contains("takes no request of") && letters.contains("document_parsing"),
+        letters.contains("rejects a request of") && letters.contains("document_parsing"),
         "{letters}"
     );
 }
@@ -164,7 +164,7 @@ async fn a_full_redis_is_still_read() {
 
 /// Such a view may still hold rows until it is removed as described in docs/operations/views.md.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_view_whose_file_and_sink_are_gone_is_named_by_erasures() {
+async fn an_erasure_reports_a_view_whose_file_and_sink_are_gone() {
     let (Some(place), Some(redis)) = (Place::sqlite(), SinkServer::redis()) else { return };
     let views = tempfile::tempdir().unwrap();
     module(views.path(), "cached", "other");

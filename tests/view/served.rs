@@ -1,4 +1,4 @@
-//! Whole servers with views, as their readers and operators meet them.
+//! Servers with views, from the perspective of readers and operators.
 
 use crate::support::place::{Place, alone_on_both, on_each_engine};
 use crate::support::quokka::{Reply, Server, Setup, client, get, post, send};
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use std::path::Path;
 use std::time::Duration;
 
-/// The setting that names the folder of view modules.
+/// Sets the directory of view modules.
 pub fn with_views(setup: Setup, folder: &Path) -> Setup {
     setup.set("views.path", folder.to_str().unwrap())
 }
@@ -21,7 +21,7 @@ pub async fn command(server: &Server, path: &str, request: &Value) -> Value {
     reply.json()
 }
 
-/// A command id that no other command has.
+/// A unique command id.
 fn xid() -> String {
     use std::sync::atomic::{AtomicU64, Ordering};
     static COUNT: AtomicU64 = AtomicU64::new(0);
@@ -38,7 +38,7 @@ pub async fn view(server: &Server, path: &str) -> Value {
     reply.json()
 }
 
-/// Asks until the answer is as it should be.
+/// Polls `path` until the response satisfies `is_right`.
 pub async fn until(server: &Server, path: &str, mut is_right: impl FnMut(&Value) -> bool) -> Value {
     let give_up = tokio::time::Instant::now() + Duration::from_secs(60);
     loop {
@@ -68,7 +68,7 @@ pub fn keys(found: &Value) -> Vec<&str> {
         .collect()
 }
 
-async fn the_example_views_answer(place: Place) {
+async fn the_example_views_serve_queries(place: Place) {
     let server = with_views(place.setup(), Path::new("examples/views")).start();
     let mut token = Value::Null;
     for (id, owner, amount) in
@@ -99,7 +99,7 @@ async fn the_example_views_answer(place: Place) {
             &json!({ "balance": 50, "owner": "alice", "vip": false })
         )
     );
-    // Its token is one for every view, and for the feed.
+    // Its token is valid for every view, and for the feed.
     let next =
         ask(&server, &format!("/v1/feed?types=account&since={}", one["token"].as_str().unwrap()))
             .await
@@ -178,19 +178,19 @@ async fn the_example_views_answer(place: Place) {
     assert_eq!(server.stop().code(), Some(0));
 }
 
-on_each_engine!(examples, the_example_views_answer, on_vitess);
+on_each_engine!(examples, the_example_views_serve_queries, on_vitess);
 
 fn module(folder: &Path, text: &str) {
     std::fs::write(folder.join("by_owner.js"), text).unwrap();
 }
 
-/// Takes no account of eve's.
+/// Fails on an account of eve's with a balance below 10.
 const PICKY: &str = r#"export default { from: ["account"], columns: { balance: "integer" }, map({ entity_id, state }) {
     if (state.owner === "eve" && state.balance < 10) throw new Error("not " + state.owner);
     return { key: entity_id, set: { balance: state.balance } };
 } };"#;
 
-async fn what_a_view_cannot_take_waits(place: Place) {
+async fn failed_events_become_dead_letters(place: Place) {
     let folder = tempfile::tempdir().unwrap();
     module(folder.path(), PICKY);
     let server = with_views(place.setup(), folder.path()).start();
@@ -218,7 +218,7 @@ async fn what_a_view_cannot_take_waits(place: Place) {
     );
     assert_eq!(ask(&server, "/v1/views/by_owner/a1").await.status, 404);
 
-    // Tried again it fails again, and the one after it waits on.
+    // The retry fails again, and the next event stays blocked.
     admin(&server, "by_owner/dead-letters/retry").await;
     let is_back = |found: &Value| {
         found["dead_letters"].as_array().is_some_and(|letters| {
@@ -226,7 +226,7 @@ async fn what_a_view_cannot_take_waits(place: Place) {
         })
     };
     until(&server, "/v1/admin/views/by_owner/dead-letters", is_back).await;
-    // Left out, the one after it has its turn.
+    // Skipping the event unblocks the next one.
     admin(&server, "by_owner/dead-letters/skip?entity=account/a1").await;
     until(&server, "/v1/views/by_owner/a1", |found| found["document"] == json!({ "balance": 55 }))
         .await;
@@ -237,7 +237,7 @@ async fn what_a_view_cannot_take_waits(place: Place) {
     command(&server, "account/a1/deposit", &json!({ "amount": 1 })).await;
     until(&server, "/v1/views/by_owner/a1", |found| found["document"] == json!({ "balance": 56 }))
         .await;
-    // It stays left out when the view is built anew.
+    // It stays skipped when the view is rebuilt.
     admin(&server, "by_owner/rebuild").await;
     until(&server, "/v1/views", |status| {
         status["views"][0]["generation"] == 2 && status["views"][0]["status"] == "running"
@@ -250,11 +250,10 @@ async fn what_a_view_cannot_take_waits(place: Place) {
     );
 }
 
-on_each_engine!(dead_letters, what_a_view_cannot_take_waits);
+on_each_engine!(dead_letters, failed_events_become_dead_letters);
 
-/// However much somebody does to an entity that a view cannot take, others are in the view, and can
-/// be erased.
-async fn one_entity_stops_no_view(place: Place) {
+/// However many events a failing entity gets, other entities appear in the view and can be erased.
+async fn one_failing_entity_does_not_stop_a_view(place: Place) {
     let folder = tempfile::tempdir().unwrap();
     module(folder.path(), PICKY);
     let server = with_views(place.setup(), folder.path()).start();
@@ -297,11 +296,10 @@ async fn one_entity_stops_no_view(place: Place) {
     );
 }
 
-on_each_engine!(one_stuck_entity, one_entity_stops_no_view);
+on_each_engine!(one_stuck_entity, one_failing_entity_does_not_stop_a_view);
 
-/// Which generation readers see, and that there is one, may be among the commits that a failover
-/// loses.
-async fn a_view_comes_back_after_a_failover(place: Place) {
+/// A failover may lose the commits that activated a generation, or that created it.
+async fn a_view_recovers_after_a_failover(place: Place) {
     let folder = tempfile::tempdir().unwrap();
     module(folder.path(), PICKY);
     let server = with_views(place.setup(), folder.path()).start();
@@ -315,7 +313,7 @@ async fn a_view_comes_back_after_a_failover(place: Place) {
     .enumerate()
     {
         database.execute(vec![Sql::plain((*lost).to_owned())]).await.unwrap();
-        // Long enough for a look at the generations.
+        // Long enough for the server to poll the generations.
         tokio::time::sleep(Duration::from_millis(1500)).await;
         command(
             &server,
@@ -331,12 +329,12 @@ async fn a_view_comes_back_after_a_failover(place: Place) {
     }
 }
 
-on_each_engine!(lost_generations, a_view_comes_back_after_a_failover);
+on_each_engine!(lost_generations, a_view_recovers_after_a_failover);
 
-/// A partition with a gap cannot be followed. After a restart the view says since when, and not
-/// since 1970.
+/// A partition with a gap cannot be followed. After a restart, the view reports its real lag, not
+/// the time since 1970.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_view_that_is_behind_since_it_began_tells_for_how_long() {
+async fn a_view_that_lags_since_startup_reports_a_plausible_lag() {
     let Some(place) = Place::sqlite() else { return };
     let Place::Sqlite(folder) = &place else { return };
     let setup = place.setup().set("storage.shards", "1");
@@ -376,7 +374,7 @@ async fn a_view_that_is_behind_since_it_began_tells_for_how_long() {
     assert!(seconds < 1e6, "{seconds}");
 }
 
-async fn a_changed_view_is_built_beside_the_old_one(place: Place) {
+async fn a_changed_view_is_built_alongside_the_old_one(place: Place) {
     let folder = tempfile::tempdir().unwrap();
     let text = |columns: &str, more: &str| {
         format!(
@@ -384,7 +382,7 @@ async fn a_changed_view_is_built_beside_the_old_one(place: Place) {
         )
     };
     module(folder.path(), &text("", ""));
-    // Reloads belong to folders of entity types.
+    // Views are reloaded together with the entity types.
     let server = with_views(place.setup(), folder.path()).start();
     for number in 0..50 {
         command(
@@ -402,7 +400,7 @@ async fn a_changed_view_is_built_beside_the_old_one(place: Place) {
     let reload =
         send(client().post(format!("{}/v1/admin/handlers/reload", server.base))).await.unwrap();
     assert_eq!(reload.status, 200, "{}", reload.body);
-    // Readers never see less than before, and then the new columns.
+    // Readers never see fewer rows than before, and eventually see the new columns.
     let mut count = 50;
     let new = until(&server, "/v1/views/by_owner?limit=1000", |found| {
         let documents = found["documents"].as_array().unwrap();
@@ -418,7 +416,7 @@ async fn a_changed_view_is_built_beside_the_old_one(place: Place) {
         status["views"][0]["generation"] == 3 && status["views"][0]["status"] == "running"
     })
     .await;
-    // Code that is wrong changes nothing, and says where.
+    // Invalid code changes nothing, and the error has its location.
     module(folder.path(), "export default { from: ['acount'], map() {} };");
     let reload =
         send(client().post(format!("{}/v1/admin/handlers/reload", server.base))).await.unwrap();
@@ -434,9 +432,9 @@ async fn a_changed_view_is_built_beside_the_old_one(place: Place) {
     );
 }
 
-on_each_engine!(rebuild, a_changed_view_is_built_beside_the_old_one, on_vitess);
+on_each_engine!(rebuild, a_changed_view_is_built_alongside_the_old_one, on_vitess);
 
-async fn a_sync_view_holds_what_was_answered(place: Place) {
+async fn a_sync_view_includes_every_acknowledged_command(place: Place) {
     let folder = tempfile::tempdir().unwrap();
     module(
         folder.path(),
@@ -461,11 +459,11 @@ async fn a_sync_view_holds_what_was_answered(place: Place) {
     );
 }
 
-on_each_engine!(sync, a_sync_view_holds_what_was_answered);
+on_each_engine!(sync, a_sync_view_includes_every_acknowledged_command);
 
-/// Of two commands of a bundle that set the same column of one document, the second one decides,
-/// whichever entities and types they are for.
-async fn the_order_of_a_bundle_decides(place: Place) {
+/// If two commands of a bundle set the same column of a row, the second one wins, whatever their
+/// entities and types.
+async fn the_later_command_of_a_bundle_wins(place: Place) {
     let (entities, views) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let entity = "export const commands = { put: { creates: 'if-missing', handle(state, request, context) { context.replaceState(request); } } };";
     for name in ["thing.js", "zone.js"] {
@@ -479,8 +477,8 @@ async fn the_order_of_a_bundle_decides(place: Place) {
     for round in 0..8 {
         let key = format!("k{round}");
         let put = |entity_type: &str, entity: String, change: Value| json!({ "entity_type": entity_type, "entity_id": entity, "command": "put", "command_id": xid(), "request": change });
-        // The larger value first, and then a deletion before a document: the order of neither text
-        // nor ids, nor of the tables.
+        // The larger value comes first, and a deletion precedes a write, so that ordering by
+        // content, id or table would give a different result.
         let set = |value: u32| json!({ "key": key, "set": { "a": value } });
         let commands = [
             put("zone", format!("x{round}"), set(2)),
@@ -512,10 +510,10 @@ async fn the_order_of_a_bundle_decides(place: Place) {
     }
 }
 
-on_each_engine!(bundles, the_order_of_a_bundle_decides);
+on_each_engine!(bundles, the_later_command_of_a_bundle_wins);
 
-/// Servers are killed again and again under load: in the end the view holds what the entities hold.
-async fn nothing_is_lost_where_servers_are_killed(place: Place) {
+/// Servers are killed repeatedly under load. In the end, the view matches the entities.
+async fn nothing_is_lost_when_servers_are_killed(place: Place) {
     let setup = with_views(place.setup(), Path::new("examples/views"));
     let mut server = setup.start();
     for round in 0..4 {
@@ -546,10 +544,10 @@ async fn nothing_is_lost_where_servers_are_killed(place: Place) {
     }
 }
 
-on_each_engine!(killed, nothing_is_lost_where_servers_are_killed);
+on_each_engine!(killed, nothing_is_lost_when_servers_are_killed);
 
-/// Also in a table that has just grown, of which the database knows little.
-async fn a_query_reads_little_more_than_it_answers(database: Database) {
+/// This also holds for a table that has just grown, whose statistics are outdated.
+async fn a_query_reads_few_more_rows_than_it_returns(database: Database) {
     let folder = tempfile::tempdir().unwrap();
     module(
         folder.path(),
@@ -563,7 +561,7 @@ async fn a_query_reads_little_more_than_it_answers(database: Database) {
     for _ in 0..20 {
         last = command(&server, "account/a/deposit", &json!({ "amount": 1 })).await;
     }
-    // One document may be there before others of the same step.
+    // One row may be visible before others of the same step.
     until(
         &server,
         &format!("/v1/views/by_owner/a-20-499?min={}", last["token"].as_str().unwrap()),
@@ -587,7 +585,7 @@ async fn a_query_reads_little_more_than_it_answers(database: Database) {
         );
     }
     // The server's other tasks read now and then, too.
-    assert!(*reads.iter().min().unwrap() < 1000, "of 10000 documents, {reads:?} were read for 2");
+    assert!(*reads.iter().min().unwrap() < 1000, "of 10000 rows, {reads:?} were read for 2");
 }
 
 async fn rows_read(admin: &mut mysql_async::Conn) -> u64 {
@@ -601,4 +599,4 @@ async fn rows_read(admin: &mut mysql_async::Conn) -> u64 {
     counts.iter().map(|(_, count)| count).sum()
 }
 
-alone_on_both! { reads: a_query_reads_little_more_than_it_answers; }
+alone_on_both! { reads: a_query_reads_few_more_rows_than_it_returns; }

@@ -1,4 +1,4 @@
-//! Views whose documents are kept outside of the database, while servers come and go.
+//! Views whose rows are stored outside the database, while servers fail and restart.
 
 use super::served::{command, until, view, with_views};
 use crate::support::cluster::Nodes;
@@ -16,7 +16,7 @@ pub fn module(folder: &Path, name: &str, sink: &str) {
     let text = format!(
         "export default {{ from: ['account'], sink: '{sink}', columns: {{ owner: 'string', balance: 'integer' }}, indexes: [['owner', 'balance']],
            map({{ entity_id, state }}) {{
-             // Every fifth balance has no document.
+             // A balance that is a multiple of five has no row.
              if (state.balance % 5 === 0) return {{ key: entity_id, delete: true }};
              return {{ key: entity_id, set: {{ owner: state.owner ?? null, balance: state.balance }} }};
            }} }};"
@@ -30,7 +30,7 @@ fn with_sinks(setup: Setup, redis: &SinkServer, search: &SinkServer) -> Setup {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn documents_are_read_from_redis_and_opensearch() {
+async fn rows_are_read_from_redis_and_opensearch() {
     let (Some(place), Some(mut redis), Some(search)) =
         (Place::sqlite(), SinkServer::redis(), SinkServer::search())
     else {
@@ -68,7 +68,8 @@ async fn documents_are_read_from_redis_and_opensearch() {
     );
     let refused = get(&client(), &server.base, "/v1/views/cached?owner=bob").await.unwrap();
     assert!(
-        refused.told() == "400 invalid-query" && refused.body.contains("read by their keys"),
+        refused.told() == "400 invalid-query"
+            && refused.body.contains("only supports reads by key"),
         "{}",
         refused.body
     );
@@ -76,13 +77,13 @@ async fn documents_are_read_from_redis_and_opensearch() {
     let refused = get(&client(), &server.base, refused).await.unwrap();
     assert!(
         refused.told() == "400 invalid-query"
-            && refused.body.contains("in the order of the columns"),
+            && refused.body.contains("order groups only by the columns of by"),
         "{}",
         refused.body
     );
 
-    // Without its server the view stands still, says so, and goes on by itself; commands go on all
-    // the while.
+    // While its sink is down, the view stops and reports that. It resumes automatically, and
+    // commands are unaffected.
     redis.kill();
     command(&server, "account/a1/deposit", &json!({ "amount": 1 })).await;
     let ready = until(&server, "/health/ready", |ready| !ready["stopped_views"].is_null()).await;
@@ -98,7 +99,7 @@ async fn documents_are_read_from_redis_and_opensearch() {
         .body
         .contains("quokka_view_lag_events{view=\"cached\"} 1")
     {
-        assert!(Instant::now() < give_up, "the metrics do not tell that the view is behind");
+        assert!(Instant::now() < give_up, "the metrics do not show the view's lag");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     redis.restart();
@@ -106,10 +107,10 @@ async fn documents_are_read_from_redis_and_opensearch() {
     until(&server, "/health/ready", |ready| ready["stopped_views"].is_null()).await;
 }
 
-/// Documents that the server evicts come back with the next event of their entities, and all of
-/// them where it was emptied, however busy the view is.
+/// A row that Redis evicts is written again with the next event of its entity. If Redis is flushed,
+/// all rows are written again, however busy the view is.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_redis_drops_is_written_again() {
+async fn rows_that_redis_drops_are_written_again() {
     let (Some(place), Some(redis), Some(search)) =
         (Place::sqlite(), SinkServer::redis(), SinkServer::search())
     else {
@@ -142,7 +143,7 @@ async fn what_redis_drops_is_written_again() {
     holds("a1", 3).await;
 }
 
-/// Two installations with views of the same names; one of them has the names that it always had.
+/// Two installations have views with the same names. One of them uses the default prefix.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_prefix_keeps_installations_apart() {
     let search = SinkServer::opensearch().or_else(|| SinkServer::search().map(Arc::new));
@@ -177,10 +178,10 @@ async fn a_prefix_keeps_installations_apart() {
     }
 }
 
-alone_on_both! { whatever_is_killed_every_document_is_what_its_events_make: kill_everything; }
+alone_on_both! { every_row_matches_its_events_whatever_is_killed: kill_everything; }
 
-/// Nodes that each think that every view is theirs, one of them, Redis and the database killed
-/// again and again: in the end each document is what the events make.
+/// Two nodes each believe that they own every view, while one of them, Redis and the database are
+/// killed repeatedly. In the end, every row matches the events.
 async fn kill_everything(database: Database) {
     let (Some(mut redis), Some(search)) = (SinkServer::redis(), SinkServer::search()) else {
         return;
@@ -197,7 +198,7 @@ async fn kill_everything(database: Database) {
         tokio::spawn(async move {
             let client = client();
             for number in 0.. {
-                // What is answered while the database is away is of no interest.
+                // The responses during a database outage do not matter.
                 let path = format!("account/a{}/deposit", number % 20);
                 if post(&client, &base, &path, &format!("{round}-{number}"), r#"{"amount":1}"#)
                     .await
@@ -236,7 +237,7 @@ async fn kill_everything(database: Database) {
         let balance = entity["state"]["balance"].as_u64().unwrap();
         count += balance;
         for name in ["cached", "searched", "kept"] {
-            // Where there is no document, the answer is a 404, which `until` shows as null.
+            // A missing row returns 404, which `until` shows as null.
             let expected = if balance.is_multiple_of(5) { Value::Null } else { json!(balance) };
             until(&nodes[0], &format!("/v1/views/{name}/a{number}"), |found| {
                 found["document"]["balance"] == expected
@@ -247,10 +248,10 @@ async fn kill_everything(database: Database) {
     assert!(count > 100, "{count}");
 }
 
-/// A node that does not update a view asks the one that does, so that commands need not wait for
-/// written offsets.
+/// A node that does not update a view queries the node that does, so that commands need not wait
+/// for offsets to be written.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_node_answers_for_every_view() {
+async fn every_node_serves_every_view() {
     let Some(place) = Place::on(Engine::MariaDb).await else { return };
     let folder = tempfile::tempdir().unwrap();
     module(folder.path(), "kept", "database");
@@ -279,8 +280,8 @@ async fn every_node_answers_for_every_view() {
     }
 }
 
-/// As while nodes are replaced one after another: the node that owns a view may not have its code
-/// yet, so another one updates it.
+/// During a rolling deployment, the node that owns a view may not have its code yet, so another
+/// node updates it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn views_that_their_owner_lacks_are_updated() {
     let Some(place) = Place::on(Engine::MariaDb).await else { return };
@@ -307,10 +308,10 @@ async fn views_that_their_owner_lacks_are_updated() {
     }
 }
 
-/// The database is put back to an older state, and other events take the places of those that the
-/// view holds already: it is built anew.
+/// The database is restored to an older state, and new events take the positions of those that the
+/// view has already applied, so the view is rebuilt.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_view_that_is_ahead_of_a_restored_database_is_built_anew() {
+async fn a_view_that_is_ahead_of_a_restored_database_is_rebuilt() {
     let (Some(Place::Sqlite(data)), Some(redis), Some(search)) =
         (Place::sqlite(), SinkServer::redis(), SinkServer::search())
     else {
