@@ -8,7 +8,10 @@ use quokka::core::{EntityType, Event, Json, Partition};
 use quokka::store::conformance::{account, event, id, partition, store};
 use std::cell::Cell;
 
-super::on_both_servers! { database: arbitrary_strings_are_read_back bundles_are_escaped_even_if_the_procedure_has_an_unsafe_sql_mode }
+super::on_both_servers! { database:
+    arbitrary_strings_are_read_back
+    bundles_are_escaped_even_if_the_procedure_has_an_unsafe_sql_mode
+}
 
 fn text() -> impl Strategy<Value = String> {
     let nasty = prop::sample::select(vec![
