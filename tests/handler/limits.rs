@@ -79,7 +79,11 @@ async fn serializing_an_exponentially_large_value_terminates() {
         .await
         .one("{}", "0")
         .await;
-    let is_too_large = matches!(&outcome, Outcome::Failed(Failure::ResponseInvalid(errors)) if errors[0].message.contains("larger than"));
+    let is_too_large = matches!(
+        &outcome,
+        Outcome::Failed(Failure::ResponseInvalid(errors))
+            if errors[0].message.contains("larger than")
+    );
     assert!(is_too_large || fault_kind(&outcome) == Some(TimeLimit), "{outcome:?}");
 }
 
