@@ -1,4 +1,4 @@
-//! What it costs to find out who sends a request, and what that caller may do.
+//! The cost of authenticating and authorizing a request.
 //!
 //! ```sh
 //! cargo bench --bench access
@@ -15,10 +15,10 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 const ROUNDS: u32 = 200_000;
 
-/// Signs a token, and gives the set of keys by which it is checked.
+/// Returns a signed JWT and the key set that verifies it.
 fn jwt(subject: &str) -> anyhow::Result<(String, String)> {
     let (random, algorithm) = (SystemRandom::new(), &ECDSA_P256_SHA256_FIXED_SIGNING);
-    let unspecified = |_| anyhow::anyhow!("no random numbers");
+    let unspecified = |_| anyhow::anyhow!("the random number generator failed");
     let document = EcdsaKeyPair::generate_pkcs8(algorithm, &random).map_err(unspecified)?;
     let pair = EcdsaKeyPair::from_pkcs8(algorithm, document.as_ref(), &random)?;
     let until = SystemTime::now().duration_since(UNIX_EPOCH)? + Duration::from_secs(3600);
@@ -35,14 +35,14 @@ fn jwt(subject: &str) -> anyhow::Result<(String, String)> {
     Ok((format!("{text}.{}", BASE64URL_NOPAD.encode(signature.as_ref())), keys.to_string()))
 }
 
-/// Microseconds for each of many requests with this header.
+/// Returns the mean time in microseconds to authorize a request with this header.
 fn measure(callers: &Callers, header: &str) -> f64 {
     let shown = Credentials { authorization: Some(header.as_bytes()), certificate: &[] };
     let right = Right::Command { entity_type: "account", name: "charge" };
     let started = Instant::now();
     for _ in 0..ROUNDS {
         let access = callers.recognise(black_box(shown)).unwrap_or(Access::Nobody);
-        assert!(black_box(access.allows_on(right, "alice")), "{header} is not known");
+        assert!(black_box(access.allows_on(right, "alice")), "{header} was not authorized");
     }
     started.elapsed().as_secs_f64() * 1e6 / f64::from(ROUNDS)
 }
@@ -77,13 +77,10 @@ fn main() -> anyhow::Result<()> {
     };
     let callers =
         Callers::new(&auth).map_err(|(key, reason)| anyhow::anyhow!("{key}: {reason}"))?;
-    let by_jwt = callers.by_jwt().ok_or_else(|| anyhow::anyhow!("nobody signs"))?;
+    let by_jwt = callers.by_jwt().ok_or_else(|| anyhow::anyhow!("JWTs are not configured"))?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(by_jwt.keys.read()).map_err(anyhow::Error::msg)?;
-    println!("a token: {:.2} µs a request", measure(&callers, &format!("Bearer {secret}")));
-    println!(
-        "a JWT that was seen before: {:.2} µs a request",
-        measure(&callers, &format!("Bearer {signed}"))
-    );
+    println!("static token: {:.2} µs per request", measure(&callers, &format!("Bearer {secret}")));
+    println!("cached JWT: {:.2} µs per request", measure(&callers, &format!("Bearer {signed}")));
     Ok(())
 }

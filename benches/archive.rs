@@ -1,16 +1,16 @@
-//! What the archive costs those who write beside it, and those who come back to what was archived:
+//! The cost of the archive for concurrent writers and for commands on archived entities:
 //!
-//! - how many events a second are archived, and how large they are before and after;
-//! - one hot entity before, while and after a million events of another one are archived;
-//! - commands on the entity whose history is archived, against a fresh one, in turn;
-//! - replays of archived command ids, the first ones by a server that has just been started.
+//! - events archived per second, and their size before and after;
+//! - throughput of one hot entity before, during and after archiving a million events of another;
+//! - throughput of the entity with archived history and of a new entity, measured alternately;
+//! - replay latency of archived command ids, starting right after a server restart.
 //!
 //! ```text
 //! cargo bench --bench archive -- [--events N] [--entities N] [--connections N] STORAGE_URL ...
 //! ```
 //!
-//! It starts the server itself, keeps the archive in a temporary folder, and writes to the
-//! databases: name some that are empty.
+//! It starts the server, keeps the archive in a temporary directory, and writes to the databases.
+//! Use empty databases.
 
 #![allow(clippy::unwrap_used, reason = "a bench fails by panicking")]
 
@@ -33,27 +33,27 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// Rows of one append that fills the table.
+/// Rows per append when filling the table.
 const APPEND: usize = 1000;
-/// How long one measurement of the writer takes, and how many there are before and after.
+/// The duration of one writer measurement. There are [`ROUNDS`] before and after the archive run.
 const SECONDS: u64 = 4;
 const ROUNDS: usize = 5;
-/// Commands of one stream.
+/// Commands per NDJSON stream.
 const STREAM: usize = 30_000;
-/// How many archived command ids are sent again.
+/// The number of archived command ids to retry.
 const REPLAYS: u64 = 101;
 
 #[derive(Parser)]
 struct Args {
-    /// The databases.
+    /// Storage URLs.
     urls: Vec<String>,
-    /// How many events are archived.
+    /// The number of events to archive.
     #[arg(long, default_value_t = 1_000_000)]
     events: u64,
-    /// Of how many entities they are.
+    /// The number of entities that those events belong to.
     #[arg(long, default_value_t = 1)]
     entities: u64,
-    /// How many connections write to the hot entity.
+    /// The number of connections that write to the hot entity.
     #[arg(long, default_value_t = 256)]
     connections: usize,
     /// Passed by cargo.
@@ -70,9 +70,10 @@ async fn main() {
 }
 
 async fn run(args: &Args, url: &str) {
-    let folder = tempfile::tempdir().unwrap();
-    let (files, config) = (folder.path().join("files"), folder.path().join("quokka.toml"));
-    // What is written before the run takes about as long, and is too young for it.
+    let directory = tempfile::tempdir().unwrap();
+    let (files, config) = (directory.path().join("files"), directory.path().join("quokka.toml"));
+    // The writer runs about this long before the archive run, so its events are too recent to
+    // archive.
     let after = SECONDS * ROUNDS as u64;
     std::fs::write(
         &config,
@@ -92,7 +93,7 @@ async fn run(args: &Args, url: &str) {
     };
     let store = store::open(&options).await.unwrap();
     println!(
-        "\n{}, {} events of {} entities\n\n| what | |\n|---|---|",
+        "\n{}, {} events of {} entities\n\n| measurement | result |\n|---|---|",
         store.engine(),
         args.events,
         args.entities
@@ -105,19 +106,19 @@ async fn run(args: &Args, url: &str) {
     tokio::time::sleep(Duration::from_secs(after)).await;
     let (archived, took) = archive(post.try_clone().unwrap()).await;
     println!(
-        "| archived while nobody writes | {archived} events, {:.0} a second |",
+        "| archiving without writers | {archived} events, {:.0} events/s |",
         archived as f64 / took.as_secs_f64()
     );
     let in_files = bytes_of_files(&files);
     println!(
-        "| bytes of an event | {} in the table with its indexes, {} in files: {:.2} |",
+        "| bytes per event | {} in the table with indexes, {} in files, ratio {:.2} |",
         in_table / archived,
         in_files / archived,
         in_files as f64 / in_table as f64
     );
     let (left, shrunk) = (bytes_of_tables(url).await, shrink(url).await);
     println!(
-        "| size of the table | {} MB before, {} MB after the run, {} MB once it was told to give space back |",
+        "| table size | {} MB before the run, {} MB after it, {} MB after reclaiming space |",
         in_table >> 20,
         left >> 20,
         shrunk >> 20
@@ -132,21 +133,22 @@ async fn run(args: &Args, url: &str) {
         is_done.store(true, Ordering::Relaxed);
         archived
     });
-    let beside =
+    let during =
         tokio::task::block_in_place(|| writer(&server, args, |_| !done.load(Ordering::Relaxed)));
     let (archived, took) = running.await.unwrap();
     assert!(archived >= args.events, "{archived}");
     let afterwards = writer(&server, args, |round| round < ROUNDS);
     println!(
-        "| one hot entity, {} connections, before and after a run | {before:.0} and {afterwards:.0} commands/s |",
+        "| one hot entity, {} connections, before and after a run | {before:.0} and \
+         {afterwards:.0} commands/s |",
         args.connections
     );
     println!(
-        "| the same during the run | {beside:.0} commands/s, {:.2} of the mean of both |",
-        beside / (before + afterwards) * 2.0
+        "| the same during the run | {during:.0} commands/s, {:.2} times the mean of both |",
+        during / (before + afterwards) * 2.0
     );
     println!(
-        "| archived meanwhile | {archived} events, {:.0} a second |",
+        "| archiving under that load | {archived} events, {:.0} events/s |",
         archived as f64 / took.as_secs_f64()
     );
 
@@ -160,12 +162,13 @@ async fn run(args: &Args, url: &str) {
     }
     let (old, fresh) = (median(old), median(fresh));
     println!(
-        "| commands on an entity with archived history, and on a fresh one (NDJSON) | {old:.0} and {fresh:.0} a second: {:.2} |",
+        "| entity with archived history and new entity (NDJSON) | {old:.0} and {fresh:.0} \
+         commands/s, ratio {:.2} |",
         old / fresh
     );
 }
 
-/// Archives all that is old enough: how many events, and how long it took.
+/// Archives all events that are old enough. Returns their number and the time taken.
 async fn archive(post: reqwest::RequestBuilder) -> (u64, Duration) {
     let start = Instant::now();
     let job: Value =
@@ -177,12 +180,12 @@ fn entity(number: u64) -> String {
     format!("archived-{number:07}")
 }
 
-/// Appends the events that deposits make, the entities in turn; `time` tells how often that was
-/// done before.
+/// Appends deposit events to the entities in round-robin order. `time` is the number of earlier
+/// calls.
 async fn fill(store: &Arc<dyn Store>, args: &Args, time: u64) {
     let entity_type = EntityType::new("account").unwrap();
     store.create_type(&entity_type).await.unwrap();
-    let edition = Archive::new(store.clone(), None).refresh().await.unwrap().fence;
+    let fence = Archive::new(store.clone(), None).refresh().await.unwrap().fence;
     let mut partitions: HashMap<Partition, (u64, Vec<Event>)> = HashMap::new();
     for number in 0..args.events {
         let (id, version) = (
@@ -198,7 +201,7 @@ async fn fill(store: &Arc<dyn Store>, args: &Args, time: u64) {
         let (head, events) = partitions.get_mut(&partition).unwrap();
         *head += 1;
         events.push(Event {
-            needs: Needs { archive: edition, ..Needs::default() },
+            needs: Needs { archive: fence, ..Needs::default() },
             ..deposit(*head, id, version)
         });
         if events.len() == APPEND {
@@ -233,18 +236,19 @@ fn deposit(event_id: u64, entity_id: EntityId, version: u64) -> Event {
     }
 }
 
-/// As random as the ids that services make, so that files do not get smaller than theirs.
+/// Returns an id that is as random as real ones, so that files do not compress unrealistically
+/// well.
 fn command_id(entity: &str, version: u64) -> String {
     use sha2::{Digest, Sha256};
     let hash = Sha256::digest(format!("{entity}/{version}"));
     data_encoding::BASE32HEX_NOPAD.encode(&hash[..12]).to_lowercase()
 }
 
-/// Commands a second to one hot entity: the median of as many runs of the load generator as
-/// `goes_on` wants, and at least one.
-fn writer(server: &Server, args: &Args, goes_on: impl Fn(usize) -> bool) -> f64 {
+/// Returns commands per second on one hot entity: the median of load generator runs. It runs at
+/// least once, and repeats while `should_continue` returns true.
+fn writer(server: &Server, args: &Args, should_continue: impl Fn(usize) -> bool) -> f64 {
     let mut rates = Vec::new();
-    while rates.is_empty() || goes_on(rates.len()) {
+    while rates.is_empty() || should_continue(rates.len()) {
         let mut command = Command::new(env!("CARGO_BIN_EXE_quokka"));
         command.args([
             "bench",
@@ -269,11 +273,11 @@ fn writer(server: &Server, args: &Args, goes_on: impl Fn(usize) -> bool) -> f64 
     median(rates)
 }
 
-/// Sends archived command ids again, over the whole history, each in its turn.
+/// Retries archived command ids one at a time, spread over the whole history.
 async fn replays(server: &Server, args: &Args) {
     let client = reqwest::Client::new();
     client.get(format!("http://{}/health/ready", server.address)).send().await.unwrap();
-    // A server reads the filters of its shards as soon as it has started.
+    // Give the server time to load the archive filters of its shards, which it does at startup.
     tokio::time::sleep(Duration::from_secs(2)).await;
     let versions = (args.events / args.entities).min(REPLAYS);
     let mut times = Vec::new();
@@ -286,13 +290,13 @@ async fn replays(server: &Server, args: &Args) {
             .post(format!("http://{}/v1/entities/account/{entity}/deposit", server.address))
             .header("content-type", "application/json");
         let start = Instant::now();
-        let answer = post
+        let response = post
             .header("idempotency-key", command_id(&entity, version))
             .body(r#"{"amount":1}"#)
             .send()
             .await
             .unwrap();
-        let (headers, text) = (format!("{:?}", answer.headers()), answer.text().await.unwrap());
+        let (headers, text) = (format!("{:?}", response.headers()), response.text().await.unwrap());
         times.push(start.elapsed().as_secs_f64() * 1000.0);
         assert!(
             text.contains(&format!(r#""response":{{"balance":{version}}}"#))
@@ -304,13 +308,14 @@ async fn replays(server: &Server, args: &Args) {
     times.sort_by(f64::total_cmp);
     let at = |percent: usize| times[times.len() * percent / 100];
     println!(
-        "| replay of an archived command id | p50 {:.1} ms, p99 {:.1} ms; the first one after a start {first:.1} ms |",
+        "| replay of an archived command id | p50 {:.1} ms, p99 {:.1} ms; first after a restart \
+         {first:.1} ms |",
         at(50),
         at(99)
     );
 }
 
-/// Commands a second that one stream to one entity reaches.
+/// Returns commands per second for one NDJSON stream to one entity.
 async fn stream(server: &Server, entity: &str) -> f64 {
     let lines: String = (0..STREAM)
         .map(|_| {
@@ -322,12 +327,12 @@ async fn stream(server: &Server, entity: &str) -> f64 {
         .post(format!("http://{}/v1/commands", server.address))
         .header("content-type", "application/x-ndjson");
     let start = Instant::now();
-    let answers = post.body(lines).send().await.unwrap().text().await.unwrap();
-    assert_eq!(answers.matches("{\"status\":200,").count(), STREAM);
+    let responses = post.body(lines).send().await.unwrap().text().await.unwrap();
+    assert_eq!(responses.matches("{\"status\":200,").count(), STREAM);
     STREAM as f64 / start.elapsed().as_secs_f64()
 }
 
-/// What the tables take with their indexes.
+/// Returns the size of the tables, including indexes.
 async fn bytes_of_tables(url: &str) -> u64 {
     let Some(path) = url.strip_prefix("sqlite:") else {
         let mut conn =
@@ -343,7 +348,7 @@ async fn bytes_of_tables(url: &str) -> u64 {
     std::fs::metadata(path).unwrap().len()
 }
 
-/// Does what docs/operations/archive.md says makes the tables small; their size after it.
+/// Reclaims space as described in docs/operations/archive.md, and returns the new table size.
 async fn shrink(url: &str) -> u64 {
     match url.strip_prefix("sqlite:") {
         Some(path) => rusqlite::Connection::open(path)
@@ -359,8 +364,8 @@ async fn shrink(url: &str) -> u64 {
     bytes_of_tables(url).await
 }
 
-fn bytes_of_files(folder: &Path) -> u64 {
-    let entries = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+fn bytes_of_files(directory: &Path) -> u64 {
+    let entries = std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
     entries
         .map(|path| {
             if path.is_dir() {

@@ -1,4 +1,4 @@
-//! How quick the tools of developers are: `quokka test`, `quokka dev` and `quokka replay`.
+//! The speed of the development tools: `quokka test`, `quokka dev` and `quokka replay`.
 //!
 //! `cargo bench --bench developing`
 
@@ -17,9 +17,9 @@ fn main() -> anyhow::Result<()> {
         [("bank", "account.js"), ("stock", "item.ts"), ("tickets", "order.js")]
     {
         run(place.path(), &["new", template, "--template", template])?;
-        let folder = place.path().join(template);
-        let times = saves(&folder, &folder.join("entities").join(module))?;
-        println!("{template}: from a save until it is in force, ms: {}", summary(times));
+        let directory = place.path().join(template);
+        let times = saves(&directory, &directory.join("entities").join(module))?;
+        println!("{template}: from save to activation, ms: {}", summary(times));
     }
     let bank = place.path().join("bank");
     let test = format!(
@@ -32,8 +32,8 @@ fn main() -> anyhow::Result<()> {
     );
     let seed = |bundle| {
         let command = |number| {
-            let members = r#""entity_type":"account","command":"deposit","request":{"amount":1}"#;
-            format!(r#"{{{members},"entity_id":"a{number}","command_id":"c{bundle}"}}"#)
+            let fields = r#""entity_type":"account","command":"deposit","request":{"amount":1}"#;
+            format!(r#"{{{fields},"entity_id":"a{number}","command_id":"c{bundle}"}}"#)
         };
         format!("{{\"commands\":[{}]}}\n", (0..1000).map(command).collect::<Vec<_>>().join(","))
     };
@@ -43,44 +43,44 @@ fn main() -> anyhow::Result<()> {
     for arguments in [&["test", "many", "--timeout", "100s"][..], &["replay"]] {
         let rates = (0..RUNS).map(|_| Ok(COMMANDS as f64 / run(&bank, arguments)?));
         let rates = rates.collect::<anyhow::Result<_>>()?;
-        println!("quokka {}: commands a second: {}", arguments[0], summary(rates));
+        println!("quokka {}, commands/s: {}", arguments[0], summary(rates));
     }
     Ok(())
 }
 
-fn quokka(folder: &Path, arguments: &[&str]) -> Command {
+fn quokka(directory: &Path, arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quokka"));
-    command.args(arguments).current_dir(folder);
+    command.args(arguments).current_dir(directory);
     command
 }
 
-/// How many seconds it takes, from the start of the process.
-fn run(folder: &Path, arguments: &[&str]) -> anyhow::Result<f64> {
+/// Runs a subcommand and returns its duration in seconds, including process startup.
+fn run(directory: &Path, arguments: &[&str]) -> anyhow::Result<f64> {
     let began = Instant::now();
-    let output = quokka(folder, arguments).output()?;
+    let output = quokka(directory, arguments).output()?;
     ensure!(output.status.success(), "{output:?}");
     Ok(began.elapsed().as_secs_f64())
 }
 
-/// Milliseconds from writing a module until `quokka dev` says that it is served.
-fn saves(folder: &Path, module: &Path) -> anyhow::Result<Vec<f64>> {
+/// Returns the milliseconds from each write of a module until `quokka dev` reports it as active.
+fn saves(directory: &Path, module: &Path) -> anyhow::Result<Vec<f64>> {
     let mut dev =
-        quokka(folder, &["dev", "--listen", "127.0.0.1:0"]).stdout(Stdio::piped()).spawn()?;
+        quokka(directory, &["dev", "--listen", "127.0.0.1:0"]).stdout(Stdio::piped()).spawn()?;
     let mut lines = BufReader::new(dev.stdout.take().context("no output")?).lines();
     let mut until = |text: &str| {
         let found = lines.by_ref().map_while(Result::ok).find(|line| line.contains(text));
-        found.context("quokka dev has ended")
+        found.context("quokka dev exited")
     };
     let mut save = |number| {
         if number == 0 {
             until("data in")?;
         }
-        // A save may come at any moment between two looks at the files.
+        // Vary the delay, because a save can happen at any point between two polls of the files.
         std::thread::sleep(std::time::Duration::from_millis(500 + 7 * number as u64));
         let text = std::fs::read_to_string(module)? + "\n// saved\n";
         let began = Instant::now();
         std::fs::write(module, text)?;
-        until("in force")?;
+        until(", activated (")?;
         Ok(began.elapsed().as_secs_f64() * 1000.0)
     };
     let times = (0..RUNS).map(&mut save).collect();
@@ -89,8 +89,8 @@ fn saves(folder: &Path, module: &Path) -> anyhow::Result<Vec<f64>> {
     times
 }
 
-fn summary(mut figures: Vec<f64>) -> String {
-    figures.sort_by(f64::total_cmp);
-    let (least, median, most) = (figures[0], figures[RUNS / 2], figures[RUNS - 1]);
+fn summary(mut samples: Vec<f64>) -> String {
+    samples.sort_by(f64::total_cmp);
+    let (least, median, most) = (samples[0], samples[RUNS / 2], samples[RUNS - 1]);
     format!("median {median:.0}, from {least:.0} to {most:.0}")
 }

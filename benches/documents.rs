@@ -1,11 +1,11 @@
-//! What commands on large documents cost, on disk and in time.
+//! The storage and time cost of commands on large documents.
 //!
 //! ```text
 //! cargo bench --bench documents -- STORAGE_URL ...
 //! ```
 //!
-//! It starts the server itself and writes to the databases: name some that are empty. Figures that
-//! are compared are measured in turn, and medians are shown.
+//! It starts the server and writes to the databases. Use empty databases. Compared cases are
+//! measured alternately, and medians are printed.
 
 #![allow(clippy::unwrap_used, reason = "a bench fails by panicking")]
 
@@ -38,20 +38,20 @@ export const commands = {
   visit: { handle(state) { state.visits += 1; return { visits: state.visits }; } },
 };
 "#;
-/// How often figures that are compared are measured.
+/// The number of measurements of each compared case.
 const ROUNDS: usize = 5;
 
 #[tokio::main]
 async fn main() {
-    let folder = tempfile::tempdir().unwrap();
-    std::fs::write(folder.path().join("hall.js"), HALL).unwrap();
-    std::fs::write(folder.path().join("page.js"), PAGE).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("hall.js"), HALL).unwrap();
+    std::fs::write(directory.path().join("page.js"), PAGE).unwrap();
     let red_packet =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/red_packet/entities/red_packet.js");
-    std::fs::copy(red_packet, folder.path().join("red_packet.js")).unwrap();
+    std::fs::copy(red_packet, directory.path().join("red_packet.js")).unwrap();
     for url in std::env::args().skip(1).filter(|argument| !argument.starts_with("--")) {
-        let mut bench = Bench::start(&url, folder.path()).await;
-        println!("\n{}\n\n| what | |\n|---|---|", bench.store.engine());
+        let mut bench = Bench::start(&url, directory.path()).await;
+        println!("\n{}\n\n| measurement | result |\n|---|---|", bench.store.engine());
         bench.reservations().await;
         bench.counter().await;
         bench.red_packet().await;
@@ -86,15 +86,15 @@ impl<'a> Bench<'a> {
         }
     }
 
-    /// Sends a command, and returns the status of its answer.
+    /// Sends a command and returns the response status.
     async fn command(&self, path: &str, request: Value) -> u16 {
         let post = self
             .client
             .post(format!("http://{}/v1/entities/{path}", self.server.address))
             .header("idempotency-key", xid::new().to_string());
-        let answer = post.json(&request).send().await.unwrap();
-        let status = answer.status().as_u16();
-        answer.bytes().await.unwrap();
+        let response = post.json(&request).send().await.unwrap();
+        let status = response.status().as_u16();
+        response.bytes().await.unwrap();
         status
     }
 
@@ -102,7 +102,7 @@ impl<'a> Bench<'a> {
         assert_eq!(self.command(path, request).await, 200, "{path}");
     }
 
-    /// Commands from several callers at once, and how long all took.
+    /// Sends commands from concurrent callers and returns the total time.
     async fn by_callers(
         &self,
         callers: usize,
@@ -119,8 +119,8 @@ impl<'a> Bench<'a> {
         start.elapsed()
     }
 
-    /// The newest version of an entity, its size, and what the rows of versions above `after` hold
-    /// of states, in bytes.
+    /// Returns an entity's latest version, its size in bytes, and the bytes of states and patches
+    /// stored for the versions above `after`.
     async fn stored(&self, entity_type: &str, id: &str, after: u64) -> (u64, usize, usize) {
         let path = format!("http://{}/v1/entities/{entity_type}/{id}", self.server.address);
         let text = self.client.get(path).send().await.unwrap().text().await.unwrap();
@@ -145,15 +145,16 @@ impl<'a> Bench<'a> {
         let took = self.by_callers(1, 2000, "hall/h/reserve", reserve).await;
         let (version, document, bytes) = self.stored("hall", "h", 1).await;
         println!(
-            "| 2,000 reservations in a map of {document} bytes, one after another: stored, as a multiple of the document | {:.1} |",
+            "| 2,000 sequential reservations in a map of {document} bytes: bytes stored, as a \
+             multiple of the document size | {:.1} |",
             bytes as f64 / document as f64
         );
-        println!("| a second | {:.0} |", 2000.0 / took.as_secs_f64());
+        println!("| reservations per second | {:.0} |", 2000.0 / took.as_secs_f64());
         for _ in 0..200 {
             assert_eq!(self.command("hall/h/reserve", reserve(0)).await, 422);
         }
         let (_, _, bytes) = self.stored("hall", "h", version).await;
-        println!("| stored of the state by a refusal there, mean of 200 | {} bytes |", bytes / 200);
+        println!("| state stored per rejected reservation, mean of 200 | {} bytes |", bytes / 200);
     }
 
     async fn counter(&self) {
@@ -166,11 +167,11 @@ impl<'a> Bench<'a> {
         }
         let (version, _, bytes) = self.stored("page", "large", 1).await;
         println!(
-            "| stored by a tick of a counter in a document of 50 KB | {} bytes |",
+            "| state stored per counter increment in a 50 KB document | {} bytes |",
             bytes as u64 / (version - 1)
         );
         println!(
-            "| its speed, against the same in a document of 100 bytes | {:.2} |",
+            "| its throughput relative to a 100-byte document | {:.2} |",
             median(small).as_secs_f64() / median(large).as_secs_f64()
         );
     }
@@ -185,7 +186,7 @@ impl<'a> Bench<'a> {
             times.push(self.by_callers(256, 10_000, &format!("{packet}/take"), taker).await);
         }
         println!(
-            "| a red packet with 10,000 takers, 256 at once | {:.1} s |",
+            "| red packet with 10,000 takers, 256 concurrent | {:.1} s |",
             median(times).as_secs_f64()
         );
     }
@@ -194,13 +195,13 @@ impl<'a> Bench<'a> {
         self.accepted("page/huge/create", json!({ "bytes": 1_000_000 })).await;
         let took = self.by_callers(64, 4000, "page/huge/visit", |_| json!({})).await;
         println!(
-            "| small changes of a document of 1 MB, 64 callers: a second | {:.0} |",
+            "| small changes to a 1 MB document, 64 callers, commands/s | {:.0} |",
             4000.0 / took.as_secs_f64()
         );
     }
 
-    /// Reads a document of 1 MB that is one whole row, and one that is put together from as many
-    /// changes as there may be, each first after a restart.
+    /// Measures the first read after a restart of two 1 MB documents: one stored as a single
+    /// snapshot, and one as a snapshot with the maximum number of patches.
     async fn first_read(&mut self) {
         for (name, changes) in [("whole", 0), ("changed", 499)] {
             self.accepted(&format!("page/{name}/create"), json!({ "bytes": 1_000_000 })).await;
@@ -211,7 +212,7 @@ impl<'a> Bench<'a> {
             for (name, times) in [("whole", &mut whole), ("changed", &mut changed)] {
                 self.server =
                     Server::start(self.url, &["--entities", self.modules.to_str().unwrap()]);
-                // Connections are made before the clock runs.
+                // Open the connections before the measurement starts.
                 self.stored("page", "small", u64::MAX - 1).await;
                 let start = Instant::now();
                 let path = format!("http://{}/v1/entities/page/{name}", self.server.address);
@@ -222,7 +223,8 @@ impl<'a> Bench<'a> {
         let (whole, changed) =
             (median(whole).as_secs_f64() * 1000.0, median(changed).as_secs_f64() * 1000.0);
         println!(
-            "| first read of a document of 1 MB after a restart, one row and 499 changes, against one row | {changed:.1} ms, {whole:.1} ms |"
+            "| first read of a 1 MB document after a restart: snapshot with 499 patches, and \
+             snapshot only | {changed:.1} ms, {whole:.1} ms |"
         );
     }
 }

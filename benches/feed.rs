@@ -1,18 +1,16 @@
-//! How fast the feed is, and what those who only wait cost:
+//! The throughput and latency of the change feed, and the cost of idle followers:
 //!
-//! - catching up in pages of 1,000, against a plain `SELECT` of the same rows by the driver, in
-//!   turn, in one run;
-//! - from a command's answer to a follower of the event stream, on the same node and on another
-//!   one;
-//! - statements a second that 5,000 idle followers cost, half of them long polls and half event
+//! - catch-up throughput in pages of 1,000, compared with a plain `SELECT` of the same rows,
+//!   measured alternately in one run;
+//! - latency from a command's response to its event on a stream, on the same node and on another;
+//! - statements per second caused by 5,000 idle followers, half of them long polls and half event
 //!   streams (not on SQLite).
 //!
 //! ```text
 //! cargo bench --bench feed -- [--events N] [--followers N] STORAGE_URL ...
 //! ```
 //!
-//! It starts two nodes on each database, as processes of their own, and writes to it: name one that
-//! is empty.
+//! It starts two node processes on each database and writes to it. Use empty databases.
 
 #![allow(clippy::unwrap_used, reason = "a bench fails by panicking")]
 
@@ -28,12 +26,12 @@ use std::time::{Duration, Instant};
 
 #[derive(Parser)]
 struct Args {
-    /// The databases.
+    /// Storage URLs.
     urls: Vec<String>,
-    /// How many events are caught up with.
+    /// The number of events to catch up on.
     #[arg(long, default_value_t = 100_000)]
     events: usize,
-    /// How many followers wait.
+    /// The number of idle followers.
     #[arg(long, default_value_t = 5000)]
     followers: usize,
     /// Passed by cargo.
@@ -93,8 +91,8 @@ async fn run(args: &Args, url: &str) {
         .post(format!("{}/v1/commands", node.base))
         .header("content-type", "application/x-ndjson")
         .body(lines);
-    let answers = request.send().await.unwrap().text().await.unwrap();
-    assert_eq!(answers.matches("{\"status\":200,").count(), args.events);
+    let responses = request.send().await.unwrap().text().await.unwrap();
+    assert_eq!(responses.matches("{\"status\":200,").count(), args.events);
 
     let mut rates = Vec::new();
     for _ in 0..3 {
@@ -108,34 +106,35 @@ async fn run(args: &Args, url: &str) {
     match select {
         Some(select) => {
             println!(
-                "  catching up      {feed:.0} events/s in pages of 1,000; a plain SELECT reads {select:.0} rows/s ({:.2} of it)",
+                "  catch-up         {feed:.0} events/s in pages of 1,000; plain SELECT \
+                 {select:.0} rows/s (ratio {:.2})",
                 feed / select
             )
         }
-        None => println!("  catching up      {feed:.0} events/s in pages of 1,000"),
+        None => println!("  catch-up         {feed:.0} events/s in pages of 1,000"),
     }
-    for (name, base) in [("the same node", &node.base), ("another node", &other.base)] {
+    for (name, base) in [("same node", &node.base), ("other node", &other.base)] {
         let mut times = latencies(&client, &node.base, base).await;
         times.sort();
         let at = |share: usize| times[times.len() * share / 100].as_secs_f64() * 1000.0;
         println!(
-            "  to a follower    {name}: p50 {:.1} ms, p99 {:.1} ms after the answer",
+            "  stream latency   {name}: p50 {:.1} ms, p99 {:.1} ms after the response",
             at(50),
             at(99)
         );
     }
-    // A stream that was left is noticed when something is sent there, and followed until then.
+    // A node keeps polling for an abandoned stream until it next writes to it, so stop this node.
     drop(other);
     if url.starts_with("mysql:") {
         println!(
-            "  {} waiting    {:.1} statements/s",
+            "  idle followers   {}: {:.1} statements/s",
             args.followers,
             idle(&client, &node.base, url, args.followers).await
         );
     }
 }
 
-/// Events a second.
+/// Reads the whole feed and returns events per second.
 async fn catch_up(client: &reqwest::Client, base: &str, events: usize) -> f64 {
     let (started, mut count, mut since) = (Instant::now(), 0, String::new());
     loop {
@@ -159,7 +158,7 @@ async fn catch_up(client: &reqwest::Client, base: &str, events: usize) -> f64 {
     count as f64 / started.elapsed().as_secs_f64()
 }
 
-/// Rows a second that a plain range scan reads, in chunks of 1,000; none on SQLite.
+/// Returns rows per second for a plain range scan in chunks of 1,000, or `None` on SQLite.
 async fn plain(url: &str, events: usize) -> Option<f64> {
     if !url.starts_with("mysql:") {
         return None;
@@ -183,7 +182,7 @@ async fn plain(url: &str, events: usize) -> Option<f64> {
     Some(count as f64 / started.elapsed().as_secs_f64())
 }
 
-/// From the answers of single commands at one node to their events in a stream of another.
+/// Returns the delays from command responses at `base` to their events on a stream of `follower`.
 async fn latencies(client: &reqwest::Client, base: &str, follower: &str) -> Vec<Duration> {
     let seen: Arc<Mutex<HashMap<String, Instant>>> = Arc::default();
     let response = client
@@ -213,7 +212,7 @@ async fn latencies(client: &reqwest::Client, base: &str, follower: &str) -> Vec<
         }
     });
     tokio::time::sleep(Duration::from_millis(300)).await;
-    let mut answered = Vec::new();
+    let mut acknowledged = Vec::new();
     let run = xid::new();
     for number in 0..300 {
         let id = format!("{run}-{number}");
@@ -223,17 +222,17 @@ async fn latencies(client: &reqwest::Client, base: &str, follower: &str) -> Vec<
         let reply =
             request.header("idempotency-key", &id).body("{\"amount\":1}").send().await.unwrap();
         assert_eq!(reply.status(), 200);
-        answered.push((id, Instant::now()));
+        acknowledged.push((id, Instant::now()));
         tokio::time::sleep(Duration::from_millis(7)).await;
     }
     tokio::time::sleep(Duration::from_millis(500)).await;
     reader.abort();
     let seen = seen.lock().unwrap();
-    // An event may be seen before the answer is.
-    answered.iter().map(|(id, at)| seen[id].saturating_duration_since(*at)).collect()
+    // An event can arrive before the response.
+    acknowledged.iter().map(|(id, at)| seen[id].saturating_duration_since(*at)).collect()
 }
 
-/// Statements that the server counts in ten seconds, a second.
+/// Returns the statements per second that the database server counts over ten seconds.
 async fn idle(client: &reqwest::Client, base: &str, url: &str, followers: usize) -> f64 {
     let mut waiting = Vec::new();
     for number in 0..followers {
@@ -256,6 +255,6 @@ async fn idle(client: &reqwest::Client, base: &str, url: &str, followers: usize)
     let (_, after): (String, u64) =
         conn.query_first("SHOW GLOBAL STATUS LIKE 'Questions'").await.unwrap().unwrap();
     waiting.iter().for_each(|waiting| waiting.abort());
-    // The question itself counts once.
+    // The status query itself counts as one statement.
     (after - before - 1) as f64 / 10.0
 }

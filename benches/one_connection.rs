@@ -1,13 +1,13 @@
-//! What quokka adds to a single durable insert: one connection POSTs one command after another, in
-//! turn with single-row appends of the same kind of row on the same database, by the same driver,
-//! in the same run.
+//! The latency that quokka adds to a single durable insert. One connection sends commands
+//! sequentially. They alternate with direct single-row appends of the same kind of row, on the same
+//! database and with the same driver.
 //!
 //! ```text
 //! cargo bench --bench one_connection -- [STORAGE_URL ...]
 //! ```
 //!
-//! Without a URL it measures SQLite in a temporary folder. It starts the server itself, on a free
-//! port, and makes its own entities.
+//! Without a URL it measures SQLite in a temporary directory. It starts the server on a free port
+//! and creates its own entities.
 
 #![allow(clippy::unwrap_used, reason = "a bench fails by panicking")]
 
@@ -24,15 +24,15 @@ use std::net::TcpStream;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Pairs that are measured, after as many as are not as stand in [`WARM_UP`].
+/// The number of measured pairs, which follow [`WARM_UP`] unmeasured ones.
 const ROUNDS: usize = 1000;
 const WARM_UP: usize = 100;
 
 fn main() {
     let urls: Vec<String> =
         std::env::args().skip(1).filter(|argument| !argument.starts_with("--")).collect();
-    let folder = tempfile::tempdir().unwrap();
-    let own = format!("sqlite:{}", folder.path().join("bench.sqlite").display());
+    let directory = tempfile::tempdir().unwrap();
+    let own = format!("sqlite:{}", directory.path().join("bench.sqlite").display());
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     println!(
@@ -116,7 +116,7 @@ fn insert(
     started.elapsed()
 }
 
-/// One kept-alive connection.
+/// One keep-alive HTTP connection.
 struct Client(BufReader<TcpStream>);
 
 impl Client {
@@ -149,8 +149,8 @@ impl Client {
                 break;
             }
         }
-        let mut answer = vec![0; length];
-        self.0.read_exact(&mut answer).unwrap();
+        let mut response = vec![0; length];
+        self.0.read_exact(&mut response).unwrap();
         started.elapsed()
     }
 }

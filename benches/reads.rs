@@ -1,12 +1,12 @@
-//! What single reads cost by the length of an entity's history: one version, the state at a time,
-//! the version of an event (where a feed of the entity begins from an old token), a page; and a
-//! listing behind as many refused creations.
+//! Read latency by the length of an entity's history. It measures reading one version, reading the
+//! state at a time, finding the version of an event (needed to resume an entity's feed from an old
+//! token), reading a page of history, and listing entities after as many rejected creations.
 //!
 //! ```text
 //! cargo bench --bench reads -- [--versions 1000,100000] STORAGE_URL ...
 //! ```
 //!
-//! It writes to the databases: name some that are empty.
+//! It writes to the databases. Use empty databases.
 
 #![allow(clippy::unwrap_used, reason = "a bench fails by panicking")]
 
@@ -18,16 +18,16 @@ use quokka::store::{self, Content, Store};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// How often each read is made; the median is shown.
+/// The number of repetitions of each read. The median is printed.
 const ROUNDS: usize = 51;
-/// Rows of one append.
+/// Rows per append.
 const APPEND: u64 = 1000;
 
 #[derive(Parser)]
 struct Args {
-    /// The databases.
+    /// Storage URLs.
     urls: Vec<String>,
-    /// Lengths of histories.
+    /// History lengths.
     #[arg(long, value_delimiter = ',', default_value = "1000,100000,1000000")]
     versions: Vec<u64>,
     /// Passed by cargo.
@@ -41,7 +41,7 @@ async fn main() {
     for url in &args.urls {
         let store = store::open(&options(url)).await.unwrap();
         store.create_type(&account()).await.unwrap();
-        println!("{}: ms by the number of versions", store.engine());
+        println!("{}: latency in ms by history length", store.engine());
         println!(
             "{:>9} {:>9} {:>9} {:>9} {:>9} {:>9}",
             "versions", "version", "time", "event", "page", "listing"
@@ -59,14 +59,14 @@ async fn main() {
 
 async fn measure(store: &Arc<dyn Store>, shard: u16, versions: u64) -> [Duration; 5] {
     let name = format!("e{shard}");
-    let refused = |number: u64| Event {
+    let rejected = |number: u64| Event {
         outcome: EventOutcome::Rejected,
         state: None,
         ..event(versions + number, &format!("n{shard}-{number:07}"), 1, "k")
     };
     let events = (1..=versions)
         .map(|version| event(version, &name, version, &version.to_string()))
-        .chain((1..=versions).map(refused));
+        .chain((1..=versions).map(rejected));
     let mut events = events.peekable();
     while events.peek().is_some() {
         let append: Vec<Event> = events.by_ref().take(APPEND as usize).collect();
@@ -75,7 +75,7 @@ async fn measure(store: &Arc<dyn Store>, shard: u16, versions: u64) -> [Duration
     let (log, entity) =
         (Log::new(store.clone()), EntityKey { entity_type: account(), entity_id: id(&name) });
     let early = store.places(&account(), &entity.entity_id, &[versions / 3]).await.unwrap()[0];
-    let before_refused = id(&format!("n{shard}"));
+    let before_rejected = id(&format!("n{shard}"));
     [
         median(async || drop(log.entity(&entity, When::Version(versions / 3)).await.unwrap()))
             .await,
@@ -99,7 +99,7 @@ async fn measure(store: &Arc<dyn Store>, shard: u16, versions: u64) -> [Duration
             )
         })
         .await,
-        median(async || drop(log.list(&account(), Some(&before_refused), 1).await.unwrap())).await,
+        median(async || drop(log.list(&account(), Some(&before_rejected), 1).await.unwrap())).await,
     ]
 }
 

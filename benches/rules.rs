@@ -1,11 +1,11 @@
-//! What `unique` costs a command; and how long it takes to reshape many documents beside other
-//! load, with a kill in between, and to put `unique` in force on them.
+//! The cost of a unique constraint per command, the time to migrate many documents under load (with
+//! the server killed once), and the time to activate a unique constraint on them.
 //!
 //! ```text
 //! cargo bench --bench rules -- [--documents 1000000] [--rounds 5] STORAGE_URL ...
 //! ```
 //!
-//! It writes to the databases: name some that are empty.
+//! It writes to the databases. Use empty databases.
 
 #![allow(clippy::unwrap_used, reason = "a bench fails by panicking")]
 
@@ -26,17 +26,17 @@ const COMMANDS: &str = "export const commands = {
 };";
 const UNIQUE: &str = "export const unique = { email: (state) => state.email };";
 const RESHAPE: &str = "export const reshape = [(state) => { state.currency = 'EUR'; }];";
-/// How many documents one request makes.
+/// The number of documents that one request creates.
 const LINES: u64 = 10_000;
 
 #[derive(Parser)]
 struct Args {
-    /// The databases.
+    /// Storage URLs.
     urls: Vec<String>,
-    /// How many documents are reshaped.
+    /// The number of documents to migrate.
     #[arg(long, default_value_t = 1_000_000)]
     documents: u64,
-    /// How often each load runs with `unique` and without.
+    /// The number of runs of each workload, with and without `unique`.
     #[arg(long, default_value_t = 5)]
     rounds: usize,
     /// Passed by cargo.
@@ -48,26 +48,26 @@ fn main() {
     quokka::tls::install_provider();
     let args = Args::parse();
     for url in &args.urls {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         for (name, exports) in [("plain", ""), ("guarded", UNIQUE), ("many", "")] {
-            write(folder.path(), name, exports);
+            write(directory.path(), name, exports);
         }
-        let start = || Server::start(url, &["--entities", folder.path().to_str().unwrap()]);
+        let start = || Server::start(url, &["--entities", directory.path().to_str().unwrap()]);
         println!("{url}");
         if args.rounds > 0 {
             cost(&start(), args.rounds);
         }
         if args.documents > 0 {
-            many(start, folder.path(), args.documents);
+            many(start, directory.path(), args.documents);
         }
     }
 }
 
-fn write(folder: &Path, name: &str, exports: &str) {
-    std::fs::write(folder.join(format!("{name}.js")), format!("{exports}{COMMANDS}")).unwrap();
+fn write(directory: &Path, name: &str, exports: &str) {
+    std::fs::write(directory.join(format!("{name}.js")), format!("{exports}{COMMANDS}")).unwrap();
 }
 
-/// Commands a second.
+/// Runs a workload and returns commands per second.
 fn load(
     server: &Server,
     entity_type: &str,
@@ -94,15 +94,15 @@ fn load(
     outcome.report.tps
 }
 
-fn median(mut figures: Vec<f64>) -> f64 {
-    figures.sort_by(f64::total_cmp);
-    figures[figures.len() / 2]
+fn median(mut rates: Vec<f64>) -> f64 {
+    rates.sort_by(f64::total_cmp);
+    rates[rates.len() / 2]
 }
 
 fn cost(server: &Server, rounds: usize) {
     for (what, command, entities) in [
-        ("one entity, value stays", "keep", 1),
-        ("1,000 entities, value stays", "keep", 1000),
+        ("one entity, value unchanged", "keep", 1),
+        ("1,000 entities, value unchanged", "keep", 1000),
         ("new entities", "keep", 100_000),
         ("1,000 entities, value changes", "change", 1000),
     ] {
@@ -110,18 +110,18 @@ fn cost(server: &Server, rounds: usize) {
         let rounds: Vec<[f64; 2]> = (0..rounds).map(round).collect();
         let plain = median(rounds.iter().map(|[plain, _]| *plain).collect());
         let ratio = median(rounds.iter().map(|[plain, guarded]| plain / guarded).collect());
-        println!("  {what}: {plain:.0} a second without unique; {ratio:.2} times the cost with it");
+        println!("  {what}: {plain:.0} commands/s without unique; {ratio:.2}x the cost with it");
     }
 }
 
 #[tokio::main(flavor = "current_thread")]
 async fn post(server: &Server, path: &str, lines: String) -> String {
     let request = reqwest::Client::new().post(format!("http://{}/v1/{path}", server.address));
-    let answer = request.header("content-type", "application/x-ndjson").body(lines).send().await;
-    answer.unwrap().error_for_status().unwrap().text().await.unwrap()
+    let response = request.header("content-type", "application/x-ndjson").body(lines).send().await;
+    response.unwrap().error_for_status().unwrap().text().await.unwrap()
 }
 
-fn many(start: impl Fn() -> Server, folder: &Path, documents: u64) {
+fn many(start: impl Fn() -> Server, directory: &Path, documents: u64) {
     let mut server = start();
     for first in (0..documents).step_by(LINES as usize) {
         let line = |id: u64| {
@@ -132,16 +132,16 @@ fn many(start: impl Fn() -> Server, folder: &Path, documents: u64) {
         };
         post(&server, "commands", (first..documents.min(first + LINES)).map(line).collect());
     }
-    let beside = |server: &Server| load(server, "many", "keep", 100, 8);
+    let background_load = |server: &Server| load(server, "many", "keep", 100, 8);
     println!(
-        "  other load alone: {:.0} a second",
-        median((0..3).map(|_| beside(&server)).collect())
+        "  background load alone: {:.0} commands/s",
+        median((0..3).map(|_| background_load(&server)).collect())
     );
-    write(folder, "many", RESHAPE);
-    let (began, mut figures, mut was_killed) = (Instant::now(), Vec::new(), false);
+    write(directory, "many", RESHAPE);
+    let (began, mut rates, mut was_killed) = (Instant::now(), Vec::new(), false);
     post(&server, "admin/handlers/reload", String::new());
     let status = loop {
-        figures.push(beside(&server));
+        rates.push(background_load(&server));
         let status: Value =
             serde_json::from_str(&post(&server, "admin/reshape", String::new())).unwrap();
         let status = status["entity_types"][0].clone();
@@ -154,21 +154,21 @@ fn many(start: impl Fn() -> Server, folder: &Path, documents: u64) {
         }
     };
     println!(
-        "  reshaped in {:.0?}, beside {:.0} a second: {status}",
+        "  migrated in {:.0?}, with a background load of {:.0} commands/s: {status}",
         began.elapsed(),
-        median(figures)
+        median(rates)
     );
-    write(folder, "many", &format!("{RESHAPE}{UNIQUE}"));
-    let (began, mut figures) = (Instant::now(), Vec::new());
+    write(directory, "many", &format!("{RESHAPE}{UNIQUE}"));
+    let (began, mut rates) = (Instant::now(), Vec::new());
     std::thread::scope(|scope| {
         let reload = scope.spawn(|| post(&server, "admin/handlers/reload", String::new()));
-        while figures.is_empty() || !reload.is_finished() {
-            figures.push(beside(&server));
+        while rates.is_empty() || !reload.is_finished() {
+            rates.push(background_load(&server));
         }
     });
     println!(
-        "  unique in force in {:.0?}, beside {:.0} a second",
+        "  unique constraint activated in {:.0?}, with a background load of {:.0} commands/s",
         began.elapsed(),
-        median(figures)
+        median(rates)
     );
 }

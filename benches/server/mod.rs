@@ -1,4 +1,4 @@
-//! A server that a bench starts, on a free port, and stops.
+//! A quokka server on a free port, for benchmarks.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
@@ -11,7 +11,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts one on a database, with further arguments, and waits until it serves.
+    /// Starts a server on a database with additional arguments, and waits until it listens.
     pub fn start(storage: &str, arguments: &[&str]) -> Server {
         let mut command = Command::new(env!("CARGO_BIN_EXE_quokka"));
         command.args(["serve", "--listen", "127.0.0.1:0", "--storage", storage]).args(arguments);
@@ -27,8 +27,8 @@ impl Server {
         Server { child, address }
     }
 
-    /// The id of its process.
-    #[allow(dead_code, reason = "not every bench asks")]
+    /// Returns the process id.
+    #[allow(dead_code, reason = "not every benchmark uses it")]
     pub fn process(&self) -> u32 {
         self.child.id()
     }

@@ -8,7 +8,7 @@ import org.opensearch.node.InternalSettingsPreparer;
 import org.opensearch.node.Node;
 import org.opensearch.transport.Netty4Plugin;
 
-/** One node of OpenSearch on 127.0.0.1. Its arguments are a folder for its data, and a port. */
+/** A single OpenSearch node on 127.0.0.1. Arguments: a data directory and a port. */
 public class SearchNode extends Node {
     SearchNode(Environment environment) {
         super(environment, List.of(Netty4Plugin.class), true);
@@ -24,9 +24,9 @@ public class SearchNode extends Node {
             .put("http.type", "netty4")
             .put("transport.port", 0)
             .put("transport.type", "netty4")
-            // Else a disk that is nearly full makes indices read-only.
+            // Otherwise a nearly full disk makes the indices read-only.
             .put("cluster.routing.allocation.disk.threshold_enabled", false)
-            // Else garbage that is not collected yet has requests refused.
+            // Otherwise uncollected garbage trips the circuit breaker and requests fail.
             .put("indices.breaker.total.use_real_memory", false)
             .build();
         new SearchNode(

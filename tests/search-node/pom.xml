@@ -1,4 +1,4 @@
-<!-- The jars of a server of OpenSearch, which ../tools/opensearch fetches. -->
+<!-- The jars of an OpenSearch server. ../tools/opensearch downloads them. -->
 <project>
   <modelVersion>4.0.0</modelVersion>
   <groupId>quokka</groupId>
@@ -16,7 +16,7 @@
       <artifactId>transport-netty4-client</artifactId>
       <version>2.19.7</version>
     </dependency>
-    <!-- The server names it as optional, and does not start without it. -->
+    <!-- The server declares this as optional, but does not start without it. -->
     <dependency>
       <groupId>org.apache.logging.log4j</groupId>
       <artifactId>log4j-core</artifactId>

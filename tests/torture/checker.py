@@ -10,21 +10,21 @@ from history import load
 
 
 def check(history, modules=None):
-    """Returns the violations, and the figures of the run."""
-    violations, figures, events = [tuple(one) for one in history.problems], {}, Events(history)
+    """Returns the violations and the statistics of the run."""
+    violations, stats, events = [tuple(one) for one in history.problems], {}, Events(history)
     for module in modules or features.modules():
         if hasattr(module, "check"):
             module.check(history, events, lambda *violation: violations.append(violation))
-        if hasattr(module, "figures"):
-            figures |= module.figures(history, events)
-    violations += [("unused", f"the run has no {name}") for name in figures if not figures[name]]
+        if hasattr(module, "stats"):
+            stats |= module.stats(history, events)
+    violations += [("unused", f"the run has no {name}") for name in stats if not stats[name]]
     faults = {"faults": len(history.faults), "failovers": len(history.failovers)}
-    return violations, {**figures, **faults, "events lost": len(events.lost)}
+    return violations, {**stats, **faults, "events lost": len(events.lost)}
 
 
 def prove(clean, damaged):
-    """The planted faults that go unreported, given the history of a calm run as text, before and
-    after its database was damaged."""
+    """Returns the planted faults that the checker misses. The arguments are the serialized history
+    of a fault-free run, before and after its database was damaged."""
     history = load(clean)
     plants.add_failover(history)
     with_failover = json.dumps(history)
@@ -34,7 +34,7 @@ def prove(clean, damaged):
         try:
             plant(history)
         except (StopIteration, LookupError, ValueError) as error:
-            missed.append((plant.__name__, f"the history lacks what it changes: {error!r}"))
+            missed.append((plant.__name__, f"the history has nothing to plant it in: {error!r}"))
             continue
         violations, _ = check(history, [sys.modules[plant.__module__]])
         if rule not in (found := dict(violations)):

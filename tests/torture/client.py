@@ -72,7 +72,7 @@ class Connection:
                     yield fields
                     fields = {}
 
-    async def read_answer(self):
+    async def read_response(self):
         status = await self.read_head()
         body = b"".join([piece async for piece in self.read_pieces()])
         if self.headers.get("connection") == "close":
@@ -100,14 +100,14 @@ class Client:
             self.connections[node] = Connection(self.cluster.nodes[node].port)
         return self.connections[node]
 
-    async def ask(self, node, method, path, body=None, headers=(), patience=12.0):
+    async def request(self, node, method, path, body=None, headers=(), timeout=12.0):
         """Status, body and headers of the response. The status is 0 if it is incomplete."""
         connection = self.connection(node)
         try:
-            async with asyncio.timeout(patience):
+            async with asyncio.timeout(timeout):
                 await connection.open()
                 connection.send(method, path, body, headers)
-                status, text = await connection.read_answer()
+                status, text = await connection.read_response()
             return status, text, connection.headers
         except LOST:
             connection.close()
@@ -120,7 +120,7 @@ class Client:
     async def read(self, node, path):
         """Retries until the node responds without a server error. Returns status and body."""
         for _ in range(25):
-            status, text, _ = await self.ask(node, "GET", path, patience=30)
+            status, text, _ = await self.request(node, "GET", path, timeout=30)
             if status and status < 500:
                 break
             await asyncio.sleep(0.2)
@@ -142,12 +142,12 @@ class Client:
 
     async def metrics(self, node, *names):
         """The sum of these metrics; None if the node does not respond."""
-        status, text, _ = await self.ask(node, "GET", "/metrics", patience=3)
+        status, text, _ = await self.request(node, "GET", "/metrics", timeout=3)
         values = re.findall(rf"^(?:{'|'.join(names)})(?:{{[^}}]*}})? (\S+)$", text, re.M)
         return sum(map(float, values)) if status == 200 else None
 
     async def command(
-        self, node, entity, command, request, command_id, patience=12.0, if_version=None
+        self, node, entity, command, request, command_id, timeout=12.0, if_version=None
     ):
         """Sends one command, and returns the record of this attempt."""
         headers = [("Idempotency-Key", command_id)]
@@ -155,23 +155,23 @@ class Client:
             headers.append(("If-Match", f'"{if_version}"'))
         began = self.history.now()
         path = f"/v1/entities/{entity.removesuffix('/*')}/{command}"
-        status, text, got = await self.ask(node, "POST", path, request, headers, patience)
+        status, text, got = await self.request(node, "POST", path, request, headers, timeout)
         sent = (node, entity, command, request, command_id, began)
         return self.history.command(*sent, status, text, headers=got, if_version=if_version)
 
-    async def bundle(self, node, commands, patience=12.0):
+    async def bundle(self, node, commands, timeout=12.0):
         began = self.history.now()
         body = {"commands": [as_line(*command) for command in commands]}
-        status, text, _ = await self.ask(node, "POST", "/v1/bundles", body, patience=patience)
+        status, text, _ = await self.request(node, "POST", "/v1/bundles", body, timeout=timeout)
         return self.history.bundle(node, commands, began, status, text)
 
-    async def submit(self, commands, patience=12.0):
+    async def submit(self, commands, timeout=12.0):
         """Sends one command, or several as a bundle, to any node until the outcome is known."""
         for _ in range(12):
             if len(commands) == 1:
-                attempt = await self.command(self.any_node(), *commands[0], patience)
+                attempt = await self.command(self.any_node(), *commands[0], timeout)
             else:
-                attempt = await self.bundle(self.any_node(), commands, patience)
+                attempt = await self.bundle(self.any_node(), commands, timeout)
             if attempt.kind != "unknown" and attempt.code not in history.UNAVAILABLE:
                 break
             await asyncio.sleep(0.15)

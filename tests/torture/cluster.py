@@ -1,4 +1,4 @@
-"""The nodes of a run and the relay in front of them: their settings, start and end."""
+"""Configures, starts and stops the nodes of a run and the relay in front of them."""
 
 import asyncio
 import contextlib
@@ -22,14 +22,14 @@ HERE = pathlib.Path(__file__).resolve().parent
 # A busy machine must not make handlers fail.
 ALWAYS = {"HANDLERS__PROCESSES": "1", "HANDLERS__TIME_LIMIT": "5s"}
 # Short timeouts: more outcomes are unknown, and more callers give up.
-HASTY = {
+SHORT_TIMEOUTS = {
     "COMMANDS__TIMEOUT": "3s",
     "COMMANDS__BUNDLE_TIMEOUT": "3s",
     "STORAGE__STATEMENT_TIMEOUT": "1500ms",
     "STORAGE__RETRY_FOR": "1s",
 }
 # Small limits: queues fill, batches split, and caches evict.
-TIGHT = {
+SMALL_LIMITS = {
     "COMMANDS__QUEUE_MAX": "40",
     "COMMANDS__BATCH_ROWS_MAX": "3",
     "COMMANDS__CACHE_MAX": "64 KiB",
@@ -41,23 +41,23 @@ TIGHT = {
 class Node:
     """A quokka server that is restarted whenever it exits, as by a service manager."""
 
-    def __init__(self, binary, folder, port, config, environment):
-        self.binary, self.folder, self.port = binary, folder, port
+    def __init__(self, binary, directory, port, config, environment):
+        self.binary, self.directory, self.port = binary, directory, port
         self.environment = {**os.environ, **environment}
         self.process = None
         self.is_wanted = True
         self.starts = 0
         self.turn = asyncio.Lock()  # one fault of a node's process at a time
         self.build = 0
-        (folder / "entities").mkdir(parents=True)
-        (folder / "quokka.toml").write_text(config)
+        (directory / "entities").mkdir(parents=True)
+        (directory / "quokka.toml").write_text(config)
 
     def write_module(self, entity_type, text):
-        (self.folder / "new").write_text(text)
-        (self.folder / "new").rename(self.folder / "entities" / f"{entity_type}.js")
+        (self.directory / "new").write_text(text)
+        (self.directory / "new").rename(self.directory / "entities" / f"{entity_type}.js")
 
     def write_handlers(self, fault=""):
-        """A new build of the modelled types."""
+        """Writes a new build of the modelled types."""
         self.build += 10
         for entity_type in model.MODELLED:
             self.write_module(entity_type, model.source(entity_type, self.build) + fault)
@@ -67,7 +67,7 @@ class Node:
         ended = await asyncio.to_thread(
             subprocess.run,
             [self.binary, *arguments, "--config", "quokka.toml"],
-            cwd=self.folder,
+            cwd=self.directory,
             env=self.environment,
             stdin=subprocess.DEVNULL,
             capture_output=True,
@@ -88,10 +88,10 @@ class Node:
     async def keep_running(self):
         while True:
             if self.is_wanted and not self.is_running():
-                with open(self.folder / "log", "ab") as log:
+                with open(self.directory / "log", "ab") as log:
                     self.process = subprocess.Popen(
                         [self.binary, "serve", "--config", "quokka.toml"],
-                        cwd=self.folder,
+                        cwd=self.directory,
                         env=self.environment,
                         stdin=subprocess.DEVNULL,
                         stdout=log,
@@ -107,7 +107,7 @@ class Node:
 
 
 class Cluster:
-    """One run. A calm run has no faults; its history is the base for the planted ones."""
+    """One run. A calm run has no faults; planted faults are applied to its history."""
 
     def __init__(self, options, engine, place, seed, calm_seconds=0):
         self.binary, self.engine, self.place, self.seed = (
@@ -132,8 +132,8 @@ class Cluster:
         self.ending = asyncio.Event()  # the log is complete, and followers read it to its end
         self.pace = 1  # a factor for the pauses of clients
         self.used = []  # commands that may be sent again
-        self.state = history.Record()  # what features keep during the run
-        self.phases = {"start": 0}  # when each began
+        self.state = history.Record()  # state that features keep during the run
+        self.phases = {"start": 0}  # the start time of each phase
         self.nonces = itertools.count(1)
         self.choose()
 
@@ -146,8 +146,8 @@ class Cluster:
             if self.size == 1
             else self.random.choice(["elected", "elected", "static", "split"])
         )
-        self.is_hasty = is_varied and chance() < 0.4
-        self.is_tight = is_varied and chance() < 0.3
+        self.has_short_timeouts = is_varied and chance() < 0.4
+        self.has_small_limits = is_varied and chance() < 0.3
         self.shards = self.random.choice([2, 3, 6])
         can_fail_over = self.engine.name in databases.REPLICATED
         self.has_failovers = can_fail_over and (self.failovers > 0 or self.seed % 2 == 0)
@@ -192,20 +192,20 @@ class Cluster:
         self.database_port = to_database[0]  # of the first node
         settings = {
             **ALWAYS,
-            **(HASTY if self.is_hasty else {}),
-            **(TIGHT if self.is_tight else {}),
+            **(SHORT_TIMEOUTS if self.has_short_timeouts else {}),
+            **(SMALL_LIMITS if self.has_small_limits else {}),
         }
         settings["STORAGE__SHARDS"] = str(self.shards)
-        ways = {}
+        routes = {}
         if self.engine.port:
-            ways |= {f"db{i}": [to_database[i], self.engine.port] for i in range(self.size)}
+            routes |= {f"db{i}": [to_database[i], self.engine.port] for i in range(self.size)}
         if self.engine.database:
-            ways["replica"] = [databases.free_port(), self.engine.database.replica.port]
-            settings["STORAGE__REPLICA_URL"] = self.engine.url(ways["replica"][0])
+            routes["replica"] = [databases.free_port(), self.engine.database.replica.port]
+            settings["STORAGE__REPLICA_URL"] = self.engine.url(routes["replica"][0])
         if self.size > 1:
-            ways |= {f"peer{i}": [to_peer[i], own[i]] for i in range(self.size)}
-        if ways:
-            self.relay = await Relay.start(ways)
+            routes |= {f"peer{i}": [to_peer[i], own[i]] for i in range(self.size)}
+        if routes:
+            self.relay = await Relay.start(routes)
         for configure in features.hooks("configure"):
             settings |= await configure(self)
         for i in range(self.size):
@@ -215,11 +215,11 @@ class Cluster:
         await self.engine.watch()
 
     def make_node(self, number, port, database_port, peers, settings):
-        folder = self.place / f"node{number}"
+        directory = self.place / f"node{number}"
         config = (
             f'listen = "127.0.0.1:{port}"\n[storage]\nurl = "{self.engine.url(database_port)}"\n'
         )
-        config += f'[entities]\npath = "{folder}/entities"\n[views]\npath = "{HERE}/views"\n'
+        config += f'[entities]\npath = "{directory}/entities"\n[views]\npath = "{HERE}/views"\n'
         if self.size > 1:
             config += f'[cluster]\nnode = "n{number}"\n'
         if self.topology in ("elected", "static"):
@@ -233,7 +233,7 @@ class Cluster:
             config += f"nodes = [{', '.join(members)}]\n"
         node = Node(
             self.binary,
-            folder,
+            directory,
             port,
             config,
             {f"QUOKKA_{name}": value for name, value in settings.items()},
@@ -245,12 +245,12 @@ class Cluster:
         return node
 
     async def ready(self, seconds):
-        somebody, end = client.Client(self, "ready"), self.history.now() + seconds
+        me, end = client.Client(self, "ready"), self.history.now() + seconds
         for number, node in enumerate(self.nodes):
-            while (await somebody.ask(number, "GET", "/health/ready", patience=2))[0] != 200:
+            while (await me.request(number, "GET", "/health/ready", timeout=2))[0] != 200:
                 if self.history.now() > end:
-                    log = (node.folder / "log").read_text()[-1000:]
-                    raise RuntimeError(f"node {number} does not get ready: {log}")
+                    log = (node.directory / "log").read_text()[-1000:]
+                    raise RuntimeError(f"node {number} did not become ready: {log}")
                 await asyncio.sleep(0.1)
 
     async def stop(self):
@@ -263,7 +263,8 @@ class Cluster:
             await self.relay.stop()
 
     def describe(self):
-        traits = [name for name in ("hasty", "tight") if getattr(self, f"is_{name}")]
+        traits = ["short timeouts"] * self.has_short_timeouts
+        traits += ["small limits"] * self.has_small_limits
         return ", ".join([f"{self.size} {self.topology}", f"{self.shards} shards", *traits])
 
 
@@ -271,24 +272,24 @@ class Relay:
     """Controls the process of relay.py."""
 
     @classmethod
-    async def start(cls, ways):
+    async def start(cls, routes):
         self = cls()
         self.process = await asyncio.create_subprocess_exec(
             sys.executable,
             "-B",
             HERE / "relay.py",
-            json.dumps(ways),
+            json.dumps(routes),
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             start_new_session=True,
         )
         await self.process.stdout.readline()
-        self.names, self.waiting, self.trapped = list(ways), [], asyncio.Queue()
-        self.to_database = [name for name in ways if name.startswith("db")]
-        self.hearing = asyncio.create_task(self.hear())
+        self.names, self.waiting, self.trapped = list(routes), [], asyncio.Queue()
+        self.to_database = [name for name in routes if name.startswith("db")]
+        self.reading = asyncio.create_task(self.read_messages())
         return self
 
-    async def hear(self):
+    async def read_messages(self):
         while line := await self.process.stdout.readline():
             message = json.loads(line)
             if "trapped" in message:
@@ -296,7 +297,7 @@ class Relay:
             elif not (done := self.waiting.pop(0)).cancelled():
                 done.set_result(None)
         for done in self.waiting:
-            done.set_exception(RuntimeError("the relay has ended"))
+            done.set_exception(RuntimeError("the relay exited"))
 
     async def order(self, name, **what):
         """Returns once the relay has applied the order."""
@@ -323,7 +324,7 @@ class Relay:
             await self.order(name, trap=None, release=True)
 
     async def stop(self):
-        self.hearing.cancel()
+        self.reading.cancel()
         if self.process.returncode is None:
             self.process.kill()
         await self.process.wait()

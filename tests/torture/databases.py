@@ -1,4 +1,4 @@
-"""Starts, stops, replicates and promotes database servers, by way of tests/tools.
+"""Starts, stops, replicates and promotes database servers, using tests/tools.
 
 All servers of an engine begin as copies of one directory. A new replica therefore starts empty and
 applies the whole binary log of its source, which does not have to stop for that.
@@ -19,7 +19,7 @@ HERE = pathlib.Path(__file__).resolve().parent
 TOOLS = HERE.parent / "tools"
 SCHEMA = "torture"
 USER = "torture"
-GONE = (OSError, EOFError, wire.Refused)  # what a statement may raise while a server dies
+GONE = (OSError, EOFError, wire.ServerError)  # what a statement may raise while a server dies
 
 ALWAYS = ["--innodb-buffer-pool-size=64M"]
 REPLICATED = {
@@ -72,7 +72,7 @@ class Server:
     def __init__(self, engine, place, options=(), environment=None):
         Server.count += 1
         self.engine, self.environment = engine, environment
-        self.folder = place / f"{engine}-{Server.count}"
+        self.directory = place / f"{engine}-{Server.count}"
         self.port = free_port()
         self.options = [*ALWAYS, f"--server-id={Server.count}", *options]
         self.process = None
@@ -81,7 +81,7 @@ class Server:
         command = [
             TOOLS / self.engine,
             "start",
-            self.folder,
+            self.directory,
             str(self.port),
             *self.options,
             *options,
@@ -94,8 +94,8 @@ class Server:
             text=True,
         )
         if begun.returncode:
-            raise RuntimeError(f"{self.engine} does not start: {begun.stderr[-2000:]}")
-        self.process = int((self.folder / "pid").read_text())
+            raise RuntimeError(f"{self.engine} failed to start: {begun.stderr[-2000:]}")
+        self.process = int((self.directory / "pid").read_text())
 
     def send(self, number):
         if self.process:
@@ -118,19 +118,19 @@ class Server:
 
     def remove(self):
         self.end(signal.SIGKILL)
-        shutil.rmtree(self.folder, ignore_errors=True)
+        shutil.rmtree(self.directory, ignore_errors=True)
 
-    async def run(self, *statements, patience=10.0, is_strict=True):
+    async def run(self, *statements, timeout=10.0, is_strict=True):
         """Runs statements as root, and returns the rows of the last one. Without `is_strict`,
         errors are ignored."""
-        async with asyncio.timeout(patience):
-            connection = await wire.Connection.open(str(self.folder / "socket"))
+        async with asyncio.timeout(timeout):
+            connection = await wire.Connection.open(str(self.directory / "socket"))
             try:
                 rows = []
                 for statement in statements:
                     try:
                         rows = await connection.run(statement)
-                    except wire.Refused:
+                    except wire.ServerError:
                         if is_strict:
                             raise
                 return rows
@@ -162,8 +162,8 @@ def template(engine, place):
     )
     model.end()
     # MySQL keeps its server id there.
-    (model.folder / "data" / "auto.cnf").unlink(missing_ok=True)
-    return model.folder
+    (model.directory / "data" / "auto.cnf").unlink(missing_ok=True)
+    return model.directory
 
 
 def slow_disk(place):
@@ -190,9 +190,9 @@ class Database:
 
     def new(self, model=None):
         server = Server(self.engine, self.place, self.options, self.environment)
-        server.folder.mkdir()
-        shutil.copytree((model or self.model) / "data", server.folder / "data")
-        (server.folder / "data" / "auto.cnf").unlink(missing_ok=True)
+        server.directory.mkdir()
+        shutil.copytree((model or self.model) / "data", server.directory / "data")
+        (server.directory / "data" / "auto.cnf").unlink(missing_ok=True)
         self.servers.append(server)
         return server
 
@@ -210,27 +210,27 @@ class Database:
         self.replica = replica
 
     async def catch_up(self):
-        """Returns once the replica has nearly all that the primary has."""
+        """Waits until the replica has nearly caught up with the primary."""
         took = math.inf
         while took > 0.2:
             began = time.monotonic()
             [[position]] = await self.primary.run(POSITION[self.engine])
             [[outcome]] = await self.replica.run(
-                WAIT_FOR[self.engine].format(position), patience=70
+                WAIT_FOR[self.engine].format(position), timeout=70
             )
             if outcome != "0":
-                raise RuntimeError("the replica does not catch up")
+                raise RuntimeError("the replica did not catch up")
             took = time.monotonic() - began
 
     async def pause(self):
         """Stops replication, so that the replica lacks all later commits."""
-        await self.replica.run(PAUSE[self.engine], patience=60)
+        await self.replica.run(PAUSE[self.engine], timeout=60)
 
     async def promote(self):
         """Makes the replica the primary, without a restart, so that a failover can be shorter
         than the interval at which nodes check the log. Returns the former primary."""
         durable = ["SET GLOBAL sync_binlog = 1", "SET GLOBAL innodb_flush_log_at_trx_commit = 1"]
-        await self.replica.run(FORGET[self.engine], *durable, patience=60)
+        await self.replica.run(FORGET[self.engine], *durable, timeout=60)
         lost, self.primary, self.replica = self.primary, self.replica, None
         return lost
 

@@ -121,16 +121,16 @@ class Replicated(Engine):
         return f"mysql://{databases.USER}@127.0.0.1:{port}/{databases.SCHEMA}"
 
     async def rows(self, statement):
-        return await self.database.primary.run(f"USE {databases.SCHEMA}", statement, patience=60)
+        return await self.database.primary.run(f"USE {databases.SCHEMA}", statement, timeout=60)
 
     def transactions(self, server=None):
         """A promoted replica has logged all that it replicated, so its log is complete."""
-        files = binlog.files((server or self.database.primary).folder)
+        files = binlog.files((server or self.database.primary).directory)
         return binlog.transactions(files, ledger.TABLES)
 
 
 class Vitess(Engine):
-    """Two shards behind a vtgate. Starting it is slow, so a clean run leaves it to the next."""
+    """Two shards behind a vtgate. Startup is slow, so it is reused after a clean run."""
 
     name = "vitess"
     SHARDS = ("-80", "80-")

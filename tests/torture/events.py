@@ -1,7 +1,7 @@
 """An index of every event that was ever committed, and of the attempts that led to it.
 
-An event exists until a time: for ever, or until the failover that lost it. What was said
-about it before that time binds no later response.
+An event exists forever, or until the failover that lost it. Responses about a lost event do not
+constrain responses after that failover.
 """
 
 import collections
@@ -12,10 +12,10 @@ import math
 import model
 from history import Record
 
-# Seconds in which a node must notice a loss, once it can reach the new server and no fault holds
-# it up. By design it takes at most two. `patience` multiplies this.
+# Seconds in which a node must notice a loss, once it can reach the new server and no fault delays
+# it. By design it takes at most two. `--patience` multiplies this.
 NOTICE = 2.5
-HARMLESS_FAULTS = ("fail_over", "reload_handlers", "part_replica")
+HARMLESS_FAULTS = ("fail_over", "reload_handlers", "partition_replica")
 
 
 def key(entity, command_id):
@@ -32,17 +32,17 @@ class Failover:
             entry.noticed,
         )
         self.events = [Record(event, until=self.lost_at, failover=self) for event in entry.lost]
-        hindrances = [
+        delays = [
             (other.lost_at, other.back_at, None)
             for other in history.failovers
             if other is not entry
         ]
-        hindrances += [
+        delays += [
             (fault.began, fault.ended, fault.node)
             for fault in history.faults
             if fault.kind not in HARMLESS_FAULTS
         ]
-        self.hindrances = sorted(hindrances, key=lambda hindrance: hindrance[:2])
+        self.delays = sorted(delays, key=lambda delay: delay[:2])
         self.notice = NOTICE * history.patience
         self.known = {}
 
@@ -50,7 +50,7 @@ class Failover:
         """The time by which this node, or else every node, must have noticed the loss."""
         if node not in self.known:
             start = self.back_at
-            for began, ended, of in self.hindrances:
+            for began, ended, of in self.delays:
                 if (
                     (node is None or of in (None, node))
                     and ended > start
@@ -110,15 +110,15 @@ class Events:
         return [commits[number] for number in sorted(commits)]
 
     @functools.cached_property
-    def answered(self):
+    def acknowledged(self):
         """When an event of the final log was first acknowledged, by entity and version."""
-        answered = {}
+        acknowledged = {}
         for of_command in self.attempts.values():
             for attempt in of_command:
                 if until(attempt) == math.inf:
                     place = (attempt.events[0].entity, attempt.events[0].version)
-                    answered[place] = min(answered.get(place, math.inf), attempt.ended)
-        return answered
+                    acknowledged[place] = min(acknowledged.get(place, math.inf), attempt.ended)
+        return acknowledged
 
     def committed_by(self, sequence):
         """For events in commit order, by entity and version: the time by which each was certainly
@@ -126,7 +126,7 @@ class Events:
         times, time = {}, math.inf
         for event in reversed(sequence):
             place = (event.entity, event.version)
-            times[place] = time = min(time, self.answered.get(place, math.inf))
+            times[place] = time = min(time, self.acknowledged.get(place, math.inf))
         return times
 
     def may_be_absent(self, entity, version):
@@ -146,10 +146,10 @@ class Events:
             (event for event in self.by_command.get(command, []) if not event.failover), None
         )
 
-    def matching(self, entity, command_id, answer):
+    def matching(self, entity, command_id, response_text):
         """The events that match a response. There are several if a lost command was handled again
         with the same outcome."""
-        said = json.loads("{" + answer + "}")
+        said = json.loads("{" + response_text + "}")
         outcome = (
             said["version"],
             said.get("response", said.get("rejection")),
@@ -181,12 +181,12 @@ def gather(history, events):
             attempt = Record(
                 bundle, entity=entity, command=command, request=request, id=command_id, via="bundle"
             )
-            attempt.answer = bundle.answers and bundle.answers[place]
+            attempt.response_text = bundle.responses and bundle.responses[place]
             attempts[key(entity, command_id)].append(attempt)
     for of_command in attempts.values():
         for attempt in of_command:
             attempt.events = (
-                events.matching(attempt.entity, attempt.id, attempt.answer)
+                events.matching(attempt.entity, attempt.id, attempt.response_text)
                 if attempt.kind == "yes"
                 else []
             )
@@ -194,5 +194,5 @@ def gather(history, events):
 
 
 def until(attempt):
-    """The time until which a response binds later ones."""
+    """The time until which a response constrains later ones."""
     return min((event.until for event in attempt.events), default=-math.inf)

@@ -84,12 +84,12 @@ def read_lost(cluster):
 
 
 async def resend(cluster, entry):
-    """Retries the last acknowledged commands: at once, and when the nodes should know the loss."""
+    """Retries the last acknowledged commands: immediately, and after the loss should be known."""
     recent = cluster.history.commands[-400:]
-    answered = [
+    acknowledged = [
         attempt for attempt in recent if attempt.kind == "yes" and attempt.ended < entry["back_at"]
     ]
-    last = {(attempt.entity, attempt.id): attempt for attempt in answered[-30:]}.values()
+    last = {(attempt.entity, attempt.id): attempt for attempt in acknowledged[-30:]}.values()
 
     async def retry(attempt):
         me = Client(cluster, f"resend {attempt.id}")
@@ -103,7 +103,7 @@ async def resend(cluster, entry):
 
 
 async def losses(cluster):
-    """How many losses the nodes have counted (None if one is away), and how often each started."""
+    """The losses that the nodes counted (None if one is down), and each node's start count."""
     me = Client(cluster, "metrics")
     counts = await asyncio.gather(
         *(me.metrics(node, "quokka_log_went_back_total") for node in range(cluster.size))

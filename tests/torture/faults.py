@@ -70,8 +70,8 @@ async def stop_node(storm):
     number = storm.any_node()
     node, history = storm.cluster.nodes[number], storm.history
     async with node.turn:
-        lives, _, _ = await Client(storm.cluster, "look").ask(
-            number, "GET", "/health/live", patience=1
+        lives, _, _ = await Client(storm.cluster, "look").request(
+            number, "GET", "/health/live", timeout=1
         )
         if storm.is_over or lives != 200:
             return {"node": number}
@@ -91,8 +91,8 @@ async def stop_node(storm):
         if took > GRACE * history.patience or (outcome != 0 and not others):
             history.problem(
                 "shutdown",
-                f"node {number}: asked to stop at {began:.1f} s, it ended with {outcome} after "
-                f"{took:.1f} s; meanwhile {others}",
+                f"node {number}: signalled at {began:.1f} s, exited with {outcome} after "
+                f"{took:.1f} s; concurrent faults: {others}",
             )
         await storm.sleep(0, 1.5)
         node.is_wanted = True
@@ -101,13 +101,15 @@ async def stop_node(storm):
 
 
 async def reload_handlers(storm):
-    """Reloads under load, sometimes after broken handlers, which must be refused."""
+    """Reloads under load, sometimes after broken handlers, whose reload must fail."""
     number = storm.any_node()
     node, me = storm.cluster.nodes[number], Client(storm.cluster, "reload")
     async with node.turn:
         for fault in ["\nexport const = 5;", ""] if storm.random.random() < 0.3 else [""]:
             node.write_handlers(fault)
-            status, text, _ = await me.ask(number, "POST", "/v1/admin/handlers/reload", patience=8)
+            status, text, _ = await me.request(
+                number, "POST", "/v1/admin/handlers/reload", timeout=8
+            )
             if fault and status == 200:
                 storm.history.problem(
                     "reload", f"node {number}: broken handlers were loaded: {text[:200]}"
@@ -118,7 +120,7 @@ async def reload_handlers(storm):
 # The network
 
 
-async def meddle(storm):
+async def disrupt_writes(storm):
     """Drops, truncates or delays a node's next writes or their responses."""
     number, seconds = storm.any_node(), storm.random.choice([0.3, 1, 4, 9])
     fate = storm.random.choice(
@@ -133,27 +135,27 @@ async def meddle(storm):
     return {"node": number, "fate": fate}
 
 
-async def hold(storm, way="db"):
+async def hold(storm, route="db"):
     number, seconds = storm.any_node(), storm.random.choice([0.3, 1, 4, 9])
     sides = storm.random.choice([["up"], ["down"], ["up", "down"]])
-    await storm.cluster.relay.order(f"{way}{number}", hold=sides, seconds=seconds)
+    await storm.cluster.relay.order(f"{route}{number}", hold=sides, seconds=seconds)
     await storm.sleep(seconds, seconds)
-    await storm.cluster.relay.order(f"{way}{number}", heal=True)
+    await storm.cluster.relay.order(f"{route}{number}", heal=True)
     return {"node": number, "sides": sides}
 
 
-async def cut(storm, way="db"):
+async def cut(storm, route="db"):
     number = storm.any_node()
-    await storm.cluster.relay.order(f"{way}{number}", cut=True)
+    await storm.cluster.relay.order(f"{route}{number}", cut=True)
     return {"node": number}
 
 
-async def part_nodes(storm):
+async def partition_nodes(storm):
     """Blocks or breaks the connections from the other nodes to one node."""
     return await (cut if storm.random.random() < 0.25 else hold)(storm, "peer")
 
 
-async def part_replica(storm):
+async def partition_replica(storm):
     """The replica becomes unreachable, or its connections break."""
     if storm.random.random() < 0.4:
         await storm.cluster.relay.order("replica", cut=True)
@@ -180,7 +182,7 @@ async def kill_in_vitess(storm, process):
         await asyncio.to_thread(storm.engine.tool, "crash", process)
         await storm.sleep(0, storm.random.choice([0.1, 1]))
         await asyncio.to_thread(storm.engine.tool, "restart", process)
-        await storm.sleep(2, 4)  # lets two-phase commits get under way again
+        await storm.sleep(2, 4)  # lets two-phase commits resume
     return {"process": process}
 
 
@@ -243,10 +245,10 @@ async def freeze_database(storm):
             storm.database.primary.send(signal.SIGCONT)
 
 
-async def administer(storm, *statements, patience=5):
+async def administer(storm, *statements, timeout=5):
     """Runs statements without the relay. Returns None if the server does not respond."""
     try:
-        return await storm.database.primary.run(*statements, patience=patience, is_strict=False)
+        return await storm.database.primary.run(*statements, timeout=timeout, is_strict=False)
     except GONE:
         return None
 
@@ -303,19 +305,19 @@ async def lock_rows(storm):
         f"SELECT COUNT(*) FROM {table} WHERE {place} FOR UPDATE",
         f"DO sleep({seconds})",
         "ROLLBACK",
-        patience=20,
+        timeout=20,
     )
 
 
 async def lock_file(storm):
-    """Another program writes to SQLite's file."""
+    """Another process holds the write lock of the SQLite file."""
     seconds = storm.random.choice([0.2, 1, 4, 8])
     connection = sqlite3.connect(storm.engine.file, timeout=0, isolation_level=None)
     try:
         connection.execute("BEGIN IMMEDIATE")
         await storm.sleep(seconds, seconds)
         connection.execute("ROLLBACK")
-    except sqlite3.OperationalError:  # the server writes now
+    except sqlite3.OperationalError:  # the server holds the lock
         pass
     finally:
         connection.close()
@@ -323,7 +325,7 @@ async def lock_file(storm):
 
 # Relative frequencies.
 OF_NODES = {kill_node: 5, freeze_node: 5, stop_node: 3, reload_handlers: 3}
-OF_RELAY = {meddle: 12, hold: 4, cut: 3, freeze_at_statement: 12}
+OF_RELAY = {disrupt_writes: 12, hold: 4, cut: 3, freeze_at_statement: 12}
 OF_SERVER = {
     kill_database: 3,
     freeze_database: 2,
@@ -332,5 +334,5 @@ OF_SERVER = {
     refuse_writes: 3,
     slow_disk: 5,
 }
-OF_SESSIONS = {kill_connections: 4, kill_queries: 4, lock_rows: 5, part_replica: 3}
+OF_SESSIONS = {kill_connections: 4, kill_queries: 4, lock_rows: 5, partition_replica: 3}
 OF_VITESS = {kill_tablet: 20, kill_gate: 10}

@@ -1,6 +1,6 @@
 """Clients that follow the feed from token to token, on any node.
 
-A follower whose token is refused starts from scratch. Each chain of tokens is one entry in the
+A follower whose token is invalidated starts from scratch. Each chain of tokens is one entry in the
 history.
 """
 
@@ -71,7 +71,7 @@ class Follower:
             path = f"{self.path()}&limit={limit}" + (f"&timeout={wait}" if waits else "")
             path += f"&since={self.token}" if self.token else ""
             node, asked = me.any_node(), me.history.now()
-            status, text, _ = await me.ask(node, "GET", path)
+            status, text, _ = await me.request(node, "GET", path)
             if status == 200:
                 page = json.loads(text)
                 self.take(page["events"])
@@ -123,7 +123,7 @@ class Follower:
                 self.keep(fields["id"])
 
 
-async def from_answers(cluster):
+async def from_responses(cluster):
     """Follows single entities, each from the token of a response."""
     me, following = Client(cluster, "asker"), []
     while len(following) < 3 and not cluster.is_stopping:
@@ -133,7 +133,7 @@ async def from_answers(cluster):
             follower = Follower(
                 Client(cluster, f"{entity} from {attempt.version}"), rejected=True, entity=entity
             )
-            follower.keep(re.search('"token":"([^"]+)"', attempt.answer)[1])
+            follower.keep(re.search('"token":"([^"]+)"', attempt.response_text)[1])
             follower.chain.update(after=attempt.version, after_id=attempt.id)
             following.append(asyncio.create_task(follower.follow(20)))
         await cluster.until_ending(asyncio.sleep(cluster.seconds / 5))
@@ -149,5 +149,5 @@ async def follow_all(me):
         follower("asks", rejected=True).follow(500, wait=None),
         follower("accounts", types=("account",)).follow(7),
         follower("streams", rejected=True).stream(),
-        from_answers(me.cluster),
+        from_responses(me.cluster),
     )

@@ -31,7 +31,7 @@ def verdict(status, code):
     return "unknown" if status in (0, 504) else "no"
 
 
-def essence(text):
+def stable_part(text):
     """The bytes that all responses to a command share: alone, in bulk and in a bundle."""
     is_rejected = '"status":422' in text[:120]
     start = text.find('"code":"rejected"' if is_rejected else '"entity_type"')
@@ -51,7 +51,7 @@ class History:
         return json.dumps({**self.lists, "patience": self.patience, "epoch": self.epoch})
 
     def problem(self, rule, text):
-        """Records a violation that is evident while the run goes on."""
+        """Records a violation that is detected during the run."""
         self.problems.append([rule, text])
 
     def now(self):
@@ -96,7 +96,7 @@ class History:
             **more,
         )
         if kind == "yes":
-            entry.answer = essence(text)
+            entry.response_text = stable_part(text)
             self.newest[entity] = max(self.newest.get(entity, 0), version)
             if headers:
                 entry.handled_by = headers.get("quokka-handled-by")
@@ -122,17 +122,17 @@ class History:
             inner=attempt.get("problem", {}).get("code"),
         )
         if status == 200:
-            entry.answers = split_results(text)
+            entry.responses = split_results(text)
         self.bundles.append(entry)
         return entry
 
 
 def split_results(text):
-    """The responses to a bundle's commands, as text."""
-    answers, place, decoder = [], len('{"results":['), json.JSONDecoder()
+    """The responses to a bundle's commands, as strings."""
+    responses, place, decoder = [], len('{"results":['), json.JSONDecoder()
     while text[place - 1] != "]":
         result, end = decoder.raw_decode(text, place)
         if "version" in result:  # a condition has none
-            answers.append(essence(text[place:end]))
+            responses.append(stable_part(text[place:end]))
         place = end + 1
-    return answers
+    return responses

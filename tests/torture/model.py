@@ -81,8 +81,8 @@ def refusal(code, text, **details):
 
 
 def mark(document):
-    """A checksum of a document, or None. It leaves out `level`, because a read may show a newer
-    shape than the one that is stored."""
+    """A checksum of a document, or None. It omits `level`, because a read may return a newer
+    schema version than the stored one."""
     if document is None:
         return None
     fields = {name: value for name, value in document.items() if name != "level"}

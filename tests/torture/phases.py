@@ -1,4 +1,4 @@
-"""The phases of a run: begin, load under faults, recovery, rest, and the final observation."""
+"""The phases of a run: setup, load under faults, recovery, draining, and the final observation."""
 
 import asyncio
 
@@ -33,7 +33,7 @@ async def live(cluster):
     cluster.is_stopping = True
     await asyncio.gather(*(hook(client_for(cluster, hook)) for hook in features.hooks("recover")))
     await asyncio.gather(*clients, *operators)
-    await come_to_rest(cluster)
+    await wait_until_idle(cluster)
     cluster.enter("checks")
     cluster.ending.set()
     await observe(cluster)
@@ -53,11 +53,11 @@ async def inject_faults(cluster):
     elif cluster.failovers:
         await Storm(cluster).fail_over_only(cluster.failovers)
     else:
-        await Storm(cluster).blow()
+        await Storm(cluster).run()
 
 
 async def operate(cluster, action, mean_pause, faults):
-    """Repeats an action during the faults, and afterwards until it has succeeded for good."""
+    """Repeats an action during the faults, then until it has succeeded after the last failover."""
     me, history, succeeded = client_for(cluster, action), cluster.history, None
 
     async def attempt():
@@ -74,13 +74,13 @@ async def operate(cluster, action, mean_pause, faults):
     await cluster.ready(cluster.time_limit)
     while not succeeded or any(succeeded < one["back_at"] for one in history.failovers):
         if cluster.is_overdue:
-            history.problem("stuck", f"{me.name} does not succeed after the last fault")
+            history.problem("stuck", f"{me.name} did not succeed after the last fault")
             return
         await attempt()
         await asyncio.sleep(0.2)
 
 
-async def come_to_rest(cluster):
+async def wait_until_idle(cluster):
     """Waits until no feature has pending work, and the log has stopped growing."""
     history, hooks = cluster.history, features.hooks("pending")
     clients = [client_for(cluster, hook) for hook in hooks]
@@ -92,7 +92,7 @@ async def come_to_rest(cluster):
         quiet_rounds = 0 if pending or heads != before else quiet_rounds + 1
         if not quiet_rounds and before and cluster.is_overdue:
             for text in pending or ["the log keeps growing"]:
-                history.problem("not-at-rest", text)
+                history.problem("not-idle", text)
             return
         await asyncio.sleep(0.3)
 

@@ -42,7 +42,7 @@ def first_event(history, command, **fields):
     )
 
 
-def answered(history, **fields):
+def acknowledged(history, **fields):
     """The acknowledged commands that were sent only once."""
     attempts = collections.Counter((attempt.entity, attempt.id) for attempt in history.commands)
     return [
@@ -85,8 +85,15 @@ def add_failover(history):
     history.failovers.append(
         Record(lost_at=end + 1, back_at=end + 2, heads=heads, lost=[event], noticed=1)
     )
-    answer = json.dumps({"version": event.version, "response": response, "token": "s_"})[1:-1]
-    attempt = answered(history, entity=HOT, via="one")[0]
+    text = json.dumps({"version": event.version, "response": response, "token": "s_"})[1:-1]
+    attempt = acknowledged(history, entity=HOT, via="one")[0]
     history.commands.append(
-        Record(attempt, **command, began=end, ended=end + 0.1, version=event.version, answer=answer)
+        Record(
+            attempt,
+            **command,
+            began=end,
+            ended=end + 0.1,
+            version=event.version,
+            response_text=text,
+        )
     )

@@ -1,7 +1,7 @@
 """A proxy between the nodes and their database, and among the nodes. It delays, cuts and redirects.
 
 It is a separate process, so that the clients do not slow it down. Its argument gives the port and
-the target of each way. It reads orders and writes confirmations as lines of JSON.
+the target of each route. It reads orders and writes confirmations as lines of JSON.
 """
 
 import asyncio
@@ -16,17 +16,17 @@ LOST = (OSError, EOFError)
 READS = (b"SELECT", b"SET ", b"(")
 
 
-def tell(**what):
+def emit(**what):
     print(json.dumps(what), flush=True)
 
 
-class Way:
-    """All connections from one node to one place."""
+class Route:
+    """All connections from one node to one destination."""
 
     def __init__(self, name, port, target):
         self.name, self.port, self.target = name, port, target
         self.listener = None
-        self.held = {"up": 0.0, "down": 0.0}  # until when nothing passes
+        self.held = {"up": 0.0, "down": 0.0}  # each direction is blocked until this time
         self.fates = []  # (pattern, fate, seconds) for the next writes that match
         self.trap = None  # the pattern of the next statement to report and hold
         self.released = asyncio.Event()
@@ -49,7 +49,7 @@ class Way:
             self.connections.discard(connection)
             connection.close()
 
-    async def obey(self, order):
+    async def apply_order(self, order):
         if "fate" in order:
             self.fates.append((order["pattern"].encode(), order["fate"], order["seconds"]))
         if "trap" in order:
@@ -88,7 +88,7 @@ class Way:
         if self.trap and re.search(self.trap, statement, re.S):
             self.trap = None
             self.released.clear()
-            tell(trapped=self.name)
+            emit(trapped=self.name)
             await self.released.wait()
 
     async def held_up(self, side):
@@ -102,8 +102,8 @@ class Way:
 
 
 class Connection:
-    def __init__(self, way, reader, writer):
-        self.way, self.reader, self.writer = way, reader, writer
+    def __init__(self, route, reader, writer):
+        self.route, self.reader, self.writer = route, reader, writer
         self.server = None
 
     def cut(self):
@@ -121,10 +121,10 @@ class Pipe(Connection):
     """A connection to another node or to the replica, forwarded as bytes."""
 
     async def run(self):
-        server_reader, self.server = await asyncio.open_connection("127.0.0.1", self.way.target)
+        server_reader, self.server = await asyncio.open_connection("127.0.0.1", self.route.target)
         sides = {
-            asyncio.create_task(self.pass_on("up", self.reader, self.server)),
-            asyncio.create_task(self.pass_on("down", server_reader, self.writer)),
+            asyncio.create_task(self.forward("up", self.reader, self.server)),
+            asyncio.create_task(self.forward("down", server_reader, self.writer)),
         }
         _, others = await asyncio.wait(sides, return_when=asyncio.FIRST_COMPLETED)
         for task in others:
@@ -133,10 +133,10 @@ class Pipe(Connection):
     def change_server(self):
         self.cut()
 
-    async def pass_on(self, side, reader, writer):
+    async def forward(self, side, reader, writer):
         try:
             while data := await reader.read(1 << 18):
-                await self.way.held_up(side)
+                await self.route.held_up(side)
                 writer.write(data)
                 await writer.drain()
         except OSError:
@@ -144,13 +144,13 @@ class Pipe(Connection):
 
 
 class Session(Connection):
-    """A connection to the database. If the server changes, the login, the settings and an
-    unanswered statement are repeated on the new one, and the client notices nothing."""
+    """A connection to the database. If the server changes, the login, the settings and any
+    statement in flight are repeated on the new one, transparently to the client."""
 
     numbers = {}  # by the connection ids that clients know, for `KILL QUERY`
 
-    def __init__(self, way, reader, writer):
-        super().__init__(way, reader, writer)
+    def __init__(self, route, reader, writer):
+        super().__init__(route, reader, writer)
         self.server_reader = self.target = self.login = None
         self.settings = []
 
@@ -158,8 +158,8 @@ class Session(Connection):
         await self.reach()
         while (request := await self.next_request())[4] != wire.QUIT:
             request = self.with_number(request)
-            await self.way.pass_trap(request[5:])
-            await self.answer(request, *self.way.take_fate(request[5:]))
+            await self.route.pass_trap(request[5:])
+            await self.respond(request, *self.route.take_fate(request[5:]))
             if request[5:9] == b"SET ":
                 self.settings = [setting for setting in self.settings if setting != request] + [
                     request
@@ -167,9 +167,9 @@ class Session(Connection):
 
     async def reach(self):
         """Connects to the current server, or waits while a failover is in progress."""
-        while self.way.target is None:
+        while self.route.target is None:
             await asyncio.sleep(0.01)
-        self.target = self.way.target
+        self.target = self.route.target
         self.server_reader, self.server = await asyncio.open_connection(
             "127.0.0.1", self.target, limit=1 << 24
         )
@@ -182,7 +182,7 @@ class Session(Connection):
             await wire.log_in(self.server_reader, self.server, self.login)
             for setting in self.settings:
                 self.server.write(setting)
-                await wire.read_answer(self.server_reader, self.has_middle)
+                await wire.read_response(self.server_reader, self.has_eof_packets)
             return
         session_id = len(Session.numbers) + 1
         Session.numbers[session_id] = self
@@ -190,7 +190,7 @@ class Session(Connection):
             greeting[:place] + session_id.to_bytes(4, "little") + greeting[place + 4 :]
         )
         self.login = await wire.read_message(self.reader)
-        self.has_middle = not int.from_bytes(self.login[4:8], "little") & wire.WITHOUT_MIDDLE
+        self.has_eof_packets = not int.from_bytes(self.login[4:8], "little") & wire.DEPRECATE_EOF
         word = await wire.log_in(self.server_reader, self.server, self.login)
         self.writer.write(wire.message(self.login[3] + 1, word[4:]))
 
@@ -204,25 +204,25 @@ class Session(Connection):
         asked = asyncio.create_task(wire.read_message(self.reader))
         gone = asyncio.create_task(self.server_reader.read(1))
         await asyncio.wait({asked, gone}, return_when=asyncio.FIRST_COMPLETED)
-        if gone.done() and self.target == self.way.target:
+        if gone.done() and self.target == self.route.target:
             asked.cancel()
             raise ConnectionResetError
         gone.cancel()
         await asyncio.wait({gone})
         return await asked
 
-    async def ask(self, request):
-        await self.way.held_up("up")
+    async def exchange(self, request):
+        await self.route.held_up("up")
         while True:
             try:
                 self.server.write(request)
-                return b"".join(await wire.read_answer(self.server_reader, self.has_middle))
+                return b"".join(await wire.read_response(self.server_reader, self.has_eof_packets))
             except LOST:
-                if self.target == self.way.target:
+                if self.target == self.route.target:
                     raise
             await self.reach()
 
-    async def answer(self, request, fate, seconds):
+    async def respond(self, request, fate, seconds):
         """Forwards a statement and its response, unless `fate` interferes."""
         if fate == "before":
             raise ConnectionResetError
@@ -231,38 +231,38 @@ class Session(Connection):
             await asyncio.sleep(seconds / 1000)
             raise ConnectionResetError
         if fate == "late":  # it still commits, even if its sender has given up
-            await self.way.wait(seconds)
-        answer = await self.ask(request)
+            await self.route.wait(seconds)
+        response = await self.exchange(request)
         if fate == "after":
             raise ConnectionResetError
         if fate == "slow":
-            await self.way.wait(seconds)
+            await self.route.wait(seconds)
         if fate == "stump":
-            self.writer.write(answer[:3])
-            await self.way.wait(seconds)
+            self.writer.write(response[:3])
+            await self.route.wait(seconds)
             raise ConnectionResetError
-        await self.way.held_up("down")
-        self.writer.write(answer)
+        await self.route.held_up("down")
+        self.writer.write(response)
         await self.writer.drain()
 
     def change_server(self):
-        if self.server and self.target != self.way.target and self.way.target:
+        if self.server and self.target != self.route.target and self.route.target:
             self.server.transport.abort()
 
 
 async def main():
-    ways = {name: Way(name, *ports) for name, ports in json.loads(sys.argv[1]).items()}
-    for way in ways.values():
-        await way.listen()
-    tell(ready=True)
+    routes = {name: Route(name, *ports) for name, ports in json.loads(sys.argv[1]).items()}
+    for route in routes.values():
+        await route.listen()
+    emit(ready=True)
     orders = asyncio.StreamReader()
     await asyncio.get_running_loop().connect_read_pipe(
         lambda: asyncio.StreamReaderProtocol(orders), sys.stdin
     )
     while line := await orders.readline():
         order = json.loads(line)
-        await ways[order["name"]].obey(order)
-        tell(done=True)
+        await routes[order["name"]].apply_order(order)
+        emit(done=True)
 
 
 if __name__ == "__main__":

@@ -1,5 +1,6 @@
-// A disk that takes its time, for a database that is started with this preloaded: each sync takes as many milliseconds as the file
-// $SLOW_SYNC says. What the database shows before it is durable is then there to be seen, and a kill takes it back, as a power cut does.
+// Simulates a slow disk when preloaded into a database server. Each sync is delayed by the number
+// of milliseconds in the file $SLOW_SYNC. This widens the window in which data is visible but not
+// yet durable, so that a kill loses it as a power failure would.
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <stdio.h>

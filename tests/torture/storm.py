@@ -1,5 +1,4 @@
-"""Starts overlapping faults at random. Each fault undoes itself, at the latest when the storm
-ends."""
+"""Starts overlapping faults at random. Each fault is undone by the end of the storm."""
 
 import asyncio
 import random
@@ -32,7 +31,7 @@ class Storm:
         groups += [faults.OF_SERVER, faults.OF_SESSIONS] if self.database else [faults.OF_VITESS]
         kinds = {fault: weight for group in groups for fault, weight in group.items()}
         if self.cluster.size > 1:
-            kinds[faults.part_nodes] = 4
+            kinds[faults.partition_nodes] = 4
         if self.cluster.has_failovers:
             kinds[fail_over] = 8
         if self.random.random() < 0.5:  # one group dominates
@@ -45,21 +44,21 @@ class Storm:
             return [faults.kill_tablet, faults.kill_gate]
         return [fail_over] if self.cluster.has_failovers else []
 
-    async def blow(self):
+    async def run(self):
         kinds, end = self.kinds(), self.history.now() + self.cluster.seconds
         # Dense faults overlap more; sparse ones meet more work in progress.
         gap = self.random.choice([0.4, 0.7, 1.2])
         await asyncio.sleep(1.5)
-        under_way = [asyncio.create_task(self.in_turn(self.certain()))]
+        in_flight = [asyncio.create_task(self.in_turn(self.certain()))]
         while self.history.now() < end:
             await asyncio.sleep(min(self.random.expovariate(1 / gap), 3 * gap))
             # A cluster that is down all the time does no work for faults to damage.
             is_down = self.database_turn.locked()
             possible = [fault for fault in kinds if not (is_down and fault in OUTAGES)]
             [fault] = self.random.choices(possible, [kinds[fault] for fault in possible])
-            if sum(not task.done() for task in under_way) < OVERLAPPING_MAX:
-                under_way.append(asyncio.create_task(self.one(fault)))
-        await self.calm_down(under_way)
+            if sum(not task.done() for task in in_flight) < OVERLAPPING_MAX:
+                in_flight.append(asyncio.create_task(self.one(fault)))
+        await self.stop(in_flight)
 
     async def in_turn(self, kinds):
         for fault in kinds:
@@ -69,7 +68,7 @@ class Storm:
         for _ in range(times):
             await asyncio.sleep(self.random.uniform(0.2, 2))
             await self.one(fail_over)
-        await self.calm_down([])
+        await self.stop([])
 
     async def one(self, fault):
         entry = {"kind": fault.__name__, "began": self.history.now(), "ended": None, "node": None}
@@ -83,10 +82,10 @@ class Storm:
         while self.history.now() < end and not self.is_over:
             await asyncio.sleep(0.02)
 
-    async def calm_down(self, under_way):
+    async def stop(self, in_flight):
         """Waits for the faults in progress, and undoes what they left."""
         self.is_over = True
-        await asyncio.wait_for(asyncio.gather(*under_way), 90 * self.history.patience)
+        await asyncio.wait_for(asyncio.gather(*in_flight), 90 * self.history.patience)
         if self.cluster.relay:
             for name in self.cluster.relay.names:
                 await self.cluster.relay.order(name, heal=True, clear=True)

@@ -8,13 +8,13 @@ import asyncio
 
 OK, SWITCH_OR_END, ERROR = 0x00, 0xFE, 0xFF
 QUIT, QUERY = 0x01, 0x03
-WITHOUT_MIDDLE = 1 << 24  # CLIENT_DEPRECATE_EOF
+DEPRECATE_EOF = 1 << 24  # CLIENT_DEPRECATE_EOF
 LOGIN_FLAGS = 0x0008_A20D  # protocol 4.1, a default database, a named authentication method
 MORE_RESULTS = 0x08
 
 
-class Refused(Exception):
-    """The server answered with an error."""
+class ServerError(Exception):
+    """The server returned an error."""
 
 
 def message(number, content):
@@ -49,7 +49,7 @@ def has_more(last):
     return last[at] & MORE_RESULTS
 
 
-async def read_answer(reader, has_middle):
+async def read_response(reader, has_eof_packets):
     """All messages of the response to one statement."""
     messages = []
 
@@ -61,7 +61,7 @@ async def read_answer(reader, has_middle):
         last = await take()
         if last[4] not in (OK, ERROR):
             columns, _ = take_number(last, 4)
-            for _ in range(columns + has_middle):
+            for _ in range(columns + has_eof_packets):
                 await take()
             last = await take()
             while last[4] not in (SWITCH_OR_END, ERROR):
@@ -84,7 +84,7 @@ async def log_in(reader, writer, login):
 
 
 class Connection:
-    """A session of root, through a server's socket file."""
+    """A root session over a server's Unix socket."""
 
     @classmethod
     async def open(cls, socket, database=""):
@@ -104,7 +104,7 @@ class Connection:
     async def run(self, statement):
         """The rows of the last result, with all values as strings."""
         self.writer.write(message(0, bytes([QUERY]) + statement.encode()))
-        messages = await read_answer(self.reader, has_middle=True)
+        messages = await read_response(self.reader, has_eof_packets=True)
         check(messages[-1])
         rows = []
         if messages[0][4] != OK:
@@ -116,9 +116,9 @@ class Connection:
         self.writer.transport.abort()
 
 
-def check(answer):
-    if answer[4] == ERROR:
-        raise Refused(answer[7:].decode(errors="replace"))
+def check(response):
+    if response[4] == ERROR:
+        raise ServerError(response[7:].decode(errors="replace"))
 
 
 def read_row(row, columns):

@@ -1,14 +1,14 @@
-//! What `quokka bench --entities 1` does, by the event-sourcing library `cqrs-es` with its store
-//! for MySQL: callers that deposit into one account, each again and again, for some seconds.
+//! The workload of `quokka bench --entities 1`, implemented with the event-sourcing library
+//! `cqrs-es` and its MySQL store. Callers deposit into one account repeatedly for a fixed time.
 //!
 //! ```text
 //! cqrs_es mysql://USER@HOST:PORT/DATABASE CALLERS SECONDS
 //! ```
 //!
-//! Of the library's ways to keep an account, this is the one that reads least: its state as a row
-//! beside its events. The pool is the library's own. A command that meets another one is refused
-//! with a conflict, after which a caller should come back later: here after a random pause that
-//! grows, which lets more through than trying again at once.
+//! It uses the library's aggregate store, which reads the least: the state is one row next to the
+//! events. The connection pool is the library's default. Concurrent commands fail with a conflict.
+//! Callers retry with exponential backoff and jitter, which gives a higher throughput than retrying
+//! immediately.
 
 use cqrs_es::event_sink::EventSink;
 use cqrs_es::persist::PersistedEventStore;
@@ -19,9 +19,9 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The longest pause after a first conflict is twice this.
+/// The maximum backoff after the first conflict is twice this.
 const PAUSE: Duration = Duration::from_millis(5);
-/// The library cannot read texts with a binary collation, which databases of quokka have.
+/// The library cannot read strings with a binary collation, which quokka's databases use.
 const TABLES: [&str; 3] = [
     "DROP TABLE IF EXISTS bench_events, bench_snapshots",
     "CREATE TABLE bench_events (
@@ -88,7 +88,7 @@ impl Aggregate for Account {
 async fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let [url, callers, seconds] = &arguments[..] else { panic!("cqrs_es URL CALLERS SECONDS") };
-    // Without this it would encrypt what the others send as it is.
+    // Disable TLS, because the other contenders do not use it.
     let separator = if url.contains('?') { '&' } else { '?' };
     let pool = default_mysql_pool(&format!("{url}{separator}ssl-mode=disabled")).await;
     for sql in TABLES {
@@ -114,7 +114,7 @@ async fn main() {
     let tps = times.len() as f64 / start.elapsed().as_secs_f64();
     let balance = "SELECT MAX(sequence) FROM bench_events";
     let balance: i64 = sqlx::query_scalar(balance).fetch_one(&pool).await.unwrap();
-    assert_eq!(balance, times.len() as i64 + 1, "every deposit is there once");
+    assert_eq!(balance, times.len() as i64 + 1, "each deposit must be stored exactly once");
     times.sort_unstable();
     let ms = |percent: usize| times[times.len() * percent / 100].as_secs_f64() * 1000.0;
     let report = serde_json::json!({
@@ -124,7 +124,7 @@ async fn main() {
     println!("{report}");
 }
 
-/// One caller's deposits: how long each took, and how many conflicts all met.
+/// Runs one caller. Returns the latency of each deposit and the total number of conflicts.
 async fn deposits(accounts: Arc<MysqlCqrs<Account>>, until: Instant) -> (Vec<Duration>, u32) {
     let (mut times, mut conflicts) = (Vec::new(), 0);
     while Instant::now() < until {
@@ -135,7 +135,7 @@ async fn deposits(accounts: Arc<MysqlCqrs<Account>>, until: Instant) -> (Vec<Dur
     (times, conflicts)
 }
 
-/// Deposits once, and returns how many conflicts that took.
+/// Retries one deposit until it succeeds, and returns the number of conflicts.
 async fn deposit(accounts: &MysqlCqrs<Account>) -> u32 {
     let mut conflicts = 0;
     loop {

@@ -62,8 +62,8 @@ class Response:
 class Node:
     """Serves the entity type `thing` and, with `view`, the view `by_email`.
 
-    It belongs to no cluster, so it handles all shards and updates all views, whatever other nodes
-    of the same database do. That is the state of a cluster in which ownership is moving.
+    It is not in a cluster, so it handles all shards and updates all views, regardless of other
+    nodes on the same database. This models a cluster in which ownership is moving.
     """
 
     def __init__(self, binary, directory, url, proxy, code=THING, view=False, settings=None):
@@ -135,7 +135,7 @@ class Node:
         return result.stdout + result.stderr if result.returncode else None
 
     def verify(self):
-        """Waits until `quokka verify` is clean: it also reports work that is still in progress."""
+        """Waits until `quokka verify` passes. It also fails on work that is still in progress."""
         eventually("the failure of quokka verify", lambda: self.failure_of("verify"), None)
 
     # HTTP

@@ -17,7 +17,7 @@ LOG_CHECK = r"SELECT NULL, erased, NULL, restored"
 
 
 class Hook:
-    """`action(link, packet)` returns the response, or None to pass the statement on."""
+    """`action(link, packet)` returns the response, or None to forward the statement."""
 
     def __init__(self, pattern, action, once):
         self.pattern, self.action, self.once = re.compile(pattern, re.DOTALL), action, once
@@ -49,7 +49,7 @@ class Gate(Hook):
         until(f"the node sends a statement like /{self.pattern.pattern}/", lambda: self.hits)
 
     def disconnect(self):
-        """The node sees a broken connection, while its statement is still on the way."""
+        """Breaks the node's connection while its statement is still in flight."""
         for link in self.links:
             LOOP.call_soon_threadsafe(link.client.transport.abort)
 
@@ -74,7 +74,7 @@ class Proxy:
         link = Link(self, writer)
         self.links.add(link)
         try:
-            with contextlib.suppress(OSError, EOFError, wire.Refused):
+            with contextlib.suppress(OSError, EOFError, wire.ServerError):
                 await link.run(reader)
         finally:
             self.links.discard(link)
@@ -214,9 +214,9 @@ class Upstream:
         return self
 
     async def log_in(self, login):
-        self.has_eof_packets = not int.from_bytes(login[4:8], "little") & wire.WITHOUT_MIDDLE
+        self.has_eof_packets = not int.from_bytes(login[4:8], "little") & wire.DEPRECATE_EOF
         return await wire.log_in(self.reader, self.writer, login)
 
     async def exchange(self, packet):
         self.writer.write(packet)
-        return await wire.read_answer(self.reader, self.has_eof_packets)
+        return await wire.read_response(self.reader, self.has_eof_packets)

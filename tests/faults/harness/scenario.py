@@ -15,8 +15,8 @@ SCENARIOS = []
 def scenario(engines=("mariadb", "mysql9"), exclusive=False, **variants):
     """Registers a function that takes an `Environment`.
 
-    An `exclusive` scenario has its server to itself, and may change global variables. A further
-    keyword lists the values of one parameter; each value makes a scenario of its own.
+    An `exclusive` scenario has a dedicated server, and may change global variables. An additional
+    keyword argument lists the values of one parameter; each value becomes a separate scenario.
     """
     def register(function):
         runs = {f"{function.__name__}:{value}": functools.partial(function, **{parameter: value})
@@ -48,19 +48,19 @@ class Environment:
 
     def create_schema(self, role):
         server = self.shared.get(role)
-        servers.sql(server.folder, f"CREATE DATABASE {self.schema}")
+        servers.sql(server.directory, f"CREATE DATABASE {self.schema}")
         self.create_user(server, self.schema)
         return server
 
     def create_user(self, server, name):
-        servers.sql(server.folder, f"CREATE USER {name}@'127.0.0.1'",
+        servers.sql(server.directory, f"CREATE USER {name}@'127.0.0.1'",
                     f"GRANT ALL ON {self.schema}.* TO {name}@'127.0.0.1'")
 
     def url(self, proxy, user=None):
         return f"mysql://{user or self.schema}@127.0.0.1:{proxy.port}/{self.schema}"
 
     def node(self, url=None, start=True, **options):
-        """Adds a node. Without `url`, it reaches the primary through a proxy of its own."""
+        """Adds a node. Without `url`, it connects to the primary through its own proxy."""
         proxy = None
         if not url:
             proxy = Proxy(self.primary.port)
@@ -72,7 +72,7 @@ class Environment:
         return node.start() if start else node
 
     def sql(self, *statements):
-        return servers.sql(self.primary.folder, *statements, schema=self.schema)
+        return servers.sql(self.primary.directory, *statements, schema=self.schema)
 
     def number(self, query):
         return int(self.sql(query)[0][0] or 0)
@@ -81,14 +81,14 @@ class Environment:
         """Sets a variable of the server until the scenario ends."""
         assert self.role == "exclusive"
         [[before]] = self.sql(f"SELECT @@global.{name}")
-        self.cleanup.callback(servers.sql, self.primary.folder, f"SET GLOBAL {name} = {before}")
+        self.cleanup.callback(servers.sql, self.primary.directory, f"SET GLOBAL {name} = {before}")
         self.sql(f"SET GLOBAL {name} = {value}")
 
     def stop_replication(self):
-        """The replica has everything that is committed now, and gets nothing more."""
-        statements = servers.dump(self.primary.folder, self.schema)
+        """Creates a replica that has everything committed so far, and receives nothing later."""
+        statements = servers.dump(self.primary.directory, self.schema)
         self.replica = self.create_schema("replica")
-        servers.sql(self.replica.folder, *statements, schema=self.schema)
+        servers.sql(self.replica.directory, *statements, schema=self.schema)
 
     def fail_over(self, connections="closed"):
         """Promotes the replica. `Proxy.switch` explains `connections`."""

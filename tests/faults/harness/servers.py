@@ -31,11 +31,11 @@ def is_installed(engine):
 
 
 def mysql_program(name, path=None):
-    """Finds a program of MySQL. MariaDB installs its own under the same names."""
+    """Finds a MySQL executable. MariaDB installs its own under the same names."""
     for directory in (path or os.environ["PATH"]).split(":"):
         if program := shutil.which(name, path=directory):
             version = subprocess.run([program, "--version"], capture_output=True, text=True).stdout
-            # Some programs of MariaDB show only a version of their own, such as 3.5.
+            # Some MariaDB tools print only their own version number, such as 3.5.
             if re.search(r"Ver ([89]|\d\d)\.", version) and "MariaDB" not in version:
                 return program
     return None
@@ -103,7 +103,7 @@ class Servers:
                 self.template = self.template or databases.template(self.engine, self.directory)
                 options = databases.REPLICATED[self.engine] + OPTIONS[self.engine]
                 server = databases.Server(self.engine, self.directory, options)
-                shutil.copytree(self.template / "data", server.folder / "data")
+                shutil.copytree(self.template / "data", server.directory / "data")
                 self.by_role[role] = server
                 server.start()
             return self.by_role[role]

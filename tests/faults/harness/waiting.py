@@ -4,7 +4,7 @@ import concurrent.futures
 import threading
 import time
 
-# The longest that anything is waited for, in seconds. Only a failing scenario waits this long.
+# The maximum time to wait for anything, in seconds. Only a failing scenario waits this long.
 timeout = 90.0
 interrupted = threading.Event()
 

@@ -1,4 +1,4 @@
-"""What quokka meets in real installations: switchovers, proxies, server settings and restores."""
+"""Conditions of real installations: switchovers, proxies, server settings and restores."""
 import re
 import subprocess
 
@@ -7,7 +7,7 @@ from harness.proxy import APPEND
 from harness.scenario import scenario
 from harness.waiting import Skipped, background, eventually, expect, until
 
-# No list of quokka has this error, so the outcome of a statement that gets it is unknown.
+# quokka does not classify this error, so the outcome of a statement that gets it is unknown.
 TRANSACTION_CACHE_FULL = 1197
 # What a proxy that splits reads from writes sends to a replica.
 PLAIN_SELECT = r"^\(?SELECT (?!.*(FOR UPDATE|FOR SHARE|IN SHARE MODE|LAST_INSERT_ID))"
@@ -127,7 +127,7 @@ def exhausted_prepared_statements_do_not_block_plain_commands(env):
 
 
 @scenario()
-def reads_from_a_lagging_replica_are_not_taken_for_lost_commits(env):
+def reads_from_a_lagging_replica_are_not_mistaken_for_lost_commits(env):
     node = env.node()
     node.send("ann", "add")
     env.stop_replication()
@@ -144,7 +144,7 @@ def reads_from_a_lagging_replica_are_not_taken_for_lost_commits(env):
     expect("the response", node.send("ann", "add").json["response"], {"count": 3})
     expect("quokka_log.restored", env.number("SELECT restored FROM quokka_log"), 0)
     expect("quokka_log_went_back_total", node.went_back_total(), 0)
-    expect("the log lines about a loss", re.findall(r".*the log went back.*", node.log()), [])
+    expect("the log lines about a loss", re.findall(r".*the log was rolled back.*", node.log()), [])
 
 
 @scenario(exclusive=True)
@@ -156,7 +156,7 @@ def check_reads_grants_with_unquoted_names(env):
 
 def documented_options():
     """The options that the manual gives for mysqldump, and those for GTIDs in mysqlbinlog."""
-    manual = (ROOT / "docs" / "operations.md").read_text()
+    manual = (ROOT / "docs" / "operations" / "backup.md").read_text()
     command = re.search(r"^mysqldump (?:.*\\\n)*.*", manual, re.MULTILINE)[0]
     return (re.findall(r"--[\w=-]+", command) + re.findall(r"--source-data=\d", manual)[:1],
             re.findall(r"--skip-gtids", manual)[:1])
@@ -169,7 +169,7 @@ def documented_point_in_time_restore_works_with_gtids(env):
         raise Skipped(f"MySQL's {', '.join(missing)} not found in PATH")
 
     def run(name, *arguments, stdin=b""):
-        login = ["--user=root", f"--socket={env.primary.folder}/socket"]
+        login = ["--user=root", f"--socket={env.primary.directory}/socket"]
         return subprocess.run([programs[name], "--no-defaults", *login, *arguments],
                               input=stdin, capture_output=True, check=True).stdout
 
@@ -186,7 +186,8 @@ def documented_point_in_time_restore_works_with_gtids(env):
     run("mysql", env.schema, stdin=dump)
     file, position = re.search(rb"_LOG_FILE='(.*?)', \w+_LOG_POS=(\d+)", dump).groups()
     replay = run("mysqlbinlog", *binlog_options, f"--database={env.schema}",
-                 f"--start-position={int(position)}", env.primary.folder / "data" / file.decode())
+                 f"--start-position={int(position)}",
+                 env.primary.directory / "data" / file.decode())
     run("mysql", stdin=replay)
     env.sql("UPDATE quokka_log SET restored = restored + 1")
     node.start()

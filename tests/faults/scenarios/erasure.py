@@ -110,7 +110,7 @@ def erased_entity_stays_out_of_views_when_a_write_of_a_dead_updater_arrives(env)
 
 @scenario()
 def erasure_succeeds_after_stale_view_offsets_arrive(env):
-    """A statement with offsets runs after its sender has given it up and stored newer ones."""
+    """An offset write arrives after its sender has abandoned it and stored newer offsets."""
     node = env.node(view=True)
     stale = node.proxy.hold_next(r"INSERT INTO \W?quokka_views_offsets")
     node.send("ann", "put", {"email": EMAIL})
@@ -123,8 +123,8 @@ def erasure_succeeds_after_stale_view_offsets_arrive(env):
 
 
 def lose_erasure_of_archived_events(env, node_is="running"):
-    """The database forgets the erasure, but the archived files stay emptied. Only those files
-    showed that the entity has a row in the view."""
+    """A failover loses the erasure, but the events stay removed from the archive files. Those
+    events were the only evidence that the entity has a row in the view."""
     node = archiving_node(env, after="0s")
     node.send("ann", "put", {"email": EMAIL})
     node.send("ann", "add", key="archived")

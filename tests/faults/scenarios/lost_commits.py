@@ -60,7 +60,7 @@ def unique_holds_after_a_failover_lost_rows_of_the_index_being_built(env):
 
 
 @scenario()
-def type_takes_commands_after_a_failover_lost_unique_and_the_fix_of_a_duplicate(env):
+def type_accepts_commands_after_a_failover_lost_unique_and_the_fix_of_a_duplicate(env):
     node = env.node()
     for entity in ("ann", "bob"):
         node.send(entity, "put", {"email": "taken"})

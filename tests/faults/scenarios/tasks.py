@@ -29,8 +29,8 @@ class Receiver(http.server.BaseHTTPRequestHandler):
 def expect_task_to_run_again(env, node, gate):
     """The replica has the task of `ann`, and lacks everything from the held statement on.
 
-    The node polls for tasks before it can notice the failover, so it finds a task whose command it
-    remembers as done.
+    The node polls for tasks before it can notice the failover, so it finds a task whose command is
+    cached as committed.
     """
     gate.wait()
     env.stop_replication()

@@ -53,7 +53,7 @@ def sql_view_outlives_the_user_who_created_it(env):
     def read_sql_view():
         try:
             return env.sql("SELECT id FROM quokka_view_by_email")
-        except wire.Refused as error:
+        except wire.ServerError as error:
             return str(error)
 
     node = env.node(view=True)
@@ -63,6 +63,6 @@ def sql_view_outlives_the_user_who_created_it(env):
     env.create_user(env.primary, successor)
     node.configure({"storage.url": env.url(node.proxy, successor)})
     node.signal(signal.SIGHUP)
-    until("the node has logged in again", lambda: "logged in to the database again" in node.log())
+    until("the node has reconnected", lambda: "reconnected to the database" in node.log())
     env.sql(f"DROP USER {env.schema}@'127.0.0.1'")
     eventually("the rows of the SQL view", read_sql_view, [["ann"]])

@@ -1,5 +1,5 @@
-// Appended to payer.js and member.js: timers without money, which clients and operators replace
-// and cancel, and whose commands make calls.
+// Appended to payer.js and member.js. These timers move no money. Clients and operators replace and
+// cancel them, and their commands make outgoing calls.
 function body(context, name, nonce) {
   const planned = context.task?.planned ?? null;
   return { entity: `${TYPE}/${context.entityId}`, name, nonce, planned };

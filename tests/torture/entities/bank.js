@@ -1,8 +1,8 @@
-// Accounts and wallets. model.py says the same in Python: what is changed here changes there.
-const BUILD = 0; // another number each time it is loaded, so that answers tell which code made them
+// Accounts and wallets. model.py implements the same logic in Python: keep the two in sync.
+const BUILD = 0; // replaced for each reload, so that responses identify the code that produced them
 const amount = { type: "object", properties: { amount: { type: "integer", minimum: 0 } }, required: ["amount"] };
 
-// A sum over all commands so far, which shows one that is missing, doubled, or in another place.
+// A checksum of all commands so far, which reveals a missing, duplicated or reordered one.
 const mix = (sum, text) => [...text].reduce((sum, letter) => (sum * 31 + letter.charCodeAt(0)) % 1000000007, sum);
 
 function step(state, context, change) {
@@ -34,7 +34,7 @@ export const commands = {
     },
   },
   touch: { handle: (state, request, context) => step(state, context, 0) },
-  // These two fail, and must leave nothing behind.
+  // These two commands fail and must have no effect.
   leak: {
     handle(state) {
       state.balance -= 1000000;

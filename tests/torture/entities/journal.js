@@ -1,4 +1,5 @@
-// Documents that are large next to what a command changes, so that their rows hold changes. model.py says the same in Python.
+// Documents that are large compared to each change, so that they are stored as patches. model.py
+// implements the same logic in Python.
 const BUILD = 0;
 const mix = (sum, text) => [...text].reduce((sum, letter) => (sum * 31 + letter.charCodeAt(0)) % 1000000007, sum);
 

@@ -1,5 +1,5 @@
 // Money that moves through bundles, timers and calls. Its sum is the same after every commit.
-// A timer or call that ends twice adds a million.
+// A timer or call that completes twice adds a million.
 function take(state, amount) {
   if (state.balance < amount) throw reject("insufficient_funds", "balance too low");
   state.balance -= amount;

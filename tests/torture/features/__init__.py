@@ -11,10 +11,10 @@ A module defines the hooks that it needs, and is added to NAMES. `me` is a `clie
   it succeeded. Each must succeed once after the last failover.
 - `STATEMENTS`: patterns of the SQL statements at which a node may be frozen or killed.
 - `async recover(me)`: runs right after the last fault.
-- `async pending(me)`: describes what is not at rest yet, or returns None.
+- `async pending(me)`: describes unfinished background work, or returns None.
 - `async observe(me)`: records the final state in the history. It may run twice.
 - `check(history, events, report)`: calls `report(rule, text)` for each violation.
-- `figures(history, events)`: counts for the summary. A count of 0 fails the run.
+- `stats(history, events)`: counts for the summary. A count of 0 fails the run.
 """
 
 import importlib

@@ -1,4 +1,4 @@
-"""Events move to the archive all the time. The checks of the other features cover that."""
+"""Archives events continuously. The checks of the other features cover archived events."""
 
 import json
 
@@ -23,9 +23,10 @@ async def archived(engine):
 
 async def run_archive(me):
     node = me.any_node()
-    # The run goes on without its caller.
-    await me.ask(node, "POST", "/v1/admin/archive/run", patience=600 if me.cluster.is_calm else 2)
-    status, text, _ = await me.ask(node, "GET", "/v1/admin/archive/files")
+    # The archive run continues if the caller disconnects.
+    timeout = 600 if me.cluster.is_calm else 2
+    await me.request(node, "POST", "/v1/admin/archive/run", timeout=timeout)
+    status, text, _ = await me.request(node, "GET", "/v1/admin/archive/files")
     return status == 200 and bool(json.loads(text)["files"])
 
 
@@ -36,5 +37,5 @@ async def observe(me):
     me.history.archived[:] = await archived(me.cluster.engine)
 
 
-def figures(history, events):
+def stats(history, events):
     return {"archived": sum(history.archived)}

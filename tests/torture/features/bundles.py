@@ -92,7 +92,7 @@ def seen(event):
     return isinstance(event.request, dict) and event.request.get("seen")
 
 
-def figures(history, events):
+def stats(history, events):
     bundles = {event.bundle for event in events.last if event.bundle}
     return {"bundles": len(bundles), "conditions": sum(bool(seen(event)) for event in events.last)}
 
@@ -116,8 +116,8 @@ def check(history, events, report):
 
 def money(state):
     """Including what is held, paid out, and promised by timers."""
-    under_way = sum(state.holds.values()) + sum(state.paying.values())
-    return state.balance + state.paid + state.promised - state.credited + under_way
+    in_flight = sum(state.holds.values()) + sum(state.paying.values())
+    return state.balance + state.paid + state.promised - state.credited + in_flight
 
 
 def check_sizes(committed, report):
@@ -144,7 +144,7 @@ def check_condition(event, committed, newest, report):
 
 
 def check_bundles(history, events, report):
-    """Each bundle is whole or absent, in the final log and in what each failover lost."""
+    """Each bundle is complete or absent, in the final log and in what each failover lost."""
     for bundle in history.bundles:
         who = f"bundle {bundle.commands[0][3]} ({bundle.kind} {bundle.code})"
         recorded = [
@@ -159,7 +159,7 @@ def check_bundles(history, events, report):
             if not all(lost):
                 report("half", f"{who}: lost by a failover {lost}")
         if bundle.inner == "command-id-reused":
-            report("half", f"{who}: one of its ids is said to belong to another request")
+            report("half", f"{who}: failed with command-id-reused")
 
 
 @plants("half")

@@ -71,7 +71,7 @@ def requests(draw):
     ]
 
 
-def figures(history, events):
+def stats(history, events):
     return {"calls": len({call.id for call in history.calls})}
 
 

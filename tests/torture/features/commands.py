@@ -37,7 +37,7 @@ def new_id(me, entity):
     return ("new-" if entity == "account/*" else "") + me.new_id()
 
 
-def patience(random):
+def random_timeout(random):
     return random.choice([0.4, 2.0, 5.0, 12.0, 12.0])
 
 
@@ -55,8 +55,9 @@ async def single(me):
         if random.random() < 0.3:
             cluster.used.append((entity, command, request, command_id, if_version))
         for _ in range(random.choice([1, 4, 8, 8, 8])):
+            node, timeout = me.any_node(), random_timeout(random)
             attempt = await me.command(
-                me.any_node(), entity, command, request, command_id, patience(random), if_version
+                node, entity, command, request, command_id, timeout, if_version
             )
             if (
                 attempt.kind == "yes"
@@ -86,7 +87,7 @@ async def twins(me):
         await asyncio.gather(
             *(
                 twin.command(
-                    twin.any_node(), entity, command, request, command_id, patience(me.random)
+                    twin.any_node(), entity, command, request, command_id, random_timeout(me.random)
                 )
                 for twin in some
             )
@@ -122,7 +123,7 @@ async def send_bulk(me, commands):
             left.append(commands[place])
 
     try:
-        async with asyncio.timeout(patience(me.random) + 3):
+        async with asyncio.timeout(random_timeout(me.random) + 3):
             await connection.open()
             client.send_lines(connection, commands)
             if await connection.read_head() != 200:
@@ -175,11 +176,11 @@ async def pipeline(me):
                 for command_id in ids:
                     connection.send("POST", path, request, [("Idempotency-Key", command_id)])
                 while place < len(ids):
-                    take(*await connection.read_answer())
+                    take(*await connection.read_response())
                     place += 1
         except client.LOST + (
             AttributeError,
-        ):  # the server may close the connection after an answer
+        ):  # the server may close the connection after a response
             pass
         connection.close()
         while place < len(ids):
@@ -188,12 +189,12 @@ async def pipeline(me):
         await me.pause(0.8)
 
 
-async def deaf(me):
+async def never_read(me):
     """Sends many commands and reads no response, which must not affect other clients."""
     random = me.random
     while not me.cluster.is_stopping:
         node, entity, began = me.any_node(), f"journal/j{random.randrange(3)}", me.history.now()
-        ids, request = [me.new_id() for _ in range(random.choice([10, 10, 100]))], {"text": "deaf"}
+        ids, request = [me.new_id() for _ in range(random.choice([10, 10, 100]))], {"text": "mute"}
         connection = client.Connection(me.cluster.nodes[node].port)
         try:
             async with asyncio.timeout(random.choice([1, 6, 15])):
@@ -222,8 +223,8 @@ async def deaf(me):
                 began,
                 0,
                 "",
-                "deaf",
-                line=f"deaf {ids[0]}",
+                "never_read",
+                line=f"never_read {ids[0]}",
                 place=place,
             )
         await me.pause(3)
@@ -238,8 +239,8 @@ async def begin(me):
     )
 
 
-def figures(history, events):
+def stats(history, events):
     return {"attempts": len(history.commands) + len(history.bundles)}
 
 
-CLIENTS = {single: 4, twins: 1, bulk: 1, pipeline: 1, deaf: 1}
+CLIENTS = {single: 4, twins: 1, bulk: 1, pipeline: 1, never_read: 1}

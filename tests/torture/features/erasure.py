@@ -1,6 +1,6 @@
-"""An erasure that has closed its entity runs to its end, and leaves nothing behind.
+"""An erasure that has closed its entity always completes, and leaves no data behind.
 
-`views` and `feed` check that the entity is gone from there, and `tools` that it is gone from files.
+`views` and `feed` check views and the feed for the entity, and `tools` checks the archive files.
 """
 
 import asyncio
@@ -28,9 +28,9 @@ async def erase_next(me):
 
 async def erase(me, entry):
     # A request may wait 30 seconds for the views. During the faults, callers give up earlier.
-    patience = 60 if me.cluster.is_stopping else 10
-    status, text, _ = await me.ask(
-        me.any_node(), "DELETE", f"/v1/entities/{entry.entity}", patience=patience
+    timeout = 60 if me.cluster.is_stopping else 10
+    status, text, _ = await me.request(
+        me.any_node(), "DELETE", f"/v1/entities/{entry.entity}", timeout=timeout
     )
     entry.response = f"{status} {text}"
     if status == 200:
@@ -65,14 +65,14 @@ async def unfinished(engine):
 
 
 async def pending(me):
-    """No request is repeated here: the nodes must finish an interrupted erasure by themselves."""
+    """Repeats no request: the nodes must finish an interrupted erasure without one."""
     engine = me.cluster.engine
     if left := await unfinished(engine) or await remains(engine):
         return f"erasures are not finished: {left}"
     closed = await closed_ids(engine)
     for entry in me.history.erasures:
         if model.id_of(entry.entity) not in closed and not await is_whole(me, entry.entity):
-            return f"{entry.entity} is neither erased nor whole"
+            return f"{entry.entity} is neither erased nor intact"
     return None
 
 
@@ -90,7 +90,7 @@ async def observe(me):
         entry.status, _ = await me.read(me.any_node(), f"/v1/entities/{entry.entity}")
 
 
-def figures(history, events):
+def stats(history, events):
     return {"erasures": len(events.closed)}
 
 

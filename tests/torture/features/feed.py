@@ -11,7 +11,7 @@ from history import Record
 from plants import HOT, plants
 
 LISTS = ["followers", "forwards", "backwards"]
-# What the feed must repeat of an event, by its names there.
+# The event fields that the feed must reproduce, mapped to their names in the feed.
 FIELDS = {
     "version": "version",
     "shard": "shard",
@@ -52,7 +52,7 @@ def check(history, events, report):
     for chain in history.followers:
         # The token of a lost command may skip events.
         if not (chain.after and events.was_lost(chain.entity, chain.after_id)):
-            check_chain(chain, events, events.answered, report)
+            check_chain(chain, events, events.acknowledged, report)
     visible = [event for event in events.last if event.entity not in events.closed]
     check_forwards(history, visible, report)
     check_backwards(history, {event.entity: event for event in visible}, len(visible), report)
@@ -86,7 +86,7 @@ def check_backwards(history, newest, count, report):
         report("feed-back", f"{len(history.backwards)} events backwards, {count} forwards")
 
 
-def check_chain(chain, events, answered, report):
+def check_chain(chain, events, acknowledged, report):
     places, newest = {}, collections.defaultdict(int)
     lost = {}  # by partition: the failover that lost events which were delivered
     kept = collections.defaultdict(int)  # by partition: the last event that was not lost
@@ -116,7 +116,7 @@ def check_chain(chain, events, answered, report):
             newest[what] = order
         logs = {event.failover for event in same}  # None stands for the final log
         if len(logs) > 1 and name not in lost:
-            continue  # it was lost and handled again alike, so it does not tell which log this is
+            continue  # it was lost and redone identically, so it does not identify the log
         reached[name] = found.event_id
         if None not in logs and name not in lost:
             lost[name] = logs.pop()
@@ -128,28 +128,28 @@ def check_chain(chain, events, answered, report):
         if not is_whole:  # allowed until the nodes notice, but then the chain must end
             if chain.is_done or chain.events[-1].at > lost[name].known_at():
                 report(
-                    "feed-went-on",
-                    f"{chain.name}: {place} {found.id} is not of the log that was followed before",
+                    "feed-continued",
+                    f"{chain.name}: {place} {found.id} belongs to another log than earlier events",
                 )
             return
     check_loss(chain, lost, report)
     check_whole(chain, events, lost, places, reached, report)
-    check_pages(chain, events, answered, places, report)
+    check_pages(chain, events, acknowledged, places, report)
     if chain.refused:
         check_refusal(chain, events, report)
     elif not chain.is_done:
-        report("feed-stuck", f"{chain.name}: did not come to its end: {chain.trouble}")
+        report("feed-stuck", f"{chain.name}: did not reach the end: {chain.trouble}")
 
 
 def check_loss(chain, lost, report):
-    """A follower that received lost events must soon have its token refused."""
+    """A follower that received lost events must soon have its token invalidated."""
     for name, failover in lost.items():
         later = [found for found in chain.events if found.at > failover.known_at()]
         if later or chain.is_done:
             report(
-                "feed-went-on",
+                "feed-continued",
                 f"{chain.name}: got events of {name} that were lost at {failover.lost_at:.1f} s"
-                f" and was not refused; {len(later)} more followed",
+                f" and its token stayed valid; {len(later)} more followed",
             )
             return
 
@@ -187,12 +187,12 @@ def check_whole(chain, events, lost, places, reached, report):
         report("feed-skipped", f"{chain.name}: {len(missed)} events, such as {some}")
 
 
-def check_pages(chain, events, answered, places, report):
+def check_pages(chain, events, acknowledged, places, report):
     """A page that did not wait and is not full has all events acknowledged before it."""
     wanted = [
         (event.entity, event.version) for event in events.last if is_due(chain, event, events)
     ]
-    wanted = sorted((answered[place], place) for place in wanted if place in answered)
+    wanted = sorted((acknowledged[place], place) for place in wanted if place in acknowledged)
     at = 0
     for asked, count in chain.pages:
         while at < len(wanted) and wanted[at][0] < asked:
@@ -201,7 +201,7 @@ def check_pages(chain, events, answered, places, report):
             if places.get(place, math.inf) >= count:
                 report(
                     "feed-late",
-                    f"{chain.name}: a page ended without {place}, which was answered before",
+                    f"{chain.name}: a page ended without {place}, which was acknowledged earlier",
                 )
                 return
 
@@ -213,7 +213,7 @@ def check_refusal(chain, events, report):
         failover.lost_at < refused.at and refused.token_at < failover.known_at()
         for failover in events.failovers
     ):
-        when = f"a token of {refused.token_at:.1f} s is refused at {refused.at:.1f} s"
+        when = f"a token issued at {refused.token_at:.1f} s failed at {refused.at:.1f} s"
         report("feed-refused", f"{chain.name}: {when}: {refused.text}")
 
 
@@ -260,7 +260,7 @@ def skipped_backwards(history):
     del history.backwards[5]
 
 
-@plants("feed-went-on", is_after_failover=True)
+@plants("feed-continued", is_after_failover=True)
 def followed_past_the_loss(history):
     [event] = history.failovers[0].lost
     chain = next(chain for chain in history.followers if chain.is_done and not chain.entity)

@@ -1,4 +1,4 @@
-"""The log by itself: no holes, each command once, and states as the model computes them."""
+"""The log has no gaps and no duplicate commands, and its states match the model."""
 
 import collections
 
@@ -8,7 +8,7 @@ from history import Record
 from plants import HOT, first_event, last_event, plants
 
 
-def figures(history, events):
+def stats(history, events):
     deletions = sum(event.command == "leave" for event in events.last)
     return {"events": len(events.last), "deletions": deletions}
 
@@ -92,11 +92,11 @@ def fold(events, states, builds, report):
             f"{event.entity} version {event.version} ({event.id} {event.command} {event.request})"
         )
         if (response, event.is_rejected, event.mark) != (expected, is_rejected, mark):
-            likeness = "as" if event.mark == mark else "not as"
+            likeness = "matches" if event.mark == mark else "differs from"
             report(
                 "fold",
-                f"{where}: {response}, the model says {expected}; "
-                f"its state is {likeness} the model's",
+                f"{where}: {response}, the model expects {expected}; "
+                f"its state {likeness} the model's",
             )
             return
         handler = (model.type_of(event.entity), event.handler)

@@ -8,8 +8,8 @@ import re
 
 import model
 from events import could_be_read, key, until
-from history import Record, essence, verdict
-from plants import HOT, answered, plants, refusal
+from history import Record, stable_part, verdict
+from plants import HOT, acknowledged, plants, refusal
 
 LISTS = ["reads", "replica_reads", "lookups", "listed", "histories", "final"]
 HISTORIES = (HOT, "journal/j0", model.POOL[0], model.PAYERS[0], model.MEMBERS[0])
@@ -17,7 +17,7 @@ HISTORIES = (HOT, "journal/j0", model.POOL[0], model.PAYERS[0], model.MEMBERS[0]
 
 async def read_entity(me, entries, entity, query="", **more):
     node, began = me.any_node(), me.history.now()
-    status, text, _ = await me.ask(node, "GET", f"/v1/entities/{entity}{query}")
+    status, text, _ = await me.request(node, "GET", f"/v1/entities/{entity}{query}")
     if status in (200, 404):
         document = json.loads(text) if status == 200 else {}
         entries.append(
@@ -36,7 +36,7 @@ async def read_entity(me, entries, entity, query="", **more):
 async def look_up(me, entity, command_id):
     """Requests the recorded response to a command."""
     node, began = me.any_node(), me.history.now()
-    status, text, _ = await me.ask(node, "GET", f"/v1/entities/{entity}/commands/{command_id}")
+    status, text, _ = await me.request(node, "GET", f"/v1/entities/{entity}/commands/{command_id}")
     if status:
         code = json.loads(text).get("code")
         kind = verdict(status, code)
@@ -49,7 +49,7 @@ async def look_up(me, entity, command_id):
                 ended=me.history.now(),
                 kind=kind,
                 code=code,
-                answer=essence(text) if kind == "yes" else None,
+                response_text=stable_part(text) if kind == "yes" else None,
             )
         )
 
@@ -84,7 +84,7 @@ async def replica_reader(me):
     while not me.cluster.is_stopping:
         attempt = me.random.choice(me.history.commands[-me.random.choice([1, 1, 10, 100]) :])
         if attempt.kind == "yes" and attempt.entity != "account/*":
-            query = "?min=" + re.search('"token":"([^"]+)"', attempt.answer)[1]
+            query = "?min=" + re.search('"token":"([^"]+)"', attempt.response_text)[1]
             await read_entity(
                 me,
                 me.history.replica_reads,
@@ -128,8 +128,8 @@ async def observe(me):
 
 
 class Shown:
-    """By entity: the versions that clients have seen, and when. A lost version binds later reads
-    only until its failover."""
+    """The versions that clients have seen, and when, by entity. A lost version constrains later
+    reads only until its failover."""
 
     def __init__(self, history, events, attempts):
         found = collections.defaultdict(lambda: collections.defaultdict(list))
@@ -146,7 +146,7 @@ class Shown:
                         attempt.events[0].entity,
                         attempt.ended,
                         attempt.events,
-                        f"the answer to {attempt.id}",
+                        f"the response to {attempt.id}",
                     )
         for follower in history.followers:
             for event in follower.events:
@@ -198,8 +198,8 @@ def check(history, events, report):
             attempt.version and attempt.version == attempt.if_version
         ):
             report(
-                "untrue",
-                f"{attempt.entity} {attempt.id}: node {attempt.node} says {attempt.code} "
+                "wrong-error",
+                f"{attempt.entity} {attempt.id}: node {attempt.node} returned {attempt.code} "
                 f"(version {attempt.version}), "
                 f"though {what} had shown version {least}",
             )
@@ -236,7 +236,7 @@ def check_read(read, events, shown, report):
     ):
         report(
             "read",
-            f"{entity} version {version}: node {read.node} showed a state that is not the log's",
+            f"{entity} version {version}: node {read.node} returned a state not in the log",
         )
     if wanted:
         was_there = (
@@ -247,7 +247,7 @@ def check_read(read, events, shown, report):
         if version != wanted and (version or was_there):
             report(
                 "stale",
-                f"{entity} at version {wanted}: node {read.node} says {version}, "
+                f"{entity} at version {wanted}: node {read.node} returned {version}, "
                 f"though {what} had shown version {least}",
             )
     elif (version or 0) < least and (version or not events.may_be_absent(entity, least)):
@@ -259,10 +259,10 @@ def check_read(read, events, shown, report):
 
 
 def check_replica_read(read, events, report):
-    """A replica may show what a failover has lost, so any log will do."""
+    """A replica may return events that a failover lost, so a match in any log is accepted."""
     what = f"{read.entity}: node {read.node} shows version {read.version}"
     if read.version and not events.shown(read.entity, read.version, read.mark):
-        report("read", f"{what} with a state that is not the log's")
+        report("read", f"{what} with a state that is not in the log")
     is_stale = (
         read.version < read.least
         if read.version
@@ -291,30 +291,30 @@ def check_final(history, events, report):
         [entity, event.version] for entity, event in newest.items() if event.mark is not None
     )
     if sorted(history.listed) != there:
-        report("list", f"{len(history.listed)} entities are listed, {len(there)} are there")
+        report("list", f"{len(history.listed)} entities are listed, but {len(there)} exist")
     for entity in {found[0] for found in history.histories}:
         expected = [
             [entity, event.version, event.event_id, event.id] for event in events.by_entity[entity]
         ]
         if [found for found in history.histories if found[0] == entity] != expected:
-            report("history", f"{entity}: its own history is not what the feed tells of it")
+            report("history", f"{entity}: its event history differs from the log")
 
 
 @plants("real-time")
 def wrong_order_in_time(history):
-    late = max(answered(history, entity=HOT, via="one"), key=lambda attempt: attempt.version)
+    late = max(acknowledged(history, entity=HOT, via="one"), key=lambda attempt: attempt.version)
     late.began, late.ended = 0.001, 0.002
 
 
-@plants("untrue")
-def untrue_refusal(history):
-    attempt = answered(history, entity=HOT)[-1]
+@plants("wrong-error")
+def wrong_not_found(history):
+    attempt = acknowledged(history, entity=HOT)[-1]
     history.commands.append(Record(refusal(attempt), id="nobody"))
 
 
 @plants("stale")
 def old_read(history):
-    last = answered(history, entity=HOT)[-1]
+    last = acknowledged(history, entity=HOT)[-1]
     times = {"began": last.ended + 1, "ended": last.ended + 2}
     history.reads.append(Record(entity=HOT, node=0, version=last.version - 1, **times))
 

@@ -1,4 +1,4 @@
-"""While handlers are reloaded, each document passes through each function of `reshape` once."""
+"""Across handler reloads, each migration in `reshape` is applied to each document exactly once."""
 
 import asyncio
 
@@ -22,10 +22,10 @@ async def reload(me):
     for entity_type in model.MIGRATED:
         for node in cluster.nodes:
             node.write_module(entity_type, model.migrated_source(entity_type, **code))
-    path, patience = "/v1/admin/handlers/reload", 60 if cluster.is_stopping else 12
+    path, timeout = "/v1/admin/handlers/reload", 60 if cluster.is_stopping else 12
     nodes = me.random.sample(range(cluster.size), me.random.choice([1, cluster.size]))
     responses = await asyncio.gather(
-        *(me.ask(node, "POST", path, patience=patience) for node in nodes)
+        *(me.request(node, "POST", path, timeout=timeout) for node in nodes)
     )
     return any(status == 200 for status, _, _ in responses)
 
@@ -36,7 +36,7 @@ ACTIONS = {reload: 3}
 async def pending(me):
     status, progress = await me.read(me.any_node(), "/v1/admin/reshape")
     if status != 200 or any(not one["done"] or one["misfits"] for one in progress["entity_types"]):
-        return f"documents are not reshaped: {progress}"
+        return f"migrations are not finished: {progress}"
     return None
 
 
@@ -45,7 +45,7 @@ async def observe(me):
     me.history.shapes[:] = [[entity_type, int(shape)] for entity_type, shape in rows]
 
 
-def figures(history, events):
+def stats(history, events):
     return {"migrations": max(event.shape for event in events.last)}
 
 
@@ -56,11 +56,11 @@ def check(history, events, report):
             continue
         for event in found:
             if event.state and not event.is_rejected and event.state.level != event.shape:
-                what = f"{entity} version {event.version} has shape {event.shape}"
-                report("reshape", f"{what}, but passed through {event.state.level} functions")
+                what = f"{entity} version {event.version} has schema version {event.shape}"
+                report("reshape", f"{what}, but {event.state.level} migrations were applied")
         state, shape = found[-1].state, shapes.get(model.type_of(entity), 0)
         if state and state.level != shape:
-            report("unmigrated", f"{entity} ends with shape {state.level} instead of {shape}")
+            report("unmigrated", f"{entity} ends at schema version {state.level}, not {shape}")
 
 
 @plants("reshape")

@@ -6,7 +6,7 @@ import math
 import model
 from events import NOTICE, could_be_read, is_system, key, partition, until
 from history import UNAVAILABLE, Record
-from plants import HOT, answered, last_event, plants, refusal
+from plants import HOT, acknowledged, last_event, plants, refusal
 
 # The errors that the migrated types may return. The modelled ones provoke others on purpose.
 EXPECTED = (
@@ -35,7 +35,7 @@ def check(history, events, report):
         if key(event.entity, event.id) not in attempts and not is_system(event):
             report("phantom", f"{event.entity} version {event.version} {event.id} was never sent")
     check_errors(history, events, report)
-    check_memory(events, attempts, report)
+    check_stale_cache(events, attempts, report)
     check_lookups(history, events, attempts, report)
     check_order(events, attempts, report)
 
@@ -47,27 +47,25 @@ def check_responses(who, events, of_command, recorded, report):
         if attempt.kind != "yes":
             continue
         if not attempt.events:
-            rule = "answers" if recorded else "lost"
+            rule = "responses" if recorded else "lost"
             report(
                 rule,
-                f"{who}: node {attempt.node} returned {attempt.answer}, "
-                f"the log says {list(map(brief, recorded))}",
+                f"{who}: node {attempt.node} returned {attempt.response_text}, "
+                f"but the log has {list(map(brief, recorded))}",
             )
         if len(attempt.events) == 1:
             [event] = attempt.events
-            texts[event.event_id, event.until].add(attempt.answer)
+            texts[event.event_id, event.until].add(attempt.response_text)
             is_mismatch = (attempt.command, attempt.request) != (event.command, event.request)
             if attempt.is_mismatch not in (None, is_mismatch):
                 asked = f"{attempt.command} {attempt.request}"
                 report(
                     "mismatch",
-                    f"{who}: marked {attempt.is_mismatch}; asked {asked}, recorded {brief(event)}",
+                    f"{who}: marked {attempt.is_mismatch}; sent {asked}, recorded {brief(event)}",
                 )
-    for answers in texts.values():
-        if len(answers) > 1:
-            report(
-                "answers", f"{who}: {len(answers)} answers to one command: {sorted(answers)[:2]}"
-            )
+    for responses in texts.values():
+        if len(responses) > 1:
+            report("responses", f"{who}: {len(responses)} responses: {sorted(responses)[:2]}")
 
 
 def brief(event):
@@ -92,11 +90,11 @@ def check_makers(who, event, of_command, report):
         report("ghost", f"{who}: recorded as version {event.version}, but got {outcomes}")
     demanded = [attempt.if_version for attempt in makers if attempt.if_version]
     if demanded and len(demanded) == len(makers) and event.version - 1 not in demanded:
-        report("if-match", f"{who}: demanded version {demanded}, became {event.version}")
+        report("if-match", f"{who}: required version {demanded}, became {event.version}")
 
 
 def check_denials(who, events, of_command, committed_by, report):
-    """A recorded command is never refused later, unless one of its entities was erased."""
+    """A retry of a recorded command never fails, unless one of its entities was erased."""
     for attempt in of_command:
         if (
             attempt.kind != "no"
@@ -128,14 +126,14 @@ def check_errors(history, events, report):
             report("unexpected", what)
 
 
-def check_memory(events, attempts, report):
+def check_stale_cache(events, attempts, report):
     """A node must not return a lost response once it can know of the loss: after a moment, or after
     its next append to the partition."""
     appended = collections.defaultdict(lambda: math.inf)  # by failover, partition and node
-    answers = [
+    responses = [
         attempt for of_command in attempts.values() for attempt in of_command if attempt.events
     ]
-    for attempt in answers:
+    for attempt in responses:
         if not attempt.handled_by or attempt.is_replay or len(attempt.events) > 1:
             continue
         [event] = attempt.events
@@ -147,7 +145,7 @@ def check_memory(events, attempts, report):
             ):
                 place = (failover.lost_at, partition(event), attempt.handled_by)
                 appended[place] = min(appended[place], attempt.ended)
-    for attempt in answers:
+    for attempt in responses:
         event = max(attempt.events, key=lambda event: event.until)
         if could_be_read(event, attempt.began):
             continue
@@ -155,7 +153,7 @@ def check_memory(events, attempts, report):
         if attempt.began > min(event.failover.known_at(attempt.node), appended[place]):
             age = attempt.began - event.failover.back_at
             report(
-                "remembered",
+                "stale-cache",
                 f"{attempt.entity} {attempt.id}: node {attempt.node} "
                 f"returns version {event.version}, "
                 f"{age:.2f} s after the failover that lost it",
@@ -167,16 +165,18 @@ def check_lookups(history, events, attempts, report):
         of_command = attempts.get(key(found.entity, found.id), [])
         who = f"GET commands/{found.id} of {found.entity}"
         attempt = (
-            events.matching(found.entity, found.id, found.answer) if found.kind == "yes" else []
+            events.matching(found.entity, found.id, found.response_text)
+            if found.kind == "yes"
+            else []
         )
         if found.kind == "yes" and not any(could_be_read(event, found.began) for event in attempt):
-            report("answers", f"{who}: {found.answer}, which the log does not say")
+            report("responses", f"{who}: {found.response_text} is not in the log")
         if found.code == "command-not-found":
             if any(
                 attempt.ended < found.began and until(attempt) > found.ended
                 for attempt in of_command
             ):
-                report("denied", f"{who}: not found, though answered before")
+                report("denied", f"{who}: not found, although it was acknowledged earlier")
 
 
 def check_order(events, attempts, report):
@@ -204,38 +204,38 @@ def lost_event(history):
     history.log.remove(last_event(history))
 
 
-@plants("answers")
+@plants("responses")
 def changed_replay(history):
     replay = next(attempt for attempt in history.commands if attempt.get("is_replay"))
-    replay.answer = replay.answer.replace('"token":"', '"token":"x')
+    replay.response_text = replay.response_text.replace('"token":"', '"token":"x')
 
 
-@plants("answers")
-def changed_answer(history):
-    attempt = answered(history, entity=HOT)[0]
-    attempt.answer = attempt.answer.replace('"version":', '"version":1')
+@plants("responses")
+def changed_response(history):
+    attempt = acknowledged(history, entity=HOT)[0]
+    attempt.response_text = attempt.response_text.replace('"version":', '"version":1')
 
 
 @plants("ghost")
-def recorded_though_refused(history):
-    answered(history)[0].update(kind="no", code="storage-unavailable")
+def recorded_despite_error(history):
+    acknowledged(history)[0].update(kind="no", code="storage-unavailable")
 
 
 @plants("denied")
-def refused_though_recorded(history):
-    attempt = answered(history)[0]
+def error_despite_record(history):
+    attempt = acknowledged(history)[0]
     history.commands.append(refusal(attempt))
 
 
 @plants("phantom")
-def event_of_nobody(history):
+def event_without_attempt(history):
     last_event(history).id = "nobody"
 
 
 @plants("order")
 def pipelined_out_of_order(history):
     lines = collections.defaultdict(list)
-    for attempt in answered(history, via="pipeline"):
+    for attempt in acknowledged(history, via="pipeline"):
         lines[attempt.line].append(attempt)
     first, second = next(line[:2] for line in lines.values() if len(line) > 1)
     first.place, second.place = second.place, first.place
@@ -248,29 +248,29 @@ def wrong_mark(history):
     ).is_mismatch = True
 
 
-@plants("remembered", is_after_failover=True)
-def answered_from_memory(history):
+@plants("stale-cache", is_after_failover=True)
+def replayed_from_stale_cache(history):
     later = history.failovers[0].back_at + NOTICE * history.patience + 1
     history.commands.append(Record(history.commands[-1], began=later, ended=later, is_replay=True))
 
 
 @plants("if-match")
 def ignored_precondition(history):
-    attempt = answered(history, entity=HOT)[0]
+    attempt = acknowledged(history, entity=HOT)[0]
     attempt.if_version = attempt.version + 1
 
 
 @plants("internal")
 def internal_error(history):
-    history.commands.append(Record(refusal(answered(history)[0]), id="nobody", code="internal"))
+    history.commands.append(Record(refusal(acknowledged(history)[0]), id="nobody", code="internal"))
 
 
 @plants("unexpected")
 def failed_handler(history):
-    attempt = answered(history, entity=model.PAYERS[0])[0]
+    attempt = acknowledged(history, entity=model.PAYERS[0])[0]
     history.commands.append(Record(refusal(attempt), id="nobody", code="handler-failed"))
 
 
 @plants("denied")
 def lookup_misses_command(history):
-    history.lookups.append(Record(refusal(answered(history)[0]), code="command-not-found"))
+    history.lookups.append(Record(refusal(acknowledged(history)[0]), code="command-not-found"))

@@ -7,7 +7,7 @@ from client import Client
 from plants import plants
 
 LISTS = ["serving"]
-SERVING = 10  # seconds after the last fault; `patience` multiplies this
+SERVING = 10  # seconds after the last fault; `--patience` multiplies this
 PROBES = [
     *((entity, "touch", None) for entity in model.POOL + model.PAYERS),
     *((f"account/a{i}", "deposit", {"amount": 0}) for i in range(12)),
@@ -50,7 +50,8 @@ async def probe(cluster, node):
         return (await me.bundle(node, commands, 5.0)).kind == "yes"
 
     async def feed(me):
-        return (await me.ask(node, "GET", "/v1/feed?types=account&since=now", patience=5))[0] == 200
+        status, _, _ = await me.request(node, "GET", "/v1/feed?types=account&since=now", timeout=5)
+        return status == 200
 
     await asyncio.gather(
         measure("a bundle", bundle),
@@ -62,7 +63,7 @@ async def probe(cluster, node):
 async def pending(me):
     """A command that its client gave up on may still be committed."""
     for node in range(me.cluster.size):
-        status, text, _ = await me.ask(node, "GET", "/health/ready")
+        status, text, _ = await me.request(node, "GET", "/health/ready")
         if status != 200:
             return f"node {node} is not ready: {text}"
         if await me.metrics(node, "quokka_queue_depth", "quokka_oldest_append_seconds") != 0:
@@ -89,9 +90,7 @@ def check_notice(events, attempts, report):
                 seen.add(attempt.events[0].failover)
     for failover in events.failovers:
         if failover in seen and failover.noticed == 0:
-            report(
-                "unnoticed", f"no node counts that the log went back at {failover.lost_at:.1f} s"
-            )
+            report("unnoticed", f"no node counted the log rollback at {failover.lost_at:.1f} s")
 
 
 @plants("serving")

@@ -1,6 +1,6 @@
 """A task fires once, not early, and never after it was cancelled; `quokka_tasks` follows the log.
 
-Timers and calls share these rules. `calls` checks what is particular to calls.
+These rules apply to timers and calls. `calls` checks the rules that are specific to calls.
 """
 
 import dataclasses
@@ -55,12 +55,12 @@ def requests(draw):
 
 async def cancel_or_run(me):
     node = me.any_node()
-    status, text, _ = await me.ask(node, "GET", "/v1/tasks?limit=200", patience=5)
+    status, text, _ = await me.request(node, "GET", "/v1/tasks?limit=200", timeout=5)
     tasks = json.loads(text)["tasks"] if status == 200 else []
     for task in [task for task in tasks if task["name"] in AIMS][:3]:
         path = f"/v1/entities/{task['entity_type']}/{task['entity_id']}/tasks/{task['name']}"
         method, suffix = me.random.choice([("DELETE", ""), ("POST", "/run")])
-        await me.ask(node, method, path + suffix, patience=2)
+        await me.request(node, method, path + suffix, timeout=2)
     return status == 200
 
 
@@ -68,7 +68,7 @@ ACTIONS = {cancel_or_run: 2}
 
 
 async def pending(me):
-    """Cancels repeated timers, and cuts short the pauses after failed attempts."""
+    """Cancels repeating timers, and skips the backoff after failed attempts."""
     horizon = int(me.history.epoch * 1000) + FAR_MS
     left = await me.cluster.engine.rows(
         "SELECT entity_type, entity_id, name, options, reason FROM quokka_tasks "
@@ -77,14 +77,14 @@ async def pending(me):
     for entity_type, entity_id, name, options, reason in left:
         path = f"/v1/entities/{entity_type}/{entity_id}/tasks/{name}"
         if '"every"' in options:
-            await me.ask(me.any_node(), "DELETE", path)
+            await me.request(me.any_node(), "DELETE", path)
         elif reason:
-            await me.ask(me.any_node(), "POST", f"{path}/run")
+            await me.request(me.any_node(), "POST", f"{path}/run")
     return f"{len(left)} tasks are not done, such as {left[:2]}" if left else None
 
 
 def firing(event):
-    """What the id of a fired command says about its task; None for other commands."""
+    """Parses the task from the id of a fired command. Returns None for other commands."""
     if match := FIRING.match(event.id):
         entity, name, version, planned, following, cause = match.groups()
         times = {"planned": int(planned), "next": following and int(following)}
@@ -92,7 +92,7 @@ def firing(event):
     return None
 
 
-def figures(history, events):
+def stats(history, events):
     return {"tasks fired": sum(bool(firing(event)) for event in events.last)}
 
 
@@ -160,7 +160,7 @@ class Tasks:
             responses = [(one.status, one.id) for one in self.calls if one.body == options.body]
             is_in_progress = event.request.status == 409 and event.request.attempts > 1
             if is_in_progress:
-                self.report("call-response", f"{event.id} took a 409 of a retry for its outcome")
+                self.report("call-response", f"{event.id} treated a retry's 409 as the outcome")
             if (event.request.status, (event.request.body or {}).get("id")) not in responses:
                 self.report(
                     "call-response", f"{event.id} got {event.request}, not one of {responses}"
@@ -202,7 +202,7 @@ class Tasks:
         if after and after.planned in (before.planned, task.next):
             return
         if not self.may_end_silently(key, task):
-            what = "moved on" if after else "removed"
+            what = "rescheduled" if after else "removed"
             self.report("task-lost", f"{key} {task.options} was {what} without an event")
         if after:
             task.next = after.planned

@@ -1,4 +1,4 @@
-"""A unique value has at most one holder, is refused only if held, and matches the index."""
+"""A unique value has at most one holder, causes a rejection only if held, and matches the index."""
 
 import collections
 import hashlib
@@ -47,7 +47,7 @@ async def observe(me):
     )
 
 
-def is_refused(event):
+def is_not_unique(event):
     return event.is_rejected and (event.response or {}).get("code") == "not-unique"
 
 
@@ -55,8 +55,8 @@ def values_of(state):
     return {(name, state[field]) for name, field in FIELDS.items() if state and state.get(field)}
 
 
-def figures(history, events):
-    return {"not-unique": sum(map(is_refused, events.last))}
+def stats(history, events):
+    return {"not-unique": sum(map(is_not_unique, events.last))}
 
 
 def check(history, events, report):
@@ -77,7 +77,7 @@ def check(history, events, report):
                 if len(holders[value]) > 1:
                     who = f"{event.entity} version {event.version}"
                     report("unique-twice", f"{sorted(holders[value])} hold {value} after {who}")
-            if is_refused(event):
+            if is_not_unique(event):
                 check_refusal(history, events, event, holders, freed_by, report)
     check_index(history, holders, report)
 
@@ -96,7 +96,7 @@ def check_refusal(history, events, event, holders, freed_by, report):
     )
     was_held = holders[value] - {event.entity} or (value in freed_by and freed_by[value] >= since)
     if not was_held and not may_be_lost:
-        report("unique-blocked", f"{event.entity} {event.id} was refused {value}, which was free")
+        report("unique-blocked", f"{event.entity} {event.id} was rejected for free value {value}")
 
 
 def check_index(history, holders, report):
@@ -115,7 +115,7 @@ def two_holders(history):
 
 
 @plants("unique-blocked")
-def refused_free_value(history):
+def rejected_free_value(history):
     first_event(history, "join", is_rejected=True).request = Record(email="free")
 
 

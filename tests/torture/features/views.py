@@ -1,4 +1,4 @@
-"""Views catch up, and then hold exactly what the log says, also after rebuilds and erasures."""
+"""Views catch up and then match the log exactly, including after rebuilds and erasures."""
 
 import asyncio
 import collections
@@ -27,7 +27,7 @@ async def begin(me):
 
 
 async def follow(me):
-    """Keeps the last result of a followed query."""
+    """Keeps the latest result of a live query."""
     while True:
         connection = client.Connection(me.cluster.nodes[me.any_node()].port)
         try:
@@ -46,7 +46,7 @@ async def follow(me):
 
 async def rebuild(me):
     path = f"/v1/admin/views/{me.random.choice(VIEWS)}/rebuild"
-    return (await me.ask(me.any_node(), "POST", path, patience=5))[0] in (200, 202)
+    return (await me.request(me.any_node(), "POST", path, timeout=5))[0] in (200, 202)
 
 
 ACTIONS = {rebuild: 10}

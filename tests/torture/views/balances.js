@@ -1,4 +1,4 @@
-// One document for each account and wallet, which has to be what the log says in the end.
+// One row for each account and wallet. It must match the log at the end of a run.
 export default {
   from: ["account", "wallet"],
   columns: { balance: "integer", count: "integer", chain: "integer" },
